@@ -75,7 +75,7 @@ format: setup ## Format the code
 
 .PHONY: docs
 docs: setup ## Regenerate the files that are derived from the code
-	@$(BIN)/python -m node.s3.operations.compatibility >docs/S3_COMPATIBILITY.md
+	@$(BIN)/python -m node.s3.operations.compatibility_doc >docs/S3_COMPATIBILITY.md
 	@$(BIN)/python -m node.iam_api.compatibility >docs/IAM_COMPATIBILITY.md
 
 .PHONY: surface

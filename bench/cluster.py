@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench import procfs
-from chaos.lab.system import signal_pids
+from chaos.lab.linux_helpers import signal_pids
 
 ROOT = Path(__file__).resolve().parents[1]
 START_TIMEOUT_S = 120.0
@@ -29,7 +29,7 @@ NODES = 4
 DEV = [sys.executable, "-m", "node.cli", "dev"]
 
 
-def scratch_dir(*, on_disk: bool = False) -> Path:
+def make_scratch_dir(*, on_disk: bool = False) -> Path:
     """Creates a data directory: on tmpfs if it has enough space, so that the disk does not affect the results."""
     if on_disk:
         return Path(tempfile.mkdtemp(prefix="holdfast-bench-", dir="/var/tmp"))
@@ -57,7 +57,7 @@ class ClusterFailed(RuntimeError):
     """The cluster failed to start or rejected a setup request."""
 
 
-class DevCluster:
+class BenchCluster:
     """A `holdfast dev` cluster with four drives per node, run from the source tree `checkout`."""
 
     def __init__(
@@ -132,7 +132,7 @@ class DevCluster:
     def node_pids(self) -> list[list[int]]:
         """Returns the processes of each node, including its drive processes, in start order."""
         assert self.process is not None
-        roots = procfs.children(self.process.pid)
+        roots = procfs.child_pids(self.process.pid)
         return [procfs.with_descendants([pid]) for pid in roots]
 
     def pids(self) -> list[int]:

@@ -9,7 +9,7 @@ import time
 from typing import Any
 
 from bench import procfs
-from bench.cluster import ClusterFailed, DevCluster
+from bench.cluster import BenchCluster, ClusterFailed
 from chaos.signer import Query, Signer
 
 KEYS = 1000
@@ -17,7 +17,9 @@ _SETTLED_S = 1.0  # background work after the response counts too
 _VERSIONED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 
 
-def send(cluster: DevCluster, method: str, path: str, query: Query, body: bytes) -> tuple[int, str]:
+def send_signed(
+    cluster: BenchCluster, method: str, path: str, query: Query, body: bytes
+) -> tuple[int, str]:
     """Sends a signed request to the first node and returns the status and body."""
     host = cluster.endpoints[0].removeprefix("http://")
     signer = Signer(cluster.access_key, cluster.secret_key)
@@ -34,22 +36,24 @@ def send(cluster: DevCluster, method: str, path: str, query: Query, body: bytes)
         connection.close()
 
 
-def create(cluster: DevCluster, bucket: str, *, versioned: bool) -> None:
-    status, response = send(cluster, "PUT", f"/{bucket}", (), b"")
+def create_bucket(cluster: BenchCluster, bucket: str, *, versioned: bool) -> None:
+    status, response = send_signed(cluster, "PUT", f"/{bucket}", (), b"")
     if versioned:
-        status, response = send(cluster, "PUT", f"/{bucket}", [("versioning", "")], _VERSIONED)
+        status, response = send_signed(
+            cluster, "PUT", f"/{bucket}", [("versioning", "")], _VERSIONED
+        )
     if status != 200:
         raise ClusterFailed(f"{bucket}: {response}")
 
 
-def measure(cluster: DevCluster, bucket: str) -> dict[str, Any]:
+def measure_bulk_delete(cluster: BenchCluster, bucket: str) -> dict[str, Any]:
     """Deletes the bucket's KEYS numbered objects in one request and returns the measurements."""
     keys = "".join(f"<Object><Key>{number:08d}</Key></Object>" for number in range(KEYS))
     document = f"<Delete><Quiet>true</Quiet>{keys}</Delete>".encode()
     time.sleep(_SETTLED_S)
     pids = cluster.pids()
     before, began = procfs.cpu_ticks(pids), time.perf_counter()
-    status, response = send(cluster, "POST", f"/{bucket}", [("delete", "")], document)
+    status, response = send_signed(cluster, "POST", f"/{bucket}", [("delete", "")], document)
     took_s = time.perf_counter() - began
     time.sleep(_SETTLED_S)
     user, system = procfs.cpu_between(before, procfs.cpu_ticks(pids))

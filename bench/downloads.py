@@ -18,8 +18,8 @@ from collections import Counter
 from typing import Any
 from urllib.parse import urlsplit
 
-from bench.cluster import ClusterFailed, DevCluster, scratch_dir
-from bench.engine import MIB
+from bench.cluster import BenchCluster, ClusterFailed, make_scratch_dir
+from bench.http_engine import MIB
 from bench.overload import node_mib
 from bench.run import RESULTS, machine_name
 from chaos.signer import Signer
@@ -38,10 +38,10 @@ for target in sys.argv[2:]:
 """
 
 
-class Downloads:
+class DownloadClients:
     """Slow and fast clients that download one object. The slow ones are spread over all nodes."""
 
-    def __init__(self, cluster: DevCluster) -> None:
+    def __init__(self, cluster: BenchCluster) -> None:
         self._signer = Signer(cluster.access_key, cluster.secret_key)
         self._hosts = [urlsplit(endpoint).netloc for endpoint in cluster.endpoints]
         self.responses: Counter[str] = Counter()
@@ -56,7 +56,7 @@ class Downloads:
             if status != 200:
                 raise ClusterFailed(f"PUT {path} returned {status}")
 
-    async def slow(self, number: int) -> None:
+    async def download_slowly(self, number: int) -> None:
         host = self._hosts[number % len(self._hosts)]
         target = self._signer.presign("GET", host, "/bench/object")
         connection = socket.socket()
@@ -76,7 +76,7 @@ class Downloads:
         finally:
             writer.transport.abort()
 
-    async def quick(self, count: int) -> list[float]:
+    async def download_fast(self, count: int) -> list[float]:
         """Downloads the object `count` times in sequence from one node and returns the MiB/s of each."""
         host = self._hosts[0]
         targets = [self._signer.presign("GET", host, "/bench/object") for _ in range(count)]
@@ -88,13 +88,15 @@ class Downloads:
         return [round(int(size) / MIB / float(took), 1) for _status, size, took in rows]
 
 
-async def measure(cluster: DevCluster, args: argparse.Namespace) -> dict[str, Any]:
-    downloads = Downloads(cluster)
+async def measure_downloads(cluster: BenchCluster, args: argparse.Namespace) -> dict[str, Any]:
+    downloads = DownloadClients(cluster)
     await asyncio.to_thread(downloads.prepare)
-    before, rest = await downloads.quick(args.quick), node_mib(cluster)
-    tasks = [asyncio.ensure_future(downloads.slow(number)) for number in range(args.slow)]
+    before, rest = await downloads.download_fast(args.quick), node_mib(cluster)
+    tasks = [
+        asyncio.ensure_future(downloads.download_slowly(number)) for number in range(args.slow)
+    ]
     await asyncio.sleep(args.seconds / 2)
-    during = await downloads.quick(args.quick)
+    during = await downloads.download_fast(args.quick)
     highest = node_mib(cluster)
     await asyncio.sleep(args.seconds / 2)
     for task in tasks:
@@ -122,10 +124,10 @@ def main() -> int:
     top.add_argument("--seconds", type=float, default=30.0)
     top.add_argument("--memory", default="512MiB", help="HOLDFAST_MEMORY_LIMIT")
     args = top.parse_args()
-    cluster = DevCluster(scratch_dir(), {"HOLDFAST_MEMORY_LIMIT": args.memory})
+    cluster = BenchCluster(make_scratch_dir(), {"HOLDFAST_MEMORY_LIMIT": args.memory})
     try:
         cluster.start()
-        found = asyncio.run(measure(cluster, args))
+        found = asyncio.run(measure_downloads(cluster, args))
     finally:
         cluster.stop()
         shutil.rmtree(cluster.folder, ignore_errors=True)

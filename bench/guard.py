@@ -27,9 +27,9 @@ from rich.console import Console
 from rich.table import Table
 
 from bench import procfs
-from bench.cluster import ClusterFailed, DevCluster, scratch_dir
-from bench.engine import MIB
-from bench.run import RESULTS, CaseFailed, endpoints, load, machine_name
+from bench.cluster import BenchCluster, ClusterFailed, make_scratch_dir
+from bench.http_engine import MIB
+from bench.run import RESULTS, CaseFailed, endpoint_options, machine_name, run_load
 from chaos.signer import EMPTY_SHA, Signer
 from node.cli.client import default_console_endpoint
 
@@ -55,7 +55,7 @@ class Estimate:
         return "missed" if self.low > limit else "inconclusive"
 
 
-def estimate(values: Sequence[float]) -> Estimate:
+def estimate_median(values: Sequence[float]) -> Estimate:
     """Returns the median with the narrowest pair of order statistics that contains the true one with CONFIDENCE."""
     ordered, count = sorted(values), len(values)
     outside = 0.0  # the chance that the true median is below the lowest `cut` values
@@ -69,7 +69,7 @@ def estimate(values: Sequence[float]) -> Estimate:
     return Estimate(median=middle, low=ordered[cut - 1], high=ordered[count - cut])
 
 
-def percent_more(on: float, off: float) -> float:
+def overhead_percent(on: float, off: float) -> float:
     return (on / off - 1) * 100
 
 
@@ -83,7 +83,7 @@ class Round:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Pair:
+class RoundPair:
     """One round of each workload with and without guards, and the mean node memory afterwards."""
 
     on: dict[str, Round]
@@ -92,10 +92,10 @@ class Pair:
     off_mib: float
 
 
-def _s3(cluster: DevCluster, prefix: str, argv: str) -> Round:
+def _s3(cluster: BenchCluster, prefix: str, argv: str) -> Round:
     pids = ["--server-pids", ",".join(map(str, cluster.pids()))]
-    common = [*endpoints(cluster, None), "--bucket", "bench", "--prefix", prefix]
-    found = load(cluster, [*common, *argv.split(), *pids])
+    common = [*endpoint_options(cluster, None), "--bucket", "bench", "--prefix", prefix]
+    found = run_load(cluster, [*common, *argv.split(), *pids])
     if found["errors"]:
         raise CaseFailed(f"{prefix}: {found['error_kinds']}")
     # In a closed loop, mean latency is elapsed time times connections divided by requests.
@@ -103,17 +103,17 @@ def _s3(cluster: DevCluster, prefix: str, argv: str) -> Round:
     return Round(request_ms=mean_ms, cpu_ms=found["server_cpu_ms_per_op"])
 
 
-def upload(cluster: DevCluster, seconds: float) -> Round:
+def run_uploads(cluster: BenchCluster, seconds: float) -> Round:
     """Uploads 64 MiB objects over two connections."""
     return _s3(cluster, "large/", f"--op put --size 64M --conns 2 --keys 8 --duration {seconds}")
 
 
-def small(cluster: DevCluster, seconds: float) -> Round:
+def run_small_requests(cluster: BenchCluster, seconds: float) -> Round:
     """Sends 70 % GETs and 30 % PUTs of 4 KiB over eight connections."""
     return _s3(cluster, "small/", f"--op mixed --size 4K --conns 8 --keys 500 --duration {seconds}")
 
 
-def console(cluster: DevCluster, seconds: float) -> Round:
+def run_status_requests(cluster: BenchCluster, seconds: float) -> Round:
     """Requests the cluster status from the admin API over one connection."""
     where = urlsplit(default_console_endpoint(cluster.endpoints[0]))
     connection = http.client.HTTPConnection(where.hostname or "", where.port, timeout=10)
@@ -135,17 +135,17 @@ def console(cluster: DevCluster, seconds: float) -> Round:
     return Round(request_ms=statistics.mean(took) * 1e3, cpu_ms=cpu_s * 1e3 / len(took))
 
 
-WORK: dict[str, Callable[[DevCluster, float], Round]] = {
-    "upload": upload,
-    "small operations": small,
-    "console": console,
+WORK: dict[str, Callable[[BenchCluster, float], Round]] = {
+    "upload": run_uploads,
+    "small operations": run_small_requests,
+    "console": run_status_requests,
 }
 
 
 # ---- the run ---------------------------------------------------------------------------------------
-def start(guard: str) -> DevCluster:
+def start_cluster(guard: str) -> BenchCluster:
     """Starts a cluster and warms it up with every workload, so that one-time costs are not measured."""
-    cluster = DevCluster(scratch_dir(), {"HOLDFAST_GUARD": guard})
+    cluster = BenchCluster(make_scratch_dir(), {"HOLDFAST_GUARD": guard})
     try:
         cluster.start()
         fill = "--op put --size 4K --conns 8 --keys 500 --count 500 --create-bucket"
@@ -153,46 +153,46 @@ def start(guard: str) -> DevCluster:
         for work in WORK.values():
             work(cluster, 1.0)
     except BaseException:
-        stop(cluster)
+        stop_cluster(cluster)
         raise
     return cluster
 
 
-def stop(cluster: DevCluster) -> None:
+def stop_cluster(cluster: BenchCluster) -> None:
     cluster.stop()
     shutil.rmtree(cluster.folder, ignore_errors=True)
 
 
-def node_mib(cluster: DevCluster) -> float:
+def node_mib(cluster: BenchCluster) -> float:
     return statistics.mean(procfs.pss_bytes(pids) / MIB for pids in cluster.node_pids())
 
 
-def measure_pair(on: DevCluster, off: DevCluster, number: int, seconds: float) -> Pair:
-    found: dict[DevCluster, dict[str, Round]] = {on: {}, off: {}}
+def measure_pair(on: BenchCluster, off: BenchCluster, number: int, seconds: float) -> RoundPair:
+    found: dict[BenchCluster, dict[str, Round]] = {on: {}, off: {}}
     for name, work in WORK.items():
         for cluster in (on, off) if number % 2 == 0 else (off, on):
             found[cluster][name] = work(cluster, seconds)
-    return Pair(on=found[on], off=found[off], on_mib=node_mib(on), off_mib=node_mib(off))
+    return RoundPair(on=found[on], off=found[off], on_mib=node_mib(on), off_mib=node_mib(off))
 
 
-def run(starts: int, pairs: int, seconds: float, screen: Console) -> Iterator[Pair]:
+def measure_pairs(starts: int, pairs: int, seconds: float, screen: Console) -> Iterator[RoundPair]:
     """Yields each pair as it completes, so that an interrupted run still has results."""
     for number in range(starts):
-        clusters: dict[str, DevCluster] = {}
+        clusters: dict[str, BenchCluster] = {}
         try:
             for guard in ("on", "off") if number % 2 == 0 else ("off", "on"):
-                clusters[guard] = start(guard)
+                clusters[guard] = start_cluster(guard)
             for pair in range(number * pairs, (number + 1) * pairs):
                 yield measure_pair(clusters["on"], clusters["off"], pair, seconds)
                 screen.print(f"pair {pair + 1} of {starts * pairs}", style="dim")
         finally:
             for cluster in clusters.values():
-                stop(cluster)
+                stop_cluster(cluster)
 
 
 # ---- the result ------------------------------------------------------------------------------------
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Cost:
+class Overhead:
     """One measured overhead and its limit."""
 
     name: str
@@ -201,26 +201,28 @@ class Cost:
     cost: Estimate
 
 
-def costs(pairs: Sequence[Pair]) -> list[Cost]:
+def compute_overheads(pairs: Sequence[RoundPair]) -> list[Overhead]:
     """Returns the time and CPU overhead of each workload, their mean CPU overhead, and the memory overhead."""
     rows = []
     for name in WORK:
-        more = [percent_more(p.on[name].request_ms, p.off[name].request_ms) for p in pairs]
-        rows.append(Cost(name=f"{name}: time", unit="%", limit=2, cost=estimate(more)))
+        more = [overhead_percent(p.on[name].request_ms, p.off[name].request_ms) for p in pairs]
+        rows.append(Overhead(name=f"{name}: time", unit="%", limit=2, cost=estimate_median(more)))
     for name in WORK:
-        more = [percent_more(p.on[name].cpu_ms, p.off[name].cpu_ms) for p in pairs]
-        rows.append(Cost(name=f"{name}: CPU", unit="%", limit=1, cost=estimate(more)))
+        more = [overhead_percent(p.on[name].cpu_ms, p.off[name].cpu_ms) for p in pairs]
+        rows.append(Overhead(name=f"{name}: CPU", unit="%", limit=1, cost=estimate_median(more)))
     overall = [
-        percent_more(*(statistics.geometric_mean(r.cpu_ms for r in side.values()) for side in sides))
+        overhead_percent(*(statistics.geometric_mean(r.cpu_ms for r in side.values()) for side in sides))
         for sides in ((p.on, p.off) for p in pairs)
     ]  # fmt: skip
-    rows.append(Cost(name="all work: CPU", unit="%", limit=1, cost=estimate(overall)))
+    rows.append(Overhead(name="all work: CPU", unit="%", limit=1, cost=estimate_median(overall)))
     memory = [p.on_mib - p.off_mib for p in pairs]
-    rows.append(Cost(name="memory of a node", unit="MiB", limit=15, cost=estimate(memory)))
+    rows.append(
+        Overhead(name="memory of a node", unit="MiB", limit=15, cost=estimate_median(memory))
+    )
     return rows
 
 
-def table(rows: Sequence[Cost]) -> Table:
+def render_table(rows: Sequence[Overhead]) -> Table:
     out = Table(title="overhead of guards")
     for name in ("", "median", "95 % interval", "limit", ""):
         out.add_column(name, justify="right" if name else "left", no_wrap=True)
@@ -243,12 +245,12 @@ def main() -> int:
     )
     args = top.parse_args()
     screen = Console()
-    pairs: list[Pair] = []
+    pairs: list[RoundPair] = []
     with contextlib.suppress(KeyboardInterrupt):
-        pairs.extend(run(args.starts, args.pairs, args.seconds, screen))
+        pairs.extend(measure_pairs(args.starts, args.pairs, args.seconds, screen))
     if not pairs:
         return 1
-    rows = costs(pairs)
+    rows = compute_overheads(pairs)
     RESULTS.mkdir(exist_ok=True)
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     path = RESULTS / f"guard-{stamp}.json"
@@ -257,7 +259,7 @@ def main() -> int:
         "costs": [asdict(row) for row in rows], "pairs": [asdict(pair) for pair in pairs],
     }  # fmt: skip
     path.write_text(json.dumps(kept, indent=1))
-    screen.print(table(rows))
+    screen.print(render_table(rows))
     screen.print(f"results saved in {path}")
     return 0
 

@@ -27,9 +27,9 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from bench import procfs
-from bench.cluster import ClusterFailed, DevCluster, scratch_dir
-from bench.engine import MIB
-from bench.run import RESULTS, CaseFailed, endpoints, load, machine_name
+from bench.cluster import BenchCluster, ClusterFailed, make_scratch_dir
+from bench.http_engine import MIB
+from bench.run import RESULTS, CaseFailed, endpoint_options, machine_name, run_load
 from chaos.signer import Signer
 
 GIB = 1 << 30
@@ -47,7 +47,7 @@ class Responses:
     sent_bytes: Counter[int] = field(default_factory=Counter)  # by upload
 
 
-def upload_head(signer: Signer, host: str, number: int) -> bytes:
+def build_upload_head(signer: Signer, host: str, number: int) -> bytes:
     """Returns the request head of an upload that waits for 100 Continue."""
     target = signer.presign("PUT", host, f"/bench/large/{number}")
     return (
@@ -66,7 +66,7 @@ def probe_rejections(endpoints: list[str], keys: tuple[str, str], seconds: float
     while time.monotonic() < until:
         for endpoint in endpoints:
             where = urlsplit(endpoint)
-            head = upload_head(signer, where.netloc, 1_000_000)
+            head = build_upload_head(signer, where.netloc, 1_000_000)
             began = time.perf_counter()
             with socket.create_connection((where.hostname, where.port), timeout=30) as connection:
                 connection.sendall(head)
@@ -80,14 +80,14 @@ def probe_rejections(endpoints: list[str], keys: tuple[str, str], seconds: float
 class UploadClients:
     """The upload clients, which share one event loop. They wait for 100 Continue, as the AWS SDKs do."""
 
-    def __init__(self, cluster: DevCluster, responses: Responses) -> None:
+    def __init__(self, cluster: BenchCluster, responses: Responses) -> None:
         self._signer = Signer(cluster.access_key, cluster.secret_key)
         self._responses = responses
 
     async def upload(self, endpoint: str, number: int, chunk: bytes, pause_s: float) -> None:
         """Repeats a 1 GiB upload until it is cancelled."""
         where = urlsplit(endpoint)
-        head = upload_head(self._signer, where.netloc, number)
+        head = build_upload_head(self._signer, where.netloc, number)
         while True:
             reader, writer = await asyncio.open_connection(where.hostname, where.port)
             try:
@@ -124,7 +124,7 @@ class UploadClients:
             self._responses.other[name] += 1
 
 
-def node_mib(cluster: DevCluster) -> list[dict[str, int]]:
+def node_mib(cluster: BenchCluster) -> list[dict[str, int]]:
     """Returns the memory of each node with its drive processes, in total and by kind."""
     kinds = {"all": "", "heaps": "Anon", "buffers": "Shmem", "files": "File"}
     return [
@@ -133,7 +133,7 @@ def node_mib(cluster: DevCluster) -> list[dict[str, int]]:
     ]
 
 
-async def overload(cluster: DevCluster, args: argparse.Namespace) -> dict[str, Any]:
+async def run_overload(cluster: BenchCluster, args: argparse.Namespace) -> dict[str, Any]:
     responses = Responses()
     clients = UploadClients(cluster, responses)
     chosen = cluster.endpoints if args.node is None else [cluster.endpoints[args.node - 1]]
@@ -148,7 +148,9 @@ async def overload(cluster: DevCluster, args: argparse.Namespace) -> dict[str, A
         )
         for n, endpoint in enumerate(each)
     ]
-    small = asyncio.ensure_future(asyncio.to_thread(small_requests, cluster, chosen, args.seconds))
+    small = asyncio.ensure_future(
+        asyncio.to_thread(measure_small_requests, cluster, chosen, args.seconds)
+    )
     other = ProcessPoolExecutor(1, multiprocessing.get_context("spawn"))
     keys = (cluster.access_key, cluster.secret_key)
     one = other.submit(probe_rejections, chosen, keys, args.seconds)
@@ -168,7 +170,7 @@ async def overload(cluster: DevCluster, args: argparse.Namespace) -> dict[str, A
         "MiB/s": round(sum(moved) / args.seconds, 1),
         "rejections, uploaders": latency_summary(responses.refusals_s),
         "rejections, probe": latency_summary(await asyncio.wrap_future(one)),
-        **logged(cluster),
+        **summarize_logs(cluster),
         "other responses": dict(responses.other),
         "small requests": small.result(),
         "node MiB before": rest,
@@ -177,7 +179,7 @@ async def overload(cluster: DevCluster, args: argparse.Namespace) -> dict[str, A
     }
 
 
-def logged(cluster: DevCluster) -> dict[str, Any]:
+def summarize_logs(cluster: BenchCluster) -> dict[str, Any]:
     """Returns the rejection latencies and the unexpected errors in the nodes' logs."""
     refusals_s, unexpected = [], []
     for path in cluster.folder.glob("data/node*/log"):
@@ -191,11 +193,13 @@ def logged(cluster: DevCluster) -> dict[str, Any]:
     return {"rejections, node logs": latency_summary(refusals_s), "unexpected errors": unexpected}
 
 
-def small_requests(cluster: DevCluster, chosen: list[str], seconds: float) -> dict[str, Any]:
+def measure_small_requests(
+    cluster: BenchCluster, chosen: list[str], seconds: float
+) -> dict[str, Any]:
     """Returns the latency of two ordinary clients that run in a separate process."""
     argv = [part for endpoint in chosen for part in ("--endpoint", endpoint)]
     argv += ["--bucket", "bench", "--op", "mixed", "--keys", "100", "--conns", "2"]
-    found = load(cluster, [*argv, "--duration", str(seconds)])
+    found = run_load(cluster, [*argv, "--duration", str(seconds)])
     return {name: found[name] for name in ("ops", "errors", "p50_ms", "p99_ms", "max_ms")}
 
 
@@ -227,12 +231,12 @@ def main() -> int:
     top.add_argument("--seconds", type=float, default=40.0)
     top.add_argument("--memory", default="512MiB", help="HOLDFAST_MEMORY_LIMIT")
     args = top.parse_args()
-    cluster = DevCluster(scratch_dir(), {"HOLDFAST_MEMORY_LIMIT": args.memory})
+    cluster = BenchCluster(make_scratch_dir(), {"HOLDFAST_MEMORY_LIMIT": args.memory})
     try:
         cluster.start()
         first = "--bucket bench --create-bucket --op put --count 100 --strict"
-        load(cluster, [*endpoints(cluster, None), *first.split()])
-        found = asyncio.run(overload(cluster, args))
+        run_load(cluster, [*endpoint_options(cluster, None), *first.split()])
+        found = asyncio.run(run_overload(cluster, args))
     finally:
         cluster.stop()
         shutil.rmtree(cluster.folder, ignore_errors=True)

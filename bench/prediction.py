@@ -15,7 +15,7 @@ import random
 import statistics
 from dataclasses import dataclass, field
 
-from node.observe.failure_prediction import WINDOW_S, ConditionGroup
+from node.observe.failure_prediction import WINDOW_S, FailurePredictor
 
 DAY = int(86400 / WINDOW_S)  # in windows
 HOUR = DAY // 24
@@ -33,7 +33,7 @@ class Outcome:
 
 
 @dataclass(slots=True)
-class Drive:
+class DriveTrace:
     """Generates one drive's latency trace, one window at a time."""
 
     rng: random.Random
@@ -60,24 +60,24 @@ class Drive:
         return 2.0**doublings, errors
 
 
-def play(rng: random.Random, days: int, outcome: Outcome) -> None:
+def simulate_group(rng: random.Random, days: int, outcome: Outcome) -> None:
     """Simulates one group, whose last drive fails at the end, and adds the result to `outcome`."""
     end = days * DAY
-    drives = [Drive(rng, base=-8.0 + rng.uniform(-0.5, 0.5)) for _ in range(4)]
+    drives = [DriveTrace(rng, base=-8.0 + rng.uniform(-0.5, 0.5)) for _ in range(4)]
     doomed = drives[-1]
     doomed.dies = end
     if rng.random() < 0.75:
         doomed.onset = int(min(math.exp(rng.gauss(math.log(24), 0.8)), days * 12) * HOUR)
         doomed.worst = rng.uniform(1.5, 5)
-    group, alarmed, first = ConditionGroup(), [False] * 4, None
+    group, alarmed, first = FailurePredictor(), [False] * 4, None
     for now in range(end):
         load = 1.0 + math.sin(2 * math.pi * now / DAY) + rng.gauss(0, 0.3)
         for number, drive in enumerate(drives):
             seconds, errors = drive.latency(now, load)
-            member = group.member(str(number))
+            member = group.get_member(str(number))
             member.total, member.count = math.log2(seconds), 1
             if errors:
-                group.failed(str(number))
+                group.record_error(str(number))
         group.close_window()
         for number in range(4):
             failing = group.members[str(number)].failing
@@ -100,7 +100,7 @@ def play(rng: random.Random, days: int, outcome: Outcome) -> None:
 def evaluate(groups: int, days: int, seed: int = 1) -> Outcome:
     outcome = Outcome()
     for number in range(groups):
-        play(random.Random(f"{seed}/{number}"), days, outcome)
+        simulate_group(random.Random(f"{seed}/{number}"), days, outcome)
     return outcome
 
 

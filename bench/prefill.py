@@ -18,10 +18,10 @@ from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.drive_ops import UsageCounts
 from node.storage_engine.catalog import row_format
-from node.storage_engine.catalog.engine import Engine, rocksdb_options
+from node.storage_engine.catalog.rocksdb import RocksDatabase, rocksdb_options
 
 
-def fill(folder: Path, bucket: str, like: str, keys: Iterable[str]) -> None:
+def prefill_bucket(folder: Path, bucket: str, like: str, keys: Iterable[str]) -> None:
     """Copies the empty object `like` to all `keys`, on every drive below `folder`."""
     catalogs = [path.parent for path in sorted(folder.glob("**/catalog/CURRENT"))]
     original = _record(catalogs[0], bucket, like)
@@ -39,7 +39,7 @@ def fill(folder: Path, bucket: str, like: str, keys: Iterable[str]) -> None:
 
 
 def _record(catalog: Path, bucket: str, key: str) -> records.Record:
-    engine = Engine(str(catalog))
+    engine = RocksDatabase(str(catalog))
     row = row_format.REGISTER + records.catalog_key(bucket, key)
     value = engine.get(row)
     engine.close()
@@ -55,7 +55,7 @@ def _rows(
     fill_id = os.urandom(ep.ATTEMPT_BYTES - 6)
     numbers = itertools.count(1)
     for name in sorted(records.catalog_key(bucket, key) for key in keys):
-        epoch = ep.make(1, fill_id + next(numbers).to_bytes(6, "big"))
+        epoch = ep.make_epoch(1, fill_id + next(numbers).to_bytes(6, "big"))
         record = records.encode(records.replace(original, epoch=epoch))
         row = row_format.REGISTER + name
         entry = row_format.EntryRow(epoch, original.base, record, row_format.SHARD_NONE)
@@ -63,12 +63,12 @@ def _rows(
 
 
 def _ingest(catalog: Path, bucket: str, sorted_rows: str, count: int) -> None:
-    engine = Engine(str(catalog))
+    engine = RocksDatabase(str(catalog))
     engine._db.ingest_external_file([sorted_rows])
     usage_key = row_format.USAGE + bucket.encode()
     known = engine.get(usage_key)
     before = UsageCounts() if known is None else row_format.decode_usage(usage_key, known)
     after = records.replace(before, objects=before.objects + count)
     engine.write({usage_key: row_format.encode(usage_key, after)}, {})
-    engine.flush()
+    engine.sync_wal()
     engine.close()

@@ -31,7 +31,7 @@ def with_descendants(pids: list[int]) -> list[int]:
     return sorted(found)
 
 
-def children(pid: int) -> list[int]:
+def child_pids(pid: int) -> list[int]:
     """Returns the direct children of a process, lowest PID first."""
     found = []
     for entry in filter(str.isdigit, os.listdir("/proc")):
@@ -80,7 +80,7 @@ def _sum_of_field(pids: list[int], file: str, field: str) -> int:
     return total
 
 
-def switches(pids: list[int]) -> int:
+def context_switches(pids: list[int]) -> int:
     """Returns the total voluntary context switches of the processes' current threads."""
     total = 0
     for pid in pids:

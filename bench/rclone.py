@@ -14,7 +14,7 @@ from pathlib import Path
 from bench.cluster import ROOT, ClusterFailed, free_base_port
 
 
-def program() -> str | None:
+def find_rclone() -> str | None:
     """Returns the path of rclone, or None. scripts/test-setup.sh installs one."""
     return shutil.which("rclone") or shutil.which(ROOT / "var/tools/clients/bin/rclone")
 
@@ -39,7 +39,7 @@ class Rclone:
         serve = ["serve", "s3", "--config", "/dev/null", "--addr", self.address]
         keys = f"{self.access_key},{self.secret_key}"
         self.process = subprocess.Popen(
-            [str(program()), *serve, "--auth-key", keys, str(self.folder)],
+            [str(find_rclone()), *serve, "--auth-key", keys, str(self.folder)],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE,

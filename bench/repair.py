@@ -15,8 +15,8 @@ import sys
 import time
 from typing import Any
 
-from bench.cluster import ClusterFailed, DevCluster, scratch_dir
-from bench.run import CaseFailed, load
+from bench.cluster import BenchCluster, ClusterFailed, make_scratch_dir
+from bench.run import CaseFailed, run_load
 from node.cli.client import AdminClient, ClientConfig, RequestFailed, default_console_endpoint
 from node.config.options import Secret
 
@@ -27,7 +27,7 @@ SETTLE_S = 1.0
 class RepairBenchmark:
     """Runs load rounds on a cluster and pauses or resumes repair between them."""
 
-    def __init__(self, cluster: DevCluster, args: argparse.Namespace) -> None:
+    def __init__(self, cluster: BenchCluster, args: argparse.Namespace) -> None:
         self.cluster, self.args = cluster, args
         endpoint = cluster.endpoints[0]
         self.admin = AdminClient(
@@ -40,7 +40,7 @@ class RepairBenchmark:
             )
         )
 
-    def heal(self, *, paused: bool | None = None) -> dict[str, Any]:
+    def repair_status(self, *, paused: bool | None = None) -> dict[str, Any]:
         """Returns the repair status, after pausing or resuming repair if `paused` is given."""
         method, body = ("GET", None) if paused is None else ("POST", {"paused": paused})
         response: dict[str, Any] = self.admin.request(method, "/admin/v1/heal", body=body)
@@ -49,34 +49,34 @@ class RepairBenchmark:
     def put(self, prefix: str, count: int, nodes: slice) -> None:
         argv = [part for e in self.cluster.endpoints[nodes] for part in ("--endpoint", e)]
         argv += ["--bucket", "bench", "--create-bucket", "--prefix", prefix, "--op", "put"]
-        load(
+        run_load(
             self.cluster, [*argv, "--size", self.args.size, "--conns", "16", "--count", str(count)]
         )
 
-    def round(self, *, repairing: bool) -> dict[str, Any]:
+    def run_round(self, *, repairing: bool) -> dict[str, Any]:
         """Runs a light mixed load and returns its latencies and the objects repaired per second."""
-        before = self.heal(paused=not repairing)["repaired"]
+        before = self.repair_status(paused=not repairing)["repaired"]
         time.sleep(SETTLE_S)
         argv = [part for e in self.cluster.endpoints for part in ("--endpoint", e)]
         argv += ["--bucket", "bench", "--prefix", "hot/", "--op", "mixed", "--keys", "500"]
         argv += ["--size", "4K", "--conns", str(self.args.conns)]
-        figures = load(self.cluster, [*argv, "--duration", str(self.args.seconds)])
-        after = self.heal()
+        figures = run_load(self.cluster, [*argv, "--duration", str(self.args.seconds)])
+        after = self.repair_status()
         figures["repaired_per_s"] = (after["repaired"] - before) / (self.args.seconds + SETTLE_S)
         figures["queue"] = after["queue"]
         return figures
 
 
-def run(args: argparse.Namespace) -> list[tuple[dict[str, Any], dict[str, Any]]]:
+def run_rounds(args: argparse.Namespace) -> list[tuple[dict[str, Any], dict[str, Any]]]:
     """Returns pairs of rounds: without repair and with it."""
-    folder = scratch_dir()
-    cluster = DevCluster(folder, {"HOLDFAST_DURABILITY": "strict"})
+    folder = make_scratch_dir()
+    cluster = BenchCluster(folder, {"HOLDFAST_DURABILITY": "strict"})
     try:
         cluster.start()
         measured = RepairBenchmark(cluster, args)
         measured.put("hot/", 500, slice(0, 4))
         with cluster.frozen(OFFLINE_NODE):
-            measured.heal(paused=True)
+            measured.repair_status(paused=True)
             measured.put("missed/", args.objects, slice(0, 3))
         time.sleep(5)
         pairs = []
@@ -84,18 +84,18 @@ def run(args: argparse.Namespace) -> list[tuple[dict[str, Any], dict[str, Any]]]
             first = bool(
                 number % 2
             )  # alternate the order, so that caches and machine load favour neither
-            found = {on: measured.round(repairing=on) for on in (first, not first)}
+            found = {on: measured.run_round(repairing=on) for on in (first, not first)}
             pairs.append((found[False], found[True]))
-            print(line(*pairs[-1]), flush=True)
+            print(format_rounds(*pairs[-1]), flush=True)
         return pairs
     finally:
         cluster.stop()
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def line(off: dict[str, Any], on: dict[str, Any]) -> str:
+def format_rounds(off: dict[str, Any], on: dict[str, Any]) -> str:
     words = [
-        f"{name} {off[f'{name}_ms']:.1f} -> {on[f'{name}_ms']:.1f} ms ({ratio(off, on, name):.2f}x)"
+        f"{name} {off[f'{name}_ms']:.1f} -> {on[f'{name}_ms']:.1f} ms ({latency_ratio(off, on, name):.2f}x)"
         for name in ("p50", "p99")
     ]
     words.append(f"{off['ops_s']:.0f} -> {on['ops_s']:.0f} requests/s")
@@ -103,7 +103,7 @@ def line(off: dict[str, Any], on: dict[str, Any]) -> str:
     return ", ".join(words)
 
 
-def ratio(off: dict[str, Any], on: dict[str, Any], name: str) -> float:
+def latency_ratio(off: dict[str, Any], on: dict[str, Any], name: str) -> float:
     return float(on[f"{name}_ms"] / off[f"{name}_ms"])
 
 
@@ -117,11 +117,11 @@ def main() -> int:
     top.add_argument("--seconds", type=float, default=8.0)
     top.add_argument("--json", action="store_true")
     args = top.parse_args()
-    pairs = run(args)
+    pairs = run_rounds(args)
     if args.json:
         print(json.dumps(pairs))
     for name in ("p50", "p99"):
-        ratios = sorted(ratio(off, on, name) for off, on in pairs)
+        ratios = sorted(latency_ratio(off, on, name) for off, on in pairs)
         middle = statistics.median(ratios)
         print(f"{name} with repair: {middle:.2f}x (from {ratios[0]:.2f} to {ratios[-1]:.2f})")
     return 0

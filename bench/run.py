@@ -30,10 +30,10 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
-from bench import cores, deletes, prefill, procfs, rclone
+from bench import core_scaling, deletes, prefill, procfs, rclone
 from bench.cases import CASES, PER_MIB, Case
-from bench.cluster import ROOT, ClusterFailed, DevCluster, scratch_dir
-from bench.engine import MIB
+from bench.cluster import ROOT, BenchCluster, ClusterFailed, make_scratch_dir
+from bench.http_engine import MIB
 
 RESULTS = ROOT / "bench-results"
 CASE_TIMEOUT_S = 900.0
@@ -45,7 +45,7 @@ class CaseFailed(RuntimeError):
     """The load generator failed or reported errors."""
 
 
-def client(module: str, argv: list[str], env: dict[str, str]) -> Figures:
+def run_client(module: str, argv: list[str], env: dict[str, str]) -> Figures:
     """Runs a client module and returns its last output line as JSON."""
     done = subprocess.run(
         [sys.executable, "-m", module, *argv],
@@ -62,53 +62,55 @@ def client(module: str, argv: list[str], env: dict[str, str]) -> Figures:
     return figures
 
 
-def load(cluster: DevCluster | rclone.Rclone, argv: list[str]) -> Figures:
+def run_load(cluster: BenchCluster | rclone.Rclone, argv: list[str]) -> Figures:
     keys = {"AWS_ACCESS_KEY_ID": cluster.access_key, "AWS_SECRET_ACCESS_KEY": cluster.secret_key}
-    return client("bench.s3load", argv, keys)
+    return run_client("bench.s3load", argv, keys)
 
 
-def endpoints(cluster: DevCluster | rclone.Rclone, frozen_node: int | None) -> list[str]:
+def endpoint_options(cluster: BenchCluster | rclone.Rclone, frozen_node: int | None) -> list[str]:
     online = [e for n, e in enumerate(cluster.endpoints, 1) if n != frozen_node]
     return [part for e in online for part in ("--endpoint", e)]
 
 
-def measure(cluster: DevCluster, case: Case, round_number: int) -> Figures:
+def measure_case(cluster: BenchCluster, case: Case, round_number: int) -> Figures:
     """Runs one round of one case."""
     if case.kind == "memory":
-        return idle_memory(cluster)
+        return measure_idle(cluster)
     if case.kind == "load":
-        return transfer(cluster, case, round_number)
+        return measure_transfer(cluster, case, round_number)
     if case.kind == "multipart":
-        return multipart(cluster, f"{case.name}-{round_number}/")
+        return measure_multipart(cluster, f"{case.name}-{round_number}/")
     if case.kind == "delete-many":
-        return delete_many(cluster, case, round_number)
-    return listing(cluster, case, f"{case.name}-{round_number}/")
+        return measure_deletes(cluster, case, round_number)
+    return measure_listing(cluster, case, f"{case.name}-{round_number}/")
 
 
-def transfer(cluster: DevCluster | rclone.Rclone, case: Case, round_number: int) -> Figures:
+def measure_transfer(
+    cluster: BenchCluster | rclone.Rclone, case: Case, round_number: int
+) -> Figures:
     """Runs one round of a case that consists only of bench.s3load arguments."""
     pids = ["--server-pids", ",".join(map(str, cluster.pids()))]
-    common = [*endpoints(cluster, case.frozen_node), "--bucket", "bench"]
+    common = [*endpoint_options(cluster, case.frozen_node), "--bucket", "bench"]
     prefix = f"{case.name}-{round_number}/"
     argv = [*common, "--prefix", prefix, *case.load, *pids]
     with cluster.frozen(case.frozen_node):
-        figures = load(cluster, argv)
-    if isinstance(cluster, DevCluster):
+        figures = run_load(cluster, argv)
+    if isinstance(cluster, BenchCluster):
         nodes = cluster.node_pids()
-        roles = {pid: cores.role(pid) for node in nodes for pid in node}
-        figures |= cores.extrapolate(figures, nodes, roles)
+        roles = {pid: core_scaling.process_role(pid) for node in nodes for pid in node}
+        figures |= core_scaling.extrapolate(figures, nodes, roles)
     if case.clear:
-        count = max(figures["ops"], int(value_of(case.load, "--keys", "0")))
+        count = max(figures["ops"], int(option_value(case.load, "--keys", "0")))
         clear = ["--op", "delete", "--conns", "4", "--count", str(count)]
-        load(cluster, [*common, "--prefix", prefix, *clear])
+        run_load(cluster, [*common, "--prefix", prefix, *clear])
     return figures
 
 
-def value_of(argv: tuple[str, ...], name: str, default: str) -> str:
+def option_value(argv: tuple[str, ...], name: str, default: str) -> str:
     return argv[argv.index(name) + 1] if name in argv else default
 
 
-def idle_memory(cluster: DevCluster) -> Figures:
+def measure_idle(cluster: BenchCluster) -> Figures:
     time.sleep(3)
     nodes = [procfs.pss_bytes(pids) / MIB for pids in cluster.node_pids()]
     before = procfs.cpu_ticks(cluster.pids())
@@ -122,12 +124,12 @@ def idle_memory(cluster: DevCluster) -> Figures:
     }
 
 
-def delete_many(cluster: DevCluster, case: Case, round_number: int) -> Figures:
+def measure_deletes(cluster: BenchCluster, case: Case, round_number: int) -> Figures:
     """Measures deletion per key: with DeleteObjects, or with one request per key if the case has a `load`."""
     bucket = f"bench-{case.name}-{round_number}"
-    deletes.create(cluster, bucket, versioned=case.name.endswith("versioned"))
+    deletes.create_bucket(cluster, bucket, versioned=case.name.endswith("versioned"))
     keys = [
-        *endpoints(cluster, None),
+        *endpoint_options(cluster, None),
         "--bucket",
         bucket,
         "--prefix",
@@ -135,46 +137,46 @@ def delete_many(cluster: DevCluster, case: Case, round_number: int) -> Figures:
         "--count",
         str(deletes.KEYS),
     ]
-    made = load(cluster, [*keys, "--op", "put", "--size", "4K", "--conns", "16"])
+    made = run_load(cluster, [*keys, "--op", "put", "--size", "4K", "--conns", "16"])
     if made["errors"]:
         raise CaseFailed(f"setup failed: {made['error_kinds']}")
     if case.load:
         pids = ",".join(map(str, cluster.pids()))
-        return load(cluster, [*keys, *case.load, "--server-pids", pids])
-    return deletes.measure(cluster, bucket)
+        return run_load(cluster, [*keys, *case.load, "--server-pids", pids])
+    return deletes.measure_bulk_delete(cluster, bucket)
 
 
-def listing(cluster: DevCluster, case: Case, prefix: str) -> Figures:
+def measure_listing(cluster: BenchCluster, case: Case, prefix: str) -> Figures:
     """Fills a prefix, then measures three complete listings of it."""
-    common = [*endpoints(cluster, None), "--bucket", "bench", "--prefix", prefix]
-    made = load(cluster, [*common, "--op", "put", "--size", "0", "--count", "1"])
+    common = [*endpoint_options(cluster, None), "--bucket", "bench", "--prefix", prefix]
+    made = run_load(cluster, [*common, "--op", "put", "--size", "0", "--count", "1"])
     if made["errors"]:
         raise CaseFailed(f"setup failed: {made['error_kinds']}")
-    count = int(value_of(case.load, "--keys", "0"))
+    count = int(option_value(case.load, "--keys", "0"))
     names = [f"{prefix}{number:08d}" for number in range(1, count)]
     if "--delimiter" in case.load:
         names = [f"{name[:-3]}/{name[-3:]}" for name in names]  # 1,000 keys per folder
     cluster.stop()
-    prefill.fill(cluster.folder, "bench", f"{prefix}{0:08d}", names)
+    prefill.prefill_bucket(cluster.folder, "bench", f"{prefix}{0:08d}", names)
     cluster.start()
     pids = ["--server-pids", ",".join(map(str, cluster.pids()))]
-    figures = load(cluster, [*common, *case.load, "--op", "list", "--count", "3", *pids])
+    figures = run_load(cluster, [*common, *case.load, "--op", "list", "--count", "3", *pids])
     figures["server_cpu_ms_per_1000_keys"] = round(
         figures["server_cpu_s"] * 1e6 / max(1, figures["keys_listed"]), 3
     )
     return figures
 
 
-def multipart(cluster: DevCluster, prefix: str) -> Figures:
+def measure_multipart(cluster: BenchCluster, prefix: str) -> Figures:
     """Measures a 1 GiB upload in 16 MiB parts over two connections, then verifies the object."""
     keys = {"AWS_ACCESS_KEY_ID": cluster.access_key, "AWS_SECRET_ACCESS_KEY": cluster.secret_key}
     address = cluster.endpoints[0].removeprefix("http://")
     argv = ["--endpoint", address, "--bucket", "bench", "--key", f"{prefix}big"]
     argv += ["--size-mb", "1024", "--part-mb", "16"]
     before = procfs.cpu_ticks(cluster.pids())
-    put = client("chaos.upload", ["put", *argv], keys)
+    put = run_client("chaos.upload", ["put", *argv], keys)
     user, system = procfs.cpu_between(before, procfs.cpu_ticks(cluster.pids()))
-    back = client("chaos.upload", ["verify", *argv], keys)
+    back = run_client("chaos.upload", ["verify", *argv], keys)
     failed = put["failure"] or back["failure"] or back["wrong_mib"]
     return {
         "mib_s": put["mib_s"],
@@ -199,7 +201,7 @@ def machine_name() -> str:
     return f"{platform.node()}, {os.cpu_count()} x {model}"
 
 
-def last_results(name: str) -> dict[str, Figures]:
+def load_last_results(name: str) -> dict[str, Figures]:
     """Returns this machine's most recent saved result for each case, from runs with default settings."""
     found: dict[str, Figures] = {}
     for path in sorted(RESULTS.glob("bench-*.json")):
@@ -221,7 +223,7 @@ def median_figures(rounds: list[Figures]) -> Figures:
     return out
 
 
-def table(rows: list[dict[str, Any]], last: dict[str, Figures]) -> Table:
+def render_table(rows: list[dict[str, Any]], last: dict[str, Figures]) -> Table:
     out = Table(title="server CPU is the sum over all processes of the cluster")
     columns = "case variant CPU/op CPU/MiB switches ops/s MiB/s p50 p99 max PSS/node /rclone target change errors"
     for name in columns.split():
@@ -242,15 +244,17 @@ def table(rows: list[dict[str, Any]], last: dict[str, Figures]) -> Table:
         out.add_row(
             case,
             row["variant"],
-            text(figures, "server_cpu_ms_per_op", " ms", 3),
-            text(figures, "server_cpu_ms_per_mib", " ms", 2) if row["metric"] == PER_MIB else "",
-            text(figures, row["metric"].replace("cpu_ms", "switches"), "", 1),
-            text(figures, "ops_s", "", 0),
-            text(figures, "mib_s", "", 0),
-            text(figures, "p50_ms", " ms", 2),
-            text(figures, "p99_ms", " ms", 2),
-            text(figures, "max_ms", " ms", 1),
-            text(figures, "node_pss_mib", " MiB", 0),
+            format_figure(figures, "server_cpu_ms_per_op", " ms", 3),
+            format_figure(figures, "server_cpu_ms_per_mib", " ms", 2)
+            if row["metric"] == PER_MIB
+            else "",
+            format_figure(figures, row["metric"].replace("cpu_ms", "switches"), "", 1),
+            format_figure(figures, "ops_s", "", 0),
+            format_figure(figures, "mib_s", "", 0),
+            format_figure(figures, "p50_ms", " ms", 2),
+            format_figure(figures, "p99_ms", " ms", 2),
+            format_figure(figures, "max_ms", " ms", 1),
+            format_figure(figures, "node_pss_mib", " MiB", 0),
             "" if ratio is None else f"{ratio:.2f}",
             f"[red]{aim} missed[/red]" if missed else f"[green]{aim}[/green]" if aim else "",
             change,
@@ -259,12 +263,12 @@ def table(rows: list[dict[str, Any]], last: dict[str, Figures]) -> Table:
     return out
 
 
-def text(figures: Figures, key: str, unit: str, digits: int) -> str:
+def format_figure(figures: Figures, key: str, unit: str, digits: int) -> str:
     value = figures.get(key)
     return "" if value is None else f"{value:.{digits}f}{unit}"
 
 
-def save(name: str, args: argparse.Namespace, rows: list[dict[str, Any]]) -> Path:
+def save_results(name: str, args: argparse.Namespace, rows: list[dict[str, Any]]) -> Path:
     RESULTS.mkdir(exist_ok=True)
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     path = RESULTS / f"bench-{stamp}.json"
@@ -278,7 +282,9 @@ def save(name: str, args: argparse.Namespace, rows: list[dict[str, Any]]) -> Pat
 # -- the run
 
 
-def variants(args: argparse.Namespace, workers: tuple[int, ...]) -> dict[str, dict[str, str]]:
+def variant_settings(
+    args: argparse.Namespace, workers: tuple[int, ...]
+) -> dict[str, dict[str, str]]:
     """Returns the settings of each cluster to compare, by variant name."""
     base = dict(pair.split("=", 1) for pair in args.env)
     if workers:
@@ -303,11 +309,11 @@ def run_group(
     """Runs cases that need the same kind of cluster, with one cluster per variant and interleaved rounds."""
     durability = cases[0].durability
     rows: list[dict[str, Any]] = []
-    clusters: dict[str, DevCluster] = {}
+    clusters: dict[str, BenchCluster] = {}
     baseline: rclone.Rclone | None = None
     try:
-        for number, (name, settings) in enumerate(variants(args, cases[0].workers).items()):
-            made = DevCluster(
+        for number, (name, settings) in enumerate(variant_settings(args, cases[0].workers).items()):
+            made = BenchCluster(
                 folder / f"{durability}{number}",
                 {"HOLDFAST_DURABILITY": durability, **settings},
                 cases[0].nodes,
@@ -317,8 +323,8 @@ def run_group(
             took = made.start()
             screen.print(f"cluster {durability} {name} ready after {took:.1f} s in {made.folder}")
             create = "--bucket bench --create-bucket --op list --count 1 --strict"
-            load(made, ["--endpoint", made.endpoints[0], *create.split()])
-        if rclone.program() and any(case.baseline for case in cases):
+            run_load(made, ["--endpoint", made.endpoints[0], *create.split()])
+        if rclone.find_rclone() and any(case.baseline for case in cases):
             baseline = rclone.Rclone(folder / "rclone")
             baseline.start()
         elif any(case.baseline for case in cases):
@@ -333,9 +339,9 @@ def run_group(
                     screen.print(f"{case.name} {name} round {round_number + 1}", style="dim")
                     try:
                         if name != RCLONE:
-                            rounds[name].append(measure(clusters[name], case, round_number))
+                            rounds[name].append(measure_case(clusters[name], case, round_number))
                         elif baseline is not None:
-                            rounds[name].append(transfer(baseline, case, round_number))
+                            rounds[name].append(measure_transfer(baseline, case, round_number))
                     except (CaseFailed, subprocess.TimeoutExpired) as error:
                         screen.print(f"{case.name}: {error}", style="red")
             for name, found in rounds.items():
@@ -356,7 +362,7 @@ def run_group(
     return rows
 
 
-def parser() -> argparse.ArgumentParser:
+def build_parser() -> argparse.ArgumentParser:
     top = argparse.ArgumentParser(prog="python -m bench.run", description=__doc__)
     top.formatter_class = argparse.RawDescriptionHelpFormatter
     names = [case.name for case in CASES]
@@ -382,11 +388,11 @@ def parser() -> argparse.ArgumentParser:
 
 
 def main(argv: list[str] | None = None) -> int:
-    args = parser().parse_args(argv)
+    args = build_parser().parse_args(argv)
     screen = Console(width=max(170, Console().width))
     cases = [c for c in CASES if (c.name in args.case if args.case else args.full or not c.full)]
     name = machine_name()
-    last = last_results(name)
+    last = load_last_results(name)
     rows: list[dict[str, Any]] = []
     alike: dict[tuple[str, int, tuple[int, ...], bool], list[Case]] = {}
     for case in sorted(cases, key=lambda case: case.durability):  # relaxed ones first
@@ -395,13 +401,15 @@ def main(argv: list[str] | None = None) -> int:
         )
     for (durability, nodes, _, on_disk), chosen in alike.items():
         folder = (
-            args.dir / f"bench-{durability}-{nodes}" if args.dir else scratch_dir(on_disk=on_disk)
+            args.dir / f"bench-{durability}-{nodes}"
+            if args.dir
+            else make_scratch_dir(on_disk=on_disk)
         )
         rows += run_group(chosen, args, folder, screen)
     screen.print(f"machine: {name}")
-    screen.print(table(rows, last))
-    screen.print(cores.table(rows))
-    screen.print(f"results saved in {save(name, args, rows)}")
+    screen.print(render_table(rows, last))
+    screen.print(core_scaling.render_table(rows))
+    screen.print(f"results saved in {save_results(name, args, rows)}")
     return 0 if rows else 1
 
 

@@ -12,56 +12,56 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from chaos.cluster_probe import CLOSED, ClusterProbe, parse_metric_samples, wait_for
 from chaos.environments import ROOT, ClusterEnvironment, root_s3_client
 from chaos.http_client import TransportError
 from chaos.lab import LabError
-from chaos.ledger import value
-from chaos.observer import CLOSED, Observer, parse_metric_samples, wait_for
+from chaos.ledger import expected_body
 
 START_S = 90.0  # allows for a busy machine
 REPAIR_S = 180.0
 BUCKET = "ledger"
 
 
-class Cluster:
+class ClusterHarness:
     """A cluster under test, with its health checks and the client programs that write and verify data."""
 
     def __init__(self, world: ClusterEnvironment, tmp: Path) -> None:
-        self.world, self.observer, self.tmp = world, Observer(world), tmp
+        self.world, self.observer, self.tmp = world, ClusterProbe(world), tmp
         self.missing_since: dict[int, float] = {}
 
     def powered_nodes(self) -> list[int]:
-        return [n for n in self.world.nodes if self.world.powered(n)]
+        return [n for n in self.world.nodes if self.world.is_powered(n)]
 
-    def endpoints(self, nodes: list[int]) -> str:
-        return ",".join("{}:{}".format(*self.world.s3(n)) for n in nodes)
+    def format_endpoints(self, nodes: list[int]) -> str:
+        return ",".join("{}:{}".format(*self.world.s3_address(n)) for n in nodes)
 
-    def program(self, module: str, *argv: str) -> subprocess.Popen[str]:
+    def start_client(self, module: str, *argv: str) -> subprocess.Popen[str]:
         """Starts `python -m chaos.<module>` on the clients' network."""
-        return self.world.client(
+        return self.world.start_client(
             [sys.executable, "-P", "-m", f"chaos.{module}", *argv],
             cwd=ROOT,
-            env=self.world.credentials.environment(),
+            env=self.world.credentials.to_environment(),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
         )
 
-    def ledger(self, command: str, nodes: list[int], journal: str, *argv: str) -> Any:
+    def run_ledger(self, command: str, nodes: list[int], journal: str, *argv: str) -> Any:
         return wait_for_client_result(self.start_ledger(command, nodes, journal, *argv))
 
     def start_ledger(
         self, command: str, nodes: list[int], journal: str, *argv: str
     ) -> subprocess.Popen[str]:
-        common = ["--endpoints", self.endpoints(nodes), "--journal", str(self.tmp / journal)]
-        return self.program("ledger", command, *common, "--prefix", f"{journal}/", *argv)
+        common = ["--endpoints", self.format_endpoints(nodes), "--journal", str(self.tmp / journal)]
+        return self.start_client("ledger", command, *common, "--prefix", f"{journal}/", *argv)
 
     def wait_for_writes(self, nodes: list[int], writes: int = 50) -> None:
         """Waits until `nodes` have acknowledged `writes` more writes."""
 
         def written() -> float:
             counts = (
-                parse_metric_samples(self.observer.metrics(node), "holdfast_requests_total")
+                parse_metric_samples(self.observer.fetch_metrics(node), "holdfast_requests_total")
                 for node in nodes
             )
             good = {"operation": "PutObject", "status": "200"}
@@ -70,82 +70,83 @@ class Cluster:
         wanted = written() + writes
         wait_for(f"{writes} more writes", lambda: written() >= wanted, START_S, 0.3)
 
-    def verify(self, nodes: list[int], journal: str) -> None:
+    def verify_journal(self, nodes: list[int], journal: str) -> None:
         """Asserts that every acknowledged write in the journal reads back unchanged through `nodes`."""
-        back = self.ledger("verify", nodes, journal, "--conns", "6", "--timeout", "30")
-        assert back["keys"] > 0
-        assert back["wrong"] == [] and back["failures"] == [], back
+        result = self.run_ledger("verify", nodes, journal, "--conns", "6", "--timeout", "30")
+        assert result["keys"] > 0
+        assert result["wrong"] == [] and result["failures"] == [], result
 
-    def put(self, node: int, key: str, version: int, size: int = 4096) -> int:
+    def put_object(self, node: int, key: str, version: int, size: int = 4096) -> int:
         """Writes one value and returns the HTTP status, or 0 if there was no response."""
         with root_s3_client(self.world, node) as s3:
             try:
                 path = f"/{BUCKET}/{key}"
-                return s3.call("PUT", path, body=value(key, version, size)).status
+                return s3.request("PUT", path, body=expected_body(key, version, size)).status
             except TransportError:
                 return 0
 
-    def get(self, node: int, key: str, timeout_s: float = 15.0) -> tuple[int, bytes]:
+    def get_object(self, node: int, key: str, timeout_s: float = 15.0) -> tuple[int, bytes]:
         with root_s3_client(self.world, node, timeout_s) as s3:
             try:
-                response = s3.call("GET", f"/{BUCKET}/{key}")
+                response = s3.request("GET", f"/{BUCKET}/{key}")
             except TransportError as error:
                 return 0, str(error).encode()
             return response.status, response.body
 
-    def ready(self) -> bool:
+    def is_ready(self) -> bool:
         now = time.monotonic()
-        missing = [n for n in self.powered_nodes() if not self.world.running(n)]
+        missing = [n for n in self.powered_nodes() if not self.world.is_running(n)]
         self.missing_since = {n: self.missing_since.get(n, now) for n in missing}
         for node, since in self.missing_since.items():
             if now - since > 5.0:  # a process that was just started may not be visible yet
                 output = self.world.log_path(node).read_text(errors="replace")[-3000:]
                 raise LabError(f"the server of node {node} exited; its log ends with:\n{output}")
-        return all(self.observer.healthy(n) for n in self.world.nodes)
+        return all(self.observer.is_healthy(n) for n in self.world.nodes)
 
     def locks_are_redundant(self) -> bool:
         """Returns whether all lock servers are in service. A restarted node accepts writes a few seconds earlier."""
         try:
             output = [
-                self.observer.s3_get(n, "/health/cluster?maintenance=true")
+                self.observer.get_from_s3_port(n, "/health/cluster?maintenance=true")
                 for n in self.powered_nodes()
             ]
         except TransportError:
             return False
         return not any(b"lock servers are missing" in response.body for response in output)
 
-    def repaired(self) -> bool:
+    def is_repair_queue_empty(self) -> bool:
         depths = [
-            self.observer.gauge(n, "holdfast_repair_queue_depth") for n in self.powered_nodes()
+            self.observer.fetch_gauge(n, "holdfast_repair_queue_depth")
+            for n in self.powered_nodes()
         ]
         return all(depth == 0 for depth in depths)
 
-    def repair_finished(self) -> bool:
+    def is_repair_finished(self) -> bool:
         """Returns whether no shard is missing. Repair queues may hold finished items for a few more seconds."""
         try:
-            return self.repaired() or self.fully_redundant()
+            return self.is_repair_queue_empty() or self.is_fully_redundant()
         except OSError:  # no response, or an unexpected one
             return False
 
-    def breakers_everywhere(self, peer: int, state: int) -> bool:
+    def all_breakers_in_state(self, peer: int, state: int) -> bool:
         others = [n for n in self.powered_nodes() if n != peer]
-        return all(self.observer.all_breakers(n, peer, state) for n in others)
+        return all(self.observer.all_breakers_in_state(n, peer, state) for n in others)
 
     def wait_until_healthy(self) -> None:
         """Powers on every node and waits until all accept writes, all breakers are closed and repair has finished."""
         for node in self.world.nodes:
-            if not self.world.powered(node):
+            if not self.world.is_powered(node):
                 self.world.poweron(node)
-        wait_for("all nodes accept writes", self.ready, START_S)
+        wait_for("all nodes accept writes", self.is_ready, START_S)
         wait_for("all lock servers are in service", self.locks_are_redundant, START_S)
         for peer in self.world.nodes:
-            closed = partial(self.breakers_everywhere, peer, CLOSED)
+            closed = partial(self.all_breakers_in_state, peer, CLOSED)
             wait_for(f"breakers of node {peer} are closed", closed, 30)
-        wait_for("repair has finished", self.repair_finished, REPAIR_S, step_s=0.5)
+        wait_for("repair has finished", self.is_repair_finished, REPAIR_S, step_s=0.5)
 
-    def fully_redundant(self) -> bool:
+    def is_fully_redundant(self) -> bool:
         """Runs a redundancy scan and returns whether every object has a shard on every drive of its set."""
-        count = self.observer.census(self.powered_nodes()[0])
+        count = self.observer.run_redundancy_scan(self.powered_nodes()[0])
         return bool(count["complete"] and count["whole"]) and count["objects"] > 0
 
 

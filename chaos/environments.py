@@ -21,9 +21,9 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from chaos.http_client import Credentials, S3Client
-from chaos.lab import Lab, LabError, missing_requirement, wait_until
-from chaos.lab.system import signal_pids, start_time
-from chaos.proxy import Proxy
+from chaos.lab import Lab, LabError, find_missing_requirement, wait_until
+from chaos.lab.linux_helpers import process_start_time, signal_pids
+from chaos.proxy import FaultProxy
 
 ROOT = Path(__file__).resolve().parents[1]  # contains the `chaos` and `node` packages
 SERVE = [sys.executable, "-P", "-m", "node.cli", "serve"]
@@ -49,35 +49,35 @@ class ClusterEnvironment(Protocol):
     nodes: Sequence[int] = NODES
     credentials: Credentials = ROOT_USER
 
-    def up(self) -> None: ...
-    def down(self) -> None: ...
-    def s3(self, node: int) -> tuple[str, int]: ...
-    def console(self, node: int) -> tuple[str, int]: ...
-    def drive(self, node: int, drive: int) -> Path: ...
+    def set_up(self) -> None: ...
+    def tear_down(self) -> None: ...
+    def s3_address(self, node: int) -> tuple[str, int]: ...
+    def console_address(self, node: int) -> tuple[str, int]: ...
+    def drive_path(self, node: int, drive: int) -> Path: ...
     def log_path(self, node: int) -> Path: ...
-    def powered(self, node: int) -> bool: ...
+    def is_powered(self, node: int) -> bool: ...
     def poweron(self, node: int) -> None: ...
 
     def poweroff(self, *nodes: int) -> float:
         """Cuts the power of all `nodes` together and returns the monotonic time of the cut."""
 
-    def peer(self, node: int) -> str:
+    def peer_name(self, node: int) -> str:
         """Returns the node's name in HOLDFAST_VOLUMES and in metrics."""
 
     def pids(self, node: int) -> list[int]:
         """Returns all processes of the node, including its drive processes."""
 
-    def running(self, node: int) -> bool:
+    def is_running(self, node: int) -> bool:
         return bool(self.pids(node))
 
-    def signal(self, node: int, number: int) -> None:
+    def send_signal(self, node: int, number: int) -> None:
         signal_pids(self.pids(node), number)
 
-    def network(self) -> contextlib.AbstractContextManager[None]:
+    def client_network(self) -> contextlib.AbstractContextManager[None]:
         """Returns the context in which a client must create its sockets."""
         return contextlib.nullcontext()
 
-    def client(self, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
+    def start_client(self, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
         """Starts a program on the clients' network."""
         return subprocess.Popen(argv, **kwargs)
 
@@ -95,7 +95,7 @@ class LabEnvironment(ClusterEnvironment):
     ) -> None:
         """`sites` maps each node to its site name, for a cluster with several sites."""
         self.lab = Lab(SERVE, drive_mb=DRIVE_MB, name=name, cwd=str(ROOT))
-        path = self.lab.drives.path
+        path = self.lab.drives.mount_point
         at = {node: f"{site}=" for node, site in (sites or {}).items()}
         volumes = [f"{at.get(n, '')}node{n}:{PEER_PORT}{path(n, d)}" for n in NODES for d in DRIVES]
         self.lab.context.state.env = {
@@ -108,26 +108,26 @@ class LabEnvironment(ClusterEnvironment):
             **(extra_env or {}),
         }
 
-    def up(self) -> None:
+    def set_up(self) -> None:
         self.lab.up()
 
-    def down(self) -> None:
+    def tear_down(self) -> None:
         self.lab.down()
 
-    def network(self) -> contextlib.AbstractContextManager[None]:
-        return self.lab.netns("client")
+    def client_network(self) -> contextlib.AbstractContextManager[None]:
+        return self.lab.enter_netns("client")
 
-    def s3(self, node: int) -> tuple[str, int]:
+    def s3_address(self, node: int) -> tuple[str, int]:
         return self.lab.ip(node), S3_PORT
 
-    def console(self, node: int) -> tuple[str, int]:
+    def console_address(self, node: int) -> tuple[str, int]:
         return self.lab.ip(node), CONSOLE_PORT
 
-    def peer(self, node: int) -> str:
+    def peer_name(self, node: int) -> str:
         return f"node{node}:{PEER_PORT}"
 
-    def powered(self, node: int) -> bool:
-        return self.lab.context.powered(node)
+    def is_powered(self, node: int) -> bool:
+        return self.lab.context.is_powered(node)
 
     def poweroff(self, *nodes: int) -> float:
         return self.lab.poweroff(*nodes)
@@ -135,20 +135,20 @@ class LabEnvironment(ClusterEnvironment):
     def poweron(self, node: int) -> None:
         self.lab.poweron(node)
 
-    def client(self, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
+    def start_client(self, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
         return self.lab.popen("client", argv, **kwargs)
 
     def pids(self, node: int) -> list[int]:
         return self.lab.pids(node)
 
-    def drive(self, node: int, drive: int) -> Path:
-        return self.lab.drives.path(node, drive)
+    def drive_path(self, node: int, drive: int) -> Path:
+        return self.lab.drives.mount_point(node, drive)
 
     def log_path(self, node: int) -> Path:
         return self.lab.log_path(node)
 
 
-def process_tree(pid: int) -> list[int]:
+def list_process_tree(pid: int) -> list[int]:
     parents: dict[int, list[int]] = {}
     for entry in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError):
@@ -180,7 +180,7 @@ def find_worker_processes(pids: list[int]) -> list[int]:
     return found
 
 
-def tcp_ports(pids: list[int]) -> set[int]:
+def list_tcp_ports(pids: list[int]) -> set[int]:
     inodes = set()
     for pid in pids:
         with contextlib.suppress(OSError):
@@ -202,7 +202,7 @@ def tcp_ports(pids: list[int]) -> set[int]:
 _PORTS = itertools.count(12_000 + os.getpid() % 800 * 10)
 
 
-def free_port() -> int:
+def find_free_port() -> int:
     """Returns a free port below the ephemeral range, so that no outgoing connection takes it."""
     for port in itertools.islice(_PORTS, 1000):
         with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
@@ -223,43 +223,44 @@ class LoopbackEnvironment(ClusterEnvironment):
     ) -> None:
         self.dir = Path(tempfile.mkdtemp(prefix="holdfast-loopback-"))
         self.command, self.extra_env = command or SERVE, extra_env or {}
-        self.proxy = Proxy()
+        self.proxy = FaultProxy()
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.clients: list[subprocess.Popen[Any]] = []
-        self.real: dict[int, dict[int, int]] = {}
-        self.front: dict[int, dict[int, int]] = {}
+        self.node_ports: dict[int, dict[int, int]] = {}
+        self.proxy_ports: dict[int, dict[int, int]] = {}
         for node in NODES:
-            ports = {port: free_port() for port in (S3_PORT, CONSOLE_PORT, PEER_PORT)}
-            self.real[node] = ports
-            self.front[node] = {
-                port: self.proxy.route(node, ("127.0.0.1", real)) for port, real in ports.items()
+            ports = {port: find_free_port() for port in (S3_PORT, CONSOLE_PORT, PEER_PORT)}
+            self.node_ports[node] = ports
+            self.proxy_ports[node] = {
+                port: self.proxy.add_route(node, ("127.0.0.1", real))
+                for port, real in ports.items()
             }
             for drive in DRIVES:
-                self.drive(node, drive).mkdir(parents=True)
+                self.drive_path(node, drive).mkdir(parents=True)
 
-    def drive(self, node: int, drive: int) -> Path:
+    def drive_path(self, node: int, drive: int) -> Path:
         return self.dir / f"node{node}" / f"disk{drive}"
 
-    def s3(self, node: int) -> tuple[str, int]:
-        return "127.0.0.1", self.front[node][S3_PORT]
+    def s3_address(self, node: int) -> tuple[str, int]:
+        return "127.0.0.1", self.proxy_ports[node][S3_PORT]
 
-    def console(self, node: int) -> tuple[str, int]:
-        return "127.0.0.1", self.front[node][CONSOLE_PORT]
+    def console_address(self, node: int) -> tuple[str, int]:
+        return "127.0.0.1", self.proxy_ports[node][CONSOLE_PORT]
 
-    def peer(self, node: int) -> str:
-        return f"127.0.0.1:{self.front[node][PEER_PORT]}"
+    def peer_name(self, node: int) -> str:
+        return f"127.0.0.1:{self.proxy_ports[node][PEER_PORT]}"
 
-    def running(self, node: int) -> bool:
+    def is_running(self, node: int) -> bool:
         return node in self.processes and self.processes[node].poll() is None
 
     def log_path(self, node: int) -> Path:
         return self.dir / f"node{node}.log"
 
-    def up(self) -> None:
+    def set_up(self) -> None:
         for node in NODES:
-            self._start(node)
+            self._start_node(node)
 
-    def down(self) -> None:
+    def tear_down(self) -> None:
         for node in list(self.processes):
             self.kill(node)
         for client in self.clients:
@@ -269,15 +270,15 @@ class LoopbackEnvironment(ClusterEnvironment):
         self.proxy.close()
         shutil.rmtree(self.dir, ignore_errors=True)
 
-    def _start(self, node: int) -> None:
-        volumes = [f"{self.peer(n)}{self.drive(n, d)}" for n in NODES for d in DRIVES]
-        listen = {port: f"127.0.0.1:{real}" for port, real in self.real[node].items()}
+    def _start_node(self, node: int) -> None:
+        volumes = [f"{self.peer_name(n)}{self.drive_path(n, d)}" for n in NODES for d in DRIVES]
+        listen = {port: f"127.0.0.1:{real}" for port, real in self.node_ports[node].items()}
         inherited = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
         env = {
             **inherited,
             **SETTINGS,
             "HOLDFAST_VOLUMES": " ".join(volumes),
-            "HOLDFAST_NODE": self.peer(node),
+            "HOLDFAST_NODE": self.peer_name(node),
             "HOLDFAST_S3_LISTEN": listen[S3_PORT],
             "HOLDFAST_CONSOLE_LISTEN": listen[CONSOLE_PORT],
             "HOLDFAST_PEER_LISTEN": listen[PEER_PORT],
@@ -294,19 +295,19 @@ class LoopbackEnvironment(ClusterEnvironment):
                 start_new_session=True,
             )
 
-    def powered(self, node: int) -> bool:
+    def is_powered(self, node: int) -> bool:
         return node in self.processes
 
     def pids(self, node: int) -> list[int]:
-        return process_tree(self.processes[node].pid) if node in self.processes else []
+        return list_process_tree(self.processes[node].pid) if node in self.processes else []
 
     def poweroff(self, *nodes: int) -> float:
         if off := [node for node in nodes if node not in self.processes]:
             raise LabError(f"nodes {off} are powered off")
         for node in nodes:  # so that they send nothing while their sockets are listed
-            self.signal(node, signal.SIGSTOP)
+            self.send_signal(node, signal.SIGSTOP)
         for node in nodes:
-            self.proxy.cut(node, tcp_ports(self.pids(node)))
+            self.proxy.freeze_node(node, list_tcp_ports(self.pids(node)))
         cut = time.monotonic()
         for node in nodes:
             self.kill(node)
@@ -315,18 +316,18 @@ class LoopbackEnvironment(ClusterEnvironment):
     def kill(self, node: int) -> None:
         """Kills a node and waits until all its processes have exited."""
         process = self.processes.pop(node)
-        pids = process_tree(process.pid)
+        pids = list_process_tree(process.pid)
         signal_pids(pids, signal.SIGKILL)
         process.wait()
-        wait_until(lambda: not any(start_time(p) for p in pids), 10, f"node {node} to exit")
+        wait_until(lambda: not any(process_start_time(p) for p in pids), 10, f"node {node} to exit")
 
     def poweron(self, node: int) -> None:
         if node in self.processes:
             raise LabError(f"node {node} is powered on")
-        self.proxy.restore(node)
-        self._start(node)
+        self.proxy.restore_node(node)
+        self._start_node(node)
 
-    def client(self, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
+    def start_client(self, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
         child = subprocess.Popen(argv, **kwargs)
         self.clients.append(child)
         return child
@@ -335,7 +336,7 @@ class LoopbackEnvironment(ClusterEnvironment):
 def choose_environment(name: str = LAB_NAME) -> tuple[ClusterEnvironment, str]:
     """Returns the laboratory if it can run, otherwise loopback, with a description. TEST_WORLD forces either."""
     forced = os.environ.get("TEST_WORLD")
-    reason = "TEST_WORLD=loopback" if forced == "loopback" else missing_requirement()
+    reason = "TEST_WORLD=loopback" if forced == "loopback" else find_missing_requirement()
     if reason is None:
         return LabEnvironment(name), LabEnvironment.description
     if forced == "lab":
@@ -344,4 +345,6 @@ def choose_environment(name: str = LAB_NAME) -> tuple[ClusterEnvironment, str]:
 
 
 def root_s3_client(world: ClusterEnvironment, node: int, timeout_s: float = 15.0) -> S3Client:
-    return S3Client(world.s3(node), world.credentials, timeout_s=timeout_s, network=world.network)
+    return S3Client(
+        world.s3_address(node), world.credentials, timeout_s=timeout_s, network=world.client_network
+    )

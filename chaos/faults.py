@@ -70,7 +70,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     loss_percent: float = 0.0
 
     @property
-    def shown(self) -> str:
+    def description(self) -> str:
         where = ", ".join(str(node) for node in self.nodes)
         drives = ", ".join(str(drive) for drive in self.drives)
         text = f"{self.kind} of node{'s' if len(self.nodes) > 1 else ''} {where}"

@@ -51,7 +51,7 @@ class Connection:
             self._sock.close()
             self._sock = None
 
-    def _connected(self, deadline: float) -> socket.socket:
+    def _ensure_connected(self, deadline: float) -> socket.socket:
         if self._sock is not None and time.monotonic() - self._used_at > MAX_IDLE_S:
             self.close()
         if self._sock is None:
@@ -88,7 +88,7 @@ class Connection:
             lines.append(f"Content-Length: {size}")
         head = "\r\n".join([*lines, "", ""]).encode()
         try:
-            sock = self._connected(deadline)
+            sock = self._ensure_connected(deadline)
             first = head + body if isinstance(body, bytes) and len(body) < 65536 else head
             try:
                 self._send(sock, first, deadline, None)
@@ -97,7 +97,7 @@ class Connection:
                         self._send(sock, chunk, deadline, on_sent)
             except (BrokenPipeError, ConnectionResetError):
                 pass  # the server may have rejected the request early; read its response
-            response = self._receive(sock, method, deadline, on_data)
+            response = self._read_response(sock, method, deadline, on_data)
         except OSError as error:
             self.close()
             raise TransportError(f"{type(error).__name__}: {error}") from error
@@ -107,7 +107,7 @@ class Connection:
         return response
 
     @staticmethod
-    def _wait(sock: socket.socket, deadline: float) -> None:
+    def _set_timeout(sock: socket.socket, deadline: float) -> None:
         left = deadline - time.monotonic()
         if left <= 0:
             raise TimeoutError("request timed out")
@@ -122,13 +122,13 @@ class Connection:
     ) -> None:
         view = memoryview(data)
         while view:
-            self._wait(sock, deadline)
+            self._set_timeout(sock, deadline)
             sent = sock.send(view[:262144])
             view = view[sent:]
             if on_sent:
                 on_sent(sent)
 
-    def _receive(
+    def _read_response(
         self,
         sock: socket.socket,
         method: str,
@@ -136,7 +136,7 @@ class Connection:
         on_data: Callable[[bytes], None] | None,
     ) -> Response:
         def more(limit: int = 262144) -> bytes:
-            self._wait(sock, deadline)
+            self._set_timeout(sock, deadline)
             data = sock.recv(limit)
             if not data:
                 raise ConnectionResetError("connection closed before the response was complete")
@@ -154,7 +154,7 @@ class Connection:
             return Response(status=status, headers=headers, body=b"")
         sink = on_data if on_data and status < 300 else None
         if headers.get("transfer-encoding", "").lower() == "chunked":
-            body = self._chunked(buffer, more)
+            body = self._read_chunked(buffer, more)
             if sink:
                 sink(body)
             return Response(status=status, headers=headers, body=b"" if sink else body)
@@ -172,7 +172,7 @@ class Connection:
         return Response(status=status, headers=headers, body=b"" if sink else b"".join(parts))
 
     @staticmethod
-    def _chunked(buffer: bytes, more: Callable[[], bytes]) -> bytes:
+    def _read_chunked(buffer: bytes, more: Callable[[], bytes]) -> bytes:
         out = []
         while True:
             while (end := buffer.find(b"\r\n")) < 0:
@@ -199,11 +199,11 @@ class Credentials:
             secret_key=os.environ["AWS_SECRET_ACCESS_KEY"],
         )
 
-    def environment(self) -> dict[str, str]:
+    def to_environment(self) -> dict[str, str]:
         return {"AWS_ACCESS_KEY_ID": self.access_key, "AWS_SECRET_ACCESS_KEY": self.secret_key}
 
 
-def sign(
+def sign_request(
     credentials: Credentials, method: str, host: str, path: str, query: Query = ()
 ) -> tuple[str, dict[str, str]]:
     """Returns the target and headers of a request signed now. `path` must not be URL-encoded yet."""
@@ -231,7 +231,7 @@ class S3Client:
     def __exit__(self, *_exc: object) -> None:
         self.connection.close()
 
-    def call(
+    def request(
         self,
         method: str,
         path: str,
@@ -244,7 +244,7 @@ class S3Client:
         on_sent: Callable[[int], None] | None = None,
     ) -> Response:
         host, port = self.endpoint
-        target, signed = sign(self.credentials, method, f"{host}:{port}", path, query)
+        target, signed = sign_request(self.credentials, method, f"{host}:{port}", path, query)
         return self.connection.request(
             method,
             target,
@@ -255,11 +255,11 @@ class S3Client:
             on_sent=on_sent,
         )
 
-    def expect(
+    def request_checked(
         self, method: str, path: str, query: Query = (), body: bytes = b"", ok: int = 200
     ) -> Response:
         """Sends a request and raises UnexpectedResponse unless its status is `ok`."""
-        response = self.call(method, path, query, body)
+        response = self.request(method, path, query, body)
         if response.status != ok:
             raise UnexpectedResponse(f"{method} {path}: {response.status} {response.body[:500]!r}")
         return response

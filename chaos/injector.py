@@ -32,23 +32,23 @@ Action = Callable[[E, Fault], object]
 Actions = Mapping[FaultKind, tuple[Action[E], Action[E]]]  # how to inject and to revert each fault
 
 
-def _each(act: Callable[[E, int], object]) -> Action[E]:
+def _for_each_node(act: Callable[[E, int], object]) -> Action[E]:
     return lambda world, fault: [act(world, node) for node in fault.nodes]
 
 
-def _each_drive(act: Callable[[E, int, int, Fault], object]) -> Action[E]:
+def _for_each_drive(act: Callable[[E, int, int, Fault], object]) -> Action[E]:
     return lambda world, f: [act(world, node, drive, f) for node in f.nodes for drive in f.drives]
 
 
 def _signal_drive(world: ClusterEnvironment, node: int, drive: int, number: int) -> None:
     with contextlib.suppress(ProcessLookupError):  # the node may have killed an unresponsive one
-        os.kill(find_drive_process(world.pids(node), world.drive(node, drive)), number)
+        os.kill(find_drive_process(world.pids(node), world.drive_path(node, drive)), number)
 
 
-def _end_readonly(world: LabEnvironment, node: int, drive: int, _fault: Fault) -> None:
+def _remount_writable(world: LabEnvironment, node: int, drive: int, _fault: Fault) -> None:
     """Kills the drive process so that it releases the aborted file system, then remounts. The node restarts it."""
     _signal_drive(world, node, drive, signal.SIGKILL)
-    world.lab.drives.ok(node, drive)
+    world.lab.drives.clear_faults(node, drive)
 
 
 def _kill_worker(world: ClusterEnvironment, node: int) -> None:
@@ -65,7 +65,7 @@ def _snapshot_path(drive: Path) -> Path:
     return Path(tempfile.gettempdir()) / f"holdfast-older-{drive.parent.name}-{drive.name}"
 
 
-def _copy(source: Path, target: Path) -> None:
+def _replace_contents(source: Path, target: Path) -> None:
     """Replaces the contents of `target`, which may be a mount point, with those of `source`."""
     target.mkdir(exist_ok=True)
     for entry in target.iterdir():
@@ -77,7 +77,7 @@ def _copy(source: Path, target: Path) -> None:
 
 
 @contextlib.contextmanager
-def _killed(world: LabEnvironment | LoopbackEnvironment, node: int) -> Iterator[None]:
+def _kill_temporarily(world: LabEnvironment | LoopbackEnvironment, node: int) -> Iterator[None]:
     """Kills a node, waits for its processes to exit, and restarts it afterwards. The page cache is kept."""
     (world.lab.kill if isinstance(world, LabEnvironment) else world.kill)(node)
     yield
@@ -86,84 +86,106 @@ def _killed(world: LabEnvironment | LoopbackEnvironment, node: int) -> Iterator[
 
 def _take_snapshot(world: LabEnvironment | LoopbackEnvironment, fault: Fault) -> None:
     for node in fault.nodes:
-        with _killed(world, node):
-            for path in (world.drive(node, drive) for drive in fault.drives):
-                _copy(path, _snapshot_path(path))
+        with _kill_temporarily(world, node):
+            for path in (world.drive_path(node, drive) for drive in fault.drives):
+                _replace_contents(path, _snapshot_path(path))
 
 
 def _restore_snapshot(world: LabEnvironment | LoopbackEnvironment, fault: Fault) -> None:
     for node in fault.nodes:
-        with _killed(world, node):
-            for path in (world.drive(node, drive) for drive in fault.drives):
-                _copy(_snapshot_path(path), path)
+        with _kill_temporarily(world, node):
+            for path in (world.drive_path(node, drive) for drive in fault.drives):
+                _replace_contents(_snapshot_path(path), path)
                 shutil.rmtree(_snapshot_path(path))
 
 
-def _mute(world: LabEnvironment, node: int) -> None:
+def _drop_outgoing_packets(world: LabEnvironment, node: int) -> None:
     others = ",".join(str(other) for other in world.nodes if other != node)
     world.lab.fabric.partition(f"{node}>{others}")
 
 
 _DEV: Actions[ClusterEnvironment] = {
-    FaultKind.KILL: (lambda w, f: w.poweroff(*f.nodes), _each(lambda w, n: w.poweron(n))),
+    FaultKind.KILL: (lambda w, f: w.poweroff(*f.nodes), _for_each_node(lambda w, n: w.poweron(n))),
     FaultKind.FREEZE: (
-        _each(lambda w, n: w.signal(n, signal.SIGSTOP)),
-        _each(lambda w, n: w.signal(n, signal.SIGCONT)),
+        _for_each_node(lambda w, n: w.send_signal(n, signal.SIGSTOP)),
+        _for_each_node(lambda w, n: w.send_signal(n, signal.SIGCONT)),
     ),
     FaultKind.DRIVE_STOP: (
-        _each_drive(lambda w, n, d, _: _signal_drive(w, n, d, signal.SIGSTOP)),
-        _each_drive(lambda w, n, d, _: _signal_drive(w, n, d, signal.SIGCONT)),
+        _for_each_drive(lambda w, n, d, _: _signal_drive(w, n, d, signal.SIGSTOP)),
+        _for_each_drive(lambda w, n, d, _: _signal_drive(w, n, d, signal.SIGCONT)),
     ),
 }
 _COMPOSE: Actions[ComposeCluster] = {
     FaultKind.KILL: _DEV[FaultKind.KILL],
-    FaultKind.FREEZE: (_each(lambda w, n: w.pause(n)), _each(lambda w, n: w.unpause(n))),
+    FaultKind.FREEZE: (
+        _for_each_node(lambda w, n: w.pause(n)),
+        _for_each_node(lambda w, n: w.unpause(n)),
+    ),
 }
 # For both environments that start their own cluster.
 _COMMON: Actions[LabEnvironment | LoopbackEnvironment] = {
     **_DEV,
     FaultKind.POWER_OFF: _DEV[FaultKind.KILL],
     FaultKind.DRIVE_OLDER: (_take_snapshot, _restore_snapshot),
-    FaultKind.KILL_WORKER: (_each(_kill_worker), lambda _w, _f: None),
+    FaultKind.KILL_WORKER: (_for_each_node(_kill_worker), lambda _w, _f: None),
 }
 _LOOPBACK: Actions[LoopbackEnvironment] = {
     **_COMMON,
-    FaultKind.KILL: (_each(lambda w, n: w.kill(n)), _each(lambda w, n: w.poweron(n))),
+    FaultKind.KILL: (
+        _for_each_node(lambda w, n: w.kill(n)),
+        _for_each_node(lambda w, n: w.poweron(n)),
+    ),
 }
-_DRIVE_OK: Action[LabEnvironment] = _each_drive(lambda w, n, d, _: w.lab.drives.ok(n, d))
+_DRIVE_OK: Action[LabEnvironment] = _for_each_drive(
+    lambda w, n, d, _: w.lab.drives.clear_faults(n, d)
+)
 _LAB: Actions[LabEnvironment] = {
     **_COMMON,
-    FaultKind.KILL: (_each(lambda w, n: w.lab.kill(n)), _each(lambda w, n: w.lab.start(n))),
-    FaultKind.FREEZE: (_each(lambda w, n: w.lab.hang(n)), _each(lambda w, n: w.lab.resume(n))),
+    FaultKind.KILL: (
+        _for_each_node(lambda w, n: w.lab.kill(n)),
+        _for_each_node(lambda w, n: w.lab.start(n)),
+    ),
+    FaultKind.FREEZE: (
+        _for_each_node(lambda w, n: w.lab.hang(n)),
+        _for_each_node(lambda w, n: w.lab.resume(n)),
+    ),
     FaultKind.FREEZE_HOST: (
-        _each(lambda w, n: w.lab.hang(n, host=True)),
-        _each(lambda w, n: w.lab.resume(n)),
+        _for_each_node(lambda w, n: w.lab.hang(n, host=True)),
+        _for_each_node(lambda w, n: w.lab.resume(n)),
     ),
     FaultKind.UNPLUG: (
-        _each(lambda w, n: w.lab.fabric.unplug(n)),
-        _each(lambda w, n: w.lab.fabric.plug(n)),
+        _for_each_node(lambda w, n: w.lab.fabric.unplug(n)),
+        _for_each_node(lambda w, n: w.lab.fabric.plug(n)),
     ),
-    FaultKind.MUTE: (_each(_mute), lambda w, _: w.lab.fabric.heal()),
+    FaultKind.MUTE: (
+        _for_each_node(_drop_outgoing_packets),
+        lambda w, _: w.lab.fabric.clear_partitions(),
+    ),
     FaultKind.SLOW_LINK: (
-        lambda w, f: [w.lab.fabric.slow(n, delay=f.delay_ms, loss=f.loss_percent) for n in f.nodes],
-        _each(lambda w, n: w.lab.fabric.unslow(n)),
+        lambda w, f: [
+            w.lab.fabric.degrade_link(n, delay=f.delay_ms, loss=f.loss_percent) for n in f.nodes
+        ],
+        _for_each_node(lambda w, n: w.lab.fabric.restore_link(n)),
     ),
-    FaultKind.DRIVE_HANG: (_each_drive(lambda w, n, d, _: w.lab.drives.hang(n, d)), _DRIVE_OK),
-    FaultKind.DRIVE_FAIL: (_each_drive(lambda w, n, d, _: w.lab.drives.fail(n, d)), _DRIVE_OK),
+    FaultKind.DRIVE_HANG: (_for_each_drive(lambda w, n, d, _: w.lab.drives.hang(n, d)), _DRIVE_OK),
+    FaultKind.DRIVE_FAIL: (
+        _for_each_drive(lambda w, n, d, _: w.lab.drives.fail_io(n, d)),
+        _DRIVE_OK,
+    ),
     FaultKind.DRIVE_SLOW: (
-        _each_drive(lambda w, n, d, f: w.lab.drives.slow(n, d, ms=f.delay_ms)),
+        _for_each_drive(lambda w, n, d, f: w.lab.drives.delay_io(n, d, ms=f.delay_ms)),
         _DRIVE_OK,
     ),
     FaultKind.DRIVE_FULL: (
-        _each_drive(lambda w, n, d, _: w.lab.drives.full(n, d, leave=4 * MIB)),
-        _each_drive(lambda w, n, d, _: w.lab.drives.free(n, d)),
+        _for_each_drive(lambda w, n, d, _: w.lab.drives.fill_space(n, d, leave=4 * MIB)),
+        _for_each_drive(lambda w, n, d, _: w.lab.drives.free_space(n, d)),
     ),
     FaultKind.DRIVE_READONLY: (
-        _each_drive(lambda w, n, d, _: w.lab.drives.readonly(n, d)),
-        _each_drive(_end_readonly),
+        _for_each_drive(lambda w, n, d, _: w.lab.drives.make_read_only(n, d)),
+        _for_each_drive(_remount_writable),
     ),
     FaultKind.DRIVE_REPLACE: (
-        _each_drive(lambda w, n, d, _: w.lab.drives.replace(n, d)),
+        _for_each_drive(lambda w, n, d, _: w.lab.drives.replace(n, d)),
         lambda _w, _f: None,
     ),
 }
@@ -195,11 +217,11 @@ class FaultInjector:
     def __init__(self, world: ClusterEnvironment, faults: Sequence[Fault]) -> None:
         self._world, self._acts = world, ACTIONS[type(world)]
         self._faults = faults
-        self.done: dict[int, InjectedFault] = {}  # by index in the scenario
-        self.over = threading.Event()  # set once every fault has ended
+        self.injected: dict[int, InjectedFault] = {}  # by index in the scenario
+        self.all_ended = threading.Event()  # set once every fault has ended
         self._error: Exception | None = None
         self._stop = threading.Event()
-        self._thread = threading.Thread(target=self._run, daemon=True, name="nemesis")
+        self._thread = threading.Thread(target=self._run_schedule, daemon=True, name="nemesis")
 
     def start(self) -> None:
         self._thread.start()
@@ -208,25 +230,27 @@ class FaultInjector:
         """Reverts the active faults. Raises LabError if any fault could not be injected or reverted."""
         self._stop.set()
         self._thread.join()
-        for number, done in self.done.items():
+        for number, done in self.injected.items():
             if done.ended is None:
                 try:
-                    self._end(number)
+                    self._revert_fault(number)
                 except (OSError, LabError) as error:  # the other faults must still be reverted
                     self._error = self._error or error
-        self.over.set()
+        self.all_ended.set()
         if self._error is not None:
             raise LabError(f"cannot inject or revert a fault: {self._error}") from self._error
 
-    def spans(self, end: float) -> list[tuple[float, float]]:
+    def fault_intervals(self, end: float) -> list[tuple[float, float]]:
         """Returns the start and end of each fault, using `end` for those that are still active."""
-        return [(done.began, done.ended or end) for done in self.done.values()]
+        return [(done.began, done.ended or end) for done in self.injected.values()]
 
-    def _run(self) -> None:
+    def _run_schedule(self) -> None:
         began = time.monotonic()
         numbered = list(enumerate(self._faults))
-        moments = [(fault.at, number, self._begin) for number, fault in numbered]
-        moments += [(f.at + f.seconds, number, self._end) for number, f in numbered if f.seconds]
+        moments = [(fault.at, number, self._inject_fault) for number, fault in numbered]
+        moments += [
+            (f.at + f.seconds, number, self._revert_fault) for number, f in numbered if f.seconds
+        ]
         try:
             for due, number, act in sorted(moments, key=lambda moment: moment[:2]):
                 if self._stop.wait(max(0.0, began + due - time.monotonic())):
@@ -235,14 +259,14 @@ class FaultInjector:
         except Exception as error:  # finish() raises it after reverting every fault
             self._error = error
 
-    def _begin(self, number: int) -> None:
+    def _inject_fault(self, number: int) -> None:
         fault = self._faults[number]
-        self.done[number] = InjectedFault(fault=fault, began=time.monotonic())
+        self.injected[number] = InjectedFault(fault=fault, began=time.monotonic())
         self._acts[fault.kind][0](self._world, fault)
 
-    def _end(self, number: int) -> None:
-        done = self.done[number]
+    def _revert_fault(self, number: int) -> None:
+        done = self.injected[number]
         self._acts[done.fault.kind][1](self._world, done.fault)
         done.ended = time.monotonic()
-        if len(self.done) == len(self._faults) and all(d.ended for d in self.done.values()):
-            self.over.set()
+        if len(self.injected) == len(self._faults) and all(d.ended for d in self.injected.values()):
+            self.all_ended.set()

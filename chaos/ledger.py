@@ -36,7 +36,7 @@ ABSENT = 0
 MAX_LISTED_FAILURES = 40
 
 
-def value(key: str, version: int, size: int) -> bytes:
+def expected_body(key: str, version: int, size: int) -> bytes:
     """Returns the expected body of a version: a header with key, version and size, then `size` pseudorandom bytes."""
     head = f"{key} {version} {size}\n".encode()
     return head + random.Random(head).randbytes(size)
@@ -52,25 +52,27 @@ class KeyState:
     possible: set[int] = field(default_factory=lambda: {ABSENT})
     unknown: set[int] = field(default_factory=set)
 
-    def acked(self, version: int) -> None:
+    def record_ack(self, version: int) -> None:
         self.unknown.discard(version)
         self.possible = {version} | self.unknown
 
-    def outcome_unknown(self, version: int) -> None:
+    def record_unknown_outcome(self, version: int) -> None:
         self.unknown.add(version)
         self.possible.add(version)
 
-    def saw(self, version: int) -> bool:
+    def record_read(self, version: int) -> bool:
         """Records a read of `version` and returns whether it was allowed. Narrows what later reads may return."""
         if version not in self.possible:
             return False
-        self.acked(version)
+        self.record_ack(version)
         return True
 
     def check_read(self, status: int, body: bytes) -> str | None:
         """Returns a description of the error in a read's response, or None if the response is correct."""
         if status == 404:
-            return None if self.saw(ABSENT) else f"missing, expected {sorted(self.possible)}"
+            return (
+                None if self.record_read(ABSENT) else f"missing, expected {sorted(self.possible)}"
+            )
         try:
             key, version_text, _ = body[: body.index(b"\n")].decode().split(" ")
             version = int(version_text)
@@ -78,21 +80,21 @@ class KeyState:
             return f"unrecognisable body of {len(body)} bytes"
         if key != self.key:
             return f"body of another key: {key}"
-        if body != value(self.key, version, self.size):
+        if body != expected_body(self.key, version, self.size):
             return f"version {version} is damaged"
-        if not self.saw(version):
+        if not self.record_read(version):
             return f"stale version {version}, expected {sorted(self.possible)}"
         return None
 
 
-class Operation(NamedTuple):
+class OperationRecord(NamedTuple):
     start: float
     end: float
     kind: str
     failure: str | None
 
 
-class Worker(threading.Thread):
+class LoadThread(threading.Thread):
     """A thread that sends one request at a time at a fixed rate and records every operation."""
 
     def __init__(self, args: argparse.Namespace, number: int, stop: threading.Event) -> None:
@@ -106,13 +108,13 @@ class Worker(threading.Thread):
             for each in (mine if args.failover else mine[:1])
         ]
         self.slots = [
-            KeyState(key=f"{args.prefix}{number:02d}/{n:03d}", size=self._size(n))
+            KeyState(key=f"{args.prefix}{number:02d}/{n:03d}", size=self._object_size(n))
             for n in range(args.slots)
         ]
-        self.done: list[Operation] = []
+        self.done: list[OperationRecord] = []
         self.wrong: list[str] = []
 
-    def _size(self, n: int) -> int:
+    def _object_size(self, n: int) -> int:
         large = self.args.large_every and n % self.args.large_every == self.args.large_every - 1
         return int(self.args.large if large else self.args.small)
 
@@ -124,13 +126,13 @@ class Worker(threading.Thread):
             slot = self.rng.choice(self.slots)
             dice = self.rng.random()
             if dice < self.args.reads and slot.last:
-                self.read(slot)
+                self.read_key(slot)
             elif dice > 0.97 and slot.last:
-                self.write(slot, delete=True)
+                self.write_key(slot, delete=True)
             else:
-                self.write(slot)
+                self.write_key(slot)
 
-    def _call(
+    def _send_with_failover(
         self, kind: str, method: str, slot: KeyState, body: bytes, ok: set[int]
     ) -> tuple[Response | None, int]:
         """Performs one operation, with failover. Returns its response (None if it failed) and the attempt count."""
@@ -138,34 +140,34 @@ class Worker(threading.Thread):
         while tries < len(self.clients):
             tries += 1
             try:
-                response = self.clients[0].call(
+                response = self.clients[0].request(
                     method, f"/{self.args.bucket}/{slot.key}", body=body
                 )
                 if response.status in ok:
-                    self.done.append(Operation(start, time.monotonic(), kind, None))
+                    self.done.append(OperationRecord(start, time.monotonic(), kind, None))
                     return response, tries
                 failure = f"{response.status} {response.body[:200].decode(errors='replace')}"
             except TransportError as error:
                 failure = str(error)
             self.clients.append(self.clients.pop(0))  # later requests also use the next endpoint
-        self.done.append(Operation(start, time.monotonic(), kind, failure))
+        self.done.append(OperationRecord(start, time.monotonic(), kind, failure))
         return None, tries
 
-    def write(self, slot: KeyState, delete: bool = False) -> None:
+    def write_key(self, slot: KeyState, delete: bool = False) -> None:
         if delete:
             version, method, body, ok = ABSENT, "DELETE", b"", {200, 204}
         else:
             slot.last += 1
             version, method, ok = slot.last, "PUT", {200}
-            body = value(slot.key, version, slot.size)
-        response, tries = self._call(method.lower(), method, slot, body, ok)
+            body = expected_body(slot.key, version, slot.size)
+        response, tries = self._send_with_failover(method.lower(), method, slot, body, ok)
         if response is not None:
-            slot.acked(version)
+            slot.record_ack(version)
         if response is None or tries > 1:  # a failed attempt may still take effect later
-            slot.outcome_unknown(version)
+            slot.record_unknown_outcome(version)
 
-    def read(self, slot: KeyState) -> None:
-        response, _ = self._call("get", "GET", slot, b"", {200, 404})
+    def read_key(self, slot: KeyState) -> None:
+        response, _ = self._send_with_failover("get", "GET", slot, b"", {200, 404})
         if response is not None and (complaint := slot.check_read(response.status, response.body)):
             self.wrong.append(f"{time.monotonic():.3f} {slot.key}: {complaint}")
 
@@ -181,7 +183,7 @@ def percentile(values: list[float], part: float) -> float:
     return values[min(len(values) - 1, int(len(values) * part))] if values else 0.0
 
 
-def summarize_second(done: list[Operation], second: int) -> dict[str, Any]:
+def summarize_second(done: list[OperationRecord], second: int) -> dict[str, Any]:
     """Returns the counts and p99 latency of the operations that ended in one second."""
     took = sorted(op.end - op.start for op in done if op.failure is None)
     return {
@@ -192,14 +194,14 @@ def summarize_second(done: list[Operation], second: int) -> dict[str, Any]:
     }
 
 
-def summary(done: list[Operation], begin: float, end: float) -> dict[str, Any]:
+def summarize_run(done: list[OperationRecord], begin: float, end: float) -> dict[str, Any]:
     """Returns the counts, latencies, gaps and per-second rows of a run."""
     good = [op for op in done if op.failure is None]
     bad = [op for op in done if op.failure is not None]
     latencies = sorted(op.end - op.start for op in good)
     gap_s, gap_at = longest_gap([op.end for op in good], begin, end)
     slowest = sorted(done, key=lambda op: op.start - op.end)[:5]
-    seconds: dict[int, list[Operation]] = {s: [] for s in range(int(end - begin) + 1)}
+    seconds: dict[int, list[OperationRecord]] = {s: [] for s in range(int(end - begin) + 1)}
     for op in done:
         seconds[int(op.end - begin)].append(op)
     return {
@@ -230,7 +232,7 @@ def _save_journal(path: str, slots: list[KeyState]) -> None:
     Path(path).write_text(json.dumps(rows))
 
 
-def write(args: argparse.Namespace) -> dict[str, Any]:
+def run_load(args: argparse.Namespace) -> dict[str, Any]:
     stop = threading.Event()
 
     def watch() -> None:
@@ -238,7 +240,7 @@ def write(args: argparse.Namespace) -> dict[str, Any]:
         stop.set()
 
     threading.Thread(target=watch, daemon=True).start()
-    workers = [Worker(args, n, stop) for n in range(args.conns)]
+    workers = [LoadThread(args, n, stop) for n in range(args.conns)]
     begin = time.monotonic()
     for worker in workers:
         worker.start()
@@ -259,13 +261,13 @@ def write(args: argparse.Namespace) -> dict[str, Any]:
     _save_journal(args.journal, slots)
     done = sorted((op for w in workers for op in w.done), key=lambda op: op.end)
     return {
-        **summary(done, begin, end),
+        **summarize_run(done, begin, end),
         "keys": len(slots),
         "wrong": [text for w in workers for text in w.wrong],
     }
 
 
-def verify(args: argparse.Namespace) -> dict[str, Any]:
+def verify_journal(args: argparse.Namespace) -> dict[str, Any]:
     """Reads every key back, spread over the endpoints, and reports incorrect and failed reads."""
     rows = json.loads(Path(args.journal).read_text())
     endpoints = [parse_endpoint(text) for text in args.endpoints.split(",")]
@@ -281,7 +283,7 @@ def verify(args: argparse.Namespace) -> dict[str, Any]:
         with S3Client(address, Credentials.from_environment(), timeout_s=args.timeout) as s3:
             for slot in slots[number :: args.conns]:
                 try:
-                    response = s3.call("GET", f"/{args.bucket}/{slot.key}")
+                    response = s3.request("GET", f"/{args.bucket}/{slot.key}")
                 except TransportError as error:
                     failed.append(f"{slot.key} through {address[0]}: {error}")
                     continue
@@ -302,7 +304,7 @@ def verify(args: argparse.Namespace) -> dict[str, Any]:
     }
 
 
-def parser() -> argparse.ArgumentParser:
+def build_parser() -> argparse.ArgumentParser:
     top = argparse.ArgumentParser(prog="python -m chaos.ledger", description=__doc__)
     top.formatter_class = argparse.RawDescriptionHelpFormatter
     top.add_argument("command", choices=["write", "verify"])
@@ -336,8 +338,8 @@ def parser() -> argparse.ArgumentParser:
 
 
 def main(argv: list[str] | None = None) -> int:
-    args = parser().parse_args(argv)
-    print(json.dumps(write(args) if args.command == "write" else verify(args)))
+    args = build_parser().parse_args(argv)
+    print(json.dumps(run_load(args) if args.command == "write" else verify_journal(args)))
     return 0
 
 

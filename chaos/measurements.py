@@ -11,33 +11,39 @@ from chaos.ledger import longest_gap, percentile
 SETTLED_S = 3.0
 
 
-class Measurement(NamedTuple):
+class MeasurementLabel(NamedTuple):
     what: str
     unit: str = "s"
 
 
-MEASUREMENTS: dict[str, Measurement] = {
-    "requests": Measurement("requests", ""),
-    "failed": Measurement("failed requests", ""),
-    "failed_reads": Measurement("failed reads", ""),
-    "stall_s": Measurement("longest request"),
-    "gap_s": Measurement("longest time without a successful request"),
-    "settled_s": Measurement(f"longest request started more than {SETTLED_S:.0f} s into a fault"),
-    "refusal_s": Measurement("slowest rejection of a request started more than 3 s into a fault"),
-    "p99_before_ms": Measurement("p99 before the first fault", "ms"),
-    "p99_during_ms": Measurement(f"p99 more than {SETTLED_S:.0f} s into a fault", "ms"),
-    "detected_s": Measurement("time until all surviving nodes have opened their circuit breakers"),
-    "console_s": Measurement("slowest console response on a surviving node"),
-    "login_s": Measurement("slowest login on a surviving node"),
-    "upload_s": Measurement("upload duration"),
-    "upload_gap_s": Measurement("longest gap in the upload's progress"),
-    "back_s": Measurement(
+MEASUREMENTS: dict[str, MeasurementLabel] = {
+    "requests": MeasurementLabel("requests", ""),
+    "failed": MeasurementLabel("failed requests", ""),
+    "failed_reads": MeasurementLabel("failed reads", ""),
+    "stall_s": MeasurementLabel("longest request"),
+    "gap_s": MeasurementLabel("longest time without a successful request"),
+    "settled_s": MeasurementLabel(
+        f"longest request started more than {SETTLED_S:.0f} s into a fault"
+    ),
+    "refusal_s": MeasurementLabel(
+        "slowest rejection of a request started more than 3 s into a fault"
+    ),
+    "p99_before_ms": MeasurementLabel("p99 before the first fault", "ms"),
+    "p99_during_ms": MeasurementLabel(f"p99 more than {SETTLED_S:.0f} s into a fault", "ms"),
+    "detected_s": MeasurementLabel(
+        "time until all surviving nodes have opened their circuit breakers"
+    ),
+    "console_s": MeasurementLabel("slowest console response on a surviving node"),
+    "login_s": MeasurementLabel("slowest login on a surviving node"),
+    "upload_s": MeasurementLabel("upload duration"),
+    "upload_gap_s": MeasurementLabel("longest gap in the upload's progress"),
+    "back_s": MeasurementLabel(
         "time from the end of the last fault until all nodes accept writes and all breakers are closed"
     ),
-    "repaired_s": Measurement(
+    "repaired_s": MeasurementLabel(
         "time from the end of load and faults until every object is fully redundant"
     ),
-    "lost": Measurement("lost acknowledged writes and incorrect reads", ""),
+    "lost": MeasurementLabel("lost acknowledged writes and incorrect reads", ""),
 }
 MANDATORY_LIMITS = {"lost": 0.0}  # apply to every scenario
 

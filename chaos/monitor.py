@@ -7,10 +7,10 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
+from chaos.cluster_probe import OPEN, ClusterProbe, parse_metric_samples
 from chaos.environments import ClusterEnvironment
 from chaos.http_client import TransportError
 from chaos.injector import InjectedFault
-from chaos.observer import OPEN, Observer, parse_metric_samples
 
 METRICS_INTERVAL_S = 0.2
 CONSOLE_INTERVAL_S = 0.7
@@ -29,7 +29,7 @@ class ClusterMonitor:
 
     def __init__(self, world: ClusterEnvironment, survivors: Sequence[int]) -> None:
         self._world, self._survivors = world, survivors
-        self.margins: list[FailureTolerance] = []
+        self.tolerances: list[FailureTolerance] = []
         self.console_s: list[float] = []
         self.login_s: list[float] = []
         # For each (node, peer name), the times at which all its breakers for that peer became open.
@@ -51,13 +51,13 @@ class ClusterMonitor:
         for thread in self._threads:
             thread.join(30)
 
-    def detected_s(self, faults: Iterable[InjectedFault]) -> float | None:
+    def detection_time_s(self, faults: Iterable[InjectedFault]) -> float | None:
         """Returns the longest time from a fault until all survivors opened their breakers, or None if one did not."""
         slowest = 0.0
         for done in faults:
             for survivor in self._survivors:
                 for node in done.fault.nodes:
-                    times = self._opened.get((survivor, self._world.peer(node)), [])
+                    times = self._opened.get((survivor, self._world.peer_name(node)), [])
                     later = [at for at in times if at >= done.began]
                     if not later:
                         return None
@@ -65,24 +65,24 @@ class ClusterMonitor:
         return slowest or None
 
     def _poll_metrics(self) -> None:
-        observer = Observer(self._world)
+        observer = ClusterProbe(self._world)
         while not self._closed.wait(METRICS_INTERVAL_S):
             tolerances: dict[str, list[float]] = {"read": [], "write": []}
             for node in self._survivors:
                 try:
-                    text = observer.metrics(node)
+                    text = observer.fetch_metrics(node)
                 except OSError:
                     continue
                 for kind, found in tolerances.items():
                     found += [
                         v for _, v in parse_metric_samples(text, f"holdfast_set_{kind}_tolerance")
                     ]
-                self._note_breakers(node, text)
+                self._record_breakers(node, text)
             if tolerances["read"] and tolerances["write"]:
                 reads, writes = (int(min(found)) for found in tolerances.values())
-                self.margins.append(FailureTolerance(time.monotonic(), reads, writes))
+                self.tolerances.append(FailureTolerance(time.monotonic(), reads, writes))
 
-    def _note_breakers(self, node: int, text: str) -> None:
+    def _record_breakers(self, node: int, text: str) -> None:
         states: dict[str, set[float]] = {}
         for labels, state in parse_metric_samples(text, "holdfast_breaker_state"):
             if "peer" in labels:
@@ -95,9 +95,9 @@ class ClusterMonitor:
                 self._opened.setdefault((node, peer), []).append(time.monotonic())
 
     def _poll_console(self, node: int) -> None:
-        observer = Observer(self._world)
+        observer = ClusterProbe(self._world)
         probes: list[tuple[Callable[[], object], list[float]]] = [
-            (lambda: observer.api(node, "/api/cluster", 10), self.console_s),
+            (lambda: observer.fetch_console_json(node, "/api/cluster", 10), self.console_s),
             (lambda: observer.login(node, 10), self.login_s),
         ]
         while not self._closed.wait(CONSOLE_INTERVAL_S):

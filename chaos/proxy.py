@@ -49,12 +49,12 @@ class ProxiedConnection:
     client_port: int
     frozen: set[int] = field(default_factory=set)  # the powered-off nodes that it belongs to
 
-    def other(self, side: ProxySocket) -> ProxySocket:
+    def opposite_side(self, side: ProxySocket) -> ProxySocket:
         return self.server if side is self.client else self.client
 
 
-class Proxy:
-    """Forwards loopback ports to nodes. `cut()` and `restore()` take effect before they return."""
+class FaultProxy:
+    """Forwards loopback ports to nodes. `freeze_node()` and `restore_node()` take effect before they return."""
 
     def __init__(self) -> None:
         self._selector = selectors.DefaultSelector()
@@ -72,7 +72,7 @@ class Proxy:
 
     # -- called from other threads
 
-    def _call(self, action: Callable[[], None]) -> None:
+    def _run_on_proxy_thread(self, action: Callable[[], None]) -> None:
         done = threading.Event()
 
         def run() -> None:
@@ -85,7 +85,7 @@ class Proxy:
         if not done.wait(CALL_TIMEOUT_S):
             raise TimeoutError("the fault proxy is not responding")
 
-    def route(self, node: int, target: tuple[str, int]) -> int:
+    def add_route(self, node: int, target: tuple[str, int]) -> int:
         """Opens a port that forwards to `target` on the node, and returns its number."""
         listener = socket.create_server(("127.0.0.1", 0), backlog=256)
         listener.setblocking(False)
@@ -95,36 +95,36 @@ class Proxy:
             self._routes.append(route)
             self._selector.register(listener, selectors.EVENT_READ, route)
 
-        self._call(add)
+        self._run_on_proxy_thread(add)
         port: int = listener.getsockname()[1]
         return port
 
-    def cut(self, node: int, own_ports: set[int]) -> None:
+    def freeze_node(self, node: int, own_ports: set[int]) -> None:
         """Freezes the connections to the node and those from `own_ports`, the node's local ports."""
 
         def freeze() -> None:
             self._offline.add(node)
             for link in self._links:
                 if link.route.node == node or link.client_port in own_ports:
-                    self._freeze(link, node)
+                    self._freeze_connection(link, node)
 
-        self._call(freeze)
+        self._run_on_proxy_thread(freeze)
 
-    def restore(self, node: int) -> None:
+    def restore_node(self, node: int) -> None:
         """Resets the node's frozen connections and forwards new ones again."""
 
         def reset() -> None:
             self._offline.discard(node)
             for link in [each for each in self._links if node in each.frozen]:
-                self._drop(link, reset=True)
+                self._close_connection(link, reset=True)
 
-        self._call(reset)
+        self._run_on_proxy_thread(reset)
 
     def close(self) -> None:
         def stop() -> None:
             self._stopped = True
 
-        self._call(stop)
+        self._run_on_proxy_thread(stop)
         self._thread.join(CALL_TIMEOUT_S)
 
     # -- the proxy's own thread
@@ -133,21 +133,21 @@ class Proxy:
         while not self._stopped:
             for key, events in self._selector.select():
                 if key.data is None:
-                    self._take_calls()
+                    self._run_queued_calls()
                 elif isinstance(key.data, Route):
                     self._accept(key.data)
                 else:
                     link, side = key.data
-                    self._serve(link, side, events)
+                    self._handle_events(link, side, events)
         for link in list(self._links):
-            self._drop(link, reset=True)
+            self._close_connection(link, reset=True)
         for route in self._routes:
             route.listener.close()
         self._selector.close()
         self._wake_in.close()
         self._wake_out.close()
 
-    def _take_calls(self) -> None:
+    def _run_queued_calls(self) -> None:
         with contextlib.suppress(BlockingIOError):
             self._wake_in.recv(4096)
         with self._mutex:
@@ -172,14 +172,14 @@ class Proxy:
             link.frozen.add(route.node)
             return
         onward.connect_ex(route.target)
-        self._watch(link)
+        self._update_selector(link)
 
-    def _watch(self, link: ProxiedConnection) -> None:
+    def _update_selector(self, link: ProxiedConnection) -> None:
         """Registers each socket for exactly the events that it can handle now."""
         if link.frozen or link not in self._links:
             return
         for side in (link.client, link.server):
-            room = len(link.other(side).out) < CHUNK
+            room = len(link.opposite_side(side).out) < CHUNK
             events = selectors.EVENT_READ if side.read_open and room and side.ready else 0
             if side.out or not side.ready:
                 events |= selectors.EVENT_WRITE
@@ -191,7 +191,7 @@ class Proxy:
             elif not known and events:
                 self._selector.register(side.sock, events, (link, side))
 
-    def _serve(self, link: ProxiedConnection, side: ProxySocket, events: int) -> None:
+    def _handle_events(self, link: ProxiedConnection, side: ProxySocket, events: int) -> None:
         if link.frozen or link not in self._links:
             return
         try:
@@ -206,16 +206,16 @@ class Proxy:
         except BlockingIOError:
             pass
         except OSError:
-            self._drop(link, reset=True)
+            self._close_connection(link, reset=True)
             return
         if any(each.read_open or each.out for each in (link.client, link.server)):
-            self._watch(link)
+            self._update_selector(link)
         else:
-            self._drop(link, reset=False)
+            self._close_connection(link, reset=False)
 
     def _receive(self, link: ProxiedConnection, side: ProxySocket) -> None:
         data = side.sock.recv(CHUNK)
-        other = link.other(side)
+        other = link.opposite_side(side)
         if data:
             other.out += data
         else:
@@ -232,17 +232,17 @@ class Proxy:
             side.closing = False
             side.sock.shutdown(socket.SHUT_WR)
 
-    def _forget(self, link: ProxiedConnection) -> None:
+    def _unregister_sockets(self, link: ProxiedConnection) -> None:
         for side in (link.client, link.server):
             if self._selector.get_map().get(side.sock.fileno()):
                 self._selector.unregister(side.sock)
 
-    def _freeze(self, link: ProxiedConnection, node: int) -> None:
+    def _freeze_connection(self, link: ProxiedConnection, node: int) -> None:
         link.frozen.add(node)
-        self._forget(link)
+        self._unregister_sockets(link)
 
-    def _drop(self, link: ProxiedConnection, *, reset: bool) -> None:
-        self._forget(link)
+    def _close_connection(self, link: ProxiedConnection, *, reset: bool) -> None:
+        self._unregister_sockets(link)
         self._links.discard(link)
         for side in (link.client, link.server):
             if reset:

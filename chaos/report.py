@@ -13,12 +13,12 @@ import msgspec
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from chaos.measurements import MANDATORY_LIMITS, MEASUREMENTS
-from chaos.runner import Result
+from chaos.runner import ScenarioResult
 
 WIDTH, HEIGHT = 720.0, 90.0  # of a plot
 
 
-class Row(NamedTuple):
+class MeasurementRow(NamedTuple):
     """One measurement in the results table, formatted as text."""
 
     situation: str
@@ -35,7 +35,7 @@ class Plot(NamedTuple):
     points: str  # of an SVG polyline
 
 
-def measurement_rows(results: Sequence[Result]) -> list[Row]:
+def build_measurement_rows(results: Sequence[ScenarioResult]) -> list[MeasurementRow]:
     """Returns a row for each measurement that has a limit or a target. Only a scenario's first row has its title."""
     rows = []
     for result in results:
@@ -44,12 +44,12 @@ def measurement_rows(results: Sequence[Result]) -> list[Row]:
         for name in [name for name in MEASUREMENTS if name in limits or name in scenario.aims]:
             value = result.figures.get(name)
             rows.append(
-                Row(
+                MeasurementRow(
                     title,
                     MEASUREMENTS[name].what,
-                    "not measured" if value is None else _with_unit(name, value),
-                    _with_unit(name, limits.get(name)),
-                    _with_unit(name, scenario.aims.get(name)),
+                    "not measured" if value is None else _format_with_unit(name, value),
+                    _format_with_unit(name, limits.get(name)),
+                    _format_with_unit(name, scenario.aims.get(name)),
                     name in limits and (value is None or value > limits[name]),
                 )
             )
@@ -68,17 +68,17 @@ OVERVIEW = {
 }
 
 
-def overview_table(results: Sequence[Result]) -> list[str]:
+def render_overview(results: Sequence[ScenarioResult]) -> list[str]:
     heads = ["scenario", *OVERVIEW.values(), "result"]
     lines = [f"| {' | '.join(heads)} |", f"| {' | '.join(['---'] * len(heads))} |"]
     for result in results:
-        cells = [_with_unit(name, result.figures.get(name)) for name in OVERVIEW]
+        cells = [_format_with_unit(name, result.figures.get(name)) for name in OVERVIEW]
         verdict = "passed" if result.passed else "failed"
         lines.append(f"| {' | '.join([result.scenario.title, *cells, verdict])} |")
     return lines
 
 
-def _with_unit(name: str, value: float | None) -> str:
+def _format_with_unit(name: str, value: float | None) -> str:
     if value is None:
         return "-"
     unit = MEASUREMENTS[name].unit
@@ -86,21 +86,21 @@ def _with_unit(name: str, value: float | None) -> str:
     return f"{text} {unit}".strip()
 
 
-def render_markdown(results: Sequence[Result], description: str) -> str:
+def render_markdown(results: Sequence[ScenarioResult], description: str) -> str:
     """Returns two Markdown tables: the overview, and each measurement with its limit and target."""
-    lines = [f"Environment: {description}.", "", *overview_table(results), ""]
+    lines = [f"Environment: {description}.", "", *render_overview(results), ""]
     lines += [
         "| scenario | measurement | value | limit | target |",
         "| --- | --- | --- | --- | --- |",
     ]
     lines += [
         f"| {row.situation} | {row.what} | {row.measured} | {row.limit} | {row.aim} |"
-        for row in measurement_rows(results)
+        for row in build_measurement_rows(results)
     ]
     return "\n".join(lines) + "\n"
 
 
-def build_plots(result: Result) -> list[Plot]:
+def build_plots(result: ScenarioResult) -> list[Plot]:
     made = []
     for title, name in (
         ("successful requests per second", "ok"),
@@ -119,11 +119,11 @@ def build_plots(result: Result) -> list[Plot]:
     return made
 
 
-def save(results: Sequence[Result], folder: Path, description: str) -> None:
+def write_reports(results: Sequence[ScenarioResult], folder: Path, description: str) -> None:
     """Creates `folder` and writes the three files into it."""
     folder.mkdir(parents=True, exist_ok=True)
     at = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime())
-    facts: dict[str, Any] = {"at": at, "machine": platform.machine(), "world": description}
+    run_info: dict[str, Any] = {"at": at, "machine": platform.machine(), "world": description}
     rows = [
         {
             "name": result.name,
@@ -137,7 +137,7 @@ def save(results: Sequence[Result], folder: Path, description: str) -> None:
         }
         for result in results
     ]
-    (folder / "results.json").write_text(json.dumps(facts | {"results": rows}, indent=1) + "\n")
+    (folder / "results.json").write_text(json.dumps(run_info | {"results": rows}, indent=1) + "\n")
     (folder / "table.md").write_text(render_markdown(results, description))
     loader = PackageLoader("chaos")
     pages = Environment(loader=loader, autoescape=True, undefined=StrictUndefined)
@@ -145,18 +145,18 @@ def save(results: Sequence[Result], folder: Path, description: str) -> None:
         {
             "result": result,
             "plots": build_plots(result),
-            "rows": measurement_rows([result]),
-            "spans": _spans(result),
+            "rows": build_measurement_rows([result]),
+            "spans": _fault_bands(result),
         }
         for result in results
     ]
     page = pages.get_template("report.html").render(
-        facts=facts, sections=sections, width=WIDTH, height=HEIGHT
+        facts=run_info, sections=sections, width=WIDTH, height=HEIGHT
     )
     (folder / "report.html").write_text(page)
 
 
-def _spans(result: Result) -> list[tuple[float, float]]:
+def _fault_bands(result: ScenarioResult) -> list[tuple[float, float]]:
     """Returns the x position and width of each fault in a plot."""
     scale = WIDTH / max(len(result.seconds), 1)
     ends = {text.removesuffix(" ends"): at for at, text in result.events if text.endswith(" ends")}

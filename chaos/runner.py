@@ -11,22 +11,22 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from chaos.cluster import BUCKET, REPAIR_S, START_S, Cluster, wait_for_client_result
+from chaos.cluster import BUCKET, REPAIR_S, START_S, ClusterHarness, wait_for_client_result
+from chaos.cluster_probe import CLOSED, wait_for
 from chaos.environments import root_s3_client
 from chaos.faults import UNREACHABLE_FAULTS
 from chaos.injector import FaultInjector
 from chaos.lab import LabError
 from chaos.measurements import MANDATORY_LIMITS, MEASUREMENTS, measure_operations
 from chaos.monitor import ClusterMonitor, FailureTolerance
-from chaos.observer import CLOSED, wait_for
-from chaos.scenario import Load, Scenario, Upload
+from chaos.scenario import LoadSettings, Scenario, UploadSettings
 
 HEADER = "   s     ops   p99 ms  errors  margin"
 Printer = Callable[[str], None]
 
 
 @dataclass(slots=True, kw_only=True)
-class Result:
+class ScenarioResult:
     """The outcome of a scenario. `seconds` has a row of statistics per second; `events` holds (second, text)."""
 
     name: str
@@ -45,34 +45,38 @@ class Result:
 class ScenarioRunner:
     """Runs one scenario and passes its progress lines to `echo`."""
 
-    def __init__(self, cluster: Cluster, name: str, scenario: Scenario, echo: Printer) -> None:
+    def __init__(
+        self, cluster: ClusterHarness, name: str, scenario: Scenario, echo: Printer
+    ) -> None:
         self.cluster, self.scenario, self.echo = cluster, scenario, echo
-        self.result = Result(name=name, scenario=scenario)
+        self.result = ScenarioResult(name=name, scenario=scenario)
         self.journal = f"{name}-{time.monotonic_ns():x}"
         self.injector = FaultInjector(cluster.world, scenario.fault)
-        self.monitor = ClusterMonitor(cluster.world, scenario.survivors)
-        self.back: threading.Thread = threading.Thread(target=self._measure_recovery, daemon=True)
+        self.monitor = ClusterMonitor(cluster.world, scenario.unaffected_nodes)
+        self.recovery_thread: threading.Thread = threading.Thread(
+            target=self._measure_recovery, daemon=True
+        )
         self.reported = 0
         self.began = 0.0
 
-    def run(self) -> Result:
+    def run(self) -> ScenarioResult:
         """Returns the result. Raises OSError or LabError if the cluster is unhealthy or a fault cannot be injected."""
         self.cluster.wait_until_healthy()
         with root_s3_client(self.cluster.world, self.cluster.world.nodes[0]) as s3:
-            if s3.call("PUT", f"/{BUCKET}").status not in (200, 409):
+            if s3.request("PUT", f"/{BUCKET}").status not in (200, 409):
                 raise LabError(f"cannot create bucket {BUCKET}")
         self.echo(HEADER)
         self.monitor.start()
         upload = self.scenario.upload
-        uploader = self._upload(upload, "put", upload.node) if upload else None
+        uploader = self._start_upload_client(upload, "put", upload.node) if upload else None
         self.began = time.monotonic()
         self.injector.start()
-        self.back.start()
+        self.recovery_thread.start()
         try:
             if self.scenario.load:
-                self._load(self.scenario.load)
+                self._run_load(self.scenario.load)
             else:
-                self._idle()
+                self._wait_without_load()
             if upload and uploader:
                 self._finish_upload(upload, uploader)
         finally:
@@ -82,14 +86,14 @@ class ScenarioRunner:
                 self.monitor.stop()
         self._print_events()
         self._record_monitor()
-        self._repair()
-        self._verify()
+        self._wait_for_repair()
+        self._verify_writes()
         self._check_limits()
         return self.result
 
     # -- the load
 
-    def _load(self, load: Load) -> None:
+    def _run_load(self, load: LoadSettings) -> None:
         scenario, argv = self.scenario, ["--live"]
         options: dict[str, object] = {
             "seconds": scenario.seconds, "conns": load.connections, "rate": load.rate,
@@ -100,7 +104,7 @@ class ScenarioRunner:
             argv += [f"--{name}", str(value)]
         if load.failover:
             argv.append("--failover")
-        nodes = list(load.nodes) or scenario.survivors or list(self.cluster.world.nodes)
+        nodes = list(load.nodes) or scenario.unaffected_nodes or list(self.cluster.world.nodes)
         process = self.cluster.start_ledger("write", nodes, self.journal, *argv)
         assert process.stdout is not None
         bound = threading.Timer(scenario.seconds + load.timeout_s * len(nodes) + 30, process.kill)
@@ -121,62 +125,64 @@ class ScenarioRunner:
 
     def _record_load(self, figures: dict[str, Any]) -> None:
         begin, end = figures["begin"], figures["end"]
-        spans = self.injector.spans(end)
+        spans = self.injector.fault_intervals(end)
         self.result.figures |= measure_operations(figures["operations"], begin, end, spans)
         self.result.failures = figures["failures"]
         self.result.figures["lost"] = float(len(figures["wrong"]))
         self.result.problems += figures["wrong"][:5]
-        margins = self.monitor.margins
+        margins = self.monitor.tolerances
         for row in figures["seconds"]:
             known = [m for m in margins if m.at < begin + row["s"] + 1]
             self.result.seconds.append(row | {"margin": known[-1].reads if known else None})
 
-    def _idle(self) -> None:
+    def _wait_without_load(self) -> None:
         for second in range(int(self.scenario.seconds)):
             time.sleep(max(0.0, self.began + second + 1 - time.monotonic()))
             row = {"s": second, "ok": 0, "failed": 0, "p99_ms": 0.0}
             self._print_row(row)
-            last = self.monitor.margins[-1:]
+            last = self.monitor.tolerances[-1:]
             self.result.seconds.append(row | {"margin": last[0].reads if last else None})
 
-    def _upload(self, upload: Upload, command: str, node: int) -> subprocess.Popen[str]:
-        argv = ["--endpoint", self.cluster.endpoints([node])]
+    def _start_upload_client(
+        self, upload: UploadSettings, command: str, node: int
+    ) -> subprocess.Popen[str]:
+        argv = ["--endpoint", self.cluster.format_endpoints([node])]
         argv += ["--size-mb", str(upload.size_mb), "--key", self.journal]
-        return self.cluster.program("upload", command, *argv)
+        return self.cluster.start_client("upload", command, *argv)
 
-    def _finish_upload(self, upload: Upload, process: subprocess.Popen[str]) -> None:
+    def _finish_upload(self, upload: UploadSettings, process: subprocess.Popen[str]) -> None:
         sent = wait_for_client_result(process, 900)
         if sent["failure"]:
             self.result.problems.append(f"the upload failed: {sent['failure']}")
             return
         self.result.figures["upload_s"] = sent["took_s"]
         self.result.figures["upload_gap_s"] = sent["longest_gap_s"]
-        reader = next((n for n in self.scenario.survivors if n != upload.node), upload.node)
-        back = wait_for_client_result(self._upload(upload, "verify", reader), 900)
+        reader = next((n for n in self.scenario.unaffected_nodes if n != upload.node), upload.node)
+        back = wait_for_client_result(self._start_upload_client(upload, "verify", reader), 900)
         if back["failure"] or back["wrong_mib"]:
             self.result.problems.append(f"the uploaded object failed verification: {back}")
 
     # -- progress output
 
     def _print_row(self, row: dict[str, Any]) -> None:
-        margin = _format_tolerance(self.monitor.margins[-1:])
+        margin = _format_tolerance(self.monitor.tolerances[-1:])
         line = f"{row['s']:>4} {row['ok']:>7} {row['p99_ms']:>8.1f} {row['failed']:>7}  {margin:>6}"
-        self.echo("  ".join([line, *self._new_events()]))
+        self.echo("  ".join([line, *self._collect_new_events()]))
 
-    def _new_events(self) -> list[str]:
+    def _collect_new_events(self) -> list[str]:
         """Records and returns the fault events since the previous call."""
         moments = []
-        for done in self.injector.done.values():
-            moments.append((done.began, f"{done.fault.shown} begins"))
+        for done in self.injector.injected.values():
+            moments.append((done.began, f"{done.fault.description} begins"))
             if done.ended is not None:
-                moments.append((done.ended, f"{done.fault.shown} ends"))
+                moments.append((done.ended, f"{done.fault.description} ends"))
         moments.sort()
         new, self.reported = moments[self.reported :], len(moments)
         self.result.events += [(round(at - self.began, 1), text) for at, text in new]
         return [text for _, text in new]
 
     def _print_events(self) -> None:
-        for text in self._new_events():
+        for text in self._collect_new_events():
             self.echo(f"{'':>37}  {text}")
 
     # -- evaluation
@@ -184,42 +190,44 @@ class ScenarioRunner:
     def _record_monitor(self) -> None:
         figures, monitor = self.result.figures, self.monitor
         unreachable = [
-            done for done in self.injector.done.values() if done.fault.kind in UNREACHABLE_FAULTS
+            done
+            for done in self.injector.injected.values()
+            if done.fault.kind in UNREACHABLE_FAULTS
         ]
-        if detected_s := monitor.detected_s(unreachable):
+        if detected_s := monitor.detection_time_s(unreachable):
             figures["detected_s"] = detected_s
         if monitor.console_s and monitor.login_s:
             figures["console_s"], figures["login_s"] = max(monitor.console_s), max(monitor.login_s)
 
     def _measure_recovery(self) -> None:
         """Measures, concurrently with the load, how long the cluster takes to recover after the last fault."""
-        self.injector.over.wait()
+        self.injector.all_ended.wait()
         ended, cluster = time.monotonic(), self.cluster
         try:
-            wait_for("all nodes accept writes", cluster.ready, START_S)
+            wait_for("all nodes accept writes", cluster.is_ready, START_S)
             for peer in cluster.world.nodes:
-                closed = partial(cluster.breakers_everywhere, peer, CLOSED)
+                closed = partial(cluster.all_breakers_in_state, peer, CLOSED)
                 wait_for(f"the breakers of node {peer} are closed", closed, START_S)
         except (OSError, LabError) as error:
             self.result.problems.append(str(error))
         else:
             self.result.figures["back_s"] = time.monotonic() - ended
 
-    def _repair(self) -> None:
+    def _wait_for_repair(self) -> None:
         ended = time.monotonic()
-        self.back.join(2 * START_S)
+        self.recovery_thread.join(2 * START_S)
         if self.scenario.load or self.scenario.upload:
-            whole = self.cluster.fully_redundant
+            whole = self.cluster.is_fully_redundant
             wait_for("every object is fully redundant", whole, REPAIR_S, 0.5)
             self.result.figures["repaired_s"] = time.monotonic() - ended
 
-    def _verify(self) -> None:
+    def _verify_writes(self) -> None:
         """Reads every acknowledged write back, spread over all nodes."""
         if not self.scenario.load:
             self.result.figures.setdefault("lost", 0.0)
             return
         nodes = list(self.cluster.world.nodes)
-        back = self.cluster.ledger("verify", nodes, self.journal, "--conns", "8")
+        back = self.cluster.run_ledger("verify", nodes, self.journal, "--conns", "8")
         self.result.figures["lost"] += len(back["wrong"]) + back["failed"]
         self.result.problems += [*back["wrong"], *back["failures"]][:5]
 

@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from chaos.environments import ClusterEnvironment, process_tree
+from chaos.environments import ClusterEnvironment, list_process_tree
 from chaos.http_client import Credentials
 from chaos.lab import LabError
 
@@ -29,7 +29,7 @@ class RunningDevCluster(ClusterEnvironment):
         self.directory = directory.absolute()
         self._members: list[dict[str, str]] = []
 
-    def up(self) -> None:
+    def set_up(self) -> None:
         """Reads the permit file. Raises LabError if there is none."""
         try:
             permit = json.loads((self.directory / PERMIT_FILE).read_text())
@@ -45,57 +45,57 @@ class RunningDevCluster(ClusterEnvironment):
             )
         self.credentials = Credentials(access_key=permit["user"], secret_key=permit["password"])
 
-    def down(self) -> None:
+    def tear_down(self) -> None:
         """Leaves every node running."""
         for node in self.nodes:
-            self.signal(node, signal.SIGCONT)
+            self.send_signal(node, signal.SIGCONT)
             self.poweron(node)
 
     def _address(self, node: int, what: str) -> tuple[str, int]:
         parts = urlsplit(self._members[node - 1][what])
         return parts.hostname or "", parts.port or 0
 
-    def s3(self, node: int) -> tuple[str, int]:
+    def s3_address(self, node: int) -> tuple[str, int]:
         return self._address(node, "s3")
 
-    def console(self, node: int) -> tuple[str, int]:
+    def console_address(self, node: int) -> tuple[str, int]:
         return self._address(node, "console")
 
-    def peer(self, node: int) -> str:
+    def peer_name(self, node: int) -> str:
         return self._members[node - 1]["peer"]
 
-    def _home(self, node: int) -> Path:
+    def _node_dir(self, node: int) -> Path:
         return self.directory / f"node{node}"
 
     def log_path(self, node: int) -> Path:
-        return self._home(node) / "log"
+        return self._node_dir(node) / "log"
 
-    def drive(self, node: int, drive: int) -> Path:
-        return self._home(node) / f"disk{drive}"
+    def drive_path(self, node: int, drive: int) -> Path:
+        return self._node_dir(node) / f"disk{drive}"
 
     def pids(self, node: int) -> list[int]:
         """Returns the node's processes. Checks the server's environment because its PID may have been reused."""
         with contextlib.suppress(OSError, ValueError):
-            pid = int((self._home(node) / "pid").read_text())
+            pid = int((self._node_dir(node) / "pid").read_text())
             environ = Path(f"/proc/{pid}/environ").read_bytes()
-            if f"HOLDFAST_NODE={self.peer(node)}\0".encode() in environ:
-                return process_tree(pid)
+            if f"HOLDFAST_NODE={self.peer_name(node)}\0".encode() in environ:
+                return list_process_tree(pid)
         return []
 
-    def powered(self, node: int) -> bool:
-        return not (self._home(node) / HOLD_FILE).exists()
+    def is_powered(self, node: int) -> bool:
+        return not (self._node_dir(node) / HOLD_FILE).exists()
 
     def poweroff(self, *nodes: int) -> float:
         """Kills the nodes and prevents their restart until `poweron()`."""
         for node in nodes:
-            (self._home(node) / HOLD_FILE).touch()
+            (self._node_dir(node) / HOLD_FILE).touch()
         begun = time.monotonic()
         for node in nodes:
-            self.signal(node, signal.SIGKILL)
+            self.send_signal(node, signal.SIGKILL)
         return begun
 
     def poweron(self, node: int) -> None:
-        (self._home(node) / HOLD_FILE).unlink(missing_ok=True)
+        (self._node_dir(node) / HOLD_FILE).unlink(missing_ok=True)
 
 
 class ComposeCluster(ClusterEnvironment):
@@ -106,7 +106,7 @@ class ComposeCluster(ClusterEnvironment):
     def __init__(self) -> None:
         self.off: set[int] = set()
 
-    def _docker(self, *argv: str) -> str:
+    def _run_docker(self, *argv: str) -> str:
         try:
             done = subprocess.run(
                 ["docker", *argv], capture_output=True, text=True, timeout=DOCKER_TIMEOUT_S
@@ -119,18 +119,18 @@ class ComposeCluster(ClusterEnvironment):
             raise LabError(f"docker {' '.join(argv)}: {done.stderr.strip()}")
         return done.stdout
 
-    def _container(self, node: int) -> str:
-        found = self._docker("compose", "ps", "--all", "--quiet", f"node{node}").split()
+    def _find_container(self, node: int) -> str:
+        found = self._run_docker("compose", "ps", "--all", "--quiet", f"node{node}").split()
         if not found:
             raise LabError(
                 f"container node{node} was not found: start the cluster with `ALLOW_CHAOS=yes make up`"
             )
         return found[0]
 
-    def up(self) -> None:
+    def set_up(self) -> None:
         """Reads the root credentials. Raises LabError unless every container has the opt-in label."""
         for node in self.nodes:
-            seen = json.loads(self._docker("inspect", self._container(node)))[0]["Config"]
+            seen = json.loads(self._run_docker("inspect", self._find_container(node)))[0]["Config"]
             if seen["Labels"].get(LABEL) != "yes":
                 raise LabError(
                     f"node{node} does not allow fault injection: start it with `ALLOW_CHAOS=yes make up`"
@@ -140,50 +140,50 @@ class ComposeCluster(ClusterEnvironment):
             access_key=environ["HOLDFAST_ROOT_USER"], secret_key=environ["HOLDFAST_ROOT_PASSWORD"]
         )
 
-    def down(self) -> None:
+    def tear_down(self) -> None:
         """Leaves every node running."""
         for node in list(self.off):
             self.poweron(node)
 
-    def _port(self, node: int, port: int) -> tuple[str, int]:
+    def _published_address(self, node: int, port: int) -> tuple[str, int]:
         return "127.0.0.1", port + 10 * (node - 1)  # as docker-compose.yml publishes them
 
-    def s3(self, node: int) -> tuple[str, int]:
-        return self._port(node, 9000)
+    def s3_address(self, node: int) -> tuple[str, int]:
+        return self._published_address(node, 9000)
 
-    def console(self, node: int) -> tuple[str, int]:
-        return self._port(node, 9001)
+    def console_address(self, node: int) -> tuple[str, int]:
+        return self._published_address(node, 9001)
 
-    def peer(self, node: int) -> str:
+    def peer_name(self, node: int) -> str:
         return f"node{node}:9002"
 
     def log_path(self, node: int) -> Path:
         return Path("/dev/null")  # use `docker compose logs`
 
-    def drive(self, node: int, drive: int) -> Path:
+    def drive_path(self, node: int, drive: int) -> Path:
         return Path(f"/data/disk{drive}")
 
     def pids(self, node: int) -> list[int]:
         return []  # the container engine owns the processes
 
-    def running(self, node: int) -> bool:
+    def is_running(self, node: int) -> bool:
         return node not in self.off
 
-    def powered(self, node: int) -> bool:
+    def is_powered(self, node: int) -> bool:
         return node not in self.off
 
     def poweroff(self, *nodes: int) -> float:
         begun = time.monotonic()
         self.off |= set(nodes)
-        self._docker("compose", "kill", *(f"node{node}" for node in nodes))
+        self._run_docker("compose", "kill", *(f"node{node}" for node in nodes))
         return begun
 
     def poweron(self, node: int) -> None:
-        self._docker("compose", "start", f"node{node}")
+        self._run_docker("compose", "start", f"node{node}")
         self.off.discard(node)
 
     def pause(self, node: int) -> None:
-        self._docker("compose", "pause", f"node{node}")
+        self._run_docker("compose", "pause", f"node{node}")
 
     def unpause(self, node: int) -> None:
-        self._docker("compose", "unpause", f"node{node}")
+        self._run_docker("compose", "unpause", f"node{node}")

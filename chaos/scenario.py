@@ -28,7 +28,7 @@ class InvalidScenario(ValueError):
         self.problems = problems
 
 
-class Load(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class LoadSettings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The settings of the verifying clients. `nodes` defaults to the unaffected nodes, or to all if there are none."""
 
     nodes: tuple[int, ...] = ()
@@ -42,7 +42,7 @@ class Load(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     failover: bool = False  # retry a failed request at the next of `nodes`
 
 
-class Upload(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class UploadSettings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """One large multipart upload, which is read back through another node."""
 
     size_mb: int = 256
@@ -53,31 +53,31 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     title: str
     seconds: float
     why: str = ""
-    load: Load | None = None
-    upload: Upload | None = None
+    load: LoadSettings | None = None
+    upload: UploadSettings | None = None
     fault: tuple[Fault, ...] = ()
     limits: dict[str, float] = {}
     aims: dict[str, float] = {}
 
     @property
-    def touched(self) -> set[int]:
+    def affected_nodes(self) -> set[int]:
         """Returns the nodes that a node-level fault affects at some time."""
         return {node for fault in self.fault if fault.kind in NODE_FAULTS for node in fault.nodes}
 
     @property
-    def wants_workers(self) -> bool:
+    def needs_workers(self) -> bool:
         return any(fault.kind is FaultKind.KILL_WORKER for fault in self.fault)
 
     @property
-    def survivors(self) -> list[int]:
-        return [node for node in range(1, NODES + 1) if node not in self.touched]
+    def unaffected_nodes(self) -> list[int]:
+        return [node for node in range(1, NODES + 1) if node not in self.affected_nodes]
 
 
 def builtin_scenario_names() -> list[str]:
     return sorted(path.stem for path in SHIPPED.glob("*.toml"))
 
 
-def find(name: str) -> Path:
+def find_scenario(name: str) -> Path:
     """Returns the file for a built-in scenario's name or a path. Raises InvalidScenario if there is none."""
     path = SHIPPED / f"{name}.toml" if name in builtin_scenario_names() else Path(name)
     if path.is_file():
@@ -90,9 +90,9 @@ def find(name: str) -> Path:
     )
 
 
-def read(name: str, decode: Callable[[bytes], str] = bytes.decode) -> Scenario:
+def read_scenario(name: str, decode: Callable[[bytes], str] = bytes.decode) -> Scenario:
     """Returns a validated scenario, or raises InvalidScenario. `decode` converts the file's bytes to text."""
-    path = find(name)
+    path = find_scenario(name)
     try:
         with path.open("rb") as file:
             data = file.read(MAX_BYTES + 1)
@@ -100,7 +100,7 @@ def read(name: str, decode: Callable[[bytes], str] = bytes.decode) -> Scenario:
             raise ValueError("it is larger than 64 KiB")
         made = msgspec.convert(tomllib.loads(decode(data)), Scenario)
     except msgspec.ValidationError as error:
-        raise InvalidScenario(name, [_explain(str(error))]) from None
+        raise InvalidScenario(name, [_format_validation_error(str(error))]) from None
     except (OSError, ValueError) as error:
         raise InvalidScenario(name, [f"cannot read the file: {error}"]) from None
     if problems := [*_check_times(made), *_check_faults(made), *_check_measurements(made)]:
@@ -108,7 +108,7 @@ def read(name: str, decode: Callable[[bytes], str] = bytes.decode) -> Scenario:
     return made
 
 
-def _explain(text: str) -> str:
+def _format_validation_error(text: str) -> str:
     """Rewrites a msgspec error so that it starts with the location and suggests valid names."""
     message, _, location = text.partition(" - at `$")
     location = location.rstrip("`").replace("[...]", "").strip(".") or "the file"
@@ -119,7 +119,7 @@ def _explain(text: str) -> str:
             f"did you mean {near[0]}?" if near else f"valid values: {', '.join(FAULTS)}"
         )
     if "unknown field" in message:
-        known: dict[str, Any] = {"fault": Fault, "load": Load, "upload": Upload}
+        known: dict[str, Any] = {"fault": Fault, "load": LoadSettings, "upload": UploadSettings}
         names = known.get(location, Scenario).__struct_fields__
         return f"{location}: unknown key {message.partition('unknown field ')[2]}; valid keys: {', '.join(names)}"
     return f"{location}: {message[:1].lower()}{message[1:]}"

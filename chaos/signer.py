@@ -16,12 +16,12 @@ UNSIGNED = "UNSIGNED-PAYLOAD"
 EMPTY_SHA = hashlib.sha256(b"").hexdigest()
 
 
-def _escape(text: str) -> str:
+def _uri_encode(text: str) -> str:
     return urllib.parse.quote(text, safe="-_.~")
 
 
-def query_string(pairs: Query) -> str:
-    return "&".join(f"{_escape(k)}={_escape(v)}" for k, v in sorted(pairs))
+def canonical_query(pairs: Query) -> str:
+    return "&".join(f"{_uri_encode(k)}={_uri_encode(v)}" for k, v in sorted(pairs))
 
 
 class Signer:
@@ -34,14 +34,14 @@ class Signer:
         for part in self.scope.split("/"):
             self.key = hmac.digest(self.key, part.encode(), "sha256")
 
-    def _signature(self, canonical: str) -> str:
+    def _compute_signature(self, canonical: str) -> str:
         digest = hashlib.sha256(canonical.encode()).hexdigest()
         text = f"AWS4-HMAC-SHA256\n{self.date}\n{self.scope}\n{digest}"
         return hmac.digest(self.key, text.encode(), "sha256").hex()
 
     def presign(self, method: str, host: str, path: str, query: Query = ()) -> str:
         """Returns the request target of a presigned URL that is valid for one day."""
-        text = query_string(
+        text = canonical_query(
             [
                 *query,
                 ("X-Amz-Algorithm", "AWS4-HMAC-SHA256"),
@@ -52,13 +52,13 @@ class Signer:
             ]
         )
         canonical = f"{method}\n{path}\n{text}\nhost:{host}\n\nhost\n{UNSIGNED}"
-        return f"{path}?{text}&X-Amz-Signature={self._signature(canonical)}"
+        return f"{path}?{text}&X-Amz-Signature={self._compute_signature(canonical)}"
 
     def sign(
         self, method: str, host: str, path: str, query: Query = (), sha: str = UNSIGNED
     ) -> tuple[str, dict[str, str]]:
         """Returns the request target and the headers to add. `sha` is the payload's SHA-256."""
-        text = query_string(query)
+        text = canonical_query(query)
         names = "host;x-amz-content-sha256;x-amz-date"
         canonical = (
             f"{method}\n{path}\n{text}\nhost:{host}\nx-amz-content-sha256:{sha}\n"
@@ -68,5 +68,5 @@ class Signer:
             "x-amz-content-sha256": sha,
             "x-amz-date": self.date,
             "Authorization": f"AWS4-HMAC-SHA256 Credential={self.access_key}/{self.scope}, "
-            f"SignedHeaders={names}, Signature={self._signature(canonical)}",
+            f"SignedHeaders={names}, Signature={self._compute_signature(canonical)}",
         }

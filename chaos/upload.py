@@ -35,7 +35,7 @@ from chaos.signer import Query
 MIB = 1 << 20
 
 
-def mebibyte(base: bytes, number: int) -> bytes:
+def generate_block(base: bytes, number: int) -> bytes:
     return number.to_bytes(16, "big") + base[16:]
 
 
@@ -50,7 +50,7 @@ class Progress:
         self.gap_s, self.gap_at = 0.0, self.begin
         self.mutex = threading.Lock()
 
-    def step(self, sent: int = 0) -> None:
+    def record_progress(self, sent: int = 0) -> None:
         now = time.monotonic()
         with self.mutex:
             if now - self.last > self.gap_s:
@@ -62,7 +62,7 @@ class Progress:
                 print(f"mark {self.mark_percent:g} {now}", flush=True)
 
 
-class Upload:
+class LargeUpload:
     """Uploads or verifies the generated object that the command line describes."""
 
     def __init__(self, args: argparse.Namespace) -> None:
@@ -72,7 +72,7 @@ class Upload:
         self.etags: dict[int, str] = {}
         self.errors: list[str] = []
 
-    def s3(self) -> S3Client:
+    def create_client(self) -> S3Client:
         timeout_s = self.args.timeout
         return S3Client(
             parse_endpoint(self.args.endpoint), Credentials.from_environment(), timeout_s=timeout_s
@@ -84,13 +84,13 @@ class Upload:
 
         def body() -> Iterator[bytes]:
             for number in numbers:
-                block = mebibyte(self.base, number)
+                block = generate_block(self.base, number)
                 digest.update(block)
                 yield block
 
         length = len(numbers) * MIB
-        response = s3.call(
-            "PUT", self.path, query, body(), length=length, on_sent=self.progress.step
+        response = s3.request(
+            "PUT", self.path, query, body(), length=length, on_sent=self.progress.record_progress
         )
         if response.status != 200:
             raise TransportError(f"{what}{response.status} {response.body[:300]!r}")
@@ -98,15 +98,15 @@ class Upload:
             raise TransportError(f"{what}wrong ETag {response.headers['etag']}")
         return response.headers["etag"]
 
-    def streamed(self) -> str:
+    def upload_single(self) -> str:
         """Uploads with a single PUT and returns the ETag."""
-        with self.s3() as s3:
+        with self.create_client() as s3:
             return self._put_blocks(s3, (), range(self.args.size_mb))
 
-    def multipart(self) -> str:
+    def upload_multipart(self) -> str:
         """Uploads parts over several connections, without retries, and returns the object's ETag."""
-        with self.s3() as s3:
-            started = s3.expect("POST", self.path, [("uploads", "")])
+        with self.create_client() as s3:
+            started = s3.request_checked("POST", self.path, [("uploads", "")])
             found = re.search(rb"<UploadId>([^<]+)</UploadId>", started.body)
             if not found:
                 raise UnexpectedResponse(f"no upload id in {started.body!r}")
@@ -114,7 +114,12 @@ class Upload:
             starts = list(range(0, self.args.size_mb, self.args.part_mb))
             queue = deque(enumerate(starts, 1))
             with ThreadPoolExecutor(self.args.conns) as pool:
-                list(pool.map(lambda _: self._parts(queue, upload_id), range(self.args.conns)))
+                list(
+                    pool.map(
+                        lambda _: self._upload_queued_parts(queue, upload_id),
+                        range(self.args.conns),
+                    )
+                )
             if self.errors:
                 raise TransportError("; ".join(self.errors[:3]))
             rows = "".join(
@@ -122,8 +127,8 @@ class Upload:
                 for n in sorted(self.etags)
             )
             text = f"<CompleteMultipartUpload>{rows}</CompleteMultipartUpload>"
-            ended = s3.expect("POST", self.path, [("uploadId", upload_id)], text.encode())
-        self.progress.step()
+            ended = s3.request_checked("POST", self.path, [("uploadId", upload_id)], text.encode())
+        self.progress.record_progress()
         if b"<Error>" in ended.body:  # S3 can report an error in a 200 response
             raise TransportError(ended.body[:300].decode())
         digests = "".join(self.etags[n].strip('"') for n in sorted(self.etags))
@@ -132,32 +137,32 @@ class Upload:
             raise TransportError(f"wrong ETag in {ended.body[:500]!r}")
         return f"{expected}-{len(starts)}"
 
-    def _parts(self, queue: deque[tuple[int, int]], upload_id: str) -> None:
+    def _upload_queued_parts(self, queue: deque[tuple[int, int]], upload_id: str) -> None:
         try:
-            with self.s3() as s3:
+            with self.create_client() as s3:
                 while not self.errors:
                     try:
                         number, start = queue.popleft()
                     except IndexError:
                         return
-                    self._part(s3, number, start, upload_id)
+                    self._upload_part(s3, number, start, upload_id)
         except OSError as error:
             self.errors.append(f"{time.monotonic():.3f} {error}")
 
-    def _part(self, s3: S3Client, number: int, start: int, upload_id: str) -> None:
+    def _upload_part(self, s3: S3Client, number: int, start: int, upload_id: str) -> None:
         blocks = range(start, min(start + self.args.part_mb, self.args.size_mb))
         query = [("partNumber", str(number)), ("uploadId", upload_id)]
         self.etags[number] = self._put_blocks(s3, query, blocks, f"part {number}: ")
-        self.progress.step()
+        self.progress.record_progress()
 
     def put(self) -> dict[str, Any]:
         failure = etag = None
         try:
-            etag = self.streamed() if self.args.streamed else self.multipart()
+            etag = self.upload_single() if self.args.streamed else self.upload_multipart()
         except OSError as error:
             failure = str(error)
         progress = self.progress
-        progress.step()
+        progress.record_progress()
         took_s = progress.last - progress.begin
         return {
             "etag": etag,
@@ -177,14 +182,14 @@ class Upload:
             nonlocal number, wrong
             held.extend(data)
             while len(held) >= MIB:
-                wrong += held[:MIB] != mebibyte(self.base, number)
+                wrong += held[:MIB] != generate_block(self.base, number)
                 del held[:MIB]
                 number += 1
 
         failure = None
         try:
-            with self.s3() as s3:
-                response = s3.call("GET", self.path, on_data=take)
+            with self.create_client() as s3:
+                response = s3.request("GET", self.path, on_data=take)
             if response.status != 200:
                 failure = f"{response.status} {response.body[:300]!r}"
         except TransportError as error:
@@ -212,7 +217,7 @@ def main(argv: list[str] | None = None) -> int:
     )
     top.add_argument("--timeout", type=float, default=900, help="seconds per request")
     args = top.parse_args(argv)
-    upload = Upload(args)
+    upload = LargeUpload(args)
     print(json.dumps(upload.put() if args.command == "put" else upload.verify()), flush=True)
     return 0
 

@@ -63,12 +63,12 @@ class Codec:
         self.geometry = Geometry(k=k, n=n)
         self.k = k
         self.n = n
-        library = None if backend == Backend.ZFEC else _isal()
+        library = None if backend == Backend.ZFEC else _load_isal()
         if backend is not None and backend != Backend.ZFEC and library is None:
             raise BackendUnavailable(backend)
         if backend not in (None, *Backend):
             raise BackendUnavailable(str(backend))
-        self._engine: _Engine = _Zfec(k, n) if library is None else _IsaL(k, n, library)
+        self._engine: _CodingBackend = _Zfec(k, n) if library is None else _IsaL(k, n, library)
 
     @property
     def backend(self) -> str:
@@ -85,7 +85,7 @@ class Codec:
             raise RowsError(
                 f"{len(data)} data and {len(parity)} parity rows for {self.k} of {self.n}"
             )
-        row_bytes = _row_bytes((*data, *parity))
+        row_bytes = _common_row_length((*data, *parity))
         if row_bytes and parity:
             self._engine.encode(data, parity, row_bytes)
 
@@ -110,7 +110,7 @@ class Codec:
             raise NotEnoughShards(have=len(present), need=self.k)
         chosen = tuple(sorted(present)[: self.k])
         rows = [present[shard] for shard in chosen]
-        row_bytes = _row_bytes((*rows, *out))
+        row_bytes = _common_row_length((*rows, *out))
         if row_bytes and want:
             self._engine.reconstruct(chosen, rows, tuple(want), out, row_bytes)
 
@@ -123,7 +123,7 @@ def get_codec(k: int, n: int) -> Codec:
 
 def backend_name() -> str:
     """Returns the library that `get_codec` uses in this process: "isa-l" or "zfec"."""
-    return Backend.ZFEC if _isal() is None else Backend.ISA_L
+    return Backend.ZFEC if _load_isal() is None else Backend.ISA_L
 
 
 @lru_cache(maxsize=_GEOMETRIES)
@@ -136,7 +136,7 @@ def generator_matrix(k: int, n: int) -> Matrix:
     return matrix
 
 
-class _Engine(Protocol):
+class _CodingBackend(Protocol):
     """A coding backend. The codec has already checked that there is at least one byte and one output row."""
 
     @property
@@ -194,12 +194,12 @@ class _IsaL:
         self._k = k
         self._library = library
         self._matrix = generator_matrix(k, n)
-        self._encode_tables = self._tables(self._matrix[k:]) if n > k else None
+        self._encode_tables = self._build_tables(self._matrix[k:]) if n > k else None
         # Decorating the method with lru_cache would share one size limit between all codecs.
         self._decode_tables = lru_cache(maxsize=_PATTERNS)(self._build_decode_tables)
 
     def encode(self, data: Sequence[Buffer], parity: Sequence[Buffer], row_bytes: int) -> None:
-        self._run(self._encode_tables, data, parity, row_bytes)
+        self._apply_tables(self._encode_tables, data, parity, row_bytes)
 
     def reconstruct(
         self,
@@ -209,20 +209,20 @@ class _IsaL:
         out: Sequence[Buffer],
         row_bytes: int,
     ) -> None:
-        self._run(self._decode_tables(chosen, want), rows, out, row_bytes)
+        self._apply_tables(self._decode_tables(chosen, want), rows, out, row_bytes)
 
     def _build_decode_tables(self, chosen: tuple[int, ...], want: tuple[int, ...]) -> Any:
         # shards = G * data; so data = inverse(G[chosen]) * chosen, and wanted = G[want] * data.
         to_data = invert(tuple(self._matrix[shard] for shard in chosen))
-        return self._tables(multiply(tuple(self._matrix[shard] for shard in want), to_data))
+        return self._build_tables(multiply(tuple(self._matrix[shard] for shard in want), to_data))
 
-    def _tables(self, coefficients: Matrix) -> Any:
+    def _build_tables(self, coefficients: Matrix) -> Any:
         tables = _ffi.new("unsigned char[]", _TABLE_BYTES * self._k * len(coefficients))
         flat = _ffi.new("unsigned char[]", b"".join(coefficients))
         self._library.ec_init_tables(self._k, len(coefficients), flat, tables)
         return tables
 
-    def _run(
+    def _apply_tables(
         self, tables: Any, source: Sequence[Buffer], target: Sequence[Buffer], row_bytes: int
     ) -> None:
         # The from_buffer objects pin the buffers; they must outlive the call.
@@ -233,7 +233,7 @@ class _IsaL:
         )
 
 
-def _row_bytes(rows: Sequence[Buffer]) -> int:
+def _common_row_length(rows: Sequence[Buffer]) -> int:
     """Returns the common length of the rows in bytes. Raises RowsError."""
     lengths = {memoryview(row).nbytes for row in rows}
     if len(lengths) != 1:
@@ -245,7 +245,7 @@ def _row_bytes(rows: Sequence[Buffer]) -> int:
 
 
 @lru_cache(maxsize=1)
-def _isal() -> Any | None:
+def _load_isal() -> Any | None:
     """Returns the first ISA-L library that loads and matches zfec, or None."""
     for name in _isal_candidates():
         try:
@@ -273,7 +273,7 @@ def _agrees_with_zfec(library: Any) -> bool:
     for k, n in ((1, 2), (8, 16), (12, 16)):
         for length in (1, 33, 64, 517):
             data = [bytes((37 * i + 11 * j + k) & 0xFF for j in range(length)) for i in range(k)]
-            engines: tuple[_Engine, _Engine] = (_IsaL(k, n, library), _Zfec(k, n))
+            engines: tuple[_CodingBackend, _CodingBackend] = (_IsaL(k, n, library), _Zfec(k, n))
             parity = [[bytearray(length) for _ in range(n - k)] for _ in engines]
             again = [bytearray(length) for _ in range(n - k)]
             for engine, rows in zip(engines, parity, strict=True):

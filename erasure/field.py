@@ -19,7 +19,7 @@ class SingularMatrix(ErasureError):
     """The matrix has no inverse. This never happens for k rows of an MDS code's generator matrix."""
 
 
-def _powers() -> tuple[bytes, bytes]:
+def _build_exp_log_tables() -> tuple[bytes, bytes]:
     exp, log, value = bytearray(510), bytearray(256), 1
     for power in range(255):
         exp[power] = exp[power + 255] = value
@@ -30,7 +30,7 @@ def _powers() -> tuple[bytes, bytes]:
     return bytes(exp), bytes(log)
 
 
-_EXP, _LOG = _powers()
+_EXP, _LOG = _build_exp_log_tables()
 
 
 @lru_cache(maxsize=256)

@@ -90,7 +90,7 @@ class ShardHeader:
 
     def encode(self) -> bytes:
         """Returns the HEADER_BYTES of the header. Raises ShardHeaderError for values that `decode` would reject."""
-        self._check()
+        self._validate()
         packed = _HEADER.pack(
             MAGIC,
             FORMAT_VERSION,
@@ -127,10 +127,10 @@ class ShardHeader:
             stripe_data_bytes=stripe,
             size_bytes=size,
         )
-        header._check()
+        header._validate()
         return header
 
-    def _check(self) -> None:
+    def _validate(self) -> None:
         if len(self.data_id) != DATA_ID_BYTES:
             raise ShardHeaderError(f"data id of {len(self.data_id)} bytes")
         try:
@@ -157,7 +157,7 @@ def write_checksum(frame: memoryview, *, data_id: bytes, shard: int, block: int)
     """
     if len(frame) < CHECKSUM_BYTES:
         raise FrameError(f"a frame of {len(frame)} bytes is too short for its checksum")
-    seed = _seed(data_id, shard, block)
+    seed = _checksum_seed(data_id, shard, block)
     frame[:CHECKSUM_BYTES] = xxh3_128_digest(frame[CHECKSUM_BYTES:], seed=seed)
 
 
@@ -168,7 +168,7 @@ def verify(frame: Buffer, *, data_id: bytes, shard: int, block: int) -> bool:
 
 def encode_inline(payload: Buffer, *, data_id: bytes, shard: int) -> bytes:
     """Returns the frame (checksum and payload) of an inline shard, which is a single block 0."""
-    return xxh3_128_digest(payload, seed=_seed(data_id, shard, 0)) + payload
+    return xxh3_128_digest(payload, seed=_checksum_seed(data_id, shard, 0)) + payload
 
 
 def verify_inline(frame: Buffer, *, data_id: bytes, shard: int) -> bool:
@@ -178,7 +178,7 @@ def verify_inline(frame: Buffer, *, data_id: bytes, shard: int) -> bool:
 
 def encode_all_inline(payloads: Iterable[Buffer], *, data_id: bytes) -> list[bytes]:
     """Applies `encode_inline` to the payloads as shards 0, 1, and so on."""
-    _check_id(data_id)
+    _check_data_id(data_id)
     return [
         xxh3_128_digest(payload, xxh3_64_intdigest(_SEED.pack(data_id, shard, 0))) + payload
         for shard, payload in enumerate(payloads)
@@ -189,7 +189,7 @@ def verify_frames(
     frames: Mapping[int, Buffer], *, data_id: bytes, block: int
 ) -> dict[int, memoryview]:
     """Returns the payloads of the frames that pass `verify`, by shard. Makes no copy."""
-    _check_id(data_id)
+    _check_data_id(data_id)
     good = {}
     for shard, frame in frames.items():
         payload = memoryview(frame)[CHECKSUM_BYTES:]
@@ -199,12 +199,12 @@ def verify_frames(
     return good
 
 
-def _seed(data_id: bytes, shard: int, block: int) -> int:
-    _check_id(data_id)
+def _checksum_seed(data_id: bytes, shard: int, block: int) -> int:
+    _check_data_id(data_id)
     return xxh3_64_intdigest(_SEED.pack(data_id, shard, block))
 
 
-def _check_id(data_id: bytes) -> None:
+def _check_data_id(data_id: bytes) -> None:
     # struct would silently cut or pad an id of another length, and two ids would share a seed.
     if len(data_id) != DATA_ID_BYTES:
         raise FrameError(f"data id of {len(data_id)} bytes, not {DATA_ID_BYTES}")

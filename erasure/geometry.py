@@ -81,8 +81,8 @@ def group_drives(drives_per_node: Sequence[int]) -> list[list[Slot]]:
 
     Raises GeometryError for a cluster that cannot be divided evenly.
     """
-    nodes, drives = len(drives_per_node), _equal_drives(drives_per_node)
-    group = _node_group(nodes)
+    nodes, drives = len(drives_per_node), _require_equal_drives(drives_per_node)
+    group = _nodes_per_set(nodes)
     per_node = max(p for p in _divisors(drives) if group * p <= MAX_SET_DRIVES)
     if group * per_node == 1 and nodes * drives > 1:
         raise GeometryError(
@@ -166,7 +166,7 @@ def compute_tolerance(nodes: int, drives_per_node: int, parity: int | None = Non
     )
 
 
-def _equal_drives(drives_per_node: Sequence[int]) -> int:
+def _require_equal_drives(drives_per_node: Sequence[int]) -> int:
     if not drives_per_node:
         raise GeometryError("a cluster needs at least one node")
     fewest, most = min(drives_per_node), max(drives_per_node)
@@ -182,7 +182,7 @@ def _equal_drives(drives_per_node: Sequence[int]) -> int:
     return fewest
 
 
-def _node_group(nodes: int) -> int:
+def _nodes_per_set(nodes: int) -> int:
     if nodes <= MAX_SET_DRIVES:
         return nodes
     group = max(g for g in _divisors(nodes) if g <= MAX_SET_DRIVES)

@@ -68,7 +68,7 @@ def pool_of(cluster_id: bytes, bucket: str, key: str, weights: Sequence[int]) ->
             return pool
         if weight:
             person = _POOL_PERSON + pool.to_bytes(2, "little")
-            if _hash(cluster_id, bucket, key, person) * total < weight * _HASH_RANGE:
+            if _hash_key(cluster_id, bucket, key, person) * total < weight * _HASH_RANGE:
                 return pool
             total -= weight
     return 0
@@ -76,12 +76,14 @@ def pool_of(cluster_id: bytes, bucket: str, key: str, weights: Sequence[int]) ->
 
 def set_of(cluster_id: bytes, bucket: str, key: str, sets: int) -> int:
     """Returns the index of a key's erasure set."""
-    return _hash(cluster_id, bucket, key, _SET_PERSON) % _positive(sets, "sets")
+    return _hash_key(cluster_id, bucket, key, _SET_PERSON) % _require_positive(sets, "sets")
 
 
 def compute_rotation(cluster_id: bytes, bucket: str, key: str, nodes_in_set: int) -> int:
     """Returns the index, within the set, of the node whose first drive holds shard 0."""
-    return _hash(cluster_id, bucket, key, _ROTATION_PERSON) % _positive(nodes_in_set, "nodes")
+    return _hash_key(cluster_id, bucket, key, _ROTATION_PERSON) % _require_positive(
+        nodes_in_set, "nodes"
+    )
 
 
 def slot_of_shard(shard: int, rotation: int, drives_per_node: int, n: int) -> int:
@@ -98,7 +100,7 @@ def shard_of_slot(slot: int, rotation: int, drives_per_node: int, n: int) -> int
     return (slot - rotation * drives_per_node) % n
 
 
-def _hash(cluster_id: bytes, bucket: str, key: str, person: bytes) -> int:
+def _hash_key(cluster_id: bytes, bucket: str, key: str, person: bytes) -> int:
     # The length prefix distinguishes ("a", "b/c") from ("ab", "/c").
     name = bucket.encode("utf-8", "surrogatepass")
     digest = blake2b(
@@ -110,7 +112,7 @@ def _hash(cluster_id: bytes, bucket: str, key: str, person: bytes) -> int:
     return int.from_bytes(digest.digest(), "little")
 
 
-def _positive(count: int, what: str) -> int:
+def _require_positive(count: int, what: str) -> int:
     if count < 1:
         raise GeometryError(f"cannot place a key on {count} {what}")
     return count

@@ -61,10 +61,10 @@ class ReadPlan:
 
 def plan_read(available: Sequence[ShardSource], k: int) -> ReadPlan:
     """Chooses k distinct shards out of `available`; raises NotEnoughShards if it has fewer."""
-    distinct = _distinct(available)
+    distinct = _best_source_per_shard(available)
     if len(distinct) < k:
         raise NotEnoughShards(have=len(distinct), need=k)
-    return ReadPlan(chosen=_choose(distinct, k, k, lambda _node: 0), k=k)
+    return ReadPlan(chosen=_choose_sources(distinct, k, k, lambda _node: 0), k=k)
 
 
 def pick_replacements(
@@ -77,7 +77,11 @@ def pick_replacements(
     """
     lost = [source for source in plan.chosen if source.shard in failed]
     asked = {source.shard for source in plan.chosen}
-    spare = [s for s in _distinct(available) if s.shard not in asked and s.shard not in failed]
+    spare = [
+        s
+        for s in _best_source_per_shard(available)
+        if s.shard not in asked and s.shard not in failed
+    ]
     failing = {source.node for source in available if source.shard in failed}
     failing |= {source.node for source in lost}
     answering = {source.node for source in plan.chosen} - failing
@@ -85,10 +89,10 @@ def pick_replacements(
     def node_priority(node: Hashable) -> int:
         return _FAILING if node in failing else 0 if node in answering else 1
 
-    return _choose(spare, len(lost), plan.k, node_priority)
+    return _choose_sources(spare, len(lost), plan.k, node_priority)
 
 
-def _distinct(sources: Iterable[ShardSource]) -> list[ShardSource]:
+def _best_source_per_shard(sources: Iterable[ShardSource]) -> list[ShardSource]:
     """Returns the best source for each shard, in shard order."""
     best: dict[int, ShardSource] = {}
     for source in sources:
@@ -98,7 +102,7 @@ def _distinct(sources: Iterable[ShardSource]) -> list[ShardSource]:
     return [best[shard] for shard in sorted(best)]
 
 
-def _choose(
+def _choose_sources(
     sources: list[ShardSource], count: int, k: int, node_priority: Callable[[Hashable], int]
 ) -> tuple[ShardSource, ...]:
     """Returns up to `count` sources, best first. Only slowness takes precedence over `node_priority`."""

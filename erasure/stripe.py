@@ -58,7 +58,7 @@ class StripeLayout:
 
     def stripe_start(self, stripe: int) -> int:
         """Returns the object offset of a stripe's first data byte."""
-        self._check(stripe)
+        self._check_stripe_index(stripe)
         return stripe * self.stripe_data_bytes
 
     def stripe_bytes(self, stripe: int) -> int:
@@ -77,7 +77,7 @@ class StripeLayout:
 
     def frame_offset(self, stripe: int) -> int:
         """Returns the offset of a stripe's frame in a shard file."""
-        self._check(stripe)
+        self._check_stripe_index(stripe)
         return HEADER_BYTES + stripe * (CHECKSUM_BYTES + self.full_block_bytes)
 
     def stripes_for(self, start: int, end: int) -> range:
@@ -109,6 +109,6 @@ class StripeLayout:
                 slices.append((row, first, past))
         return slices
 
-    def _check(self, stripe: int) -> None:
+    def _check_stripe_index(self, stripe: int) -> None:
         if not 0 <= stripe * self.stripe_data_bytes < self.size_bytes:
             raise LayoutError(f"stripe {stripe} of {self.stripes}")

@@ -30,8 +30,8 @@ class ClusterTolerance:
 
     def __str__(self) -> str:
         return (
-            f"{_losses(self.read_nodes, self.read_drives)} offline for reads; "
-            f"{_losses(self.write_nodes, self.write_drives)} offline for writes"
+            f"{_format_tolerance(self.read_nodes, self.read_drives)} offline for reads; "
+            f"{_format_tolerance(self.write_nodes, self.write_drives)} offline for writes"
         )
 
 
@@ -45,7 +45,7 @@ def combine_tolerances(pools: Iterable[Shape]) -> ClusterTolerance:
     )
 
 
-def _losses(nodes: int, drives: int) -> str:
+def _format_tolerance(nodes: int, drives: int) -> str:
     some = f"{drives} drive{'s' * (drives != 1)} of a set"
     return f"any {nodes} node{'s' * (nodes > 1)} or {some}" if nodes else f"{some} (but no node)"
 

@@ -104,10 +104,10 @@ def modify_account(
 
     Raises MalformedPolicy if a new trust policy names a principal that does not exist.
     """
-    return bind_trust_policies(_within(directory, account, modify), refuse=True)
+    return bind_trust_policies(_apply_to_account(directory, account, modify), refuse=True)
 
 
-def _within(
+def _apply_to_account(
     directory: Directory, account: str, modify: Callable[[Directory], Directory]
 ) -> Directory:
     if account == directory.account:
@@ -145,14 +145,14 @@ def add_provider(directory: Directory, provider: Provider) -> Directory:
     if provider.name in directory.provider_index:
         raise ProviderExists(provider.name)
     check_limit("provider", provider.name, len(directory.providers), MAX_PROVIDERS)
-    _check_clients(provider)
+    _check_client_count(provider)
     return next_version(directory, providers=(*directory.providers, provider))
 
 
 def change_provider(directory: Directory, provider: Provider) -> Directory:
     """Replaces the client IDs and thumbprints of an existing provider."""
     find_provider(directory, provider.name)
-    _check_clients(provider)
+    _check_client_count(provider)
     return next_version(directory, providers=replace_by_name(directory.providers, provider))
 
 
@@ -170,7 +170,7 @@ def find_provider(directory: Directory, name: str) -> Provider:
     return provider
 
 
-def _check_clients(provider: Provider) -> None:
+def _check_client_count(provider: Provider) -> None:
     if len(provider.clients) > MAX_CLIENTS:
         raise LimitExceeded("client id", provider.name, MAX_CLIENTS)
 

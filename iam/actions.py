@@ -128,7 +128,7 @@ def policy_warnings(document: Document) -> tuple[str, ...]:
     named = {action for statement in document.statements for action in statement.actions}
     if document.minio:
         named = {each for each in named if not _is_minio_action(each)}
-    return tuple(filter(None, map(_warning, sorted(named))))
+    return tuple(filter(None, map(_unknown_action_warning, sorted(named))))
 
 
 def _is_minio_action(action: str) -> bool:
@@ -146,12 +146,14 @@ def text_warnings(text: str) -> tuple[str, ...]:
 
 def new_policy_warnings(before: Directory, after: Directory) -> dict[str, tuple[str, ...]]:
     """Returns the warnings for policies that a directory change added or modified, by policy name."""
-    known = {text for _, text in _documents(before)}
-    found = {name: text_warnings(text) for name, text in _documents(after) if text not in known}
+    known = {text for _, text in _iter_policy_texts(before)}
+    found = {
+        name: text_warnings(text) for name, text in _iter_policy_texts(after) if text not in known
+    }
     return {name: warnings for name, warnings in found.items() if warnings}
 
 
-def _documents(directory: Directory) -> Iterator[tuple[str, str]]:
+def _iter_policy_texts(directory: Directory) -> Iterator[tuple[str, str]]:
     """Yields the name and text of the managed and inline policies of all accounts."""
     for policy in directory.policies:
         yield policy.name, policy.document
@@ -159,10 +161,10 @@ def _documents(directory: Directory) -> Iterator[tuple[str, str]]:
         for inline in holder.inline:
             yield f"{holder.name}/{inline.name}", inline.document
     for account in directory.accounts:
-        yield from _documents(account.identities)
+        yield from _iter_policy_texts(account.identities)
 
 
-def _warning(action: str) -> str:
+def _unknown_action_warning(action: str) -> str:
     pattern = action.lower()
     service, _, name = pattern.partition(":")
     if service not in _ACTIONS or "*" in service or pattern in KNOWN:

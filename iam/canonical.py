@@ -114,13 +114,13 @@ def signing_key(secret_key: str, date: str, region: str, service: str) -> bytes:
 
 def sign_string(key: bytes, text: str) -> str:
     """Returns the signature of ``text`` in lower-case hex."""
-    signature = _keyed(key).copy()
+    signature = _cached_hmac(key).copy()
     signature.update(text.encode())
     return signature.hexdigest()
 
 
 @lru_cache(maxsize=SIGNING_KEYS_KEPT)
-def _keyed(key: bytes) -> hmac.HMAC:
+def _cached_hmac(key: bytes) -> hmac.HMAC:
     """Returns a cached HMAC object, because OpenSSL takes longer to set one up than to sign with it."""
     return hmac.new(key, digestmod="sha256")
 

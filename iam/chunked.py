@@ -46,7 +46,7 @@ _TRAILER_NAME = re.compile(rb"[A-Za-z0-9\-]{1,128}")
 _TRAILER_VALUE = re.compile(rb"[ \t]*([!-~](?:[ -~]*[!-~])?)?[ \t]*")
 
 
-class _State(Enum):
+class _DecoderState(Enum):
     HEADER = auto()
     DATA = auto()
     DATA_END = auto()
@@ -56,11 +56,11 @@ class _State(Enum):
     FAILED = auto()
 
 
-def _bad_framing(message: str) -> AuthError:
+def _framing_error(message: str) -> AuthError:
     return AuthError("InvalidRequest", f"The aws-chunked body is malformed: {message}")
 
 
-def _incomplete(message: str) -> AuthError:
+def _incomplete_error(message: str) -> AuthError:
     return AuthError(
         "IncompleteBody",
         "You did not provide the number of bytes specified by the x-amz-decoded-content-length "
@@ -68,7 +68,7 @@ def _incomplete(message: str) -> AuthError:
     )
 
 
-def _bad_trailer(message: str) -> AuthError:
+def _trailer_error(message: str) -> AuthError:
     return AuthError(
         "MalformedTrailerError",
         "The request contained trailing data that was not well-formed or did not conform to our "
@@ -110,7 +110,7 @@ class ChunkedDecoder:
         self._received = 0
         self._left = 0  # bytes of the current chunk still to come
         self._line = bytearray()  # the start of an incomplete line
-        self._state = _State.HEADER
+        self._state = _DecoderState.HEADER
         self._hash = hashlib.sha256()
         self._chunk_signature = ""
         self._trailers: dict[str, str] = {}
@@ -125,7 +125,7 @@ class ChunkedDecoder:
 
     @property
     def done(self) -> bool:
-        return self._state is _State.DONE
+        return self._state is _DecoderState.DONE
 
     def feed(self, data: bytes | memoryview) -> list[memoryview]:
         """Consumes the next bytes of the body and returns their payload as slices of ``data``."""
@@ -135,105 +135,109 @@ class ChunkedDecoder:
         end = len(view)
         try:
             while position < end:
-                if self._state is _State.DATA:
+                if self._state is _DecoderState.DATA:
                     take = min(self._left, end - position)
                     chunk = view[position : position + take]
                     position += take
-                    self._take_data(chunk)
+                    self._consume_data(chunk)
                     out.append(chunk)
                 else:
-                    position = self._take_line(view, position)
+                    position = self._consume_line(view, position)
         except AuthError:
-            self._state = _State.FAILED
+            self._state = _DecoderState.FAILED
             raise
         return out
 
     def finish(self) -> dict[str, str]:
         """Checks that the body is complete and returns its trailers (lower-case names). Raises AuthError."""
-        if self._state is _State.FAILED:
-            raise _bad_framing("it was already rejected")
-        if self._state is not _State.DONE:
-            self._state = _State.FAILED
-            raise _incomplete(f"the body ended after {self._received} of {self._length} bytes")
+        if self._state is _DecoderState.FAILED:
+            raise _framing_error("it was already rejected")
+        if self._state is not _DecoderState.DONE:
+            self._state = _DecoderState.FAILED
+            raise _incomplete_error(
+                f"the body ended after {self._received} of {self._length} bytes"
+            )
         return dict(self._trailers)
 
-    def _take_data(self, chunk: memoryview) -> None:
+    def _consume_data(self, chunk: memoryview) -> None:
         if self._signed:
             self._hash.update(chunk)
         self._left -= len(chunk)
         self._received += len(chunk)
         if self._left == 0:
-            self._state = _State.DATA_END
+            self._state = _DecoderState.DATA_END
 
-    def _take_line(self, view: memoryview, position: int) -> int:
+    def _consume_line(self, view: memoryview, position: int) -> int:
         """Processes one line of ``view``, or buffers an incomplete one. Returns the position after it."""
-        if self._state is _State.DONE or self._state is _State.FAILED:
-            raise _bad_framing("there are bytes after its end")
-        limit = MAX_TRAILER_BYTES if self._state is _State.TRAILER else MAX_CHUNK_HEADER_BYTES
+        if self._state is _DecoderState.DONE or self._state is _DecoderState.FAILED:
+            raise _framing_error("there are bytes after its end")
+        limit = (
+            MAX_TRAILER_BYTES if self._state is _DecoderState.TRAILER else MAX_CHUNK_HEADER_BYTES
+        )
         capacity = limit + 2 - len(self._line)
         before = len(self._line)
         self._line += view[position : position + capacity]
         found = self._line.find(b"\r\n", max(before - 1, 0))
         if found < 0:
-            self._check_open_line(limit)
+            self._check_partial_line(limit)
             return position + len(self._line) - before
         line = bytes(self._line[:found])
         self._line.clear()
         self._on_line(line)
         return position + found + 2 - before
 
-    def _check_open_line(self, limit: int) -> None:
-        if self._state is _State.DATA_END or self._state is _State.LAST:
+    def _check_partial_line(self, limit: int) -> None:
+        if self._state is _DecoderState.DATA_END or self._state is _DecoderState.LAST:
             if not b"\r\n".startswith(self._line):
-                raise _bad_framing("a chunk is not followed by CRLF")
+                raise _framing_error("a chunk is not followed by CRLF")
         elif len(self._line) > limit + 1:
-            if self._state is _State.TRAILER:
-                raise _bad_trailer(f"a line is longer than {limit} bytes")
-            raise _bad_framing(f"a chunk header is longer than {limit} bytes")
-        elif self._state is _State.HEADER and b"\n" in self._line:
-            raise _bad_framing("a chunk header does not end in CRLF")
+            if self._state is _DecoderState.TRAILER:
+                raise _trailer_error(f"a line is longer than {limit} bytes")
+            raise _framing_error(f"a chunk header is longer than {limit} bytes")
+        elif self._state is _DecoderState.HEADER and b"\n" in self._line:
+            raise _framing_error("a chunk header does not end in CRLF")
 
     def _on_line(self, line: bytes) -> None:
-        if self._state is _State.HEADER:
+        if self._state is _DecoderState.HEADER:
             self._on_header(line)
-        elif self._state is _State.TRAILER:
+        elif self._state is _DecoderState.TRAILER:
             self._on_trailer(line)
         elif line:
-            raise _bad_framing("a chunk is not followed by CRLF")
-        elif self._state is _State.DATA_END:
-            self._check_chunk()
-            self._state = _State.HEADER
+            raise _framing_error("a chunk is not followed by CRLF")
+        elif self._state is _DecoderState.DATA_END:
+            self._verify_chunk()
+            self._state = _DecoderState.HEADER
         else:
-            self._state = _State.DONE
+            self._state = _DecoderState.DONE
 
     def _on_header(self, line: bytes) -> None:
         match = (_SIGNED_HEADER if self._signed else _PLAIN_HEADER).fullmatch(line)
         if match is None:
-            raise _bad_framing("a chunk header does not match the declared payload type")
+            raise _framing_error("a chunk header does not match the declared payload type")
         size = int(match[1], 16)
         if size > MAX_CHUNK_BYTES:
-            raise _bad_framing(f"a chunk is larger than {MAX_CHUNK_BYTES} bytes")
+            raise _framing_error(f"a chunk is larger than {MAX_CHUNK_BYTES} bytes")
         if self._signed:
             self._chunk_signature = match[2].decode("ascii")
         if size > self._length - self._received:
-            raise _incomplete(f"the chunks hold more than {self._length} bytes")
+            raise _incomplete_error(f"the chunks hold more than {self._length} bytes")
         if size:
             self._left = size
-            self._state = _State.DATA
+            self._state = _DecoderState.DATA
             return
-        self._check_chunk()
+        self._verify_chunk()
         if self._received != self._length:
-            raise _incomplete(f"the chunks hold {self._received} of {self._length} bytes")
-        self._state = _State.TRAILER if self._has_trailer else _State.LAST
+            raise _incomplete_error(f"the chunks hold {self._received} of {self._length} bytes")
+        self._state = _DecoderState.TRAILER if self._has_trailer else _DecoderState.LAST
 
     def _on_trailer(self, line: bytes) -> None:
         if not line:
             self._check_trailers()
-            self._state = _State.DONE
+            self._state = _DecoderState.DONE
             return
         self._trailer_bytes += len(line)
         if self._trailer_bytes > MAX_TRAILER_BYTES:
-            raise _bad_trailer(f"it is longer than {MAX_TRAILER_BYTES} bytes")
+            raise _trailer_error(f"it is longer than {MAX_TRAILER_BYTES} bytes")
         if line.endswith(b"\n"):  # the published form, see above
             line = line[:-1]
         for one in line.split(b"\n"):
@@ -241,35 +245,35 @@ class ChunkedDecoder:
 
     def _on_trailer_field(self, line: bytes) -> None:
         if self._trailer_signature:
-            raise _bad_trailer(f"there are lines after {TRAILER_SIGNATURE}")
+            raise _trailer_error(f"there are lines after {TRAILER_SIGNATURE}")
         raw_name, colon, raw_value = line.partition(b":")
         value = _TRAILER_VALUE.fullmatch(raw_value)
         if not colon or not _TRAILER_NAME.fullmatch(raw_name) or value is None:
-            raise _bad_trailer("a line is not of the form name:value")
+            raise _trailer_error("a line is not of the form name:value")
         name = raw_name.decode("ascii").lower()
         text = (value[1] or b"").decode("ascii")
         if self._signed and name == TRAILER_SIGNATURE:
             self._trailer_signature = text
             return
         if name not in self._expected_trailers:
-            raise _bad_trailer(f"{name} was not announced by x-amz-trailer")
+            raise _trailer_error(f"{name} was not announced by x-amz-trailer")
         if name in self._trailers or len(self._trailers) >= MAX_TRAILERS:
-            raise _bad_trailer(f"{name} is duplicated, or there are too many trailers")
+            raise _trailer_error(f"{name} is duplicated, or there are too many trailers")
         self._trailers[name] = text
         self._trailer_text += f"{name}:{text}\n".encode()
 
     def _check_trailers(self) -> None:
         missing = self._expected_trailers - self._trailers.keys()
         if missing:
-            raise _bad_trailer(f"{', '.join(sorted(missing))} was announced but is missing")
+            raise _trailer_error(f"{', '.join(sorted(missing))} was announced but is missing")
         # Without announced trailers there is nothing to sign; some clients then leave it out.
         if not self._signed or (not self._trailers and not self._trailer_signature):
             return
         digest = hashlib.sha256(self._trailer_text).hexdigest()
         text = f"{ALGORITHM}-TRAILER\n{self._context}\n{self._previous}\n{digest}"
-        self._compare(sign_string(self._key, text), self._trailer_signature)
+        self._check_signature(sign_string(self._key, text), self._trailer_signature)
 
-    def _check_chunk(self) -> None:
+    def _verify_chunk(self) -> None:
         if not self._signed:
             return
         text = (
@@ -277,11 +281,11 @@ class ChunkedDecoder:
             f"{self._hash.hexdigest()}"
         )
         expected = sign_string(self._key, text)
-        self._compare(expected, self._chunk_signature)
+        self._check_signature(expected, self._chunk_signature)
         self._previous = expected
         self._hash = hashlib.sha256()
 
-    def _compare(self, expected: str, given: str) -> None:
+    def _check_signature(self, expected: str, given: str) -> None:
         if not hmac.compare_digest(expected, given):
             raise AuthError(
                 "SignatureDoesNotMatch",

@@ -57,7 +57,7 @@ def parse(parts: RequestParts) -> Authentication:
             token = value
         elif name == b"content-type":
             content_type = value
-    query = _auth_query(parts.raw_query)
+    query = _extract_auth_parameters(parts.raw_query)
     if authorization is not None:
         if query:
             raise AuthError(
@@ -67,10 +67,12 @@ def parse(parts: RequestParts) -> Authentication:
             )
         return _parse_header(authorization, content_sha256, amz_date, date, token)
     if query:
-        return _parse_query(query, _text(content_sha256))
+        return _parse_query(query, _decode_header(content_sha256))
     if parts.method == "POST" and content_type[:19].lower() == b"multipart/form-data":
         return Authentication(kind=AuthKind.POST_POLICY)
-    kind, digest = _payload(_text(content_sha256)) if content_sha256 else _UNSIGNED
+    kind, digest = (
+        _parse_payload_hash(_decode_header(content_sha256)) if content_sha256 else _UNSIGNED
+    )
     if kind is PayloadKind.STREAMING_SIGNED or kind is PayloadKind.STREAMING_SIGNED_TRAILER:
         raise AuthError("AccessDenied", "Anonymous requests cannot carry a signed payload")
     return Authentication(kind=AuthKind.ANONYMOUS, payload=kind, payload_sha256=digest)
@@ -79,11 +81,11 @@ def parse(parts: RequestParts) -> Authentication:
 _UNSIGNED = (PayloadKind.UNSIGNED, "")
 
 
-def _text(value: bytes) -> str:
+def _decode_header(value: bytes) -> str:
     return value.decode("latin-1").strip()
 
 
-def _payload(value: str) -> tuple[PayloadKind, str]:
+def _parse_payload_hash(value: str) -> tuple[PayloadKind, str]:
     kind = PAYLOAD_NAMES.get(value)
     if kind is not None:
         return kind, ""
@@ -115,12 +117,16 @@ def query_error(message: str, details: Mapping[str, str] | None = None) -> AuthE
 def _parse_header(
     authorization: bytes, content_sha256: bytes, amz_date: bytes, date: bytes, token: bytes
 ) -> Authentication:
-    fields = _authorization_fields(_text(authorization))
+    fields = _parse_authorization(_decode_header(authorization))
     access_key, scope_date, region, service = _parse_credential(fields["Credential"], header_error)
-    when = _iso_basic(_text(amz_date)) if amz_date else _header_date(_text(date))
+    when = (
+        _check_amz_date(_decode_header(amz_date))
+        if amz_date
+        else _parse_date_header(_decode_header(date))
+    )
     _check_scope_date(scope_date, when, header_error)
     if content_sha256:
-        payload, digest = _payload(_text(content_sha256))
+        payload, digest = _parse_payload_hash(_decode_header(content_sha256))
     elif service == "s3":
         raise AuthError(
             "InvalidRequest", "Missing required header for this request: x-amz-content-sha256"
@@ -133,16 +139,16 @@ def _parse_header(
         date=scope_date,
         region=region,
         service=service,
-        signed_headers=_signed_headers(fields["SignedHeaders"], header_error),
+        signed_headers=_parse_signed_headers(fields["SignedHeaders"], header_error),
         signature=fields["Signature"],
         amz_date=when,
         payload=payload,
         payload_sha256=digest,
-        session_token=_text(token) if token else "",
+        session_token=_decode_header(token) if token else "",
     )
 
 
-def _authorization_fields(value: str) -> dict[str, str]:
+def _parse_authorization(value: str) -> dict[str, str]:
     """Returns the Credential, SignedHeaders and Signature of an Authorization header."""
     if not value:
         raise AuthError("AccessDenied", "The Authorization header is empty")
@@ -210,7 +216,7 @@ def _check_scope_date(date: str, when: str, error: _ErrorMaker) -> None:
         raise error(f'Invalid credential date "{date}". {problem}', None)
 
 
-def _signed_headers(value: str, error: _ErrorMaker) -> tuple[str, ...]:
+def _parse_signed_headers(value: str, error: _ErrorMaker) -> tuple[str, ...]:
     if not _SIGNED_HEADERS.fullmatch(value):
         raise error("SignedHeaders must be lower-case header names separated by semicolons.", None)
     names = tuple(value.split(";"))
@@ -219,7 +225,7 @@ def _signed_headers(value: str, error: _ErrorMaker) -> tuple[str, ...]:
     return names
 
 
-def _iso_basic(value: str) -> str:
+def _check_amz_date(value: str) -> str:
     if not _ISO_BASIC.fullmatch(value):
         raise AuthError(
             "AccessDenied",
@@ -228,20 +234,20 @@ def _iso_basic(value: str) -> str:
     return value
 
 
-def _header_date(value: str) -> str:
+def _parse_date_header(value: str) -> str:
     """Returns the request time from the Date header, in either format, for a request without x-amz-date."""
     if _ISO_BASIC.fullmatch(value):
         return value
     try:
         when = parsedate_to_datetime(value)
     except (TypeError, ValueError, IndexError, OverflowError):
-        return _iso_basic("")
+        return _check_amz_date("")
     if when.tzinfo is None:
         when = when.replace(tzinfo=UTC)
     return when.astimezone(UTC).strftime("%Y%m%dT%H%M%SZ")
 
 
-def _auth_query(raw_query: bytes) -> dict[str, str]:
+def _extract_auth_parameters(raw_query: bytes) -> dict[str, str]:
     """Returns a query's decoded authentication parameters, or an empty dict."""
     if not (b"Amz-" in raw_query or b"Signature=" in raw_query or b"AWSAccessKeyId" in raw_query):
         return {}
@@ -274,7 +280,7 @@ def _parse_query_v2(query: dict[str, str], header_sha256: str) -> Authentication
         )
     if len(expires) > 12 or not (expires.isascii() and expires.isdigit()):
         raise AuthError("AccessDenied", "Invalid date (should be seconds since epoch): " + expires)
-    payload, digest = _payload(header_sha256 or UNSIGNED_PAYLOAD)
+    payload, digest = _parse_payload_hash(header_sha256 or UNSIGNED_PAYLOAD)
     if payload.streaming and payload is not PayloadKind.STREAMING_UNSIGNED_TRAILER:
         raise AuthError("InvalidRequest", V2_MESSAGE)
     return Authentication(
@@ -308,24 +314,24 @@ def _parse_query(query: dict[str, str], header_sha256: str) -> Authentication:
         raise query_error("X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\"")
     _check_scope_date(scope_date, when, bad_credential)
     stated = query.get("X-Amz-Content-Sha256") or query.get("X-Amz-Content-SHA256")
-    payload, digest = _payload(stated or header_sha256 or UNSIGNED_PAYLOAD)
+    payload, digest = _parse_payload_hash(stated or header_sha256 or UNSIGNED_PAYLOAD)
     return Authentication(
         kind=AuthKind.PRESIGNED,
         access_key=access_key,
         date=scope_date,
         region=region,
         service=service,
-        signed_headers=_signed_headers(query["X-Amz-SignedHeaders"], query_error),
+        signed_headers=_parse_signed_headers(query["X-Amz-SignedHeaders"], query_error),
         signature=query["X-Amz-Signature"],
         amz_date=when,
         payload=payload,
         payload_sha256=digest,
-        expires_s=_expires(query["X-Amz-Expires"]),
+        expires_s=_parse_expires(query["X-Amz-Expires"]),
         session_token=query.get("X-Amz-Security-Token", ""),
     )
 
 
-def _expires(value: str) -> int:
+def _parse_expires(value: str) -> int:
     digits = value[1:] if value.startswith("-") else value
     if not digits or len(digits) > 18 or not (digits.isascii() and digits.isdigit()):
         raise query_error("X-Amz-Expires should be a number")

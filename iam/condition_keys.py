@@ -21,8 +21,8 @@ class KeySource(StrEnum):
     """The component that sets a condition key."""
 
     DECISION = "iam.decide"  # the principal and the resource's owner
-    FACES = "node.s3.authorization.context, node.iam_api.api"  # any request
-    S3 = "node.s3.authorization.context"
+    FACES = "node.s3.authorization.condition_keys, node.iam_api.api"  # any request
+    S3 = "node.s3.authorization.condition_keys"
     QUERY = "node.iam_api.api"  # IAM, and STS where it concerns a role
     STS = "node.iam_api.handlers.sessions"
     NOBODY = ""

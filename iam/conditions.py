@@ -49,7 +49,7 @@ class Quantifier(StrEnum):
 # ---- tests --------------------------------------------------------------------------------------
 
 
-def _patterns(wildcards: bool) -> Maker:
+def _string_compiler(wildcards: bool) -> Maker:
     def make(values: Sequence[str], variables: bool) -> Test:
         patterns = [
             Pattern(parse_tokens(value, wildcards=wildcards, variables=variables))
@@ -58,12 +58,12 @@ def _patterns(wildcards: bool) -> Maker:
         literals = frozenset(pattern.literal for pattern in patterns)
         if None not in literals:
             return lambda value, context: value in literals
-        return lambda value, context: _any_pattern(patterns, value, context)
+        return lambda value, context: _matches_any(patterns, value, context)
 
     return make
 
 
-def _any_pattern(patterns: Sequence[Pattern], value: str, context: Context) -> bool | None:
+def _matches_any(patterns: Sequence[Pattern], value: str, context: Context) -> bool | None:
     outcome: bool | None = False
     for pattern in patterns:
         found = pattern.matches(value, context)
@@ -74,18 +74,18 @@ def _any_pattern(patterns: Sequence[Pattern], value: str, context: Context) -> b
     return outcome
 
 
-def _ignoring_case(values: Sequence[str], variables: bool) -> Test:
+def _compile_ignore_case(values: Sequence[str], variables: bool) -> Test:
     parsed = (parse_tokens(value, wildcards=False, variables=variables) for value in values)
-    patterns = [Pattern(tuple(map(_folded, tokens))) for tokens in parsed]
+    patterns = [Pattern(tuple(map(_casefold_token, tokens))) for tokens in parsed]
     if not any(pattern.has_variables for pattern in patterns):
-        return lambda value, context: _any_pattern(patterns, value.casefold(), context)
+        return lambda value, context: _matches_any(patterns, value.casefold(), context)
 
-    return lambda value, context: _any_pattern(
+    return lambda value, context: _matches_any(
         patterns, value.casefold(), _CaseFoldedContext(context)
     )
 
 
-def _folded(token: Token) -> Token:
+def _casefold_token(token: Token) -> Token:
     if isinstance(token, str):
         return token.casefold()
     if isinstance(token, Variable) and token.default is not None:
@@ -106,7 +106,7 @@ class _CaseFoldedContext(Context):
         return tuple(value.casefold() for value in self._inner.get(key))
 
 
-def _arns(values: Sequence[str], variables: bool) -> Test:
+def _compile_arn_test(values: Sequence[str], variables: bool) -> Test:
     """Matches the six parts of an ARN separately, so that a wildcard does not cross a colon."""
     compiled = []
     for value in values:
@@ -173,7 +173,7 @@ def parse_date(text: str) -> float:
     return (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
 
 
-def _compared(
+def _comparison_compiler(
     parse: Callable[[str], float], compare: Callable[[float, float], bool], what: str
 ) -> Maker:
     def make(values: Sequence[str], variables: bool) -> Test:
@@ -194,19 +194,19 @@ def _compared(
     return make
 
 
-def _boolean(text: str) -> bool:
+def _parse_boolean(text: str) -> bool:
     lowered = text.lower()
     if lowered not in ("true", "false"):
         raise MalformedPolicy(f"{text!r} must be true or false")
     return lowered == "true"
 
 
-def _booleans(values: Sequence[str], variables: bool) -> Test:
-    wanted = frozenset("true" if _boolean(value) else "false" for value in values)
+def _compile_bool_test(values: Sequence[str], variables: bool) -> Test:
+    wanted = frozenset("true" if _parse_boolean(value) else "false" for value in values)
     return lambda value, context: value.lower() in wanted
 
 
-def _binaries(values: Sequence[str], variables: bool) -> Test:
+def _compile_binary_test(values: Sequence[str], variables: bool) -> Test:
     try:
         wanted = frozenset(base64.b64decode(value, validate=True) for value in values)
     except (binascii.Error, ValueError):
@@ -221,7 +221,7 @@ def _binaries(values: Sequence[str], variables: bool) -> Test:
     return test
 
 
-def _addresses(values: Sequence[str], variables: bool) -> Test:
+def _compile_ip_test(values: Sequence[str], variables: bool) -> Test:
     try:
         networks = [ipaddress.ip_network(value, strict=False) for value in values]
     except ValueError:
@@ -252,26 +252,26 @@ _COMPARISONS: tuple[tuple[str, bool, Callable[[float, float], bool]], ...] = (
     ("GreaterThanEquals", False, operator.ge),
 )
 _OPERATORS: dict[str, tuple[Maker, bool]] = {
-    "StringEquals": (_patterns(False), False),
-    "StringNotEquals": (_patterns(False), True),
-    "StringEqualsIgnoreCase": (_ignoring_case, False),
-    "StringNotEqualsIgnoreCase": (_ignoring_case, True),
-    "StringLike": (_patterns(True), False),
-    "StringNotLike": (_patterns(True), True),
-    "ArnEquals": (_arns, False),
-    "ArnLike": (_arns, False),
-    "ArnNotEquals": (_arns, True),
-    "ArnNotLike": (_arns, True),
-    "Bool": (_booleans, False),
-    "BinaryEquals": (_binaries, False),
-    "IpAddress": (_addresses, False),
-    "NotIpAddress": (_addresses, True),
+    "StringEquals": (_string_compiler(False), False),
+    "StringNotEquals": (_string_compiler(False), True),
+    "StringEqualsIgnoreCase": (_compile_ignore_case, False),
+    "StringNotEqualsIgnoreCase": (_compile_ignore_case, True),
+    "StringLike": (_string_compiler(True), False),
+    "StringNotLike": (_string_compiler(True), True),
+    "ArnEquals": (_compile_arn_test, False),
+    "ArnLike": (_compile_arn_test, False),
+    "ArnNotEquals": (_compile_arn_test, True),
+    "ArnNotLike": (_compile_arn_test, True),
+    "Bool": (_compile_bool_test, False),
+    "BinaryEquals": (_compile_binary_test, False),
+    "IpAddress": (_compile_ip_test, False),
+    "NotIpAddress": (_compile_ip_test, True),
     **{
-        f"Numeric{name}": (_compared(parse_number, compare, _NUMERIC), negated)
+        f"Numeric{name}": (_comparison_compiler(parse_number, compare, _NUMERIC), negated)
         for name, negated, compare in _COMPARISONS
     },
     **{
-        f"Date{name}": (_compared(parse_date, compare, _DATES), negated)
+        f"Date{name}": (_comparison_compiler(parse_date, compare, _DATES), negated)
         for name, negated, compare in _COMPARISONS
     },
 }
@@ -331,7 +331,7 @@ def compile_condition(
             if_exists=False,
             negated=False,
             test=None,
-            null_wanted=frozenset(_boolean(value) for value in values),
+            null_wanted=frozenset(_parse_boolean(value) for value in values),
         )
     if_exists = base.endswith("IfExists")
     found = _OPERATORS.get(base.removesuffix("IfExists"))

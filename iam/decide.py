@@ -25,9 +25,16 @@ from typing import NamedTuple
 
 from .canonical import format_iso_date
 from .document import Document
-from .evaluate import CompiledPolicy, Decision, Request, by_permissions, evaluate, load_policy
+from .evaluate import (
+    CompiledPolicy,
+    Decision,
+    Request,
+    evaluate,
+    evaluate_minio_permissions,
+    load_policy,
+)
 from .ids import load_trust
-from .minio.requests import FACTS
+from .minio.requests import REQUEST_DETAILS
 from .model import (
     ANONYMOUS,
     BUILT_IN_POLICIES,
@@ -98,33 +105,35 @@ def authorize(
         return Decision.EXPLICIT_DENY
     if principal.kind is PrincipalKind.ROOT:
         return Decision.ALLOW
-    found = _principal_policies(directory, principal)
+    found = _get_cached_policies(directory, principal)
     if found is None:
         return Decision.IMPLICIT_DENY
     account = directory.account_of(owner) if owner else principal.account
     same_account = account == principal.account
     if principal.kind is PrincipalKind.OWNER and request.action in POLICY_ACTIONS and same_account:
         return Decision.ALLOW
-    asked = _with_principal(principal, request, found.keys, account)
+    resolved = _add_principal_keys(principal, request, found.keys, account)
     resource = [] if resource_policy is None else [resource_policy]
-    limits = _restricting_policies(directory, principal, found)
+    limits = _collect_restrictions(directory, principal, found)
 
     def decide(asked: Request) -> Decision:
-        return _by_policies(
+        return _evaluate_policies(
             directory, principal, found.policies, limits, asked, resource, same_account
         )
 
     others = (each for policies in (resource, *limits) for each in policies)
     if not _has_minio_policy(principal, found) and not any(each.minio for each in others):
-        return decide(asked)
+        return decide(resolved)
     # All policies must allow the same MinIO permission.
-    facts = {name: request.context[name] for name in FACTS if name in request.context}
-    return by_permissions(replace(asked, context={**asked.context, **facts}), decide)
+    details = {name: request.context[name] for name in REQUEST_DETAILS if name in request.context}
+    return evaluate_minio_permissions(
+        replace(resolved, context={**resolved.context, **details}), decide
+    )
 
 
 def has_minio_policy(directory: Directory, principal: Principal) -> bool:
     """Returns whether a policy of the principal or of its access key is in MinIO's dialect."""
-    found = _principal_policies(directory, principal)
+    found = _get_cached_policies(directory, principal)
     return found is not None and _has_minio_policy(principal, found)
 
 
@@ -133,31 +142,33 @@ def _has_minio_policy(principal: Principal, own: PrincipalPolicies) -> bool:
     return of_key or any(policy.minio for policy in own.policies)
 
 
-def _by_policies(
+def _evaluate_policies(
     directory: Directory,
     principal: Principal,
     policies: Sequence[CompiledPolicy],
     limits: Sequence[Sequence[CompiledPolicy]],
-    asked: Request,
+    resolved: Request,
     resource: Sequence[AnyPolicy],
     same_account: bool,
 ) -> Decision:
-    if not _key_allows(principal, asked):
+    if not _key_policy_allows(principal, resolved):
         return Decision.EXPLICIT_DENY  # neither an ACL nor a bucket policy can override this
-    limited = [evaluate(limit, asked) for limit in limits]
+    limited = [evaluate(limit, resolved) for limit in limits]
     if Decision.EXPLICIT_DENY in limited:
         return Decision.EXPLICIT_DENY
-    decision = evaluate([*policies, *resource], asked)
+    decision = evaluate([*policies, *resource], resolved)
     if decision is not Decision.ALLOW or principal.kind is PrincipalKind.ANONYMOUS:
         return decision
     if not same_account:
         for side in (policies, resource):
-            if evaluate(side, asked) is not Decision.ALLOW:
+            if evaluate(side, resolved) is not Decision.ALLOW:
                 return Decision.IMPLICIT_DENY
-    if principal.account != directory.account and asked.action.lower().startswith(CLUSTER_ACTIONS):
+    if principal.account != directory.account and resolved.action.lower().startswith(
+        CLUSTER_ACTIONS
+    ):
         return Decision.IMPLICIT_DENY
     if Decision.IMPLICIT_DENY in limited and not (
-        same_account and _names_principal_directly(resource, asked)
+        same_account and _names_principal_directly(resource, resolved)
     ):
         return Decision.IMPLICIT_DENY
     return decision
@@ -185,16 +196,16 @@ def may_assume(
     """
     if principal.kind is PrincipalKind.ROOT:
         return True
-    found = _principal_policies(directory, principal)
+    found = _get_cached_policies(directory, principal)
     if found is None:
         return False
     arn = iam_arn(account, "role", role.name, role.path)
     request = Request(action, arn, context)
-    asked = _with_principal(principal, request, found.keys, account)
-    if not _key_allows(principal, asked):
+    resolved = _add_principal_keys(principal, request, found.keys, account)
+    if not _key_policy_allows(principal, resolved):
         return False
     trust = [load_trust(role.trust, role.principals or ())]
-    if evaluate(trust, asked) is not Decision.ALLOW:
+    if evaluate(trust, resolved) is not Decision.ALLOW:
         return False
     own = authorize(directory, principal, request)
     if own is not Decision.IMPLICIT_DENY:
@@ -202,11 +213,11 @@ def may_assume(
     if principal.account != account:
         return False
     if any(
-        evaluate(each, asked) is not Decision.ALLOW
-        for each in _restricting_policies(directory, principal, found)
+        evaluate(each, resolved) is not Decision.ALLOW
+        for each in _collect_restrictions(directory, principal, found)
     ):
-        return _names_principal_directly(trust, asked)
-    return evaluate(trust, replace(asked, direct=True)) is Decision.ALLOW
+        return _names_principal_directly(trust, resolved)
+    return evaluate(trust, replace(resolved, direct=True)) is Decision.ALLOW
 
 
 def is_public(resource_policy: AnyPolicy, request: Request) -> bool:
@@ -218,7 +229,7 @@ def is_public(resource_policy: AnyPolicy, request: Request) -> bool:
 # ---- helpers ------------------------------------------------------------------------------------
 
 
-def _with_principal(
+def _add_principal_keys(
     principal: Principal, request: Request, own: dict[str, ContextValue], account: str
 ) -> Request:
     """Returns the request with the principal's condition keys, replacing any it had. ``account`` owns the resource."""
@@ -228,7 +239,7 @@ def _with_principal(
     context |= {
         name: value
         for name, value in request.context.items()
-        if name not in FACTS
+        if name not in REQUEST_DETAILS
         and name.lower() not in _PRINCIPAL_KEYS
         and not name.lower().startswith(_PRINCIPAL_TAG)
     }
@@ -258,7 +269,7 @@ class PrincipalPolicies(NamedTuple):
     boundary: tuple[CompiledPolicy, ...] = ()  # none or one
 
 
-def _principal_policies(directory: Directory, principal: Principal) -> PrincipalPolicies | None:
+def _get_cached_policies(directory: Directory, principal: Principal) -> PrincipalPolicies | None:
     """Returns the principal's policies and condition keys, or None if it was deleted or disabled.
 
     Every request needs them, so they are cached for each version of the directory.
@@ -295,9 +306,13 @@ def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPo
         if user is None or not user.enabled:
             return None
         identifier = principal_id(principal.account, user)
-        keys |= {"aws:username": user.name, "aws:userid": identifier, **_tag_keys(user.tags)}
+        keys |= {
+            "aws:username": user.name,
+            "aws:userid": identifier,
+            **_tag_condition_keys(user.tags),
+        }
         return PrincipalPolicies(
-            identities.compiled_policies(user), keys, _boundary(identities, user)
+            identities.compiled_policies(user), keys, _load_boundary(identities, user)
         )
     if kind is PrincipalKind.OWNER:
         keys |= {"aws:PrincipalType": "Account", "aws:userid": principal.account}
@@ -309,50 +324,52 @@ def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPo
     keys |= {
         "aws:PrincipalArn": iam_arn(principal.account, "role", role.name, role.path),
         "aws:userid": f"{principal_id(principal.account, role)}:{session.name}",
-        **_tag_keys(role.tags),
+        **_tag_condition_keys(role.tags),
         **session.claims,
     }
-    return PrincipalPolicies(identities.compiled_policies(role), keys, _boundary(identities, role))
+    return PrincipalPolicies(
+        identities.compiled_policies(role), keys, _load_boundary(identities, role)
+    )
 
 
-def _boundary(identities: Directory, holder: User | Role) -> tuple[CompiledPolicy, ...]:
+def _load_boundary(identities: Directory, holder: User | Role) -> tuple[CompiledPolicy, ...]:
     name = holder.boundary
     return (load_policy(identities.policy_index[name].document),) if name else ()
 
 
-def _tag_keys(tags: Tags) -> dict[str, ContextValue]:
+def _tag_condition_keys(tags: Tags) -> dict[str, ContextValue]:
     return {f"aws:PrincipalTag/{name}": value for name, value in tags}
 
 
 _ALL = (load_policy(BUILT_IN_POLICIES["admin"].document),)
 
 
-def _names_principal_directly(resource: Sequence[AnyPolicy], asked: Request) -> bool:
+def _names_principal_directly(resource: Sequence[AnyPolicy], resolved: Request) -> bool:
     """Returns whether the resource policy allows the user or session by its own ARN, not by its role or by "*"."""
-    named = replace(asked, canonical_id="", role="", role_id="", direct=True)
+    named = replace(resolved, canonical_id="", role="", role_id="", direct=True)
     if evaluate(resource, named) is not Decision.ALLOW:
         return False
     return evaluate(resource, replace(named, principal="", principal_id="")) is not Decision.ALLOW
 
 
-def _key_allows(principal: Principal, asked: Request) -> bool:
+def _key_policy_allows(principal: Principal, resolved: Request) -> bool:
     """Returns whether the access key's own policy, if it has one, allows the request."""
     text = principal.key_policy
-    return not text or evaluate([load_policy(text)], asked) is Decision.ALLOW
+    return not text or evaluate([load_policy(text)], resolved) is Decision.ALLOW
 
 
-def _restricting_policies(
+def _collect_restrictions(
     directory: Directory, principal: Principal, own: PrincipalPolicies
 ) -> list[Sequence[CompiledPolicy]]:
     """Returns the sets of policies that must each allow a request: the boundary and the session policies."""
     limits: list[Sequence[CompiledPolicy]] = [own.boundary] if own.boundary else []
     session = principal.session
     if session is not None and session.has_policies:
-        limits.append(_session_policies(directory, principal, session))
+        limits.append(_load_session_policies(directory, principal, session))
     return limits
 
 
-def _session_policies(
+def _load_session_policies(
     directory: Directory, principal: Principal, session: Session
 ) -> list[CompiledPolicy]:
     index = directory.identities[principal.account].policy_index

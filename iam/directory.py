@@ -42,7 +42,7 @@ from .model import (
     Tags,
     User,
 )
-from .new_policies import parse_new
+from .strict_validation import parse_new
 
 MAX_USERS = 10_000
 MAX_GROUPS = 1_000

@@ -106,12 +106,12 @@ def parse(
 
     For a resource policy, ``bucket`` is the target bucket, and the policy must not refer to any other.
     """
-    text = _decode(source)
-    top = _object(_load(text), "")
+    text = _decode_text(source)
+    top = _require_object(_parse_json(text), "")
     minio = DIALECT in top
     if minio and (top[DIALECT] != MINIO or kind is PolicyKind.TRUST):
         raise MalformedPolicy(f"must be {MINIO}, and is not allowed in a trust policy", DIALECT)
-    _only(top, ("Version", "Id", "Statement", *((DIALECT, "ID") if minio else ())), "")
+    _check_elements(top, ("Version", "Id", "Statement", *((DIALECT, "ID") if minio else ())), "")
     version = top.get("Version", VERSIONS[1])
     if version not in VERSIONS:
         raise MalformedPolicy(f"must be {VERSIONS[0]} or {VERSIONS[1]}", "Version")
@@ -121,14 +121,16 @@ def parse(
     if listed is None or not raw_statements:
         raise MalformedPolicy("at least one statement is required", "Statement")
     statements = tuple(
-        _statement(_object(raw, f"Statement[{n}]"), kind, variables, minio, f"Statement[{n}]")
+        _parse_statement(
+            _require_object(raw, f"Statement[{n}]"), kind, variables, minio, f"Statement[{n}]"
+        )
         for n, raw in enumerate(raw_statements)
     )
     sids = [statement.sid for statement in statements if statement.sid]
     if len(set(sids)) != len(sids) and not minio:
         raise MalformedPolicy("Statement IDs (SID) in a single policy must be unique", "Statement")
     if bucket:
-        _check_bucket(statements, bucket, minio)
+        _check_bucket_resources(statements, bucket, minio)
     identifier = top.get("Id", "")
     if not _is_text(identifier):
         raise MalformedPolicy("must be a string", "Id")
@@ -155,7 +157,7 @@ def _is_text(value: object) -> TypeGuard[str]:
     return isinstance(value, str) and not isinstance(value, _NumberLiteral)
 
 
-def _decode(source: bytes | str) -> str:
+def _decode_text(source: bytes | str) -> str:
     raw = source.encode("utf-8", "surrogatepass") if isinstance(source, str) else source
     if len(raw) > MAX_DOCUMENT_BYTES:
         raise MalformedPolicy(f"the document is larger than {MAX_DOCUMENT_BYTES} bytes")
@@ -166,14 +168,14 @@ def _decode(source: bytes | str) -> str:
         raise MalformedPolicy("the document is not UTF-8") from None
 
 
-def _load(text: str) -> object:
+def _parse_json(text: str) -> object:
     try:
         return json.loads(
             text,
-            object_pairs_hook=_without_duplicates,
+            object_pairs_hook=_reject_duplicate_keys,
             parse_int=_NumberLiteral,
             parse_float=_NumberLiteral,
-            parse_constant=_no_constant,
+            parse_constant=_reject_json_constant,
         )
     except RecursionError:
         raise MalformedPolicy("the document is nested too deeply") from None
@@ -181,7 +183,7 @@ def _load(text: str) -> object:
         raise MalformedPolicy(f"the document is not JSON: {error}") from None
 
 
-def _without_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
+def _reject_duplicate_keys(pairs: list[tuple[str, object]]) -> dict[str, object]:
     found = dict(pairs)
     if len(found) != len(pairs):
         names = [name for name, _ in pairs]
@@ -190,23 +192,23 @@ def _without_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
     return found
 
 
-def _no_constant(name: str) -> object:
+def _reject_json_constant(name: str) -> object:
     raise MalformedPolicy(f"{name} is not JSON")
 
 
-def _object(value: object, where: str) -> dict[str, object]:
+def _require_object(value: object, where: str) -> dict[str, object]:
     if not isinstance(value, dict):
         raise MalformedPolicy("must be an object", where or "the document")
     return value
 
 
-def _only(found: dict[str, object], allowed: Iterable[str], where: str) -> None:
+def _check_elements(found: dict[str, object], allowed: Iterable[str], where: str) -> None:
     for name in found:
         if name not in allowed:
             raise MalformedPolicy(f"unknown element {name!r}", where)
 
 
-def _texts(value: object, where: str) -> tuple[str, ...]:
+def _parse_strings(value: object, where: str) -> tuple[str, ...]:
     """Validates a string or a non-empty list of strings, and returns it as a tuple."""
     listed: list[Any] = value if isinstance(value, list) else [value]
     if not listed:
@@ -232,17 +234,17 @@ _ELEMENTS = (
 )
 
 
-def _statement(
+def _parse_statement(
     raw: dict[str, object], kind: PolicyKind, variables: bool, minio: bool, where: str
 ) -> Statement:
-    _only(raw, _ELEMENTS, where)
+    _check_elements(raw, _ELEMENTS, where)
     sid = raw.get("Sid", "")
     if not _is_text(sid):
         raise MalformedPolicy("must be a string", f"{where}.Sid")
     effect = raw.get("Effect")
     if effect not in ("Allow", "Deny"):
         raise MalformedPolicy("must be Allow or Deny", f"{where}.Effect")
-    principals = _principals(raw, kind, where)
+    principals = _parse_principals(raw, kind, where)
     if principals and principals.negated and effect == "Allow":
         raise MalformedPolicy("is allowed only with Deny", f"{where}.NotPrincipal")
     if minio and principals and (principals.negated or not principals.everyone):
@@ -251,7 +253,7 @@ def _statement(
             'principal must be "*"',
             where,
         )
-    actions, not_action = _either(raw, "Action", "NotAction", where)
+    actions, not_action = _parse_negatable(raw, "Action", "NotAction", where)
     for action in actions:
         _check_action(action, kind, f"{where}.{'NotAction' if not_action else 'Action'}")
     resources: tuple[str, ...] = ()
@@ -259,8 +261,12 @@ def _statement(
     if kind is PolicyKind.TRUST:
         if "Resource" in raw or "NotResource" in raw:
             raise MalformedPolicy("a trust policy must not have resources", where)
-    elif not minio or {"Resource", "NotResource"} & raw.keys() or _concerns_s3(actions, not_action):
-        resources, not_resource = _either(raw, "Resource", "NotResource", where)
+    elif (
+        not minio
+        or {"Resource", "NotResource"} & raw.keys()
+        or _has_s3_actions(actions, not_action)
+    ):
+        resources, not_resource = _parse_negatable(raw, "Resource", "NotResource", where)
     for resource in resources:
         element = f"{where}.{'NotResource' if not_resource else 'Resource'}"
         _check_resource(resource, variables, element)
@@ -272,21 +278,23 @@ def _statement(
         not_action=not_action,
         resources=resources,
         not_resource=not_resource,
-        conditions=_conditions(raw.get("Condition", {}), variables, minio, f"{where}.Condition"),
+        conditions=_parse_conditions(
+            raw.get("Condition", {}), variables, minio, f"{where}.Condition"
+        ),
     )
 
 
-def _concerns_s3(actions: Iterable[str], not_action: bool) -> bool:
+def _has_s3_actions(actions: Iterable[str], not_action: bool) -> bool:
     return not_action or any(each == "*" or each.lower().startswith("s3:") for each in actions)
 
 
-def _either(
+def _parse_negatable(
     raw: dict[str, object], plain: str, negated: str, where: str
 ) -> tuple[tuple[str, ...], bool]:
     if (plain in raw) == (negated in raw):
         raise MalformedPolicy(f"exactly one of {plain} and {negated} is required", where)
     name = plain if plain in raw else negated
-    return _texts(raw[name], f"{where}.{name}"), name == negated
+    return _parse_strings(raw[name], f"{where}.{name}"), name == negated
 
 
 def _check_action(action: str, kind: PolicyKind, where: str) -> None:
@@ -313,7 +321,7 @@ def _check_variables(text: str, variables: bool, where: str) -> None:
             raise MalformedPolicy(f"unknown policy variable {key!r}", where)
 
 
-def _check_bucket(statements: Iterable[Statement], bucket: str, minio: bool) -> None:
+def _check_bucket_resources(statements: Iterable[Statement], bucket: str, minio: bool) -> None:
     for number, statement in enumerate(statements):
         for resource in statement.resources:
             name = resource.removeprefix(_S3_ARN).partition("/")[0]
@@ -329,7 +337,7 @@ def _check_bucket(statements: Iterable[Statement], bucket: str, minio: bool) -> 
 # ---- principals and conditions ------------------------------------------------------------------
 
 
-def _principals(raw: dict[str, object], kind: PolicyKind, where: str) -> Principals | None:
+def _parse_principals(raw: dict[str, object], kind: PolicyKind, where: str) -> Principals | None:
     present = [name for name in ("Principal", "NotPrincipal") if name in raw]
     if kind is PolicyKind.IDENTITY:
         if present:
@@ -343,10 +351,10 @@ def _principals(raw: dict[str, object], kind: PolicyKind, where: str) -> Princip
     if value == "*":
         return Principals(negated=name != "Principal", everyone=True, entries=())
     entries = []
-    mapping = _object(value, inside)
-    _only(mapping, _PRINCIPAL_KINDS, inside)
+    mapping = _require_object(value, inside)
+    _check_elements(mapping, _PRINCIPAL_KINDS, inside)
     for key, listed in mapping.items():
-        for text in _texts(listed, f"{inside}.{key}"):
+        for text in _parse_strings(listed, f"{inside}.{key}"):
             _check_principal(key, text, inside)
             entries.append((key, text))
     if not entries:
@@ -368,13 +376,15 @@ def _check_principal(kind: str, text: str, where: str) -> None:
         raise MalformedPolicy(f"Invalid principal in policy: {text!r}", where)
 
 
-def _conditions(raw: object, variables: bool, minio: bool, where: str) -> tuple[Condition, ...]:
+def _parse_conditions(
+    raw: object, variables: bool, minio: bool, where: str
+) -> tuple[Condition, ...]:
     found = []
-    for name, pairs in _object(raw, where).items():
+    for name, pairs in _require_object(raw, where).items():
         inside = f"{where}.{name}"
         seen: set[str] = set()
-        for key, listed in _object(pairs, inside).items():
-            values = _condition_values(listed, f"{inside}.{key}")
+        for key, listed in _require_object(pairs, inside).items():
+            values = _parse_condition_values(listed, f"{inside}.{key}")
             if not is_known_key(key) and not (minio and _MINIO_KEY.fullmatch(key)):
                 raise MalformedPolicy(f"unknown condition key {key!r}", f"{inside}.{key}")
             _check_condition(name, key, values, variables, f"{inside}.{key}")
@@ -387,7 +397,7 @@ def _conditions(raw: object, variables: bool, minio: bool, where: str) -> tuple[
     return tuple(found)
 
 
-def _condition_values(raw: object, where: str) -> tuple[str, ...]:
+def _parse_condition_values(raw: object, where: str) -> tuple[str, ...]:
     listed = raw if isinstance(raw, list) else [raw]
     if not listed:
         raise MalformedPolicy("must not be empty", where)

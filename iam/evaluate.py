@@ -17,7 +17,7 @@ from functools import lru_cache
 from .aliases import add_policy_aliases, expand_admin_actions
 from .conditions import CompiledCondition, compile_condition
 from .document import Document, Effect, PolicyKind, Statement, parse
-from .minio.requests import Permission, required
+from .minio.requests import Permission, required_permissions
 from .minio.statements import MinioStatement
 from .patterns import (
     Context,
@@ -144,11 +144,11 @@ class CompiledStatement:
             return False
         if self._principals is not None and request not in self._principals:
             return False
-        if not self._without_resource and not self._is_resource(request.resource, context):
+        if not self._without_resource and not self._matches_resource(request.resource, context):
             return False
         return all(condition.holds(context, self._allow) for condition in self._conditions)
 
-    def _is_resource(self, resource: str, context: Context) -> bool:
+    def _matches_resource(self, resource: str, context: Context) -> bool:
         found = resource in self._resources
         if not found:
             for pattern in self._patterns:
@@ -207,7 +207,7 @@ def evaluate(policies: Iterable[Document | CompiledPolicy], request: Request) ->
         for policy in policies
     ]
     if request.permission is None and any(policy.minio for policy in ready):
-        return by_permissions(request, lambda each: evaluate(ready, each))
+        return evaluate_minio_permissions(request, lambda each: evaluate(ready, each))
     action = request.action.lower()
     context = Context(request.context)
     for policy in ready:
@@ -219,10 +219,10 @@ def evaluate(policies: Iterable[Document | CompiledPolicy], request: Request) ->
     return Decision.IMPLICIT_DENY
 
 
-def by_permissions(request: Request, decide: Callable[[Request], Decision]) -> Decision:
+def evaluate_minio_permissions(request: Request, decide: Callable[[Request], Decision]) -> Decision:
     """Evaluates a request once for each permission that MinIO requires for it, and combines the results."""
     refusals: list[Decision] = []
-    for permissions in required(request):
+    for permissions in required_permissions(request):
         found = {decide(replace(request, permission=each)) for each in permissions}
         if found == {Decision.ALLOW}:
             return Decision.ALLOW

@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 
 from .document import DIALECT, MINIO, VERSIONS, Document, Effect, PolicyKind, parse
 from .errors import MalformedPolicy
-from .minio.actions import is_administrative, is_served
+from .minio.actions import is_administrative, is_supported
 from .minio.requests import S3_ARN
 from .minio.statements import VARIABLE, is_variable, limits_kms_keys
-from .new_policies import parse_new
+from .strict_validation import parse_new
 
 _MARK = f'"{DIALECT}":"{MINIO}",'
 _NOT_SERVED = (
@@ -53,12 +53,12 @@ def drop_empty_fields(document: Any) -> Any:
         return document
     statements = [
         {k: v for k, v in each.items() if v} if isinstance(each, dict) else each
-        for each in listed(document.get("Statement"))
+        for each in as_list(document.get("Statement"))
     ]
     return {k: v for k, v in document.items() if v} | {"Statement": statements}
 
 
-def listed(value: Any) -> list[Any]:
+def as_list(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [value]
 
 
@@ -66,7 +66,7 @@ def is_empty(document: Any) -> bool:
     return not document or (isinstance(document, dict) and not document.get("Statement"))
 
 
-def inherits(document: Any) -> bool:
+def inherits_user_policy(document: Any) -> bool:
     """Returns whether a new key with this policy has its user's rights. With a version and no statement it has none."""
     return is_empty(document) and not (document and document.get("Version"))
 
@@ -79,13 +79,13 @@ def translate_policy(document: Any) -> TranslatedPolicy:
         # MinIO allows nothing by such a policy. A document here needs a statement.
         nothing = {"Effect": "Allow", "NotAction": ["*"], "Resource": [f"{S3_ARN}*"]}
         document = {**document, "Statement": [nothing]}
-    text = _in_dialect(drop_empty_fields(document))
-    return TranslatedPolicy(text, tuple(dict.fromkeys(_lost(parse_new(text)))))
+    text = _add_dialect_marker(drop_empty_fields(document))
+    return TranslatedPolicy(text, tuple(dict.fromkeys(_find_unsupported(parse_new(text)))))
 
 
-def translated_text(source: str) -> TranslatedPolicy:
+def translate_policy_text(source: str) -> TranslatedPolicy:
     """Like `translate_policy`, but keeps the layout where possible, for clients that compare what they read back."""
-    document = _loaded(source)
+    document = _parse_json(source)
     found = translate_policy(document)
     marked = source.replace("{", "{" + _MARK, 1)
     if DIALECT in document or json.loads(marked) != json.loads(found.text):
@@ -100,7 +100,7 @@ def encode_native_policy(document: Any) -> TranslatedPolicy:
     return TranslatedPolicy(text, ())
 
 
-def shown(text: str) -> str:
+def strip_dialect_marker(text: str) -> str:
     """Returns a stored policy for MinIO's clients, without the element that selects their dialect."""
     if text.partition("{")[2].startswith(_MARK):
         return text.replace(_MARK, "", 1)
@@ -108,7 +108,7 @@ def shown(text: str) -> str:
     return json.dumps(document) if document.pop(DIALECT, None) else text
 
 
-def built_in_shown(text: str) -> str:
+def render_built_in(text: str) -> str:
     """Returns a built-in policy in MinIO's grammar, which lacks the resource "*"."""
     document = json.loads(text)
     (statement,) = document["Statement"]
@@ -117,12 +117,14 @@ def built_in_shown(text: str) -> str:
     return json.dumps({**document, "Statement": [{**statement, "Resource": [f"{S3_ARN}*"]}]})
 
 
-def bucket_policy(source: bytes | str, bucket: str, *, into: str = "") -> TranslatedPolicy:
+def translate_bucket_policy(
+    source: bytes | str, bucket: str, *, into: str = ""
+) -> TranslatedPolicy:
     """Returns MinIO's policy of `bucket` as a policy for the bucket `into`. Raises MalformedPolicy.
 
     As at MinIO, the result applies to anonymous requests only. Its text is "" if no statement concerns them.
     """
-    document = drop_empty_fields(_loaded(source))
+    document = drop_empty_fields(_parse_json(source))
     if not isinstance(document, dict):
         raise MalformedPolicy("a policy is a JSON object")
     statements, lost = [], []
@@ -130,22 +132,22 @@ def bucket_policy(source: bytes | str, bucket: str, *, into: str = "") -> Transl
         if not isinstance(statement, dict):
             raise MalformedPolicy("must be an object", "Statement")
         principal = statement.get("Principal")
-        if "*" in listed(principal.get("AWS") if isinstance(principal, dict) else principal):
-            statements.append(_renamed(statement, bucket, into or bucket))
+        if "*" in as_list(principal.get("AWS") if isinstance(principal, dict) else principal):
+            statements.append(_rename_bucket(statement, bucket, into or bucket))
         else:
             lost.append(f"statement {number} is left out: it names principals, so MinIO ignores it")
     if not statements:
         return TranslatedPolicy("", tuple(lost))
-    text = _in_dialect({**document, "Statement": statements})
+    text = _add_dialect_marker({**document, "Statement": statements})
     parsed = parse_new(text, PolicyKind.RESOURCE, bucket=into or bucket)
     if any(
         e.effect is Effect.DENY and "s3:DeleteObjectVersion" in e.actions for e in parsed.statements
     ):
         lost.append("its Deny of s3:DeleteObjectVersion is enforced here; MinIO ignores it")
-    return TranslatedPolicy(text, (*lost, *dict.fromkeys(_lost(parsed))))
+    return TranslatedPolicy(text, (*lost, *dict.fromkeys(_find_unsupported(parsed))))
 
 
-def differences(text: str) -> tuple[str, ...]:
+def list_differences(text: str) -> tuple[str, ...]:
     """Returns what a stored policy allows in MinIO but not here, in addition to its `lost` parts."""
     document = parse(text)
     found = []
@@ -155,7 +157,7 @@ def differences(text: str) -> tuple[str, ...]:
         actions, everywhere = statement.actions, f"{S3_ARN}*" in statement.resources
         if statement.not_action:
             if "*" not in actions and (
-                statement.not_resource or _covers_the_server(statement.resources)
+                statement.not_resource or _matches_admin_resource(statement.resources)
             ):
                 found.append(
                     "NotAction allows S3 actions only; at MinIO it also allows administration"
@@ -171,64 +173,66 @@ def differences(text: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(found))
 
 
-def equivalent(one: str, other: str) -> bool:
+def are_equivalent(one: str, other: str) -> bool:
     """Returns whether two policies, or "" for none, differ at most in layout, order and statement ids.
 
     MinIO keeps actions, resources and condition values in sets, and writes them in a new order each time.
     """
-    return one == other or (bool(one and other) and _meaning(one) == _meaning(other))
-
-
-def _meaning(text: str) -> object:
-    document = json.loads(text)
-    statements = [
-        {name: value for name, value in each.items() if name != "Sid"}
-        for each in listed(document["Statement"])
-    ]
-    return document.get(DIALECT), document.get("Version"), _unordered(statements)
-
-
-def _unordered(value: Any) -> object:
-    if isinstance(value, dict):
-        return frozenset((name, _unordered(each)) for name, each in value.items())
-    return frozenset(
-        _unordered(each) if isinstance(each, dict) else json.dumps(each).strip('"')
-        for each in listed(value)
+    return one == other or (
+        bool(one and other) and _normalize_policy(one) == _normalize_policy(other)
     )
 
 
-def _loaded(source: bytes | str) -> Any:
+def _normalize_policy(text: str) -> object:
+    document = json.loads(text)
+    statements = [
+        {name: value for name, value in each.items() if name != "Sid"}
+        for each in as_list(document["Statement"])
+    ]
+    return document.get(DIALECT), document.get("Version"), _to_frozenset(statements)
+
+
+def _to_frozenset(value: Any) -> object:
+    if isinstance(value, dict):
+        return frozenset((name, _to_frozenset(each)) for name, each in value.items())
+    return frozenset(
+        _to_frozenset(each) if isinstance(each, dict) else json.dumps(each).strip('"')
+        for each in as_list(value)
+    )
+
+
+def _parse_json(source: bytes | str) -> Any:
     try:
         return json.loads(source)
     except (ValueError, RecursionError) as error:
         raise MalformedPolicy(f"the document is not JSON: {error}") from None
 
 
-def _in_dialect(document: dict[str, Any]) -> str:
+def _add_dialect_marker(document: dict[str, Any]) -> str:
     whole = {DIALECT: MINIO, "Version": VERSIONS[0], **document}
     return json.dumps(whole, separators=(",", ":"), ensure_ascii=False)
 
 
-def _covers_the_server(resources: tuple[str, ...]) -> bool:
+def _matches_admin_resource(resources: tuple[str, ...]) -> bool:
     """MinIO matches an administration request as the resource "/"."""
     return any(not each.removeprefix(S3_ARN).strip("*?/") for each in resources)
 
 
-def _renamed(statement: dict[str, Any], old: str, new: str) -> dict[str, Any]:
+def _rename_bucket(statement: dict[str, Any], old: str, new: str) -> dict[str, Any]:
     def moved(resource: Any) -> Any:
         if isinstance(resource, str) and resource.startswith(S3_ARN + old):
             return S3_ARN + new + resource.removeprefix(S3_ARN + old)
         return resource
 
     names = {"Resource", "NotResource"} & statement.keys() if old != new else ()
-    return statement | {name: [*map(moved, listed(statement[name]))] for name in names}
+    return statement | {name: [*map(moved, as_list(statement[name]))] for name in names}
 
 
-def _lost(document: Document) -> Iterator[str]:
+def _find_unsupported(document: Document) -> Iterator[str]:
     for statement in document.statements:
         if statement.effect is Effect.ALLOW and not statement.not_action:
             for action in statement.actions:
-                if is_administrative(action) and not is_served(action):
+                if is_administrative(action) and not is_supported(action):
                     yield f"Holdfast does not serve {action}"
         if limits_kms_keys(statement):
             yield "KMS actions cannot be allowed on single keys"

@@ -49,8 +49,8 @@ def resolve_principals(directory: Directory, document: Document) -> ResolvedPrin
     """Resolves a policy's principals by their current names. ``directory`` is the cluster's top-level directory."""
     ids: dict[str, str] = {}
     missing: list[str] = []
-    for kind, text in _entries(document):
-        found = _id_of(directory, kind, text)
+    for kind, text in _iter_principals(document):
+        found = _find_principal_id(directory, kind, text)
         if found is None:
             missing.append(text)
         if found or (found is None and not parse_account_principal(text)):
@@ -58,13 +58,13 @@ def resolve_principals(directory: Directory, document: Document) -> ResolvedPrin
     return ResolvedPrincipals(tuple(ids.items()), tuple(missing))
 
 
-def _entries(document: Document) -> Iterator[tuple[str, str]]:
+def _iter_principals(document: Document) -> Iterator[tuple[str, str]]:
     for statement in document.statements:
         if statement.principals is not None:
             yield from statement.principals.entries
 
 
-def _id_of(directory: Directory, kind: str, text: str) -> str | None:
+def _find_principal_id(directory: Directory, kind: str, text: str) -> str | None:
     """Returns a principal's id, "" if it is always matched by name (accounts, services), or None if it is unknown."""
     if kind == "CanonicalUser":
         name = directory.canonical_index.get(text)
@@ -95,7 +95,7 @@ _EMPTY = Directory()
 
 def role_id(directory: Directory, arn: str) -> str:
     """Returns the id of the role with this ARN, or "" if there is none."""
-    return (_id_of(directory, "AWS", arn) or "") if ":role/" in arn else ""
+    return (_find_principal_id(directory, "AWS", arn) or "") if ":role/" in arn else ""
 
 
 def role_by_id(directory: Directory, identifier: str) -> tuple[str, Role] | None:
@@ -129,7 +129,7 @@ def bind_trust_policies(directory: Directory, *, refuse: bool = False) -> Direct
     changed = {
         account: identities
         for account, old in directory.identities.items()
-        if (identities := _roles_by_id(directory, old, refuse)) is not old
+        if (identities := _bind_account_roles(directory, old, refuse)) is not old
     }
     if not changed:
         return directory
@@ -141,7 +141,7 @@ def bind_trust_policies(directory: Directory, *, refuse: bool = False) -> Direct
     return msgspec.structs.replace(directory, roles=roles, accounts=accounts)
 
 
-def _roles_by_id(directory: Directory, identities: Directory, refuse: bool) -> Directory:
+def _bind_account_roles(directory: Directory, identities: Directory, refuse: bool) -> Directory:
     new = [role for role in identities.roles if role.principals is None]
     if not new:
         return identities
@@ -178,7 +178,7 @@ def assign_owner_names(old: Directory, new: Directory) -> Directory:
 
 def refresh_principal_names(directory: Directory, text: str, ids: Ids) -> str:
     """Returns the policy with its principals' current names, and with ids for those that were deleted."""
-    names = {old: _name_of(directory, old, each) for old, each in ids if each}
+    names = {old: _find_current_name(directory, old, each) for old, each in ids if each}
     names = {old: name for old, name in names.items() if name != old}
     if not names:
         return text
@@ -196,7 +196,7 @@ def refresh_principal_names(directory: Directory, text: str, ids: Ids) -> str:
     return json.dumps(document)
 
 
-def _name_of(directory: Directory, old: str, identifier: str) -> str:
+def _find_current_name(directory: Directory, old: str, identifier: str) -> str:
     whole, _, session = identifier.partition(":")
     arn = directory.principal_index.get(whole)
     if arn is None:

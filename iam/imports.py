@@ -27,17 +27,17 @@ from .directory import (
     check_name,
     next_version,
 )
-from .earlier_policies import stored_earlier
 from .errors import IamError, MalformedPolicy
 from .foreign_policies import (
     ALL_OF_MINIO,
     ALL_OF_S3,
     GENERAL_DIFFERENCES,
-    differences,
+    are_equivalent,
     encode_native_policy,
-    equivalent,
+    list_differences,
     translate_policy,
 )
+from .legacy_translation import translate_legacy
 from .model import BUILT_IN_POLICIES, AccessKey, Directory, Group, KeyStatus, Policy, User
 from .policies import MAX_ATTACHED, MAX_POLICIES
 
@@ -99,7 +99,7 @@ class ImportStep(NamedTuple):
     said: str
 
 
-class Outdated(NamedTuple):
+class OutdatedPolicy(NamedTuple):
     """A stored policy that an older Holdfast version mistranslated. With `owner`, `name` is an access key."""
 
     name: str
@@ -117,7 +117,7 @@ class ImportPlan:
     conflicts: tuple[str, ...]
     differences: tuple[str, ...] = ()  # what MinIO allows and Holdfast refuses
     surplus: tuple[str, ...] = ()  # permissions that existing users have here but not on the source
-    outdated: tuple[Outdated, ...] = ()
+    outdated: tuple[OutdatedPolicy, ...] = ()
 
 
 def plan_import(
@@ -126,18 +126,18 @@ def plan_import(
     """Plans an import. `root` is the source's root user, whose service accounts go to a new administrator of that
     name. `root_key` is this cluster's root access key, which no imported user may have.
     """
-    planner = _Planner(directory, export, root, root_key, now_s)
-    planner.take_policies()
-    planner.find_blocked_users()
-    planner.take_users()
-    planner.take_keys()
-    planner.take_groups()
+    planner = _ImportPlanner(directory, export, root, root_key, now_s)
+    planner.import_policies()
+    planner.find_users_to_disable()
+    planner.import_users()
+    planner.import_keys()
+    planner.import_groups()
     for name in export.others:
         planner.lost.append(
             f"the policies of {name!r}, who belongs to an external identity provider"
         )
     return ImportPlan(
-        directory=planner.result(),
+        directory=planner.build_directory(),
         deeds=tuple(planner.steps),
         lost=tuple(planner.lost),
         conflicts=tuple(planner.conflicts),
@@ -147,7 +147,7 @@ def plan_import(
     )
 
 
-class _Planner:
+class _ImportPlanner:
     """Builds an import plan, holding the directory's new entities by name."""
 
     def __init__(
@@ -170,11 +170,11 @@ class _Planner:
         self.conflicts: list[str] = []
         self.differences: list[str] = []
         self.surplus: list[str] = []
-        self.outdated: list[Outdated] = []
+        self.outdated: list[OutdatedPolicy] = []
         self._blocked: dict[str, str] = {}  # users who must not be enabled here, with the reason
         self._skipped: set[str] = set()  # blocked users who are already enabled here
 
-    def result(self) -> Directory:
+    def build_directory(self) -> Directory:
         if not self.steps:
             return self._before
         return next_version(
@@ -187,7 +187,7 @@ class _Planner:
     def _add_step(self, description: str, action: str, **given: str) -> None:
         self.steps.append(ImportStep(f"iam:{action}", given, description))
 
-    def _try(self, what: str, check: Callable[[], object]) -> bool:
+    def _passes_check(self, what: str, check: Callable[[], object]) -> bool:
         """Runs a validation check and returns whether it passed. A failure is recorded in `lost`."""
         try:
             check()
@@ -197,7 +197,7 @@ class _Planner:
         return True
 
     # ---- policies -------------------------------------------------------------------------------
-    def take_policies(self) -> None:
+    def import_policies(self) -> None:
         export = self._export
         used = {
             name
@@ -206,11 +206,11 @@ class _Planner:
         }
         for name, document in export.policies.items():
             if name in used or name not in _MINIO_BUILT_IN:
-                self._take_policy(name, document)
+                self._import_policy(name, document)
         for name in sorted(used - export.policies.keys()):
             self.lost.append(f"the policy {name!r}, which is attached but not in the archive")
 
-    def _take_policy(self, name: str, document: Any) -> None:
+    def _import_policy(self, name: str, document: Any) -> None:
         if _is_unchanged_built_in(name, document):
             self._local_names[name] = SAME.get(name, name)
             return
@@ -224,11 +224,13 @@ class _Planner:
             self._local_names[name] = name
             return
         ours = _PREFIX + name if built_in or name in SAME else name
-        if not self._try(f"the policy {name!r}", lambda: check_name(OTHER_NAME, "policy", ours)):
+        if not self._passes_check(
+            f"the policy {name!r}", lambda: check_name(OTHER_NAME, "policy", ours)
+        ):
             return
         lost = (*lost, *text_warnings(text))
         self.lost += [f"a part of the policy {name!r}: {each}" for each in lost]
-        self.differences += [f"the policy {name!r}: {each}" for each in differences(text)]
+        self.differences += [f"the policy {name!r}: {each}" for each in list_differences(text)]
         self._local_names[name] = ours
         existing = self._policies.get(ours)
         if existing is None:
@@ -237,16 +239,16 @@ class _Planner:
             called = f" as {ours}" if ours != name else ""
             self._add_step(f"policy {name}{called}", "CreatePolicy", PolicyName=ours)
         elif self._is_outdated(existing.document, document):
-            self.outdated.append(Outdated(ours, text))
-        elif not equivalent(existing.document, text):
+            self.outdated.append(OutdatedPolicy(ours, text))
+        elif not are_equivalent(existing.document, text):
             self.conflicts.append(f"the policy {ours!r} already exists with a different document")
 
     def _is_outdated(self, stored: str, document: Any) -> bool:
         if self._export.ours or document is None:
             return False
-        return equivalent(stored, stored_earlier(document))
+        return are_equivalent(stored, translate_legacy(document))
 
-    def _attached(self, names: tuple[str, ...]) -> tuple[str, ...]:
+    def _map_policy_names(self, names: tuple[str, ...]) -> tuple[str, ...]:
         """Returns the local names of the policies that were imported."""
         return tuple(
             dict.fromkeys(self._local_names[name] for name in names if name in self._local_names)
@@ -257,7 +259,7 @@ class _Planner:
         return document is None or '"Deny"' in json.dumps(document)
 
     # ---- users ----------------------------------------------------------------------------------
-    def find_blocked_users(self) -> None:
+    def find_users_to_disable(self) -> None:
         """Finds the users whose other policies would allow here what is denied to them there."""
         export = self._export
         for name, policies in export.attached.items():
@@ -278,11 +280,11 @@ class _Planner:
             if reason:
                 self._blocked |= dict.fromkeys(group.members, reason)
 
-    def take_users(self) -> None:
+    def import_users(self) -> None:
         for name, user in self._export.users.items():
-            if not self._take_user(name, user):
+            if not self._import_user(name, user):
                 continue
-            policies = self._attached(self._export.attached.get(name, ()))
+            policies = self._map_policy_names(self._export.attached.get(name, ()))
             here = self._users[name]
             if name in self._blocked and user.enabled:
                 reason = self._blocked[name]
@@ -299,14 +301,14 @@ class _Planner:
                 for each in here.policies
                 if each not in policies
             ]
-            self._attach(name, policies)
+            self._attach_policies(name, policies)
 
-    def _take_user(self, name: str, user: ForeignUser) -> bool:
+    def _import_user(self, name: str, user: ForeignUser) -> bool:
         """Imports a user, and returns whether the user now exists here."""
         key = AccessKey(id=name, secret=user.secret, created_s=self._now_s)
         existing = self._before.user_index.get(name)
         if existing is not None:
-            if self._is_same(existing, user):
+            if self._is_same_user(existing, user):
                 return True
             self.conflicts.append(f"the user {name!r} already exists with a different secret")
             return False
@@ -318,14 +320,14 @@ class _Planner:
                 f"the access key {name!r} already exists and belongs to another user"
             )
             return False
-        if not self._try(f"the user {name!r}", lambda: _check_user(name, key)):
+        if not self._passes_check(f"the user {name!r}", lambda: _check_user(name, key)):
             return False
         self._add_user(
             name, (key,) if user.secret else (), user.enabled and name not in self._blocked
         )
         return True
 
-    def _is_same(self, existing: User, exported: ForeignUser) -> bool:
+    def _is_same_user(self, existing: User, exported: ForeignUser) -> bool:
         """Compares users by the secret of the key with their name or, if the archive has none, of any other key."""
         here = {key.id: key.secret for key in existing.access_keys}
         if exported.secret:
@@ -349,7 +351,7 @@ class _Planner:
         description = f"access key {key} of {user}"
         self._add_step(description, "CreateAccessKey", UserName=user, AccessKeyId=key)
 
-    def _attach(self, name: str, policies: tuple[str, ...]) -> None:
+    def _attach_policies(self, name: str, policies: tuple[str, ...]) -> None:
         user = self._users[name]
         new = tuple(each for each in policies if each not in user.policies)
         check_limit("attached policy", name, len(user.policies) + len(new) - 1, MAX_ATTACHED)
@@ -360,12 +362,12 @@ class _Planner:
             )
 
     # ---- service accounts -----------------------------------------------------------------------
-    def take_keys(self) -> None:
+    def import_keys(self) -> None:
         for identifier, key in self._export.keys.items():
             owner = key.owner
             if owner in self._export.users:
                 if owner in self._users:
-                    self._take_key(identifier, key)
+                    self._import_key(identifier, key)
                 else:
                     self.lost.append(
                         f"the access key {identifier!r} of {owner!r}, who is not imported"
@@ -375,17 +377,19 @@ class _Planner:
                     f"the access key {identifier!r} of {owner!r}, who is not a user in the "
                     "archive: if that is the source's root user, specify it as root"
                 )
-            elif self._has_root():
-                self._take_key(identifier, key)
+            elif self._ensure_root_user():
+                self._import_key(identifier, key)
 
-    def _has_root(self) -> bool:
+    def _ensure_root_user(self) -> bool:
         """Creates the source's root as an administrator if necessary, and returns whether it now exists as one."""
         name = self._root
         if (existing := self._users.get(name)) is None and name.lower() not in self._named:
-            if not self._try(f"the root {name!r}", lambda: check_name(USER_NAME, "user", name)):
+            if not self._passes_check(
+                f"the root {name!r}", lambda: check_name(USER_NAME, "user", name)
+            ):
                 return False
             self._add_user(name, (), enabled=True)
-            self._attach(name, (_ADMIN_POLICY,))
+            self._attach_policies(name, (_ADMIN_POLICY,))
         elif existing is None or _ADMIN_POLICY not in existing.policies:
             self.conflicts.append(
                 f"the name {name!r} is already used by a user who is not an administrator"
@@ -393,7 +397,7 @@ class _Planner:
             return False
         return True
 
-    def _take_key(self, identifier: str, exported: ForeignKey) -> None:
+    def _import_key(self, identifier: str, exported: ForeignKey) -> None:
         what, policy = f"the access key {identifier!r}", ""
         owner = self._users[exported.owner]
         existing = next((each for each in owner.access_keys if each.id == identifier), None)
@@ -406,7 +410,9 @@ class _Planner:
                 self.lost.append(f"{what}, whose own policy is not supported: {error}")
                 return
             self.lost += [f"a part of the policy of {what}: {each}" for each in lost]
-            self.differences += [f"the policy of {what}: {each}" for each in differences(policy)]
+            self.differences += [
+                f"the policy of {what}: {each}" for each in list_differences(policy)
+            ]
             if owner.name not in self._export.users and "aws:principaltype" in policy:
                 self.lost.append(
                     f"{what}, whose policy uses aws:principaltype, which identifies root only on the source"
@@ -426,8 +432,8 @@ class _Planner:
             if existing.secret == key.secret and self._is_outdated(
                 existing.policy, exported.policy
             ):
-                self.outdated.append(Outdated(identifier, policy, owner.name))
-            elif existing.secret != key.secret or not equivalent(existing.policy, key.policy):
+                self.outdated.append(OutdatedPolicy(identifier, policy, owner.name))
+            elif existing.secret != key.secret or not are_equivalent(existing.policy, key.policy):
                 self.conflicts.append(f"{what} already exists with a different secret or policy")
             return
         if identifier in self._taken_keys:
@@ -438,25 +444,25 @@ class _Planner:
                 f"{what}: {owner.name!r} already has the maximum of {MAX_ACCESS_KEYS} access keys"
             )
             return
-        if self._try(what, lambda: check_key(key)):
+        if self._passes_check(what, lambda: check_key(key)):
             self._taken_keys.add(identifier)
             keys = (*owner.access_keys, key)
             self._users[owner.name] = msgspec.structs.replace(owner, access_keys=keys)
             self._add_key_step(identifier, owner.name)
 
     # ---- groups ---------------------------------------------------------------------------------
-    def take_groups(self) -> None:
+    def import_groups(self) -> None:
         for name, group in self._export.groups.items():
             exported = self._export.groups_have.get(name, ())
-            policies = self._attached(exported)
+            policies = self._map_policy_names(exported)
             if policies and not group.enabled:
                 self.lost.append(
                     f"the policies of the group {name!r}, which is disabled on the source"
                 )
                 policies = ()
-            self._take_group(name, group, policies)
+            self._import_group(name, group, policies)
 
-    def _take_group(self, name: str, exported: ForeignGroup, policies: tuple[str, ...]) -> None:
+    def _import_group(self, name: str, exported: ForeignGroup, policies: tuple[str, ...]) -> None:
         existing = self._groups.get(name)
         if existing is not None and not _is_same_group(existing, exported, policies):
             self.conflicts.append(f"the group {name!r} already exists with different policies")
@@ -467,7 +473,9 @@ class _Planner:
                     f"the group {other!r} already exists and differs from {name!r} only in case"
                 )
                 return
-            if not self._try(f"the group {name!r}", lambda: check_name(OTHER_NAME, "group", name)):
+            if not self._passes_check(
+                f"the group {name!r}", lambda: check_name(OTHER_NAME, "group", name)
+            ):
                 return
             check_limit("group", name, len(self._groups), MAX_GROUPS)
             existing = Group(name=name, created_s=self._now_s)
@@ -519,7 +527,7 @@ def _is_unchanged_built_in(name: str, document: Any) -> bool:
     """MinIO lets administrators overwrite its built-in policies, so the name alone proves nothing."""
     try:
         return any(
-            equivalent(
+            are_equivalent(
                 translate_policy(document).text, translate_policy({"Statement": [*each]}).text
             )
             for each in _EQUIVALENT.get(name, ())

@@ -43,12 +43,12 @@ def verify_code(device: MfaDevice, code: str, now_s: float) -> int:
     """Returns the time step of a currently valid code. Raises WrongCode otherwise."""
     middle = int(now_s // STEP_S) + device.ahead_steps
     for step in range(middle - SKEW_STEPS, middle + SKEW_STEPS + 1):
-        if step > device.used_step and _is_code(device, code, step):
+        if step > device.used_step and _code_matches(device, code, step):
             return step
     raise WrongCode(device.name)
 
 
-def _is_code(device: MfaDevice, code: str, step: int) -> bool:
+def _code_matches(device: MfaDevice, code: str, step: int) -> bool:
     return hmac.compare_digest(compute_code(device.secret, step).encode(), code.encode())
 
 
@@ -91,41 +91,43 @@ def enable(
         "MFA device", user, sum(each.user == user for each in directory.mfa_devices), MAX_OF_USER
     )
     given = msgspec.structs.replace(device, user=user, enabled_s=now_s)
-    return _with_device(directory, _synchronized(given, codes, now_s))
+    return _replace_device(directory, _synchronize_clock(given, codes, now_s))
 
 
 def resync(
     directory: Directory, name: str, user: str, codes: tuple[str, str], *, now_s: float
 ) -> Directory:
     """Measures the device's clock offset from two consecutive codes."""
-    return _with_device(directory, _synchronized(get_device(directory, name, user), codes, now_s))
+    return _replace_device(
+        directory, _synchronize_clock(get_device(directory, name, user), codes, now_s)
+    )
 
 
 def disable(directory: Directory, name: str, user: str) -> Directory:
     """Unassigns the device. Its used codes remain invalid."""
     device = get_device(directory, name, user)
-    return _with_device(directory, msgspec.structs.replace(device, user="", enabled_s=0.0))
+    return _replace_device(directory, msgspec.structs.replace(device, user="", enabled_s=0.0))
 
 
 def use_code(directory: Directory, name: str, user: str, code: str, *, now_s: float) -> Directory:
     """Marks a code as used. Raises WrongCode if it is not valid."""
     device = get_device(directory, name, user)
     used_step = verify_code(device, code, now_s)
-    return _with_device(directory, msgspec.structs.replace(device, used_step=used_step))
+    return _replace_device(directory, msgspec.structs.replace(device, used_step=used_step))
 
 
-def _synchronized(device: MfaDevice, codes: tuple[str, str], now_s: float) -> MfaDevice:
+def _synchronize_clock(device: MfaDevice, codes: tuple[str, str], now_s: float) -> MfaDevice:
     now = int(now_s // STEP_S)
     for ahead in sorted(range(-SEARCHED_STEPS, SEARCHED_STEPS + 1), key=abs):
         step = now + ahead
         if step - 1 <= device.used_step:
             continue
-        if _is_code(device, codes[0], step - 1) and _is_code(device, codes[1], step):
+        if _code_matches(device, codes[0], step - 1) and _code_matches(device, codes[1], step):
             return msgspec.structs.replace(device, ahead_steps=ahead, used_step=step)
     raise WrongCode(device.name)
 
 
-def _with_device(directory: Directory, device: MfaDevice) -> Directory:
+def _replace_device(directory: Directory, device: MfaDevice) -> Directory:
     return next_version(directory, mfa_devices=replace_by_name(directory.mfa_devices, device))
 
 

@@ -183,7 +183,7 @@ class Provider(msgspec.Struct, frozen=True, kw_only=True):
         return self.url.partition("://")[2]
 
 
-def _built_in(name: str, *actions: str) -> Policy:
+def _built_in_policy(name: str, *actions: str) -> Policy:
     statement = {"Effect": "Allow", "Action": list(actions), "Resource": "*"}
     document = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
     return Policy(name=name, document=document, built_in=True)
@@ -193,23 +193,23 @@ def _built_in(name: str, *actions: str) -> Policy:
 BUILT_IN_POLICIES: Mapping[str, Policy] = {
     policy.name: policy
     for policy in (
-        _built_in("readonly", "s3:Get*", "s3:List*"),
-        _built_in("readwrite", "s3:*"),
-        _built_in(
+        _built_in_policy("readonly", "s3:Get*", "s3:List*"),
+        _built_in_policy("readwrite", "s3:*"),
+        _built_in_policy(
             "writeonly",
             "s3:PutObject",
             "s3:PutObjectTagging",
             "s3:AbortMultipartUpload",
             "s3:ListMultipartUploadParts",
         ),
-        _built_in("admin", "*"),
-        _built_in("diagnostics", "admin:Get*", "admin:List*"),
+        _built_in_policy("admin", "*"),
+        _built_in_policy("diagnostics", "admin:Get*", "admin:List*"),
         # The names of the equivalent AWS managed policies.
-        _built_in("AdministratorAccess", "*"),
-        _built_in("AmazonS3FullAccess", "s3:*"),
-        _built_in("AmazonS3ReadOnlyAccess", "s3:Get*", "s3:List*"),
-        _built_in("IAMFullAccess", "iam:*"),
-        _built_in("IAMReadOnlyAccess", "iam:Get*", "iam:List*", "iam:Simulate*"),
+        _built_in_policy("AdministratorAccess", "*"),
+        _built_in_policy("AmazonS3FullAccess", "s3:*"),
+        _built_in_policy("AmazonS3ReadOnlyAccess", "s3:Get*", "s3:List*"),
+        _built_in_policy("IAMFullAccess", "iam:*"),
+        _built_in_policy("IAMReadOnlyAccess", "iam:Get*", "iam:List*", "iam:Simulate*"),
     )
 }
 
@@ -452,13 +452,13 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return {}
 
     @cached_property
-    def _compiled(self) -> dict[str, tuple[CompiledPolicy, ...]]:
+    def _compiled_cache(self) -> dict[str, tuple[CompiledPolicy, ...]]:
         return {}
 
     def compiled_policies(self, holder: User | Role) -> tuple[CompiledPolicy, ...]:
         """Returns the policies of a user or role, including those of the user's groups."""
         key = f"{type(holder).__name__}/{holder.name}"
-        found = self._compiled.get(key)
+        found = self._compiled_cache.get(key)
         if found is None:
             holders: list[Holder] = [holder]
             if isinstance(holder, User):
@@ -466,7 +466,9 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             names = dict.fromkeys(name for each in holders for name in each.policies)
             documents = [self.policy_index[name].document for name in names]
             documents += [policy.document for each in holders for policy in each.inline]
-            found = self._compiled[key] = tuple(load_policy(document) for document in documents)
+            found = self._compiled_cache[key] = tuple(
+                load_policy(document) for document in documents
+            )
         return found
 
     # Former names.

@@ -90,13 +90,13 @@ def parse_tokens(text: str, *, wildcards: bool, variables: bool) -> tuple[Token,
     tokens: list[Token] = []
     position = 0
     while variables and (start := text.find("${", position)) >= 0:
-        _add_text(tokens, text[position:start], wildcards)
+        _append_text_tokens(tokens, text[position:start], wildcards)
         found = _VARIABLE.match(text, start)
         if found is None:
             raise MalformedPolicy(f"the variable in {text!r} is not closed")
-        tokens.append(_variable(found[1], text))
+        tokens.append(_parse_variable(found[1], text))
         position = found.end()
-    _add_text(tokens, text[position:], wildcards)
+    _append_text_tokens(tokens, text[position:], wildcards)
     return tuple(tokens)
 
 
@@ -106,7 +106,7 @@ def parse_wildcards(text: str) -> list[str | Wildcard]:
     return [token for token in tokens if isinstance(token, str | Wildcard)]
 
 
-def _add_text(tokens: list[Token], text: str, wildcards: bool) -> None:
+def _append_text_tokens(tokens: list[Token], text: str, wildcards: bool) -> None:
     if not wildcards:
         tokens.extend([text] if text else [])
         return
@@ -119,7 +119,7 @@ def _add_text(tokens: list[Token], text: str, wildcards: bool) -> None:
             tokens.append(segment)
 
 
-def _variable(body: str, text: str) -> Token:
+def _parse_variable(body: str, text: str) -> Token:
     if body in ("*", "?", "$"):
         return body
     found = _VARIABLE_BODY.fullmatch(body)
@@ -139,23 +139,23 @@ def glob(tokens: Sequence[str | Wildcard]) -> Matcher:
         else:
             segments[-1].append(token)
     if len(segments) == 1:
-        return _single_segment(segments[0])
+        return _compile_without_stars(segments[0])
     if all(isinstance(token, str) for segment in segments for token in segment):
         texts = ["".join(str(token) for token in segment) for segment in segments]
-        return _between_stars(texts)
-    return _between_stars_with_marks(segments)
+        return _compile_literal_segments(texts)
+    return _compile_regex_segments(segments)
 
 
-def _single_segment(segment: Sequence[str | Wildcard]) -> Matcher:
-    pattern = re.compile(_expression(segment), re.DOTALL)
+def _compile_without_stars(segment: Sequence[str | Wildcard]) -> Matcher:
+    pattern = re.compile(_segment_to_regex(segment), re.DOTALL)
     return lambda value: pattern.fullmatch(value) is not None
 
 
-def _expression(segment: Sequence[str | Wildcard]) -> str:
+def _segment_to_regex(segment: Sequence[str | Wildcard]) -> str:
     return "".join(re.escape(token) if isinstance(token, str) else "." for token in segment)
 
 
-def _between_stars(texts: Sequence[str]) -> Matcher:
+def _compile_literal_segments(texts: Sequence[str]) -> Matcher:
     first, last = texts[0], texts[-1]
     middle = tuple(text for text in texts[1:-1] if text)
     if not middle and not last:
@@ -176,12 +176,14 @@ def _between_stars(texts: Sequence[str]) -> Matcher:
     return matches
 
 
-def _between_stars_with_marks(segments: Sequence[Sequence[str | Wildcard]]) -> Matcher:
+def _compile_regex_segments(segments: Sequence[Sequence[str | Wildcard]]) -> Matcher:
     # "?" matches exactly one character, so each segment still has a fixed length.
-    first = re.compile(_expression(segments[0]), re.DOTALL)
-    last = re.compile(_expression(segments[-1]), re.DOTALL)
+    first = re.compile(_segment_to_regex(segments[0]), re.DOTALL)
+    last = re.compile(_segment_to_regex(segments[-1]), re.DOTALL)
     last_length = sum(len(t) if isinstance(t, str) else 1 for t in segments[-1])
-    middle = [re.compile(_expression(segment), re.DOTALL) for segment in segments[1:-1] if segment]
+    middle = [
+        re.compile(_segment_to_regex(segment), re.DOTALL) for segment in segments[1:-1] if segment
+    ]
 
     def matches(value: str) -> bool:
         found = first.match(value)

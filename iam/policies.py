@@ -27,7 +27,7 @@ from .errors import (
     PolicyIsBuiltIn,
 )
 from .model import Directory, Group, Holder, InlinePolicy, Policy, Role, User
-from .new_policies import parse_new
+from .strict_validation import parse_new
 
 MAX_POLICIES = 2_000
 MAX_VERSIONS = 5  # per policy
@@ -62,20 +62,20 @@ def replace_policy(directory: Directory, policy: Policy) -> Directory:
 
 def _check_policy(policy: Policy, old: Policy | None = None) -> None:
     check_path(policy.path)
-    known = () if old is None else _documents(old)
-    for document in _documents(policy):
+    known = () if old is None else _version_documents(old)
+    for document in _version_documents(policy):
         if document not in known:
             parse_new(document)
 
 
-def _documents(policy: Policy) -> tuple[str, ...]:
+def _version_documents(policy: Policy) -> tuple[str, ...]:
     return (policy.document, *(version.document for version in policy.others))
 
 
 def remove_policy(directory: Directory, name: str) -> Directory:
     get_custom_policy(directory, name)
     users, groups, roles = (
-        tuple(holder.name for holder in holders if _has(holder, name))
+        tuple(holder.name for holder in holders if _uses_policy(holder, name))
         for holders in (directory.users, directory.groups, directory.roles)
     )
     if users or groups or roles:
@@ -83,7 +83,7 @@ def remove_policy(directory: Directory, name: str) -> Directory:
     return next_version(directory, policies=tuple(p for p in directory.policies if p.name != name))
 
 
-def _has(holder: Holder, policy: str) -> bool:
+def _uses_policy(holder: Holder, policy: str) -> bool:
     return policy in holder.policies or (
         not isinstance(holder, Group) and holder.boundary == policy
     )

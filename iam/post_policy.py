@@ -53,15 +53,15 @@ class PostPolicy:
             )
 
 
-def _bad_argument(message: str) -> AuthError:
+def _argument_error(message: str) -> AuthError:
     return AuthError("InvalidArgument", message)
 
 
-def _bad_document(message: str) -> AuthError:
+def _document_error(message: str) -> AuthError:
     return AuthError("InvalidPolicyDocument", f"Invalid Policy: {message}")
 
 
-def _refused(message: str) -> AuthError:
+def _access_denied_error(message: str) -> AuthError:
     return AuthError("AccessDenied", f"Invalid according to Policy: {message}")
 
 
@@ -69,11 +69,11 @@ def parse_post_form(fields: Mapping[str, str]) -> Authentication:
     """Returns a form's unverified authentication fields. Field names must be in lower case."""
     if "policy" not in fields:
         if "x-amz-signature" in fields or "signature" in fields:
-            raise _bad_argument("The form has a signature and no policy")
+            raise _argument_error("The form has a signature and no policy")
         return Authentication(kind=AuthKind.ANONYMOUS)
     if "awsaccesskeyid" in fields and "x-amz-signature" not in fields:
         if not fields.get("signature") or not fields["awsaccesskeyid"]:
-            raise _bad_argument("Bucket POST must contain a field named 'Signature'.")
+            raise _argument_error("Bucket POST must contain a field named 'Signature'.")
         return Authentication(
             kind=AuthKind.POST_POLICY,
             access_key=fields["awsaccesskeyid"],
@@ -82,14 +82,14 @@ def parse_post_form(fields: Mapping[str, str]) -> Authentication:
         )
     for name in ("x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature"):
         if not fields.get(name):
-            raise _bad_argument(f"Bucket POST must contain a field named '{name}'.")
+            raise _argument_error(f"Bucket POST must contain a field named '{name}'.")
     if fields["x-amz-algorithm"] != ALGORITHM:
-        raise _bad_argument(f"x-amz-algorithm only supports {ALGORITHM}")
+        raise _argument_error(f"x-amz-algorithm only supports {ALGORITHM}")
     access_key, date, region, service, terminator = split_credential(
-        fields["x-amz-credential"], lambda message, details: _bad_argument(message)
+        fields["x-amz-credential"], lambda message, details: _argument_error(message)
     )
     if terminator != TERMINATOR or fields["x-amz-date"][:8] != date:
-        raise _bad_argument("x-amz-credential does not match x-amz-date or this endpoint")
+        raise _argument_error("x-amz-credential does not match x-amz-date or this endpoint")
     return Authentication(
         kind=AuthKind.POST_POLICY,
         access_key=access_key,
@@ -119,16 +119,16 @@ def verify_post_policy(
     elif auth.region == region and auth.service == service:
         expected = sign_string(signing_key(secret, auth.date, region, service), encoded)
     else:
-        raise _bad_argument(
+        raise _argument_error(
             f"the scope of x-amz-credential is wrong; expecting region '{region}' and service "
             f"'{service}'"
         )
     if not hmac.compare_digest(expected.encode(), auth.signature.encode("utf-8", "replace")):
         raise signature_mismatch(auth, encoded)
-    document = _document(encoded)
-    expires_s = _expiration(document.get("expiration"))
+    document = _decode_policy(encoded)
+    expires_s = _parse_expiration(document.get("expiration"))
     if now_s >= expires_s:
-        raise _refused("Policy expired.")
+        raise _access_denied_error("Policy expired.")
     return _check_conditions(document.get("conditions"), fields, expires_s)
 
 
@@ -138,47 +138,47 @@ def _sign_v2(secret: str, encoded: str) -> str:
     return base64.b64encode(digest).decode()
 
 
-def _document(encoded: str) -> dict[str, object]:
+def _decode_policy(encoded: str) -> dict[str, object]:
     if len(encoded) > MAX_POLICY_BYTES * 4 // 3 + 4:
-        raise _bad_document(f"it is larger than {MAX_POLICY_BYTES} bytes.")
+        raise _document_error(f"it is larger than {MAX_POLICY_BYTES} bytes.")
     try:
         document = json.loads(base64.b64decode(encoded, validate=False))
     except (binascii.Error, ValueError, RecursionError):
-        raise _bad_document("Invalid JSON.") from None
+        raise _document_error("Invalid JSON.") from None
     if not isinstance(document, dict):
-        raise _bad_document("Invalid JSON: not an object.")
+        raise _document_error("Invalid JSON: not an object.")
     return document
 
 
-def _expiration(value: object) -> float:
+def _parse_expiration(value: object) -> float:
     if not isinstance(value, str):
-        raise _bad_document("'expiration' is missing or not a string.")
+        raise _document_error("'expiration' is missing or not a string.")
     try:
         if value[10:11] != "T":  # Python accepts a space here, but ISO 8601 does not
             raise ValueError
         when = datetime.fromisoformat(value)
         return (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
     except (ValueError, OverflowError):
-        raise _bad_document(f"Invalid 'expiration' value: '{value[:64]}'") from None
+        raise _document_error(f"Invalid 'expiration' value: '{value[:64]}'") from None
 
 
 def _check_conditions(
     conditions: object, fields: Mapping[str, str], expires_s: float
 ) -> PostPolicy:
     if not isinstance(conditions, list) or not conditions or len(conditions) > MAX_CONDITIONS:
-        raise _bad_document(f"'conditions' must be a list of 1 to {MAX_CONDITIONS}.")
+        raise _document_error(f"'conditions' must be a list of 1 to {MAX_CONDITIONS}.")
     covered: set[str] = set()
     min_bytes, max_bytes = 0, None
     for condition in conditions:
         operator, first, second = _split_condition(condition)
         if operator == "content-length-range":
-            low, high = _size(first), _size(second)
+            low, high = _parse_size(first), _parse_size(second)
             min_bytes = max(min_bytes, low)
             max_bytes = high if max_bytes is None else min(max_bytes, high)
             continue
-        name = _field_name(first, condition)
+        name = _parse_field_name(first, condition)
         if not isinstance(second, str):
-            raise _bad_document(f"Invalid value in condition {json.dumps(condition)[:256]}")
+            raise _document_error(f"Invalid value in condition {json.dumps(condition)[:256]}")
         value = fields.get(name, "")
         # In a list of content types, each must match the prefix.
         items = value.split(",") if name == "content-type" else [value]
@@ -188,11 +188,11 @@ def _check_conditions(
             else all(item.strip().startswith(second) for item in items)
         )
         if not held:
-            raise _refused(f"Policy Condition failed: {json.dumps(condition)[:1024]}")
+            raise _access_denied_error(f"Policy Condition failed: {json.dumps(condition)[:1024]}")
         covered.add(name)
     for name in fields:
         if name not in covered and name not in _NOT_COVERED and not name.startswith("x-ignore-"):
-            raise _refused(f"Extra input fields: {name}")
+            raise _access_denied_error(f"Extra input fields: {name}")
     return PostPolicy(expires_s=expires_s, min_bytes=min_bytes, max_bytes=max_bytes)
 
 
@@ -205,18 +205,18 @@ def _split_condition(condition: object) -> tuple[str, object, object]:
         operator = condition[0].lower()
         if operator in ("eq", "starts-with", "content-length-range"):
             return operator, condition[1], condition[2]
-    raise _bad_document(f"Invalid condition: {json.dumps(condition)[:256]}")
+    raise _document_error(f"Invalid condition: {json.dumps(condition)[:256]}")
 
 
-def _field_name(value: object, condition: object) -> str:
+def _parse_field_name(value: object, condition: object) -> str:
     if not isinstance(value, str) or len(value) < 2 or value[0] != "$":
-        raise _bad_document(f"Invalid field name in condition {json.dumps(condition)[:256]}")
+        raise _document_error(f"Invalid field name in condition {json.dumps(condition)[:256]}")
     return value[1:].lower()
 
 
-def _size(value: object) -> int:
+def _parse_size(value: object) -> int:
     if isinstance(value, str) and value.isascii() and value.isdigit() and len(value) <= 18:
         return int(value)
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value < 10**18:
-        raise _bad_document("Invalid content-length-range.")
+        raise _document_error("Invalid content-length-range.")
     return value

@@ -38,10 +38,10 @@ def _allows_everyone(statement: Statement) -> bool:
     principals = statement.principals
     if statement.effect is not Effect.ALLOW or principals is None or not principals.everyone:
         return False
-    return not any(_fixes_callers(condition) for condition in statement.conditions)
+    return not any(_restricts_callers(condition) for condition in statement.conditions)
 
 
-def _fixes_callers(condition: Condition) -> bool:
+def _restricts_callers(condition: Condition) -> bool:
     key = normalize_key(condition.key)
     if condition.operator == "IpAddress" and key == "aws:sourceip":
         networks = (ipaddress.ip_network(value, strict=False) for value in condition.values)

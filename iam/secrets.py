@@ -80,7 +80,7 @@ def _encrypt(key: bytes, plaintext: bytes, nonce: bytes, purpose: bytes, aad: by
         raise ValueError(f"a key has {KEY_BYTES} bytes")
     if len(nonce) != NONCE_BYTES:
         raise ValueError(f"a nonce has {NONCE_BYTES} bytes")
-    return _HEAD + nonce + AESGCM(key).encrypt(nonce, plaintext, _bound(purpose, aad))
+    return _HEAD + nonce + AESGCM(key).encrypt(nonce, plaintext, _build_aad(purpose, aad))
 
 
 def _decrypt(key: bytes, sealed: bytes, purpose: bytes, aad: bytes) -> bytes:
@@ -91,10 +91,10 @@ def _decrypt(key: bytes, sealed: bytes, purpose: bytes, aad: bytes) -> bytes:
     if len(sealed) < len(_HEAD) + NONCE_BYTES + TAG_BYTES:
         raise SealBroken("the encrypted data is truncated")
     nonce = sealed[1 : 1 + NONCE_BYTES]
-    return AESGCM(key).decrypt(nonce, sealed[1 + NONCE_BYTES :], _bound(purpose, aad))
+    return AESGCM(key).decrypt(nonce, sealed[1 + NONCE_BYTES :], _build_aad(purpose, aad))
 
 
-def _bound(purpose: bytes, aad: bytes) -> bytes:
+def _build_aad(purpose: bytes, aad: bytes) -> bytes:
     return _HEAD + purpose + b"\0" + aad
 
 

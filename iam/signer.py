@@ -52,7 +52,7 @@ def sign_headers(
     signed = {name.lower(): value for name, value in headers.items()} | added
     names = sorted(signed)
     scope = f"{when[:8]}/{region}/{service}/{TERMINATOR}"
-    signature = _signature(
+    signature = _compute_signature(
         method, url_path, encode_pairs(query), signed, when, scope, secret, payload_sha256
     )
     added["authorization"] = (
@@ -97,11 +97,13 @@ def presign(
     if session_token:
         pairs.append(("X-Amz-Security-Token", session_token))
     text = encode_pairs(pairs)
-    signature = _signature(method, url_path, text, signed, when, scope, secret, UNSIGNED_PAYLOAD)
+    signature = _compute_signature(
+        method, url_path, text, signed, when, scope, secret, UNSIGNED_PAYLOAD
+    )
     return f"{url_path}?{text}&X-Amz-Signature={signature}"
 
 
-def _signature(
+def _compute_signature(
     method: str,
     url_path: str,
     query: str,

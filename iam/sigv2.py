@@ -51,11 +51,11 @@ def verify(auth: Authentication, parts: RequestParts, secret_key: str, now_s: fl
     if not parts.host_bucket and parts.raw_path.count(b"/") == 1:
         # botocore signs a bucket as /bucket/, and sends the request to /bucket.
         signed.append(_string_to_sign(auth, parts, parts.raw_path + b"/"))
-    if not any(_is_signature_of(each, auth.signature, secret_key) for each in signed):
+    if not any(_signature_matches(each, auth.signature, secret_key) for each in signed):
         raise signature_mismatch(auth, text, SignatureProvided=auth.signature)
 
 
-def _is_signature_of(text: str, signature: str, secret_key: str) -> bool:
+def _signature_matches(text: str, signature: str, secret_key: str) -> bool:
     expected = base64.b64encode(hmac.digest(secret_key.encode(), text.encode(), "sha1"))
     return hmac.compare_digest(expected, signature.encode("utf-8", "replace"))
 

@@ -96,8 +96,8 @@ def verify(
     if not presigned and auth.kind is not AuthKind.HEADER:
         raise AuthError("AccessDenied", "Access Denied")
     _check_scope(auth, region, service, presigned)
-    _check_time(auth, now_s, skew_s, presigned)
-    headers = _joined_headers(parts.headers)
+    _check_request_time(auth, now_s, skew_s, presigned)
+    headers = _join_repeated_headers(parts.headers)
     _check_signed_headers(auth, headers)
     if presigned and not _signs_payload(auth, parts):
         payload = UNSIGNED_PAYLOAD  # the body is still checked against a hash in the header
@@ -151,7 +151,7 @@ def _check_scope(auth: Authentication, region: str, service: str, presigned: boo
     raise header_error(message, details)
 
 
-def _check_time(auth: Authentication, now_s: float, skew_s: float, presigned: bool) -> None:
+def _check_request_time(auth: Authentication, now_s: float, skew_s: float, presigned: bool) -> None:
     try:
         when_s = parse_amz_date(auth.amz_date)
     except (ValueError, OverflowError):
@@ -188,7 +188,7 @@ def _check_time(auth: Authentication, now_s: float, skew_s: float, presigned: bo
         )
 
 
-def _joined_headers(headers: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
+def _join_repeated_headers(headers: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
     joined = dict(headers)
     if len(joined) != len(headers):
         joined = {}

@@ -40,9 +40,9 @@ def encode(directory: Directory) -> bytes:
 
 def required_format(directory: Directory) -> int:
     """Returns the oldest format that can represent the directory."""
-    if any(_has_dialect(each) for each in directory.identities.values()):
+    if any(_has_minio_policies(each) for each in directory.identities.values()):
         return 4
-    if any(_has_new_keys(each) for each in directory.identities.values()):
+    if any(_has_extended_keys(each) for each in directory.identities.values()):
         return 3
     if directory.roles or directory.providers or directory.accounts or directory.master_keys:
         return 2
@@ -57,7 +57,7 @@ def required_format(directory: Directory) -> int:
     return 2 if new else 1
 
 
-def _has_dialect(directory: Directory) -> bool:
+def _has_minio_policies(directory: Directory) -> bool:
     texts = [each.document for policy in directory.policies for each in policy.others]
     texts += [policy.document for policy in directory.policies]
     texts += [each.document for holder in directory.holders for each in holder.inline]
@@ -66,7 +66,7 @@ def _has_dialect(directory: Directory) -> bool:
     return any(DIALECT in json.loads(text) for text in texts if DIALECT in text or "\\u" in text)
 
 
-def _has_new_keys(directory: Directory) -> bool:
+def _has_extended_keys(directory: Directory) -> bool:
     return any(
         getattr(key, field)
         for user in directory.users
@@ -87,7 +87,7 @@ def decode(raw: bytes) -> Directory:
     except (msgspec.DecodeError, RecursionError) as error:
         raise CorruptDirectory(f"the identity data cannot be read: {error}") from None
     for each in directory.identities.values():
-        _check(each)
+        _check_invariants(each)
     _check_unique("account", (account.name for account in directory.accounts))
     _check_unique("account id", (directory.account, *(each.id for each in directory.accounts)))
     keys = [key.id for each in directory.identities.values() for user in each.users
@@ -97,7 +97,7 @@ def decode(raw: bytes) -> Directory:
     return directory
 
 
-def _check(directory: Directory) -> None:
+def _check_invariants(directory: Directory) -> None:
     """Checks the invariants that directory operations maintain."""
     _check_unique("user", (user.name for user in directory.users))
     _check_unique("group", (group.name for group in directory.groups))

@@ -68,7 +68,7 @@ class RoundRunner:
         self._service = service
         self._queued = queued
         self._deadline_s = deadline_s
-        self._until_s = self._round_ends()
+        self._until_s = self._compute_round_deadline()
         self._times_asked = 0
         self._finished: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._early_timeout: asyncio.TimerHandle | None = None
@@ -76,13 +76,13 @@ class RoundRunner:
     async def run(self) -> bool:
         """Returns True if the round is won. Abandons it if it is lost or times out."""
         try:
-            self._ask()
-            while self._keeps_waiting():
-                await self._wait(0.5)
+            self._send_to_new_targets()
+            while self._should_repeat_request():
+                await self._wait_for_outcome(0.5)
                 if (gate := self.round.gate) is not None:
-                    self._until_s = self._round_ends()
-                    self._send((gate,))
-            await self._wait(1.0)
+                    self._until_s = self._compute_round_deadline()
+                    self._send_acquire((gate,))
+            await self._wait_for_outcome(1.0)
             self.round.on_timeout()
         except BaseException:
             self.abandon()
@@ -95,19 +95,19 @@ class RoundRunner:
             return False
         return True
 
-    def _round_ends(self) -> float:
+    def _compute_round_deadline(self) -> float:
         service = self._service
         return min(service.clock.monotonic() + service.policy.attempt_s, self._deadline_s)
 
-    def _keeps_waiting(self) -> bool:
+    def _should_repeat_request(self) -> bool:
         return self.round.gate is not None and self._until_s < self._deadline_s
 
-    async def _wait(self, share: float) -> None:
+    async def _wait_for_outcome(self, share: float) -> None:
         """Waits for the outcome, for at most this fraction of the remaining time."""
         left_s = self._until_s - self._service.clock.monotonic()
         await asyncio.wait((self._finished,), timeout=max(0.0, left_s * share))
 
-    def _give_up(self) -> None:
+    def _end_early(self) -> None:
         """Ends a contended direct round early: the remaining servers may be offline, so queuing is faster."""
         if not self._finished.done():
             self._finished.set_result(None)
@@ -118,13 +118,13 @@ class RoundRunner:
         if self.everywhere:
             self.everywhere = False
             servers = self._service.servers
-        self._release(servers)
+        self._send_release(servers)
 
-    def _ask(self) -> None:
+    def _send_to_new_targets(self) -> None:
         if servers := self.round.take_targets():
-            self._send(servers)
+            self._send_acquire(servers)
 
-    def _send(self, servers: tuple[str, ...]) -> None:
+    def _send_acquire(self, servers: tuple[str, ...]) -> None:
         service = self._service
         asked_s = service.clock.monotonic()
         left_s = max(0.0, self._until_s - asked_s)
@@ -141,27 +141,27 @@ class RoundRunner:
                     return  # a repeated request has superseded this one and is still queued
                 if isinstance(reply, Granted):
                     self.begun_s = asked_s
-                    self._until_s = self._round_ends()
-            self._answered(server, reply)
+                    self._until_s = self._compute_round_deadline()
+            self._on_reply(server, reply)
 
         for server in servers:
             service.call(server, message, left_s, answered)
 
-    def _answered(self, server: str, reply: Reply | None) -> None:
+    def _on_reply(self, server: str, reply: Reply | None) -> None:
         if reply is None:
             self.round.on_error(server)
         else:
             self.round.on_reply(server, reply)
-        self._ask()
+        self._send_to_new_targets()
         if self.round.state is not RoundState.PENDING:
             if not self._finished.done():
                 self._finished.set_result(None)
         elif self._early_timeout is None and not self._queued and self.round.contended:
             late_s = self._service.policy.late_s
-            self._early_timeout = asyncio.get_running_loop().call_later(late_s, self._give_up)
-        self._release(self.round.take_releases())
+            self._early_timeout = asyncio.get_running_loop().call_later(late_s, self._end_early)
+        self._send_release(self.round.take_releases())
 
-    def _release(self, servers: tuple[str, ...]) -> None:
+    def _send_release(self, servers: tuple[str, ...]) -> None:
         if servers:
             self._service.release_at(servers, Release(self.resources, self.owner))
 

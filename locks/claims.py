@@ -77,7 +77,7 @@ class LockIndex:
 
     def drop(self, grant: Grant) -> bool:
         """Ends a grant. Returns True if its resources have waiters, which the caller must then promote."""
-        self._end(grant)
+        self._remove_grant(grant)
         waited_for = False
         entries = self.entries
         for resource in grant.key[1]:
@@ -97,9 +97,9 @@ class LockIndex:
         del entries[resource].holders[grant]
         self.size -= 1
         if not any(r in entries and grant in entries[r].holders for r in grant.key[1]):
-            self._end(grant)
+            self._remove_grant(grant)
 
-    def _end(self, grant: Grant) -> None:
+    def _remove_grant(self, grant: Grant) -> None:
         del self._grants[grant.owner.node][grant.key]
         if grant.waited_for:
             self.graph.unmark(grant)

@@ -61,7 +61,9 @@ class WaitGraph:
         if owner not in self.waited_for:
             return False
         seen: set[Owner] = set()
-        unseen = [other for r in resources for other in self._ahead(r, owner, mode, None)]
+        unseen = [
+            other for r in resources for other in self._find_blocking_owners(r, owner, mode, None)
+        ]
         while unseen:
             other = unseen.pop()
             if other == owner:
@@ -71,10 +73,10 @@ class WaitGraph:
             seen.add(other)
             for waiter in self._waiting.get(other, ()):
                 for resource in waiter.resources:
-                    unseen.extend(self._ahead(resource, other, waiter.mode, waiter))
+                    unseen.extend(self._find_blocking_owners(resource, other, waiter.mode, waiter))
         return False
 
-    def _ahead(
+    def _find_blocking_owners(
         self, resource: str, owner: Owner, mode: LockMode, until: Waiter | None
     ) -> list[Owner]:
         """Returns the owners that a request waits for at one resource: conflicting holders and earlier waiters."""

@@ -67,7 +67,7 @@ class HeldLock:
         """Releases the lock in the background. Further calls do nothing."""
         if not self._released:
             self._released = True
-            self._service._forget(self)
+            self._service._stop_refreshing(self)
             self._runner.abandon()
 
     async def __aenter__(self) -> HeldLock:
@@ -137,16 +137,16 @@ class LockService:
         for number in range(1, len(delays_s) + 2):
             attempt = Attempt(self, wanted, mode, deadline_s)
             runner = await attempt.run(wait, taken and number == 1)
-            held = self._hold(runner, named) if runner is not None else None
+            held = self._create_held_lock(runner, named) if runner is not None else None
             if held is not None:
                 held.attempts = number
                 self._observer.on_acquired(named, self.clock.monotonic() - begun_s)
                 return held
             last = number > len(delays_s) or attempt.cause in _NOT_RETRIED
-            delay_s = 0.0 if last else self._jitter(delays_s[number - 1])
+            delay_s = 0.0 if last else self._add_jitter(delays_s[number - 1])
             if last or self.clock.monotonic() + delay_s >= deadline_s:
                 self._observer.on_timeout(named)
-                raise _failure(attempt, named, number)
+                raise _build_error(attempt, named, number)
             self._observer.on_retry(named)
             await self.clock.sleep(delay_s)
         raise AssertionError("the last attempt returns or raises")
@@ -199,12 +199,12 @@ class LockService:
 
         def then(server: str, reply: Reply | None) -> None:
             if reply is None and failures < len(delays_s):
-                self._spawn(self._release_later(server, message, failures + 1))
+                self._spawn(self._retry_release(server, message, failures + 1))
 
         self.call(server, message, self.policy.release_timeout_s, then)
 
-    async def _release_later(self, server: str, message: Release, failures: int) -> None:
-        await self.clock.sleep(self._jitter(self.policy.release_retry_delays_s[failures - 1]))
+    async def _retry_release(self, server: str, message: Release, failures: int) -> None:
+        await self.clock.sleep(self._add_jitter(self.policy.release_retry_delays_s[failures - 1]))
         self._release_at(server, message, failures)
 
     def _spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
@@ -213,11 +213,11 @@ class LockService:
         task.add_done_callback(self._tasks.pop)
         return task
 
-    def _jitter(self, seconds: float) -> float:
+    def _add_jitter(self, seconds: float) -> float:
         spread = self.policy.jitter
         return seconds * self._rng.uniform(1.0 - spread, 1.0 + spread)
 
-    def _hold(self, runner: RoundRunner, lock_class: str) -> HeldLock | None:
+    def _create_held_lock(self, runner: RoundRunner, lock_class: str) -> HeldLock | None:
         """Returns the lock for a round that was won, or None if its lease has already expired."""
         lease_s = min(self.policy.lease_s, runner.round.lease_s)
         keeper = LeaseKeeper(
@@ -233,13 +233,13 @@ class LockService:
         held = HeldLock(self, runner, keeper, lock_class)
         self._held[held] = None
         if self._refresher is None:
-            self._refresher = asyncio.get_running_loop().create_task(self._refresh_held())
+            self._refresher = asyncio.get_running_loop().create_task(self._refresh_loop())
         return held
 
-    def _forget(self, held: HeldLock) -> None:
+    def _stop_refreshing(self, held: HeldLock) -> None:
         self._held.pop(held, None)
 
-    async def _refresh_held(self) -> None:
+    async def _refresh_loop(self) -> None:
         """Refreshes all of this node's locks from one task, which ends when none is held."""
         try:
             while self._held:
@@ -247,17 +247,17 @@ class LockService:
                 wake_s = now_s + self.policy.refresh_s
                 for held in list(self._held):
                     if not held._keeper.valid(now_s):
-                        self._lose(held)
+                        self._mark_lost(held)
                         continue
                     if held._keeper.next_refresh(now_s) <= now_s:
-                        self._refresh(held, now_s)
+                        self._send_refresh(held, now_s)
                     due_s = held._keeper.next_refresh(now_s)
                     wake_s = min(wake_s, max(due_s, now_s + _BATCH_S), held._keeper.valid_until_s)
                 await self.clock.sleep(max(0.0, wake_s - now_s))
         finally:
             self._refresher = None
 
-    def _refresh(self, held: HeldLock, now_s: float) -> None:
+    def _send_refresh(self, held: HeldLock, now_s: float) -> None:
         keeper = held._keeper
         number = keeper.begin_refresh(now_s)
         message = Refresh(held.resources, held.owner, held.mode)
@@ -267,19 +267,19 @@ class LockService:
                 now_s = self.clock.monotonic()
                 keeper.on_answer(number, server, reply.ok, now_s)
                 if not keeper.valid(now_s):
-                    self._lose(held)
+                    self._mark_lost(held)
 
         held._runner.everywhere = True
         for server in self.servers:
             self.call(server, message, self.policy.refresh_s, then)
 
-    def _lose(self, held: HeldLock) -> None:
-        self._forget(held)
+    def _mark_lost(self, held: HeldLock) -> None:
+        self._stop_refreshing(held)
         held.lost.set()
         self._observer.on_lost(held.lock_class)
 
 
-def _failure(attempt: Attempt, lock_class: str, attempts: int) -> LockFailure:
+def _build_error(attempt: Attempt, lock_class: str, attempts: int) -> LockFailure:
     if attempt.cause is LossCause.UNREACHABLE:
         return LockTimeout(resource_class=lock_class, attempts=attempts)
     if attempt.cause is LossCause.STALE:

@@ -53,7 +53,7 @@ class LockServer:
             late = table.release(message, now_s)
             answer(_RELEASED)
             if late:
-                self._deliver(late)
+                self._reply_to_waiters(late)
         elif type(message) is Refresh:
             answer(table.refresh(message, now_s))
         elif type(message) is ListLocks:
@@ -62,18 +62,18 @@ class LockServer:
         elif type(message) is ForceRelease:
             late = table.force_release(message, now_s)
             answer(_RELEASED)
-            self._deliver(late)
+            self._reply_to_waiters(late)
         else:
             answer(table.export_table(now_s))
 
     def tick(self, now_s: float) -> None:
-        self._deliver(self.table.tick(now_s))
+        self._reply_to_waiters(self.table.tick(now_s))
 
     def set_incarnation(self, node: str, incarnation: int, now_s: float) -> None:
-        self._deliver(self.table.set_incarnation(node, incarnation, now_s))
+        self._reply_to_waiters(self.table.set_incarnation(node, incarnation, now_s))
 
     def set_suspected(self, node: str, is_suspected: bool, now_s: float) -> None:
-        self._deliver(self.table.set_suspected(node, is_suspected, now_s))
+        self._reply_to_waiters(self.table.set_suspected(node, is_suspected, now_s))
 
     def close(self) -> None:
         """Refuses all queued requests because the server is stopping."""
@@ -81,7 +81,7 @@ class LockServer:
         for answer in answers.values():
             answer(Refused(RefusalReason.RECOVERING))
 
-    def _deliver(self, late: list[WaitResult]) -> None:
+    def _reply_to_waiters(self, late: list[WaitResult]) -> None:
         for result in late:
             answer = self._answers.pop(result.ticket, None)
             if answer is not None:

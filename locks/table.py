@@ -107,7 +107,7 @@ class LockTable:
             owner, now_s
         ):
             return _STALE
-        if self._recovery is not None and not self._try_open(now_s):
+        if self._recovery is not None and not self._try_end_recovery(now_s):
             return _RECOVERING
         assert not (self._writes_only and msg.mode is LockMode.READ), "this table has no read locks"
         if msg.deadline_s <= 0.0:
@@ -129,12 +129,12 @@ class LockTable:
         known = True
         if (grant := self.claims.find(key)) is not None:
             if self.claims.drop(grant):
-                self._promote(msg.resources, now_s)
+                self._promote_waiters(msg.resources, now_s)
         elif (waiter := self.claims.waiters.get(key)) is not None:
             self._refuse_waiter(waiter, now_s, _RELEASED)
-            self._promote(msg.resources, now_s)
+            self._promote_waiters(msg.resources, now_s)
         else:
-            known = self._release_one_by_one(msg.owner, msg.resources, now_s)
+            known = self._release_per_resource(msg.owner, msg.resources, now_s)
         if not known or self._recovery is not None:
             self._released_early[key] = now_s + self.lease_s
             if len(self._released_early) > _MAX_REMEMBERED:
@@ -155,8 +155,8 @@ class LockTable:
                 lost.append(resource)
             elif grant.expires_s < now_s + self.lease_s:
                 self.claims.extend(grant, now_s + self.lease_s)
-        if lost and self._recovery is not None and not self._try_open(now_s):
-            lost = self._adopt(owner, msg.mode, tuple(lost), now_s)
+        if lost and self._recovery is not None and not self._try_end_recovery(now_s):
+            lost = self._adopt_lock(owner, msg.mode, tuple(lost), now_s)
         return Refreshed(False, tuple(lost)) if lost else _REFRESHED
 
     def force_release(self, msg: ForceRelease, now_s: float) -> list[WaitResult]:
@@ -166,7 +166,7 @@ class LockTable:
             for grant in list(entry.holders):
                 self.claims.remove_resource(grant, msg.resource)
                 self.broken += 1
-            self._promote((msg.resource,), now_s)
+            self._promote_waiters((msg.resource,), now_s)
         return self._take_results()
 
     # ---- time and membership events --------------------------------------------------------------
@@ -174,12 +174,12 @@ class LockTable:
     def tick(self, now_s: float) -> list[WaitResult]:
         """Expires leases and waiters. Returns the outcomes of waiters that have not been returned yet."""
         if self._recovery is not None:
-            self._try_open(now_s)
+            self._try_end_recovery(now_s)
         while (waiter := self.claims.find_overdue_waiter(now_s)) is not None:
             self._refuse_waiter(waiter, now_s)
-            self._promote(waiter.resources, now_s)
+            self._promote_waiters(waiter.resources, now_s)
         while (grant := self.claims.find_expired_grant(now_s)) is not None:
-            self._revoke(grant, now_s)
+            self._revoke_grant(grant, now_s)
         early = self._released_early
         while early and next(iter(early.values())) <= now_s:
             early.popitem(last=False)
@@ -207,7 +207,7 @@ class LockTable:
         """Records a node's incarnation, and drops the grants and waiters of its older ones."""
         if incarnation > self._incarnations.get(node, -1):
             self._incarnations[node] = incarnation
-            self._forget_older(node, incarnation, now_s)
+            self._drop_older_incarnations(node, incarnation, now_s)
         return self._take_results()
 
     def set_suspected(self, node: str, is_suspected: bool, now_s: float) -> list[WaitResult]:
@@ -216,7 +216,7 @@ class LockTable:
             self._suspected.add(node)
             for grant in self.claims.grants_of(node):
                 if self.claims.has_waiters(grant):
-                    self._revoke(grant, now_s)
+                    self._revoke_grant(grant, now_s)
         else:
             self._suspected.discard(node)
         return self._take_results()
@@ -247,10 +247,10 @@ class LockTable:
             if self._incarnations.get(owner.node) == owner.incarnation or self._accept_incarnation(
                 owner, now_s
             ):
-                self._adopt(owner, mode, tuple(sorted(set(resources))), now_s)
+                self._adopt_lock(owner, mode, tuple(sorted(set(resources))), now_s)
         if complete:
             self._recovery.record_table(peer)
-        self._try_open(now_s)
+        self._try_end_recovery(now_s)
 
     def skip_recovery(self) -> None:
         """Ends recovery because all lock servers have new incarnations, so no earlier lock has a quorum."""
@@ -274,7 +274,7 @@ class LockTable:
 
     def snapshot(self, now_s: float, *, limit: int = 1000) -> list[LockEntry]:
         """Returns one entry for each holder of each resource, oldest resources first."""
-        every = (_lock_entries(*item, now_s) for item in self.claims.entries.items())
+        every = (_list_holders(*item, now_s) for item in self.claims.entries.items())
         return list(islice(chain.from_iterable(every), limit))
 
     def list_by_name(self, now_s: float, begin: str, *, limit: int) -> list[LockEntry]:
@@ -282,7 +282,7 @@ class LockTable:
         entries = self.claims.entries
         held = (name for name, entry in entries.items() if name >= begin and entry.holders)
         names = heapq.nsmallest(limit, held)
-        return [shown for name in names for shown in _lock_entries(name, entries[name], now_s)]
+        return [shown for name in names for shown in _list_holders(name, entries[name], now_s)]
 
     @property
     def size(self) -> int:
@@ -305,10 +305,10 @@ class LockTable:
                 if blocker := claims.find_blocker(owner, msg.mode, resources):
                     # Both were adopted from peers, and only one can have had a quorum. It could be either, so
                     # neither is renewed and neither is dropped.
-                    return _held_by(blocker, now_s)
+                    return _build_held_refusal(blocker, now_s)
                 claims.extend(mine, now_s + self.lease_s)  # a repeated request
                 return self._granted
-            self._drop(mine, now_s)
+            self._drop_grant(mine, now_s)
         if (waiter := claims.waiters.get(key)) is not None:
             waiter.deadline_s = max(waiter.deadline_s, now_s + msg.deadline_s)
             return Queued(waiter.ticket)
@@ -323,7 +323,7 @@ class LockTable:
             self._grant(key, msg.mode, now_s)
             return self._granted
         if not msg.wait:
-            return _held_by(blocker, now_s)
+            return _build_held_refusal(blocker, now_s)
         if longest >= self._max_waiters:
             return _FULL
         if claims.would_deadlock(owner, msg.mode, resources):
@@ -338,9 +338,9 @@ class LockTable:
             entry = self.claims.entries.get(resource)
             for grant in entry.blockers(owner, mode) if entry is not None else ():
                 if grant.expires_s <= now_s or grant.owner.node in self._suspected:
-                    self._revoke(grant, now_s)
+                    self._revoke_grant(grant, now_s)
 
-    def _release_one_by_one(self, owner: Owner, resources: tuple[str, ...], now_s: float) -> bool:
+    def _release_per_resource(self, owner: Owner, resources: tuple[str, ...], now_s: float) -> bool:
         """Releases a lock that was adopted from peers as different resource sets than the original request."""
         found = False
         for resource in resources:
@@ -349,10 +349,10 @@ class LockTable:
                 found = True
                 self.claims.remove_resource(grant, resource)
         if found:
-            self._promote(resources, now_s)
+            self._promote_waiters(resources, now_s)
         return found
 
-    def _adopt(
+    def _adopt_lock(
         self, owner: Owner, mode: LockMode, resources: tuple[str, ...], now_s: float
     ) -> list[str]:
         """Adopts a lock reported during recovery. Returns the resources that were not adopted."""
@@ -373,25 +373,25 @@ class LockTable:
     def _grant(self, key: AttemptKey, mode: LockMode, now_s: float) -> None:
         self.claims.grant(key, mode, now_s, now_s + self.lease_s)
 
-    def _drop(self, grant: Grant, now_s: float) -> None:
+    def _drop_grant(self, grant: Grant, now_s: float) -> None:
         """Ends a grant and promotes the waiters for its resources."""
         if self.claims.drop(grant):
-            self._promote(grant.key[1], now_s)
+            self._promote_waiters(grant.key[1], now_s)
 
-    def _revoke(self, grant: Grant, now_s: float) -> None:
+    def _revoke_grant(self, grant: Grant, now_s: float) -> None:
         """Revokes a grant whose holder has restarted, is suspect or has let the lease expire."""
         self.broken += 1
-        self._drop(grant, now_s)
+        self._drop_grant(grant, now_s)
 
     def _refuse_waiter(self, waiter: Waiter, now_s: float, reply: Refused | None = None) -> None:
         if reply is None:
-            reply = _held_by(
+            reply = _build_held_refusal(
                 self.claims.find_blocker(waiter.owner, waiter.mode, waiter.resources), now_s
             )
         self.claims.dequeue(waiter)
         self._results.append(WaitResult(waiter.ticket, waiter.owner, waiter.resources, reply))
 
-    def _promote(self, resources: Iterable[str], now_s: float) -> None:
+    def _promote_waiters(self, resources: Iterable[str], now_s: float) -> None:
         """Grants to as many waiters at the heads of the queues as possible, and removes unused entries."""
         entries = self.claims.entries
         unsettled = list(resources)
@@ -406,7 +406,7 @@ class LockTable:
                 if head.deadline_s <= now_s or suspect:
                     self._refuse_waiter(head, now_s)
                 elif self.claims.can_grant(head):
-                    self._admit(head, now_s)
+                    self._grant_to_waiter(head, now_s)
                 else:
                     break
                 unsettled.extend(other for other in head.resources if other != resource)
@@ -415,7 +415,7 @@ class LockTable:
                 if not entry.holders:
                     del entries[resource]
 
-    def _admit(self, waiter: Waiter, now_s: float) -> None:
+    def _grant_to_waiter(self, waiter: Waiter, now_s: float) -> None:
         self.claims.admit(waiter, now_s, now_s + self.lease_s)
         self._results.append(
             WaitResult(waiter.ticket, waiter.owner, waiter.resources, self._granted)
@@ -428,10 +428,10 @@ class LockTable:
         if owner.incarnation < self._incarnations.get(owner.node, -1):
             return False
         self._incarnations[owner.node] = owner.incarnation
-        self._forget_older(owner.node, owner.incarnation, now_s)
+        self._drop_older_incarnations(owner.node, owner.incarnation, now_s)
         return True
 
-    def _forget_older(self, node: str, incarnation: int, now_s: float) -> None:
+    def _drop_older_incarnations(self, node: str, incarnation: int, now_s: float) -> None:
         gone = [
             waiter
             for waiter in self.claims.waiters.values()
@@ -441,11 +441,11 @@ class LockTable:
             self._refuse_waiter(waiter, now_s, _STALE)
         for grant in self.claims.grants_of(node):
             if grant.owner.incarnation < incarnation:
-                self._revoke(grant, now_s)
+                self._revoke_grant(grant, now_s)
         for waiter in gone:
-            self._promote(waiter.resources, now_s)
+            self._promote_waiters(waiter.resources, now_s)
 
-    def _try_open(self, now_s: float) -> bool:
+    def _try_end_recovery(self, now_s: float) -> bool:
         if self._recovery is not None and self._recovery.is_over(now_s):
             self._recovery = None
         return self._recovery is None
@@ -466,13 +466,13 @@ class LockTable:
     by_name = list_by_name
 
 
-def _lock_entries(resource: str, entry: Entry, now_s: float) -> Iterator[LockEntry]:
+def _list_holders(resource: str, entry: Entry, now_s: float) -> Iterator[LockEntry]:
     waiters = len(entry.line) if entry.line else 0
     for grant in entry.holders:
         yield LockEntry(resource, grant.mode, grant.owner, now_s - grant.granted_s, waiters)
 
 
-def _held_by(blocker: Grant | None, now_s: float) -> Refused:
+def _build_held_refusal(blocker: Grant | None, now_s: float) -> Refused:
     if blocker is None:
         return _QUEUED_AHEAD
     return Refused(RefusalReason.HELD, blocker.owner, now_s - blocker.granted_s)

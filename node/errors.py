@@ -95,7 +95,7 @@ class NoSuchVersion(ClientError):
     code = "NoSuchVersion"
 
 
-class Deleted(NoSuchKey):
+class LatestIsDeleteMarker(NoSuchKey):
     """The specified key does not exist."""
 
     def __init__(self, key: str, version_id: str) -> None:

@@ -100,7 +100,7 @@ def fields(**values: Content) -> Xml:
     return Xml(markup)
 
 
-def rows(template: LiteralString, *columns: Sequence[str] | Sequence[Xml]) -> list[Xml]:
+def render_rows(template: LiteralString, *columns: Sequence[str] | Sequence[Xml]) -> list[Xml]:
     """Fills each %s of `template` from one column, once per row. For listings, where `fields` is too slow."""
     count = len(columns[0])
     if count <= _FEW_ROWS:
@@ -108,7 +108,7 @@ def rows(template: LiteralString, *columns: Sequence[str] | Sequence[Xml]) -> li
     first, *literals = template.split("%s")
     parts: list[Iterable[str]] = [repeat(first, count)]
     for values, literal in zip(columns, literals, strict=True):
-        parts += _column(values), repeat(literal, count)
+        parts += _escape_column(values), repeat(literal, count)
     return [*map(Xml, map("".join, zip(*parts, strict=True)))]
 
 
@@ -122,7 +122,7 @@ def _fill_row(template: str, row: Iterable[str | Xml]) -> Xml:
     return Xml(template % tuple(texts))
 
 
-def _column(values: Sequence[str] | Sequence[Xml]) -> Sequence[str]:
+def _escape_column(values: Sequence[str] | Sequence[Xml]) -> Sequence[str]:
     if isinstance(values[0], Xml):
         return [value.markup for value in cast("Sequence[Xml]", values)]
     texts = cast("Sequence[str]", values)

@@ -44,7 +44,7 @@ Section = dict[str, Parts]
 Surface = dict[str, Section]
 
 
-def surface() -> Surface:
+def current_surface() -> Surface:
     """Returns the current surface, read from the program's own tables."""
     return {
         "commands": dict(_commands(typer.main.get_command(app), "holdfast")),
@@ -207,7 +207,7 @@ def _parameters(of: Any) -> Parts:
 
 
 # ---- the golden file ----
-def write(surface: Surface) -> str:
+def format_surface(surface: Surface) -> str:
     lines = []
     for title, names in surface.items():
         lines += [f"[{title}]"]
@@ -216,7 +216,7 @@ def write(surface: Surface) -> str:
     return "\n".join(lines)
 
 
-def read(text: str) -> Surface:
+def parse_surface(text: str) -> Surface:
     found: Surface = {}
     section: Section = {}
     for line in filter(None, text.splitlines()):
@@ -246,7 +246,7 @@ def breaking_changes(then: Surface, now: Surface) -> list[str]:
     return found
 
 
-def merged(then: Surface, now: Surface) -> Surface:
+def merge_surfaces(then: Surface, now: Surface) -> Surface:
     """Returns `now` plus everything that only `then` has."""
     result = {title: dict(names) for title, names in then.items()}
     for title, names in now.items():
@@ -262,8 +262,8 @@ def _unmarked(parts: Parts) -> list[str]:
 
 
 if __name__ == "__main__":
-    today = surface()
+    today = current_surface()
     if sys.argv[1:] == ["--write"]:
-        FILE.write_text(write(merged(read(FILE.read_text()), today)))
+        FILE.write_text(format_surface(merge_surfaces(parse_surface(FILE.read_text()), today)))
     else:
-        print(write(today), end="")
+        print(format_surface(today), end="")

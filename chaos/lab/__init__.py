@@ -7,7 +7,7 @@ needs root, `ip`, `nft`, `mkfs.ext4`, `losetup` and a kernel with veth, bridge, 
     node1 = 10.231.0.11, node2 = .12, ...   client = 10.231.0.100
 
     with Lab(["python3", "server.py", "--node", "{node}"], nodes=4, drives=4) as lab:
-        lab.wait_port(1, 9000)
+        lab.wait_for_port(1, 9000)
         lab.poweroff(2)
         lab.popen("client", ["python3", "put.py"]).wait()
         lab.poweron(2)
@@ -26,7 +26,7 @@ At power-on, a new namespace with the same MAC and IP address resets old connect
 
 from __future__ import annotations
 
-from .lab import Lab, missing_requirement
-from .system import LabError, wait_until
+from .lab import Lab, find_missing_requirement
+from .linux_helpers import LabError, wait_until
 
-__all__ = ["Lab", "LabError", "missing_requirement", "wait_until"]
+__all__ = ["Lab", "LabError", "find_missing_requirement", "wait_until"]

@@ -28,28 +28,28 @@ import subprocess
 import sys
 from collections.abc import Callable
 
-from .drives import Drives
+from .drives import VirtualDrives
 from .lab import Lab
-from .system import LabError
+from .linux_helpers import LabError
 
 FAULTS: dict[str, Callable[..., object]] = {
-    "badsector": Drives.badsector,
-    "fail": Drives.fail,
-    "flip": Drives.flip,
-    "free": Drives.free,
-    "full": Drives.full,
-    "hang": Drives.hang,
-    "lie": Drives.lie,
-    "ok": Drives.ok,
-    "readonly": Drives.readonly,
-    "replace": Drives.replace,
-    "slow": Drives.slow,
-    "stats": Drives.stats,
-    "wipe": Drives.wipe,
+    "badsector": VirtualDrives.make_unreadable,
+    "fail": VirtualDrives.fail_io,
+    "flip": VirtualDrives.flip_bit,
+    "free": VirtualDrives.free_space,
+    "full": VirtualDrives.fill_space,
+    "hang": VirtualDrives.hang,
+    "lie": VirtualDrives.discard_writes,
+    "ok": VirtualDrives.clear_faults,
+    "readonly": VirtualDrives.make_read_only,
+    "replace": VirtualDrives.replace,
+    "slow": VirtualDrives.delay_io,
+    "stats": VirtualDrives.read_stats,
+    "wipe": VirtualDrives.wipe,
 }
 
 
-def reaper(name: str) -> int:
+def clean_up_after_owner(name: str) -> int:
     """Waits for the laboratory's owner, and removes the laboratory if the owner exits without doing so."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     if sys.stdin.buffer.readline() != b"done\n":
@@ -57,11 +57,11 @@ def reaper(name: str) -> int:
     return 0
 
 
-def size_mb(text: str) -> int:
+def parse_size_mb(text: str) -> int:
     return int(text[:-1]) * {"M": 1, "G": 1024}[text[-1]]
 
 
-def parser() -> argparse.ArgumentParser:
+def build_parser() -> argparse.ArgumentParser:
     common = argparse.ArgumentParser(add_help=False)
     common.add_argument(
         "--name", default="lab", help="laboratories with different names can run concurrently"
@@ -82,7 +82,9 @@ def parser() -> argparse.ArgumentParser:
     up = add("up")
     up.add_argument("--nodes", type=int, default=4)
     up.add_argument("--drives", type=int, default=4)
-    up.add_argument("--drive-size", type=size_mb, default=256, help="such as 256M or 2G (sparse)")
+    up.add_argument(
+        "--drive-size", type=parse_size_mb, default=256, help="such as 256M or 2G (sparse)"
+    )
     up.add_argument("--env", action="append", default=[], metavar="KEY=VALUE")
     up.add_argument("--cwd")
     up.add_argument("--no-start", action="store_true")
@@ -104,7 +106,7 @@ def parser() -> argparse.ArgumentParser:
     return top
 
 
-def up(args: argparse.Namespace, command: list[str]) -> int:
+def create_lab(args: argparse.Namespace, command: list[str]) -> int:
     lab = Lab(
         command,
         nodes=args.nodes,
@@ -120,7 +122,7 @@ def up(args: argparse.Namespace, command: list[str]) -> int:
     return 0
 
 
-def drive_fault(lab: Lab, args: argparse.Namespace) -> int:
+def inject_drive_fault(lab: Lab, args: argparse.Namespace) -> int:
     kinds = {"slow": float, "full": int}
     values = [kinds.get(args.fault, str)(a) for a in args.args]
     if args.fault == "flip" and len(values) > 1:
@@ -133,13 +135,13 @@ def drive_fault(lab: Lab, args: argparse.Namespace) -> int:
 
 def main(argv: list[str]) -> int:
     if argv[:1] == ["_reaper"]:
-        return reaper(argv[1])
+        return clean_up_after_owner(argv[1])
     command: list[str] = []
     if "--" in argv:
         command, argv = argv[argv.index("--") + 1 :], argv[: argv.index("--")]
-    args = parser().parse_args(argv)
+    args = build_parser().parse_args(argv)
     if args.action == "up":
-        return up(args, command)
+        return create_lab(args, command)
     if args.action == "down":
         Lab(name=args.name).down()
         return 0
@@ -148,24 +150,24 @@ def main(argv: list[str]) -> int:
         case "status":
             print(json.dumps(lab.status(), indent=1))
         case "exec":
-            full = ["ip", "netns", "exec", lab.context.ns(args.host), *command]
+            full = ["ip", "netns", "exec", lab.context.netns_name(args.host), *command]
             return subprocess.call(full)
         case "logs":
             sys.stdout.write(lab.log_path(args.host).read_text(errors="replace"))
         case "heal":
-            lab.fabric.heal()
+            lab.fabric.clear_partitions()
         case "partition":
             lab.fabric.partition(args.spec)
         case "unplug" | "plug":
             getattr(lab.fabric, args.action)(args.node)
         case "slow" if args.off:
-            lab.fabric.unslow(args.node)
+            lab.fabric.restore_link(args.node)
         case "slow":
-            lab.fabric.slow(args.node, args.delay, args.jitter, args.loss, args.rate)
+            lab.fabric.degrade_link(args.node, args.delay, args.jitter, args.loss, args.rate)
         case "hang":
             lab.hang(args.node, host=args.host)
         case "drive":
-            return drive_fault(lab, args)
+            return inject_drive_fault(lab, args)
         case _:
             getattr(lab, args.action)(args.node)
     return 0

@@ -14,27 +14,27 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from .state import LabContext, operation
-from .system import LabError, sh, wait_until
+from .linux_helpers import LabError, run_command, wait_until
+from .state import LabContext, with_locked_state
 
 EXT4_IOC_SHUTDOWN = 0x8004587D  # _IOR('X', 125, __u32)
 SHUTDOWN_NO_LOG_FLUSH = 2  # lose the page cache AND the uncommitted journal
 FIBMAP, FIGETBSZ = 1, 2
 
 
-class Drives:
+class VirtualDrives:
     """The virtual drives of all simulated hosts, numbered from 1 on each, and the faults that they can have."""
 
     def __init__(self, context: LabContext) -> None:
         self.context = context
 
-    def path(self, node: int, drive: int) -> Path:
+    def mount_point(self, node: int, drive: int) -> Path:
         return self.context.dir / "disks" / f"node{node}" / f"disk{drive}"
 
-    def _key(self, node: int, drive: int) -> str:
+    def _state_key(self, node: int, drive: int) -> str:
         return f"{node}.{drive}"
 
-    def _request(self, node: int, **request: Any) -> dict[str, Any]:
+    def _call_drive_server(self, node: int, **request: Any) -> dict[str, Any]:
         with socket.socket(socket.AF_UNIX) as sock:
             sock.settimeout(10)
             sock.connect(str(self.context.dir / "run" / f"vdisk{node}"))
@@ -45,77 +45,77 @@ class Drives:
         return answer
 
     def _fuse_dir(self, node: int, drive: int) -> Path:
-        generation = self.context.state.generation.get(self._key(node, drive), 0)
+        generation = self.context.state.generation.get(self._state_key(node, drive), 0)
         return self.context.dir / "fuse" / f"node{node}-disk{drive}-{generation}"
 
-    def _image(self, node: int, drive: int) -> Path:
+    def _image_path(self, node: int, drive: int) -> Path:
         return self.context.dir / "images" / (self._fuse_dir(node, drive).name + ".img")
 
     # -- life cycle
 
-    def make_all(self, node: int) -> None:
+    def create_all(self, node: int) -> None:
         if not self.context.state.drives:
             return
         address = self.context.dir / "run" / f"vdisk{node}"
-        self.context.helper(f"vdisk{node}", "vdisk.py", [str(address)])
+        self.context.start_helper(f"vdisk{node}", "vdisk.py", [str(address)])
         wait_until(address.exists, 10, "the drive server to start")
         for drive in self.context.drives:
-            self._make(node, drive)
+            self._create_drive(node, drive)
 
-    def _make(self, node: int, drive: int) -> None:
+    def _create_drive(self, node: int, drive: int) -> None:
         blank = self.context.dir / "images" / "blank.img"
         if not blank.exists():
             with open(blank, "wb") as image:
                 image.truncate(self.context.state.drive_mb << 20)
             options = ["-m", "0", "-J", "size=4", "-E", "nodiscard,lazy_itable_init=1"]
-            sh("mkfs.ext4", "-q", "-F", *options, str(blank))
-        image_path = str(self._image(node, drive))
-        sh("cp", "--sparse=always", str(blank), image_path)
-        self.path(node, drive).mkdir(parents=True, exist_ok=True)
+            run_command("mkfs.ext4", "-q", "-F", *options, str(blank))
+        image_path = str(self._image_path(node, drive))
+        run_command("cp", "--sparse=always", str(blank), image_path)
+        self.mount_point(node, drive).mkdir(parents=True, exist_ok=True)
         fuse = self._fuse_dir(node, drive)
         fuse.mkdir()
-        self._request(node, do="attach", mountpoint=str(fuse), image=image_path)
+        self._call_drive_server(node, do="attach", mountpoint=str(fuse), image=image_path)
 
     def mount(self, node: int, drive: int) -> None:
         """Attaches and mounts the drive, replaying its journal. Mounts a read-only stub if that fails."""
-        path, key = str(self.path(node, drive)), self._key(node, drive)
+        path, key = str(self.mount_point(node, drive)), self._state_key(node, drive)
         self._send_faults(node, drive)
         loop = ""
         try:
             backing = str(self._fuse_dir(node, drive) / "disk")
-            loop = sh("losetup", "--direct-io=on", "-f", "--show", backing).strip()
+            loop = run_command("losetup", "--direct-io=on", "-f", "--show", backing).strip()
             try:
-                sh("mount", "-o", "noatime,errors=remount-ro", loop, path)
+                run_command("mount", "-o", "noatime,errors=remount-ro", loop, path)
             except LabError:
-                sh("e2fsck", "-p", loop, check=False)
-                sh("mount", "-o", "noatime,errors=remount-ro", loop, path)
+                run_command("e2fsck", "-p", loop, check=False)
+                run_command("mount", "-o", "noatime,errors=remount-ro", loop, path)
             self.context.state.loops[key] = loop
         except LabError:  # the bare mount point must not become part of another drive
             if loop:
-                sh("losetup", "-d", loop, check=False)
-            sh("mount", "-t", "tmpfs", "-o", "ro,size=4k", "lab-dead-drive", path)
-            self.context.mark(node, f"drive {drive} could not be mounted")
+                run_command("losetup", "-d", loop, check=False)
+            run_command("mount", "-t", "tmpfs", "-o", "ro,size=4k", "lab-dead-drive", path)
+            self.context.log_event(node, f"drive {drive} could not be mounted")
 
     def lose_page_cache(self, node: int, drive: int) -> None:
         """Blocks all further I/O to the drive and discards data that is only in the page cache.
 
         The device is failed first because the ioctl writes a superblock and would block on a hung drive.
         """
-        self.context.state.faults.get(self._key(node, drive), {}).pop("hang", None)
+        self.context.state.faults.get(self._state_key(node, drive), {}).pop("hang", None)
         fuse = str(self._fuse_dir(node, drive))
-        self._request(node, do="faults", mountpoint=fuse, faults={"fail": "all"})
+        self._call_drive_server(node, do="faults", mountpoint=fuse, faults={"fail": "all"})
         with contextlib.suppress(OSError):
-            fd = os.open(self.path(node, drive), os.O_RDONLY | os.O_DIRECTORY)
+            fd = os.open(self.mount_point(node, drive), os.O_RDONLY | os.O_DIRECTORY)
             try:
                 fcntl.ioctl(fd, EXT4_IOC_SHUTDOWN, struct.pack("I", SHUTDOWN_NO_LOG_FLUSH))
             finally:
                 os.close(fd)
 
     def unmount(self, node: int, drive: int) -> None:
-        sh("umount", "-l", str(self.path(node, drive)))
-        loop = self.context.state.loops.pop(self._key(node, drive), None)
+        run_command("umount", "-l", str(self.mount_point(node, drive)))
+        loop = self.context.state.loops.pop(self._state_key(node, drive), None)
         if loop:
-            sh("losetup", "-d", loop, check=False)
+            run_command("losetup", "-d", loop, check=False)
             backing = Path("/sys/block") / Path(loop).name / "loop" / "backing_file"
             wait_until(lambda: not backing.exists(), 10, f"{loop} to be released")
 
@@ -123,24 +123,24 @@ class Drives:
 
     def _send_faults(self, node: int, drive: int) -> None:
         fuse = str(self._fuse_dir(node, drive))
-        faults = self.context.state.faults.get(self._key(node, drive), {})
-        self._request(node, do="faults", mountpoint=fuse, faults=faults)
+        faults = self.context.state.faults.get(self._state_key(node, drive), {})
+        self._call_drive_server(node, do="faults", mountpoint=fuse, faults=faults)
 
-    def _fault(self, node: int, drive: int, **faults: Any) -> None:
+    def _add_faults(self, node: int, drive: int, **faults: Any) -> None:
         if node not in self.context.nodes or drive not in self.context.drives:
             raise LabError(f"there is no drive {drive} on node {node}")
-        known = self.context.state.faults.setdefault(self._key(node, drive), {})
+        known = self.context.state.faults.setdefault(self._state_key(node, drive), {})
         known.update(faults)
         self._send_faults(node, drive)
-        self.context.mark(node, f"drive {drive} faults {known}")
+        self.context.log_event(node, f"drive {drive} faults {known}")
 
-    def _files(self, node: int, drive: int) -> Iterator[str]:
-        for folder, _, names in os.walk(self.path(node, drive)):
+    def _list_files(self, node: int, drive: int) -> Iterator[str]:
+        for folder, _, names in os.walk(self.mount_point(node, drive)):
             yield from (os.path.join(folder, n) for n in names)
 
     def drop_caches(self, node: int, drive: int) -> None:
         """Flushes the drive's files and evicts their pages, so that the next read reaches the device."""
-        for path in self._files(node, drive):
+        for path in self._list_files(node, drive):
             with contextlib.suppress(OSError):
                 fd = os.open(path, os.O_RDONLY)
                 try:
@@ -149,42 +149,42 @@ class Drives:
                 finally:
                     os.close(fd)
 
-    @operation
-    def fail(self, node: int, drive: int, what: str = "all") -> None:
+    @with_locked_state
+    def fail_io(self, node: int, drive: int, what: str = "all") -> None:
         """Evicts cached file data, then fails block requests with EIO."""
         self.drop_caches(node, drive)
-        self._fault(node, drive, fail=what)
+        self._add_faults(node, drive, fail=what)
 
-    @operation
+    @with_locked_state
     def fail_writes(self, node: int, drive: int, count: int = 1) -> None:
         """Fails the next `count` block writes with EIO."""
-        self._fault(node, drive, fail_writes=count)
-        self.context.state.faults[self._key(node, drive)].pop("fail_writes")
+        self._add_faults(node, drive, fail_writes=count)
+        self.context.state.faults[self._state_key(node, drive)].pop("fail_writes")
 
-    @operation
-    def slow(self, node: int, drive: int, ms: float = 0, mb_per_s: float = 0) -> None:
+    @with_locked_state
+    def delay_io(self, node: int, drive: int, ms: float = 0, mb_per_s: float = 0) -> None:
         """Delays each block request by `ms` (one at a time per drive), or limits throughput."""
         rate = {"bytes_per_s": mb_per_s * 1e6} if mb_per_s else {}
-        self._fault(node, drive, slow_ms=ms, **rate)
+        self._add_faults(node, drive, slow_ms=ms, **rate)
 
-    @operation
+    @with_locked_state
     def hang(self, node: int, drive: int, what: str = "all") -> None:
         """Blocks I/O requests, with their processes in D state, until the faults are cleared or a power-off."""
         self.drop_caches(node, drive)
-        self._fault(node, drive, hang=what)
+        self._add_faults(node, drive, hang=what)
 
-    @operation
-    def lie(self, node: int, drive: int) -> None:
+    @with_locked_state
+    def discard_writes(self, node: int, drive: int) -> None:
         """Makes the drive acknowledge writes but discard them."""
-        self._fault(node, drive, lie=True)
+        self._add_faults(node, drive, lie=True)
 
-    @operation
-    def ok(self, node: int, drive: int) -> None:
+    @with_locked_state
+    def clear_faults(self, node: int, drive: int) -> None:
         """Clears all faults and remounts a file system that has shut down."""
-        had = self.context.state.faults.pop(self._key(node, drive), {})
+        had = self.context.state.faults.pop(self._state_key(node, drive), {})
         self._send_faults(node, drive)
-        self.context.mark(node, f"drive {drive} ok")
-        if not self.context.powered(node):
+        self.context.log_event(node, f"drive {drive} ok")
+        if not self.context.is_powered(node):
             return
         if had.get("fail") or had.get("readonly") or self._has_shut_down(node, drive):
             self.unmount(node, drive)
@@ -192,7 +192,7 @@ class Drives:
 
     def _has_shut_down(self, node: int, drive: int) -> bool:
         """Returns whether ext4 has shut down after a failed journal write. The mount flags do not show this."""
-        probe = self.path(node, drive) / ".lab-probe"
+        probe = self.mount_point(node, drive) / ".lab-probe"
         try:
             probe.touch()
             probe.unlink()
@@ -200,21 +200,21 @@ class Drives:
             return error.errno == errno.EROFS
         return False
 
-    @operation
-    def readonly(self, node: int, drive: int) -> None:
+    @with_locked_state
+    def make_read_only(self, node: int, drive: int) -> None:
         """Makes the file system read-only. If files are open for writing, triggers an ext4 error to do so."""
-        path = self.path(node, drive)
-        sh("mount", "-o", "remount,ro", str(path), check=False)
+        path = self.mount_point(node, drive)
+        run_command("mount", "-o", "remount,ro", str(path), check=False)
         if os.statvfs(path).f_flag & os.ST_RDONLY == 0:  # busy: writers exist
             with contextlib.suppress(OSError):
-                loop = Path(self.context.state.loops[self._key(node, drive)]).name
+                loop = Path(self.context.state.loops[self._state_key(node, drive)]).name
                 Path(f"/sys/fs/ext4/{loop}/trigger_fs_error").write_text("lab")
-        self._fault(node, drive, readonly=True)  # so that clearing the faults remounts it
+        self._add_faults(node, drive, readonly=True)  # so that clearing the faults remounts it
 
-    @operation
-    def full(self, node: int, drive: int, leave: int = 0) -> int:
+    @with_locked_state
+    def fill_space(self, node: int, drive: int, leave: int = 0) -> int:
         """Fills the drive until `leave` bytes are free. Returns the size of the filler file."""
-        filler = self.path(node, drive) / ".lab-filler"
+        filler = self.mount_point(node, drive) / ".lab-filler"
         with open(filler, "ab") as handle:
             step = 1 << 24
             while step >= 1024:
@@ -229,52 +229,52 @@ class Drives:
                         raise
                     step >>= 1
             os.fsync(handle.fileno())
-        self.context.mark(node, f"drive {drive} full")
+        self.context.log_event(node, f"drive {drive} full")
         return filler.stat().st_size
 
-    @operation
-    def free(self, node: int, drive: int) -> None:
-        (self.path(node, drive) / ".lab-filler").unlink(missing_ok=True)
-        self.context.mark(node, f"drive {drive} free")
+    @with_locked_state
+    def free_space(self, node: int, drive: int) -> None:
+        (self.mount_point(node, drive) / ".lab-filler").unlink(missing_ok=True)
+        self.context.log_event(node, f"drive {drive} free")
 
-    @operation
+    @with_locked_state
     def wipe(self, node: int, drive: int) -> None:
         """Deletes every file. Running processes keep the files that they have open."""
-        for entry in os.scandir(self.path(node, drive)):
+        for entry in os.scandir(self.mount_point(node, drive)):
             if entry.name == "lost+found":
                 continue
             if entry.is_dir(follow_symlinks=False):
                 shutil.rmtree(entry.path)
             else:
                 os.unlink(entry.path)
-        self.context.mark(node, f"drive {drive} wiped")
+        self.context.log_event(node, f"drive {drive} wiped")
 
-    @operation
+    @with_locked_state
     def replace(self, node: int, drive: int) -> None:
         """Hot-swaps the drive for an empty one. I/O on files that are open on the old drive fails."""
-        key = self._key(node, drive)
-        if self.context.powered(node):
+        key = self._state_key(node, drive)
+        if self.context.is_powered(node):
             self.lose_page_cache(node, drive)
-            sh("umount", "-l", str(self.path(node, drive)))
-            sh("losetup", "-d", self.context.state.loops.pop(key, ""), check=False)
+            run_command("umount", "-l", str(self.mount_point(node, drive)))
+            run_command("losetup", "-d", self.context.state.loops.pop(key, ""), check=False)
         self.context.state.faults.pop(key, None)
         self.context.state.generation[key] = self.context.state.generation.get(key, 0) + 1
-        self._make(node, drive)
-        if self.context.powered(node):
+        self._create_drive(node, drive)
+        if self.context.is_powered(node):
             self.mount(node, drive)
-        self.context.mark(node, f"drive {drive} replaced")
+        self.context.log_event(node, f"drive {drive} replaced")
 
-    def _file(self, node: int, drive: int, name: str) -> Path:
-        root = self.path(node, drive).resolve()
+    def _resolve_file(self, node: int, drive: int, name: str) -> Path:
+        root = self.mount_point(node, drive).resolve()
         path = (root / name).resolve()
         if root not in path.parents:
             raise LabError(f"{name} is not on drive {drive} of node {node}")
         return path
 
-    @operation
-    def flip(self, node: int, drive: int, name: str, offset: int = -1, bit: int = 0) -> int:
+    @with_locked_state
+    def flip_bit(self, node: int, drive: int, name: str, offset: int = -1, bit: int = 0) -> int:
         """Flips one bit of a file (by default in its middle byte) and preserves the file's timestamps."""
-        path = self._file(node, drive, name)
+        path = self._resolve_file(node, drive, name)
         was = path.stat()
         offset = was.st_size // 2 if offset < 0 else offset
         with open(path, "r+b") as handle:
@@ -287,10 +287,10 @@ class Drives:
         os.utime(path, ns=(was.st_atime_ns, was.st_mtime_ns))
         return offset
 
-    @operation
-    def badsector(self, node: int, drive: int, name: str) -> None:
+    @with_locked_state
+    def make_unreadable(self, node: int, drive: int, name: str) -> None:
         """Makes this file's blocks unreadable until they are written again."""
-        with open(self._file(node, drive, name), "rb") as handle:
+        with open(self._resolve_file(node, drive, name), "rb") as handle:
             fd = handle.fileno()
             os.fsync(fd)
             block = struct.unpack("i", fcntl.ioctl(fd, FIGETBSZ, b"\0" * 4))[0]
@@ -301,9 +301,11 @@ class Drives:
             ]
             bad = [[p * block, (p + 1) * block] for p in places if p]
             os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
-        known = self.context.state.faults.get(self._key(node, drive), {}).get("bad", [])
-        self._fault(node, drive, bad=known + bad)
+        known = self.context.state.faults.get(self._state_key(node, drive), {}).get("bad", [])
+        self._add_faults(node, drive, bad=known + bad)
 
-    def stats(self, node: int, drive: int) -> dict[str, int]:
+    def read_stats(self, node: int, drive: int) -> dict[str, int]:
         """Returns the block request counters: read, write, fsync and errors."""
-        return dict(self._request(node, do="stats")["stats"][str(self._fuse_dir(node, drive))])
+        return dict(
+            self._call_drive_server(node, do="stats")["stats"][str(self._fuse_dir(node, drive))]
+        )

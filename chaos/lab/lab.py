@@ -13,20 +13,20 @@ import time
 from pathlib import Path
 from typing import Any
 
-from .drives import Drives
-from .network import LabNetwork
-from .state import HERE, LabContext, State, operation
-from .system import (
+from .drives import VirtualDrives
+from .linux_helpers import (
     LabError,
-    has_ended,
-    in_netns,
-    mounts_below,
+    enter_netns,
+    has_exited,
+    list_mounts_below,
     pids_in_netns,
-    sh,
+    process_start_time,
+    run_command,
     signal_pids,
-    start_time,
     wait_until,
 )
+from .network import LabNetwork
+from .state import HERE, LabContext, LabState, with_locked_state
 
 TOOLS = {
     "ip": "iproute2",
@@ -39,7 +39,7 @@ TOOLS = {
 ROOT = HERE.parents[1]  # contains the `chaos` package, which the reaper process imports
 
 
-def missing_requirement() -> str | None:
+def find_missing_requirement() -> str | None:
     """Returns the reason why the laboratory cannot run on this machine, or None if it can."""
     if sys.platform != "linux":
         return "the laboratory needs Linux"
@@ -53,10 +53,10 @@ def missing_requirement() -> str | None:
             return f"{device} is missing"
     probe = f"hflab-probe-{os.getpid()}"
     try:
-        sh("ip", "netns", "add", probe)
+        run_command("ip", "netns", "add", probe)
     except LabError as error:
         return f"cannot create network namespaces: {error}"
-    sh("ip", "netns", "del", probe, check=False)
+    run_command("ip", "netns", "del", probe, check=False)
     return None
 
 
@@ -82,7 +82,7 @@ class Lab:
         autostart: bool = True,
         keep: bool = False,
     ) -> None:
-        state = State(
+        state = LabState(
             nodes=nodes,
             drives=drives,
             drive_mb=drive_mb,
@@ -91,7 +91,7 @@ class Lab:
             cwd=cwd,
         )
         self.context = LabContext(name, state)
-        self.fabric, self.drives = LabNetwork(self.context), Drives(self.context)
+        self.fabric, self.drives = LabNetwork(self.context), VirtualDrives(self.context)
         self.keep, self.autostart = keep, autostart
         self._reaper: subprocess.Popen[bytes] | None = None
 
@@ -112,21 +112,21 @@ class Lab:
     # -- life cycle
 
     def up(self) -> Lab:
-        if reason := missing_requirement():
+        if reason := find_missing_requirement():
             raise LabError(reason)
         wanted = self.context.state
         with self.context.locked():
-            self._destroy()
+            self._remove_resources()
             self.context.state = wanted
             try:
-                self._build()
+                self._create_resources()
                 self.context.save()
             except BaseException:
-                self._destroy()
+                self._remove_resources()
                 raise
         return self
 
-    def _build(self) -> None:
+    def _create_resources(self) -> None:
         for sub in ("disks", "fuse", "images", "logs", "run", "home"):
             (self.context.dir / sub).mkdir(parents=True, exist_ok=True)
         for log in (self.context.dir / "logs").glob("*.log"):
@@ -139,20 +139,20 @@ class Lab:
         # Shared propagation: mounts made and removed later must also reach the private
         # mount namespaces that `ip netns exec` creates.
         disks = str(self.context.dir / "disks")
-        sh("mount", "--bind", disks, disks)
-        sh("mount", "--make-shared", disks)
+        run_command("mount", "--bind", disks, disks)
+        run_command("mount", "--make-shared", disks)
         self.fabric.build()
         for node in self.context.nodes:
-            self.drives.make_all(node)
+            self.drives.create_all(node)
         self.context.save()
         for node in self.context.nodes:
             self._power_up(node, run=self.autostart)
 
-    @operation
+    @with_locked_state
     def down(self) -> None:
-        self._destroy()
+        self._remove_resources()
 
-    def _destroy(self) -> None:
+    def _remove_resources(self) -> None:
         """Removes all resources of this laboratory name, including those that another process created."""
         context = self.context
         context.load()
@@ -161,35 +161,37 @@ class Lab:
             self._reaper.stdin.close()
             self._reaper.wait()
             self._reaper = None
-        names = context.all_ns()
-        self._end_all_processes(names)
-        for mount in mounts_below(context.dir / "disks"):
-            sh("umount", "-l", mount, check=False)
-        for row in sh("losetup", "-n", "-O", "NAME,BACK-FILE", "-l", check=False).splitlines():
+        names = context.list_netns()
+        self._kill_all_processes(names)
+        for mount in list_mounts_below(context.dir / "disks"):
+            run_command("umount", "-l", mount, check=False)
+        for row in run_command(
+            "losetup", "-n", "-O", "NAME,BACK-FILE", "-l", check=False
+        ).splitlines():
             device, _, backing = row.strip().partition(" ")
             if backing.strip().startswith(f"{context.dir}/"):
-                sh("losetup", "-d", device, check=False)
-        for mount in mounts_below(context.dir):  # the drive servers' FUSE mounts
-            sh("umount", "-l", mount, check=False)
+                run_command("losetup", "-d", device, check=False)
+        for mount in list_mounts_below(context.dir):  # the drive servers' FUSE mounts
+            run_command("umount", "-l", mount, check=False)
         for name in names:
-            sh("ip", "netns", "del", name, check=False)
+            run_command("ip", "netns", "del", name, check=False)
             shutil.rmtree(f"/etc/netns/{name}", ignore_errors=True)
         with contextlib.suppress(OSError):
             os.rmdir("/etc/netns")
         for sub in ("disks", "fuse", "images", "run", "home"):
             shutil.rmtree(context.dir / sub, ignore_errors=True)
         (context.dir / "state.json").unlink(missing_ok=True)
-        context.state = State(nodes=context.state.nodes, drives=context.state.drives)
+        context.state = LabState(nodes=context.state.nodes, drives=context.state.drives)
 
-    def _end_all_processes(self, names: list[str]) -> None:
+    def _kill_all_processes(self, names: list[str]) -> None:
         for _ in range(100):
             pids = [pid for name in names for pid in pids_in_netns(name)]
             signal_pids(pids, signal.SIGKILL)
             for helper in self.context.state.helpers.values():  # ends hung drive requests as well
-                if start_time(helper["pid"]) == helper["start"]:
+                if process_start_time(helper["pid"]) == helper["start"]:
                     signal_pids([helper["pid"]], signal.SIGKILL)
                     pids.append(helper["pid"])
-            self.context.reap()
+            self.context.reap_children()
             if not pids:
                 return
             time.sleep(0.02)
@@ -206,27 +208,29 @@ class Lab:
     def log_path(self, host: int | str) -> Path:
         return self.context.log_path(host)
 
-    def netns(self, host: int | str) -> contextlib.AbstractContextManager[None]:
+    def enter_netns(self, host: int | str) -> contextlib.AbstractContextManager[None]:
         """Returns a context in which the calling thread creates its sockets on `host`."""
-        return in_netns(self.context.ns(host))
+        return enter_netns(self.context.netns_name(host))
 
     def popen(self, host: int | str, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
         """Starts a program on a host. A power-off of that host kills it."""
         if host != "client":
             host = int(str(host).removeprefix("node"))
-            self.context.need(host)
-        child = subprocess.Popen(["ip", "netns", "exec", self.context.ns(host), *argv], **kwargs)
+            self.context.require_power_state(host)
+        child = subprocess.Popen(
+            ["ip", "netns", "exec", self.context.netns_name(host), *argv], **kwargs
+        )
         self.context.children.append(child)
         return child
 
     def pids(self, node: int | str) -> list[int]:
-        return pids_in_netns(self.context.ns(node))
+        return pids_in_netns(self.context.netns_name(node))
 
-    def wait_port(self, node: int, port: int, timeout: float = 20) -> None:
+    def wait_for_port(self, node: int, port: int, timeout: float = 20) -> None:
         """Waits until node:port accepts a TCP connection from the client host."""
 
         def attempt() -> bool:
-            with self.netns("client"), contextlib.suppress(OSError):
+            with self.enter_netns("client"), contextlib.suppress(OSError):
                 socket.create_connection((self.ip(node), port), timeout=0.5).close()
                 return True
             return False
@@ -239,7 +243,7 @@ class Lab:
         for n in self.nodes:
             nodes[n] = {
                 "ip": self.ip(n),
-                "power": self.context.powered(n),
+                "power": self.context.is_powered(n),
                 "pids": self.pids(n),
                 "hung": state.hung.get(str(n)),
                 "unplugged": n in state.unplugged,
@@ -256,7 +260,7 @@ class Lab:
 
     # -- power and processes
 
-    def _environment(self, node: int) -> tuple[dict[str, str], dict[str, str]]:
+    def _build_environment(self, node: int) -> tuple[dict[str, str], dict[str, str]]:
         home = self.context.dir / "home" / f"node{node}"
         home.mkdir(parents=True, exist_ok=True)
         values = {
@@ -264,23 +268,25 @@ class Lab:
             "name": f"node{node}",
             "ip": self.ip(node),
             "dir": str(home),
-            "disks": ":".join(str(self.drives.path(node, d)) for d in self.context.drives),
+            "disks": ":".join(str(self.drives.mount_point(node, d)) for d in self.context.drives),
             "nodes": ",".join(f"node{n}={self.ip(n)}" for n in self.nodes),
         }
         # Servers must not inherit HOLDFAST_* settings from the caller's shell.
         env = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
-        env.update({k: _fill(v, values) for k, v in self.context.state.env.items()})
+        env.update(
+            {k: _substitute_placeholders(v, values) for k, v in self.context.state.env.items()}
+        )
         return env, values
 
-    def _start(self, node: int) -> None:
+    def _start_command(self, node: int) -> None:
         if not self.context.state.command:
             return
-        env, values = self._environment(node)
-        command = [_fill(part, values) for part in self.context.state.command]
-        self.context.mark(node, "start " + " ".join(command))
+        env, values = self._build_environment(node)
+        command = [_substitute_placeholders(part, values) for part in self.context.state.command]
+        self.context.log_event(node, "start " + " ".join(command))
         with open(self.log_path(node), "a") as log:
             child = subprocess.Popen(
-                ["ip", "netns", "exec", self.context.ns(node), *command],
+                ["ip", "netns", "exec", self.context.netns_name(node), *command],
                 env=env,
                 cwd=self.context.state.cwd or values["dir"],
                 stdin=subprocess.DEVNULL,
@@ -291,57 +297,57 @@ class Lab:
         self.context.children.append(child)
 
     def _power_up(self, node: int, run: bool) -> None:
-        self.context.mark(node, "power on")
+        self.context.log_event(node, "power on")
         self.fabric.add_host(node)
         for drive in self.context.drives:
             self.drives.mount(node, drive)
         self.context.state.power[str(node)] = True
         if run:
-            self._start(node)
+            self._start_command(node)
 
-    @operation
+    @with_locked_state
     def poweron(self, node: int) -> None:
         """Creates a new network stack, mounts the drives (replaying their journals) and starts the command."""
-        self.context.need(node, power=False)
+        self.context.require_power_state(node, power=False)
         self._power_up(node, run=True)
 
-    @operation
+    @with_locked_state
     def start(self, node: int) -> None:
         """Restarts the command on a node that is powered on."""
-        self.context.need(node)
-        self._start(node)
+        self.context.require_power_state(node)
+        self._start_command(node)
 
-    @operation
+    @with_locked_state
     def poweroff(self, *nodes: int) -> float:
         """Cuts the power of all `nodes` together. Returns the monotonic time just after their links were cut.
 
         Peers receive no FIN, RST or ARP, and their sockets stay ESTABLISHED. The package docstring lists the steps.
         """
         for node in nodes:
-            self.context.need(node)
+            self.context.require_power_state(node)
         for node in nodes:
-            self.fabric.wire(node, False)  # from here on no frame escapes
+            self.fabric.set_connected(node, False)  # from here on no frame escapes
         cut = time.monotonic()
         for _ in range(3):  # so that no process sees another exit
             for node in nodes:
                 signal_pids(self.pids(node), signal.SIGSTOP)
         for node in nodes:
-            self._end_of_power(node)
+            self._finish_poweroff(node)
         return cut
 
-    def _end_of_power(self, node: int) -> None:
+    def _finish_poweroff(self, node: int) -> None:
         for drive in self.context.drives:
             self.drives.lose_page_cache(node, drive)  # unsynced data is lost
-        self._kill(node, signal.SIGKILL)
+        self._signal_and_wait(node, signal.SIGKILL)
         for drive in self.context.drives:
             self.drives.unmount(node, drive)
-        self.fabric.end_relay(node)
+        self.fabric.stop_relay(node)
         self.fabric.remove_host(node)
         self.context.state.power[str(node)] = False
         self.context.state.hung.pop(str(node), None)
-        self.context.mark(node, "power off")
+        self.context.log_event(node, "power off")
 
-    def _kill(self, node: int, sig: int, timeout_s: float = 10) -> None:
+    def _signal_and_wait(self, node: int, sig: int, timeout_s: float = 10) -> None:
         known = set(self.pids(node))
 
         def gone() -> bool:
@@ -349,47 +355,47 @@ class Lab:
             known.update(pids)
             if sig == signal.SIGKILL:
                 signal_pids(pids, sig)  # again: it may just have forked
-            self.context.reap()
-            return not pids and all(has_ended(pid) for pid in known)
+            self.context.reap_children()
+            return not pids and all(has_exited(pid) for pid in known)
 
         signal_pids(list(known), sig)
         wait_until(gone, timeout_s, f"processes of node {node} to exit")
 
-    @operation
+    @with_locked_state
     def kill(self, node: int) -> None:
         """Sends SIGKILL with the link up. Peers receive FIN or RST, and the page cache is kept."""
-        self.context.need(node)
-        self._kill(node, signal.SIGKILL)
-        self.context.mark(node, "killed")
+        self.context.require_power_state(node)
+        self._signal_and_wait(node, signal.SIGKILL)
+        self.context.log_event(node, "killed")
 
-    @operation
+    @with_locked_state
     def term(self, node: int, timeout: float = 30) -> None:
-        self.context.need(node)
-        self._kill(node, signal.SIGTERM, timeout)
-        self.context.mark(node, "terminated")
+        self.context.require_power_state(node)
+        self._signal_and_wait(node, signal.SIGTERM, timeout)
+        self.context.log_event(node, "terminated")
 
-    @operation
+    @with_locked_state
     def hang(self, node: int, host: bool = False) -> None:
         """Stops all processes of the node. With `host`, its kernel also stops responding."""
-        self.context.need(node)
+        self.context.require_power_state(node)
         if host:
-            self.fabric.wire(node, False)
+            self.fabric.set_connected(node, False)
         for _ in range(3):
             signal_pids(self.pids(node), signal.SIGSTOP)
         self.context.state.hung[str(node)] = "host" if host else "processes"
-        self.context.mark(node, f"hang ({self.context.state.hung[str(node)]})")
+        self.context.log_event(node, f"hang ({self.context.state.hung[str(node)]})")
 
-    @operation
+    @with_locked_state
     def resume(self, node: int) -> None:
-        self.context.need(node)
+        self.context.require_power_state(node)
         hung = self.context.state.hung.pop(str(node), None)
         if hung == "host" and node not in self.context.state.unplugged:
-            self.fabric.wire(node, True)
+            self.fabric.set_connected(node, True)
         signal_pids(self.pids(node), signal.SIGCONT)
-        self.context.mark(node, "resume")
+        self.context.log_event(node, "resume")
 
 
-def _fill(text: str, values: dict[str, str]) -> str:
+def _substitute_placeholders(text: str, values: dict[str, str]) -> str:
     for key, value in values.items():
         text = text.replace("{" + key + "}", value)
     return text

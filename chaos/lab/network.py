@@ -12,18 +12,18 @@ import signal
 import subprocess
 from pathlib import Path
 
-from .state import LabContext, operation
-from .system import LabError, in_netns, ip_batch, sh
+from .linux_helpers import LabError, enter_netns, run_command, run_ip_batch
+from .state import LabContext, with_locked_state
 
 
-def _no_ipv6(netns: str) -> None:
-    with in_netns(netns):
+def _disable_ipv6(netns: str) -> None:
+    with enter_netns(netns):
         for which in ("all", "default"):
             with contextlib.suppress(OSError):
                 Path(f"/proc/sys/net/ipv6/conf/{which}/disable_ipv6").write_text("1")
 
 
-def _port(host: int | str) -> str:
+def _bridge_port_name(host: int | str) -> str:
     return "client" if host == "client" else f"n{host}"
 
 
@@ -34,17 +34,17 @@ class LabNetwork:
         self.context = context
 
     def build(self) -> None:
-        fabric = self.context.ns("fabric")
-        sh("ip", "netns", "add", fabric)
-        _no_ipv6(fabric)
+        fabric = self.context.netns_name("fabric")
+        run_command("ip", "netns", "add", fabric)
+        _disable_ipv6(fabric)
         bridge = "link add br0 type bridge forward_delay 0 mcast_snooping 0"
-        ip_batch(fabric, ["link set lo up", bridge, "link set br0 up"])
+        run_ip_batch(fabric, ["link set lo up", bridge, "link set br0 up"])
         self._apply_partitions()
         self.add_host("client")
 
     def add_host(self, host: int | str) -> None:
         """Creates the host's namespace with fixed MAC and IP addresses and connects it to the bridge."""
-        context, netns, port = self.context, self.context.ns(host), _port(host)
+        context, netns, port = self.context, self.context.netns_name(host), _bridge_port_name(host)
         slow = context.state.slow.pop(str(host), None)  # the power-off stopped its relay
         number = 100 if host == "client" else 10 + int(host)
         etc = Path("/etc/netns") / netns
@@ -53,52 +53,52 @@ class LabNetwork:
         names += [(context.ip(n), f"node{n}") for n in context.nodes]
         (etc / "hosts").write_text("".join(f"{a} {n}\n" for a, n in names))
         (etc / "resolv.conf").write_text("options timeout:1 attempts:1\n")
-        sh("ip", "netns", "add", netns)
-        _no_ipv6(netns)
+        run_command("ip", "netns", "add", netns)
+        _disable_ipv6(netns)
         mac = f"02:00:00:00:00:{number:02x}"
-        ip_batch(
-            context.ns("fabric"),
+        run_ip_batch(
+            context.netns_name("fabric"),
             [
                 f"link add {port} type veth peer name eth0 address {mac} netns {netns}",
                 f"link set {port} up",
             ],
         )
         address = f"addr add {context.ip(host)}/24 dev eth0"
-        ip_batch(netns, ["link set lo up", address, "link set eth0 up"])
+        run_ip_batch(netns, ["link set lo up", address, "link set eth0 up"])
         if host not in context.state.unplugged:
-            self.wire(host, True)
+            self.set_connected(host, True)
         if slow:
-            self._slow(int(host), slow)
+            self._configure_relay(int(host), slow)
 
     def remove_host(self, node: int) -> None:
         """Deletes the node's network stack, so that its orphaned sockets cannot retransmit a FIN later."""
-        sh("ip", "-n", self.context.ns("fabric"), "link", "del", f"n{node}")
-        sh("ip", "netns", "del", self.context.ns(node))
+        run_command("ip", "-n", self.context.netns_name("fabric"), "link", "del", f"n{node}")
+        run_command("ip", "netns", "del", self.context.netns_name(node))
 
-    def wire(self, host: int | str, connected: bool) -> None:
+    def set_connected(self, host: int | str, connected: bool) -> None:
         """Attaches the host to the bridge or detaches it. The host sees no carrier change."""
-        port = _port(host) if str(host) not in self.context.state.slow else f"s{host}"
+        port = _bridge_port_name(host) if str(host) not in self.context.state.slow else f"s{host}"
         role = ["master", "br0"] if connected else ["nomaster"]
-        sh("ip", "-n", self.context.ns("fabric"), "link", "set", port, *role)
+        run_command("ip", "-n", self.context.netns_name("fabric"), "link", "set", port, *role)
 
-    @operation
+    @with_locked_state
     def unplug(self, node: int) -> None:
         """Disconnects the node. Its processes keep running."""
-        self.context.need(node)
-        self.wire(node, False)
+        self.context.require_power_state(node)
+        self.set_connected(node, False)
         self.context.state.unplugged.append(node)
-        self.context.mark(node, "unplugged")
+        self.context.log_event(node, "unplugged")
 
-    @operation
+    @with_locked_state
     def plug(self, node: int) -> None:
-        self.context.need(node)
+        self.context.require_power_state(node)
         self.context.state.unplugged = [n for n in self.context.state.unplugged if n != node]
-        self.wire(node, True)
-        self.context.mark(node, "plugged")
+        self.set_connected(node, True)
+        self.context.log_event(node, "plugged")
 
     # -- partitions
 
-    def _group(self, text: str, others: set[str]) -> set[str]:
+    def _parse_hosts(self, text: str, others: set[str]) -> set[str]:
         hosts = {str(n) for n in self.context.nodes} | {"client"}
         if text.strip() == "*":
             return hosts - others
@@ -107,21 +107,21 @@ class LabNetwork:
             raise LabError(f"unknown host in partition: {sorted(group - hosts)}")
         return group
 
-    @operation
+    @with_locked_state
     def partition(self, spec: str) -> None:
         """Adds a partition. '1,2|3,4' drops both directions, '1>3' only from 1 to 3, and '*' means all other hosts."""
         sign = ">" if ">" in spec else "|"
         left_text, _, right_text = spec.partition(sign)
-        right_first = self._group(right_text, set()) if left_text.strip() == "*" else set()
-        left = self._group(left_text, right_first)
-        right = self._group(right_text, left)
+        right_first = self._parse_hosts(right_text, set()) if left_text.strip() == "*" else set()
+        left = self._parse_hosts(left_text, right_first)
+        right = self._parse_hosts(right_text, left)
         pairs = [[a, b] for a in sorted(left) for b in sorted(right) if a != b]
         self.context.state.partitions += pairs
         self.context.state.partitions += [] if sign == ">" else [[b, a] for a, b in pairs]
         self._apply_partitions()
 
-    @operation
-    def heal(self) -> None:
+    @with_locked_state
+    def clear_partitions(self) -> None:
         self.context.state.partitions = []
         self._apply_partitions()
 
@@ -144,34 +144,36 @@ class LabNetwork:
             "}",
             "",
         ]
-        fabric = self.context.ns("fabric")
-        sh("ip", "netns", "exec", fabric, "nft", "-f", "-", stdin="\n".join(lines))
+        fabric = self.context.netns_name("fabric")
+        run_command("ip", "netns", "exec", fabric, "nft", "-f", "-", stdin="\n".join(lines))
 
     # -- slow links
 
-    @operation
-    def slow(
+    @with_locked_state
+    def degrade_link(
         self, node: int, delay: float = 0, jitter: float = 0, loss: float = 0, rate: float = 0
     ) -> None:
         """Degrades a link both ways: delay and jitter in ms, loss in percent, rate in Mbit/s (0: unlimited)."""
-        self.context.need(node)
-        self._slow(node, {"delay": delay, "jitter": jitter, "loss": loss, "rate": rate})
-        self.context.mark(node, f"slow link {self.context.state.slow[str(node)]}")
+        self.context.require_power_state(node)
+        self._configure_relay(node, {"delay": delay, "jitter": jitter, "loss": loss, "rate": rate})
+        self.context.log_event(node, f"slow link {self.context.state.slow[str(node)]}")
 
-    def _slow(self, node: int, link: dict[str, float]) -> None:
-        context, fabric = self.context, self.context.ns("fabric")
+    def _configure_relay(self, node: int, link: dict[str, float]) -> None:
+        context, fabric = self.context, self.context.netns_name("fabric")
         config, key = context.dir / "run" / f"slow{node}.json", f"relay{node}"
         config.write_text(json.dumps(link))
         if str(node) in context.state.slow and key in context.state.helpers:
             os.kill(context.state.helpers[key]["pid"], signal.SIGHUP)
         else:
             argv = [f"a{node}", f"s{node}", str(config)]
-            relay = context.helper(key, "relay.py", argv, netns=fabric, stdout=subprocess.PIPE)
+            relay = context.start_helper(
+                key, "relay.py", argv, netns=fabric, stdout=subprocess.PIPE
+            )
             assert relay.stdout is not None
             with relay.stdout as answer:
                 if answer.readline() != b"ready\n":
                     raise LabError("the slow-link relay did not start; see helpers.log")
-            ip_batch(
+            run_ip_batch(
                 fabric,
                 [
                     f"link add brs{node} type bridge forward_delay 0 mcast_snooping 0",
@@ -183,19 +185,27 @@ class LabNetwork:
             )
             context.state.slow[str(node)] = link
             if node not in context.state.unplugged:
-                self.wire(node, True)
+                self.set_connected(node, True)
         context.state.slow[str(node)] = link
 
-    @operation
-    def unslow(self, node: int) -> None:
+    @with_locked_state
+    def restore_link(self, node: int) -> None:
         if str(node) in self.context.state.slow:
             del self.context.state.slow[str(node)]
             if node not in self.context.state.unplugged:
-                self.wire(node, True)
-            self.end_relay(node)
-            self.context.mark(node, "slow link off")
+                self.set_connected(node, True)
+            self.stop_relay(node)
+            self.context.log_event(node, "slow link off")
 
-    def end_relay(self, node: int) -> None:
+    def stop_relay(self, node: int) -> None:
         if f"relay{node}" in self.context.state.helpers:
-            self.context.end_helper(f"relay{node}")
-            sh("ip", "-n", self.context.ns("fabric"), "link", "del", f"brs{node}", check=False)
+            self.context.kill_helper(f"relay{node}")
+            run_command(
+                "ip",
+                "-n",
+                self.context.netns_name("fabric"),
+                "link",
+                "del",
+                f"brs{node}",
+                check=False,
+            )

@@ -16,7 +16,7 @@ import time
 from pathlib import Path
 
 
-def relay_main(tap_a: str, tap_b: str, config: str) -> None:
+def relay_frames(tap_a: str, tap_b: str, config: str) -> None:
     """Copies frames between two tap devices with delay, jitter, loss and a rate limit."""
     taps = []
     for name in (tap_a, tap_b):
@@ -62,4 +62,4 @@ def relay_main(tap_a: str, tap_b: str, config: str) -> None:
 
 
 if __name__ == "__main__":
-    relay_main(*sys.argv[1:4])
+    relay_frames(*sys.argv[1:4])

@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
 
-from .system import LabError, start_time, wait_until
+from .linux_helpers import LabError, process_start_time, wait_until
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -37,7 +37,7 @@ def base_dir() -> Path:
 
 
 @dataclasses.dataclass(slots=True, kw_only=True)
-class State:
+class LabState:
     """The contents of `state.json`. Node numbers are strings where they are JSON keys."""
 
     nodes: int = 4
@@ -65,7 +65,7 @@ class HasContext(Protocol):
 S = TypeVar("S", bound=HasContext)
 
 
-def operation(method: Callable[Concatenate[S, P], R]) -> Callable[Concatenate[S, P], R]:
+def with_locked_state(method: Callable[Concatenate[S, P], R]) -> Callable[Concatenate[S, P], R]:
     """Decorates a method so that it runs under the inter-process lock and saves the state afterwards."""
 
     @functools.wraps(method)
@@ -82,7 +82,7 @@ def operation(method: Callable[Concatenate[S, P], R]) -> Callable[Concatenate[S,
 class LabContext:
     """The working directory and saved state of one set of virtual hosts, with the lock that protects them."""
 
-    def __init__(self, name: str, state: State) -> None:
+    def __init__(self, name: str, state: LabState) -> None:
         self.name, self.dir, self.state = name, base_dir() / name, state
         self.children: list[subprocess.Popen[Any]] = []
         self._depth = 0
@@ -104,15 +104,15 @@ class LabContext:
         return f"{SUBNET}.100" if host == "client" else f"{SUBNET}.{10 + int(host)}"
 
     @staticmethod
-    def host(host: int | str) -> str:
+    def host_name(host: int | str) -> str:
         if host in ("client", "fabric"):
             return str(host)
         return f"node{int(str(host).removeprefix('node'))}"
 
-    def ns(self, host: int | str) -> str:
-        return f"hflab-{self.name}-{self.host(host)}"
+    def netns_name(self, host: int | str) -> str:
+        return f"hflab-{self.name}-{self.host_name(host)}"
 
-    def all_ns(self) -> list[str]:
+    def list_netns(self) -> list[str]:
         """Returns the existing namespaces of this laboratory, including those that another process created."""
         there = os.listdir("/run/netns") if os.path.isdir("/run/netns") else []
         found = []
@@ -124,15 +124,15 @@ class LabContext:
         return sorted(found)
 
     def log_path(self, host: int | str) -> Path:
-        return self.dir / "logs" / f"{self.host(host)}.log"
+        return self.dir / "logs" / f"{self.host_name(host)}.log"
 
-    def need(self, node: int, power: bool = True) -> None:
+    def require_power_state(self, node: int, power: bool = True) -> None:
         if node not in self.nodes:
             raise LabError(f"there is no node {node}")
-        if self.powered(node) != power:
+        if self.is_powered(node) != power:
             raise LabError(f"node {node} is powered {'off' if power else 'on'}")
 
-    def powered(self, node: int) -> bool:
+    def is_powered(self, node: int) -> bool:
         return bool(self.state.power.get(str(node)))
 
     # -- state and lock
@@ -140,7 +140,7 @@ class LabContext:
     def load(self) -> bool:
         """Loads the saved state. Returns False if there is none."""
         try:
-            self.state = State(**json.loads((self.dir / "state.json").read_text()))
+            self.state = LabState(**json.loads((self.dir / "state.json").read_text()))
         except (OSError, ValueError):
             return False
         return True
@@ -167,17 +167,17 @@ class LabContext:
                 if self._depth == 0:
                     os.close(self._file)
 
-    def mark(self, host: int | str, text: str) -> None:
+    def log_event(self, host: int | str, text: str) -> None:
         """Appends a line to the host's log, so that faults appear in order with the host's own output."""
         with open(self.log_path(host), "a") as log:
-            log.write(f"=== lab {time.time():.3f} {self.host(host)}: {text}\n")
+            log.write(f"=== lab {time.time():.3f} {self.host_name(host)}: {text}\n")
 
     # -- helper processes (drive servers, relays), recorded with pid and start time
 
-    def reap(self) -> None:
+    def reap_children(self) -> None:
         self.children = [child for child in self.children if child.poll() is None]
 
-    def helper(
+    def start_helper(
         self, key: str, script: str, argv: list[str], netns: str | None = None, **kwargs: Any
     ) -> subprocess.Popen[Any]:
         prefix = ["ip", "netns", "exec", netns] if netns else []
@@ -187,17 +187,17 @@ class LabContext:
                 [*prefix, *program], start_new_session=True, stderr=log, **kwargs
             )
         self.children.append(child)
-        self.state.helpers[key] = {"pid": child.pid, "start": start_time(child.pid)}
+        self.state.helpers[key] = {"pid": child.pid, "start": process_start_time(child.pid)}
         self.save()
         return child
 
-    def end_helper(self, key: str) -> None:
+    def kill_helper(self, key: str) -> None:
         helper = self.state.helpers.pop(key, None)
-        if helper and start_time(helper["pid"]) == helper["start"]:
+        if helper and process_start_time(helper["pid"]) == helper["start"]:
             os.kill(helper["pid"], signal.SIGKILL)
 
             def gone() -> bool:
-                self.reap()
-                return start_time(helper["pid"]) is None
+                self.reap_children()
+                return process_start_time(helper["pid"]) is None
 
             wait_until(gone, 5, f"{key} to exit")

@@ -25,7 +25,7 @@ from typing import Any
 libc = ctypes.CDLL(None, use_errno=True)
 
 
-class VDisk(threading.Thread):
+class FuseDisk(threading.Thread):
     """Serves one disk image through FUSE, and injects faults into its reads and writes."""
 
     MAX = 1 << 20
@@ -69,7 +69,7 @@ class VDisk(threading.Thread):
             with contextlib.suppress(OSError):  # the request may have been aborted
                 os.writev(self.dev, [struct.pack("<IiQ", 16 + len(reply), code, unique), reply])
 
-    def attr(self, node: int) -> bytes:
+    def pack_attributes(self, node: int) -> bytes:
         mode, size = (stat.S_IFDIR | 0o755, 0) if node == 1 else (stat.S_IFREG | 0o600, self.size)
         return struct.pack(
             "<6Q10I", node, size, size // 512, 0, 0, 0, 0, 0, 0, mode, 1, 0, 0, 0, 4096, 0
@@ -91,29 +91,29 @@ class VDisk(threading.Thread):
             name = (bytes(head[40:]) + bytes(data[: max(0, size - 80)])).split(b"\0")[0]
             if name != b"disk":
                 raise OSError(errno.ENOENT, "")
-            return struct.pack("<QQQQII", 2, 0, 3600, 3600, 0, 0) + self.attr(2)
+            return struct.pack("<QQQQII", 2, 0, 3600, 3600, 0, 0) + self.pack_attributes(2)
         if op == 3:  # GETATTR
-            return struct.pack("<QII", 3600, 0, 0) + self.attr(node)
+            return struct.pack("<QII", 3600, 0, 0) + self.pack_attributes(node)
         if op == 14:  # OPEN
             return struct.pack("<QIi", 0, 0, 0)
         if op == 17:  # STATFS
             return struct.pack("<5Q4I6I", 0, 0, 0, 0, 0, 4096, 255, 4096, 0, *[0] * 6)
         if op in (15, 16):  # READ, WRITE
             offset, count = struct.unpack_from("<QI", head, 48)
-            self.inject("read" if op == 15 else "write", offset, count)
+            self.inject_faults("read" if op == 15 else "write", offset, count)
             if op == 15:
                 return os.pread(self.image, count, offset)
             if not self.faults.get("lie"):
                 os.pwrite(self.image, data[:count], offset)
             return struct.pack("<II", count, 0)
         if op == 20:  # FSYNC: nothing to do, because the image survives a simulated power-off
-            self.inject("fsync", 0, 0)
+            self.inject_faults("fsync", 0, 0)
             return b""
         if op in (18, 25, 34, 38):  # RELEASE, FLUSH, ACCESS, DESTROY
             return b""
         raise OSError(errno.ENOSYS, "")
 
-    def inject(self, kind: str, offset: int, count: int) -> None:
+    def inject_faults(self, kind: str, offset: int, count: int) -> None:
         self.stats[kind] += 1
         group = "read" if kind == "read" else "write"
         with self.wake:
@@ -134,21 +134,21 @@ class VDisk(threading.Thread):
             raise OSError(errno.EIO, "injected")
 
 
-def vdisk_main(sock_path: str) -> None:
+def serve_control_socket(sock_path: str) -> None:
     """Serves control requests on a Unix socket, one JSON request per connection."""
     libc.prctl(57, 1, 0, 0, 0)  # PR_SET_IO_FLUSHER: never wait for our own writeback
     listener = socket.socket(socket.AF_UNIX)
     listener.bind(f"{sock_path}.new")
     listener.listen(8)
     os.rename(f"{sock_path}.new", sock_path)  # the path appears only once it accepts connections
-    disks: dict[str, VDisk] = {}
+    disks: dict[str, FuseDisk] = {}
     while True:
         peer, _ = listener.accept()
         with peer:
             try:
                 request = json.loads(peer.makefile().readline())
                 if request["do"] == "attach":
-                    disks[request["mountpoint"]] = VDisk(request["mountpoint"], request["image"])
+                    disks[request["mountpoint"]] = FuseDisk(request["mountpoint"], request["image"])
                     disks[request["mountpoint"]].start()
                 elif request["do"] == "faults":
                     disks[request["mountpoint"]].set_faults(request["faults"])
@@ -160,4 +160,4 @@ def vdisk_main(sock_path: str) -> None:
 
 
 if __name__ == "__main__":
-    vdisk_main(sys.argv[1])
+    serve_control_socket(sys.argv[1])

@@ -123,29 +123,31 @@ CALLS: Mapping[str, tuple[str, ...]] = {
 _SERVED = frozenset({"admin:prometheus", *(a.lower() for each in CALLS.values() for a in each)})
 
 
-def service_of(action: str) -> str:
+def service_prefix(action: str) -> str:
     return action.partition(":")[0].lower()
 
 
 def is_administrative(action: str) -> bool:
     """Returns whether the action, which may have wildcards, names administration or KMS actions of MinIO."""
-    return bool(_matching(action))
+    return bool(_expand_wildcards(action))
 
 
-def counterparts(action: str) -> tuple[str, ...]:
+def equivalent_actions(action: str) -> tuple[str, ...]:
     """Returns the actions of Holdfast that an administrative action stands for."""
-    service = service_of(action)
+    service = service_prefix(action)
     if action.partition(":")[2] == "*":
         return _EVERYTHING.get(service, ())
-    return tuple(each for name in _matching(action) for each in _TABLES[service][name].split())
+    return tuple(
+        each for name in _expand_wildcards(action) for each in _TABLES[service][name].split()
+    )
 
 
-def is_served(action: str) -> bool:
+def is_supported(action: str) -> bool:
     """Returns whether an administrative action permits anything here."""
-    return bool(counterparts(action)) or any(fnmatchcase(a, action.lower()) for a in _SERVED)
+    return bool(equivalent_actions(action)) or any(fnmatchcase(a, action.lower()) for a in _SERVED)
 
 
-def _matching(action: str) -> list[str]:
+def _expand_wildcards(action: str) -> list[str]:
     pattern = action.partition(":")[2].lower()
-    names = _TABLES.get(service_of(action), ())
+    names = _TABLES.get(service_prefix(action), ())
     return [name for name in names if fnmatchcase(name.lower(), pattern)]

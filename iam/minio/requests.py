@@ -17,7 +17,7 @@ DEFAULT_ENCRYPTION = "holdfast:default-encryption"  # of the bucket, when a writ
 STORED_TAG_KEYS = "holdfast:stored-tag-keys"
 # present for every key but the one with its user's name
 SERVICE_ACCOUNT = "holdfast:service-account"
-FACTS = frozenset(
+REQUEST_DETAILS = frozenset(
     {OPERATION, MAIN_ACTION, COPY_SOURCE, DEFAULT_ENCRYPTION, STORED_TAG_KEYS, SERVICE_ACCOUNT}
 )
 
@@ -78,11 +78,11 @@ _INCLUDED = {
 }
 
 
-def required(request: Request) -> Alternatives:
+def required_permissions(request: Request) -> Alternatives:
     """Returns what MinIO requires where AWS requires the request's action."""
     if request.action.startswith("s3:"):
-        return _for_s3(request)
-    call = _fact(request, OPERATION)
+        return _required_s3_permissions(request)
+    call = _context_value(request, OPERATION)
     if (call, request.action) == ("list-access-keys-bulk", "iam:ListUsers"):
         call = "list-users"
     elif (call, request.action) == ("add-user", "iam:AttachUserPolicy"):
@@ -91,22 +91,22 @@ def required(request: Request) -> Alternatives:
     return tuple((Permission(action, f"{S3_ARN}/"),) for action in actions)
 
 
-def _for_s3(request: Request) -> Alternatives:
-    operation, main = _fact(request, OPERATION), _fact(request, MAIN_ACTION)
+def _required_s3_permissions(request: Request) -> Alternatives:
+    operation, main = _context_value(request, OPERATION), _context_value(request, MAIN_ACTION)
     action, resource = request.action, request.resource
     # For users a bucket is "b/", so that "b/*" covers it. In a bucket policy it is "b".
     name, slash, _ = resource.partition("/")
     bucket = f"{name}/" if request.principal else name
-    if _reveals_missing_key(request):
+    if _is_existence_check(request):
         action = _GET if operation in _COPIES else main
-        resource = f"{name}/{_fact(request, 's3:prefix')}"
+        resource = f"{name}/{_context_value(request, 's3:prefix')}"
     elif action == "s3:ListAllMyBuckets":
         resource = f"{S3_ARN}/"
     elif not slash:
         resource = bucket
 
     if main == "s3:GetObjectAttributes":
-        read = "s3:GetObjectVersion" if _fact(request, "s3:VersionId") else _GET
+        read = "s3:GetObjectVersion" if _context_value(request, "s3:VersionId") else _GET
         return ((Permission(read, resource), Permission(f"{read}Attributes", resource)),)
     if action == "s3:ListBucketVersions":
         return (Permission(action, resource),), (Permission(_LIST, resource),)
@@ -127,13 +127,13 @@ def _for_s3(request: Request) -> Alternatives:
     return ((Permission(action, resource), Permission(guard, bucket)),)
 
 
-def _reveals_missing_key(request: Request) -> bool:
+def _is_existence_check(request: Request) -> bool:
     """AWS reports a missing key only to a caller who may list it; MinIO to every caller who may make the request."""
-    main = _fact(request, MAIN_ACTION)
+    main = _context_value(request, MAIN_ACTION)
     return request.action == _LIST and main not in ("", _LIST, "s3:ListAllMyBuckets")
 
 
-def _fact(request: Request, name: str) -> str:
+def _context_value(request: Request, name: str) -> str:
     value = request.context.get(name, "")
     return value if isinstance(value, str) else ""
 
@@ -165,33 +165,33 @@ class MinioContext(Context):
         if key == "s3:authtype" and not request.principal:
             return ("Anonymous",)
         if key == "s3:versionid":
-            source = parse_qs(_fact(request, COPY_SOURCE).partition("?")[2])
+            source = parse_qs(_context_value(request, COPY_SOURCE).partition("?")[2])
             return inner.get(key) or tuple(source.get("versionId", ("",)))
         if key == "s3:x-amz-copy-source":
             return inner.get(COPY_SOURCE) or inner.get(key)
-        if self._is_withheld(key):
+        if self._is_unset_in_minio(key):
             return ()
         if key == "s3:x-amz-server-side-encryption":
             # MinIO has applied the bucket's default by the time it authorizes the retention of a write.
             return inner.get(key) or inner.get(DEFAULT_ENCRYPTION)
         if key == _TAG_KEYS or key.startswith((OBJECT_TAGS, _REQUEST_TAGS)):
-            return self._tags(key)
+            return self._get_tag_values(key)
         return inner.get(key)
 
-    def _is_withheld(self, key: str) -> bool:
+    def _is_unset_in_minio(self, key: str) -> bool:
         """Returns whether AWS has a value for the key in this operation, and MinIO has none."""
-        operation = _fact(self._request, OPERATION)
+        operation = _context_value(self._request, OPERATION)
         if key == "s3:prefix":
-            return _reveals_missing_key(self._request)
+            return _is_existence_check(self._request)
         if key == "s3:object-lock-remaining-retention-days":
-            return _fact(self._request, MAIN_ACTION) == _PUT
+            return _context_value(self._request, MAIN_ACTION) == _PUT
         if operation == "PostObject":  # the fields of a form are not headers
             return key.startswith(("s3:x-amz-", "s3:object-lock-", "s3:requestobj", OBJECT_TAGS))
         return (operation, key) == ("PutObjectLegalHold", "s3:object-lock-legal-hold")
 
-    def _tags(self, key: str) -> tuple[str, ...]:
+    def _get_tag_values(self, key: str) -> tuple[str, ...]:
         """MinIO has one set of tags under both names: the stored tags in a read, the new tags in a write."""
-        main, inner = _fact(self._request, MAIN_ACTION), self._inner
+        main, inner = _context_value(self._request, MAIN_ACTION), self._inner
         name = key.partition("/")[2]
         if main in _READS_STORED_TAGS:
             stored = inner.get(OBJECT_TAGS + (name or "*"))  # raises until the tags have been read

@@ -20,7 +20,7 @@ from ..patterns import (
     normalize_key,
     parse_wildcards,
 )
-from .actions import S3_ACTIONS, counterparts, is_administrative, service_of
+from .actions import S3_ACTIONS, equivalent_actions, is_administrative, service_prefix
 from .requests import NEVER, MinioContext, Permission, Request
 
 _KMS_ARN = "arn:minio:kms:::"
@@ -54,19 +54,23 @@ class MinioStatement:
         named = [S3_ACTIONS.get(each.lower(), each) for each in actions]
         if "s3:GetObjectVersion" in named:
             named.append("s3:GetObject")
-        self._s3 = _any_of(named)
+        self._s3 = _compile_patterns(named)
         administrative = [each.lower() for each in actions if is_administrative(each)]
         if limits_kms_keys(statement):
-            administrative = [each for each in administrative if service_of(each) != "kms"]
-        self._calls = _any_of(administrative)
-        self._counterparts = _native(c for each in administrative for c in counterparts(each))
-        self._native = _native(each for each in actions if _is_native(each))
+            administrative = [each for each in administrative if service_prefix(each) != "kms"]
+        self._calls = _compile_patterns(administrative)
+        self._counterparts = _compile_holdfast_actions(
+            c for each in administrative for c in equivalent_actions(each)
+        )
+        self._native = _compile_holdfast_actions(
+            each for each in actions if _is_holdfast_action(each)
+        )
         # MinIO ignores the resources of a statement with the action "*". An Allow stays within them here.
         self._denies_all = (
             not (self._allow or self._not_action or self._anonymous_only) and "*" in actions
         )
         self._resources = tuple(map(_PatternWithVariables, statement.resources))
-        self._conditions = tuple(map(_Condition, statement.conditions))
+        self._conditions = tuple(map(_MinioCondition, statement.conditions))
         texts = (*self._resources, *(v for each in self._conditions for v in each.values))
         self._keys = frozenset(each.key for each in self._conditions).union(
             *(t.keys for t in texts)
@@ -82,9 +86,9 @@ class MinioStatement:
         if not self._keys.isdisjoint(context.get(UNVERIFIED)):
             return not self._allow
         values = MinioContext(request, context)
-        if resource and not self._covers(resource, values):
+        if resource and not self._matches_resource(resource, values):
             return False
-        return all(condition.holds(values) for condition in self._conditions)
+        return all(condition.is_satisfied(values) for condition in self._conditions)
 
     def _resource_to_match(self, permission: Permission, request: Request) -> str | None:
         """Returns None if the statement is about other actions, and "" if its resources do not matter."""
@@ -92,15 +96,15 @@ class MinioStatement:
         if self._denies_all:
             return ""
         if not action.startswith("s3:"):
-            return self._resource_outside_s3(permission, request)
+            return self._admin_resource_to_match(permission, request)
         if self._native(action):
             return None if self._not_action else request.resource
         if self._allow and permission.action == NEVER:
             return None
-        vetoed = not self._allow and bool(permission.veto) and self._names(permission.veto)
-        return permission.resource if vetoed or self._names(permission.action) else None
+        vetoed = not self._allow and bool(permission.veto) and self._matches_action(permission.veto)
+        return permission.resource if vetoed or self._matches_action(permission.action) else None
 
-    def _resource_outside_s3(self, permission: Permission, request: Request) -> str | None:
+    def _admin_resource_to_match(self, permission: Permission, request: Request) -> str | None:
         action = request.action.lower()
         if permission.action == NEVER:
             named = self._counterparts(action)
@@ -114,47 +118,49 @@ class MinioStatement:
             return ""
         return request.resource if self._native(action) else None
 
-    def _names(self, action: str) -> bool:
+    def _matches_action(self, action: str) -> bool:
         return self._s3(action) is not self._not_action
 
-    def _covers(self, resource: str, values: Context) -> bool:
+    def _matches_resource(self, resource: str, values: Context) -> bool:
         if not self._resources:
             return True
         folder = resource.removesuffix("/")
         found = any(
-            each.matches(resource, values) or each.resolved(values) == folder
+            each.matches(resource, values) or each.substitute(values) == folder
             for each in self._resources
         )
         return found is not self._not_resource
 
 
-def _is_native(action: str) -> bool:
-    if service_of(action) == "s3":
+def _is_holdfast_action(action: str) -> bool:
+    if service_prefix(action) == "s3":
         return action.lower() not in S3_ACTIONS and not set("*?") & set(action)
     return action != "*" and not is_administrative(action)
 
 
-def _native(actions: Iterable[str]) -> Matcher:
+def _compile_holdfast_actions(actions: Iterable[str]) -> Matcher:
     """Returns a matcher for Holdfast's actions in lower case, with their other names."""
     named = [each.lower() for each in actions]
-    return _any_of((*named, *expand_admin_actions(_any_of(named))))
+    return _compile_patterns((*named, *expand_admin_actions(_compile_patterns(named))))
 
 
-def _any_of(patterns: Iterable[str]) -> Matcher:
+def _compile_patterns(patterns: Iterable[str]) -> Matcher:
     matchers = [glob(parse_wildcards(each)) for each in patterns]
     return lambda value: any(matches(value) for matches in matchers)
 
 
-def _bytewise(text: str) -> str:
+def _one_char_per_byte(text: str) -> str:
     """Returns one character per byte of the text: MinIO's "?" matches a byte."""
     return text.encode(errors="surrogatepass").decode("latin-1")
 
 
 @lru_cache(maxsize=RESOLVED_KEPT)
-def _matcher(pieces: tuple[tuple[str, bool], ...]) -> Matcher:
+def _compile_segments(pieces: tuple[tuple[str, bool], ...]) -> Matcher:
     tokens: list[str | Wildcard] = []
     for text, is_value in pieces:
-        tokens += [_bytewise(text)] if is_value else parse_wildcards(_bytewise(text))
+        tokens += (
+            [_one_char_per_byte(text)] if is_value else parse_wildcards(_one_char_per_byte(text))
+        )
     return glob(tokens)
 
 
@@ -165,23 +171,23 @@ class _PatternWithVariables:
         self._parts = VARIABLE.split(text)  # alternating text and variable names
         self.keys = [normalize_key(name) for name in self._parts[1::2] if is_variable(name)]
 
-    def _pieces(self, values: Context) -> tuple[tuple[str, bool], ...]:
+    def _resolve_segments(self, values: Context) -> tuple[tuple[str, bool], ...]:
         """Returns each segment of the text, and whether it is the value of a variable."""
-        pieces = [(self._parts[0], False)]
+        segments = [(self._parts[0], False)]
         for name, after in zip(self._parts[1::2], self._parts[2::2], strict=True):
             found = values.get(normalize_key(name)) if is_variable(name) else ()
             known = len(found) == 1 and bool(found[0])
-            pieces += [(found[0] if known else f"${{{name}}}", known), (after, False)]
-        return tuple(pieces)
+            segments += [(found[0] if known else f"${{{name}}}", known), (after, False)]
+        return tuple(segments)
 
-    def resolved(self, values: Context) -> str:
-        return "".join(text for text, _ in self._pieces(values))
+    def substitute(self, values: Context) -> str:
+        return "".join(text for text, _ in self._resolve_segments(values))
 
     def matches(self, value: str, values: Context) -> bool:
-        return _matcher(self._pieces(values))(_bytewise(value))
+        return _compile_segments(self._resolve_segments(values))(_one_char_per_byte(value))
 
 
-class _Condition:
+class _MinioCondition:
     """A condition with MinIO's rules: negation covers all values, and a missing number or date never matches."""
 
     def __init__(self, condition: Condition) -> None:
@@ -199,18 +205,20 @@ class _Condition:
             condition.operator, condition.key, condition.values, variables=False
         )
 
-    def holds(self, values: Context) -> bool:
+    def is_satisfied(self, values: Context) -> bool:
         given = values.get(self.key)
         if not given and (self._if_exists or self._operator.startswith(("Numeric", "Date"))):
             return self._if_exists
         if not self.values:
             return self._compiled.holds(values, True)
-        found = [any(self._fits(text, each, values) for text in self.values) for each in given]
+        found = [
+            any(self._matches_value(text, each, values) for text in self.values) for each in given
+        ]
         return (all(found) if self._for_all else any(found)) is not ("Not" in self._operator)
 
-    def _fits(self, text: _PatternWithVariables, given: str, values: Context) -> bool:
+    def _matches_value(self, text: _PatternWithVariables, given: str, values: Context) -> bool:
         if self._operator.endswith("Like"):
             return text.matches(given, values)
         if self._operator.endswith("IgnoreCase"):
-            return text.resolved(values).lower() == given.lower()
-        return text.resolved(values) == given
+            return text.substitute(values).lower() == given.lower()
+        return text.substitute(values) == given

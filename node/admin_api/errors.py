@@ -112,10 +112,10 @@ class ErrorInfo:
         return {"code": self.code, "message": self.message, "advice": self.advice}
 
 
-def translate(error: BaseException) -> ErrorInfo | None:
+def translate_error(error: BaseException) -> ErrorInfo | None:
     """Returns the response for an expected error, or None for one that must be logged and reported as a 500."""
     if isinstance(error, NotLoggedIn | LoginRefused):
-        return ErrorInfo(status=401, code=type(error).__name__, message=_message_of(error))
+        return ErrorInfo(status=401, code=type(error).__name__, message=_error_message(error))
     if isinstance(error, TooManyAttempts):
         return ErrorInfo(
             status=429,
@@ -128,11 +128,13 @@ def translate(error: BaseException) -> ErrorInfo | None:
         return ErrorInfo(
             status=503,
             code="SlowDown" if busy else "ServiceUnavailable",
-            message=_message_of(error),
+            message=_error_message(error),
             retry_after_s=max(1, error.retry_after_s),
         )
     if isinstance(error, errors.ClientError):
-        return ErrorInfo(status=_status(error.code), code=error.code, message=_message_of(error))
+        return ErrorInfo(
+            status=_status_for_code(error.code), code=error.code, message=_error_message(error)
+        )
     if isinstance(error, iam.AuthError):
         return ErrorInfo(
             status=_STATUS.get(error.code, 400), code=error.code, message=error.message
@@ -147,9 +149,9 @@ def translate(error: BaseException) -> ErrorInfo | None:
     return None
 
 
-def _status(code: str) -> int:
+def _status_for_code(code: str) -> int:
     return _STATUS.get(code, 404 if code.endswith(_ABSENT_SETTINGS) else 400)
 
 
-def _message_of(error: errors.HoldfastError) -> str:
+def _error_message(error: errors.HoldfastError) -> str:
     return str(error) or (type(error).__doc__ or "").strip()

@@ -13,30 +13,30 @@ from iam.model import Account, MasterKey
 from iam.sigv4 import RequestParts
 from node.admin_api.models import (
     Alerts,
-    Cluster,
+    ClusterStatus,
     ConfigValue,
-    History,
     KeyScanRequest,
     KeyScanResult,
     Lock,
-    Log,
     LogLevel,
+    MetricsHistory,
     Migration,
     MigrationPlan,
-    MigrationTask,
+    MigrationTaskOptions,
     NewMigration,
     NodeReadiness,
     Pools,
+    RecentLogLines,
+    RecentRequests,
     RedundancyScan,
-    Repair,
-    Replication,
-    Scrub,
+    RepairStatus,
+    ReplicationStatus,
+    ScrubStatus,
     SupportBundle,
-    Trace,
     VaultKeys,
 )
 from node.http.asgi import Scope
-from node.identity.callers import Authenticated, Caller, Credential
+from node.identity.callers import AuthenticatedRequest, Caller, Credential
 from node.identity.key_usage import KeyUsageTracker
 from node.model.buckets import BucketInfo, BucketUsage
 
@@ -58,38 +58,42 @@ class ClusterDirectory(Protocol):
     def master_keys(self) -> tuple[MasterKey, ...]: ...
 
 
-class Sessions(Protocol):
+class TemporaryCredentialValidator(Protocol):
     """Validates a temporary (STS) access key with its session token, and returns its credential."""
 
-    async def credential(self, access_key: str, token: str, *, deadline: float) -> Credential: ...
+    async def verify_token(self, access_key: str, token: str, *, deadline: float) -> Credential: ...
 
 
-class Identity(Protocol):
+class IdentityAccess(Protocol):
     """The identity service as handlers see it: authentication, accounts and master keys."""
 
-    uses: KeyUsageTracker
+    key_usage: KeyUsageTracker
 
     @property
     def changes(self) -> AccountAndKeyAdmin: ...
     @property
-    def sessions(self) -> Sessions: ...
+    def sessions(self) -> TemporaryCredentialValidator: ...
     @property
     def problem(self) -> str: ...
     @property
     def lag_s(self) -> float: ...
 
-    def session_keys(self, purpose: str) -> tuple[bytes, ...]: ...
-    async def authenticate(self, parts: RequestParts, *, deadline: float) -> Authenticated: ...
-    async def credential(self, access_key: str, *, deadline: float) -> Credential: ...
+    def derive_session_keys(self, purpose: str) -> tuple[bytes, ...]: ...
+    async def authenticate(
+        self, parts: RequestParts, *, deadline: float
+    ) -> AuthenticatedRequest: ...
+    async def get_credential(self, access_key: str, *, deadline: float) -> Credential: ...
     async def log_in(self, access_key: str, secret: str, *, deadline: float) -> Caller: ...
-    async def directory(self, *, deadline: float) -> ClusterDirectory: ...
+    async def get_directory(self, *, deadline: float) -> ClusterDirectory: ...
 
 
 class BucketAdmin(Protocol):
     """Bucket administration without access to objects. A subset of `ObjectStore`."""
 
     async def list_buckets(self, *, deadline: float) -> tuple[BucketInfo, ...]: ...
-    async def usage(self, buckets: Sequence[str], *, deadline: float) -> dict[str, BucketUsage]: ...
+    async def get_usage(
+        self, buckets: Sequence[str], *, deadline: float
+    ) -> dict[str, BucketUsage]: ...
     async def configure_bucket(
         self, bucket: str, change: Callable[[dict[str, str]], None], *, deadline: float
     ) -> BucketInfo: ...
@@ -100,14 +104,14 @@ class BucketAdmin(Protocol):
 class ClusterView(Protocol):
     """Cluster status and administration. Synchronous methods return immediately from memory."""
 
-    def cluster(self) -> Cluster: ...
+    def cluster_status(self) -> ClusterStatus: ...
 
-    def repair(self) -> Repair: ...
+    def repair_status(self) -> RepairStatus: ...
 
-    async def pause_repair(self, paused: bool, *, deadline: float) -> Repair:
+    async def pause_repair(self, paused: bool, *, deadline: float) -> RepairStatus:
         """Pauses or resumes repair on all nodes. Raises Unavailable if too few are reachable to store the setting."""
 
-    async def census(self, *, deadline: float) -> RedundancyScan:
+    async def run_redundancy_scan(self, *, deadline: float) -> RedundancyScan:
         """Runs a redundancy scan and waits for it. This is the only call that may take more than a second."""
 
     def start_scan(self) -> RedundancyScan:
@@ -115,22 +119,22 @@ class ClusterView(Protocol):
 
     def scan_progress(self) -> RedundancyScan: ...
 
-    async def start_scrub(self, *, deadline: float) -> Scrub:
+    async def start_scrub(self, *, deadline: float) -> ScrubStatus:
         """Starts a scrub from the beginning on every online node, without waiting for it."""
 
-    def scrub(self) -> Scrub: ...
+    def scrub_status(self) -> ScrubStatus: ...
 
-    async def replication(self, bucket: str, *, deadline: float) -> Replication:
+    async def replication_status(self, bucket: str, *, deadline: float) -> ReplicationStatus:
         """Returns the replication status of a bucket. Raises ClientError if it has no replication rules."""
 
-    async def vault_keys(self) -> VaultKeys: ...
+    async def list_vault_keys(self) -> VaultKeys: ...
 
-    async def key_step(
+    async def scan_master_key_batch(
         self, wanted: KeyScanRequest, *, rewrap: bool, deadline: float
     ) -> KeyScanResult:
         """Counts or rewraps the next batch of objects encrypted with a Vault key."""
 
-    def locks(self, after: str | None = None) -> tuple[Lock, ...]:
+    def list_locks(self, after: str | None = None) -> tuple[Lock, ...]:
         """Returns a page of this node's lock table: the oldest locks, or those whose names sort after `after`."""
 
     async def release_lock(self, resource: str, *, deadline: float) -> bool:
@@ -141,7 +145,7 @@ class ClusterView(Protocol):
     ) -> None:
         """Accepts a drive, emptying it first if `rebuild` is set. Raises ClientError if the node has no such drive."""
 
-    def pools(self) -> Pools: ...
+    def list_pools(self) -> Pools: ...
 
     async def add_pool(self, parity: int | None, *, deadline: float) -> Pools:
         """Adds a pool. Like all pool changes, raises ClientError or Unavailable with the unmet precondition."""
@@ -153,7 +157,7 @@ class ClusterView(Protocol):
 
     async def replace_node(self, old: str, new: str, *, deadline: float) -> Pools: ...
 
-    async def readiness(self, node: str, *, deadline: float) -> NodeReadiness:
+    async def fetch_readiness(self, node: str, *, deadline: float) -> NodeReadiness:
         """Requests a node's readiness from that node. Raises Unavailable if it does not respond."""
 
     async def stop_node(
@@ -161,55 +165,57 @@ class ClusterView(Protocol):
     ) -> NodeReadiness:
         """Stops or restarts a node gracefully. Without `force`, refuses if the cluster needs the node."""
 
-    async def log(self, node: str, after: int | None, level: LogLevel, *, deadline: float) -> Log:
+    async def fetch_log(
+        self, node: str, after: int | None, level: LogLevel, *, deadline: float
+    ) -> RecentLogLines:
         """Returns recent log lines of `node` (default: this one). Raises Unavailable if it does not respond."""
 
-    async def trace(
+    async def fetch_trace(
         self, node: str, after: int | None, *, failed: bool, slow: bool, deadline: float
-    ) -> Trace:
+    ) -> RecentRequests:
         """Returns recent S3 requests of `node`, optionally only the failed or slow ones."""
 
-    async def diagnosis(self, node: str, *, deadline: float) -> SupportBundle:
+    async def fetch_support_bundle(self, node: str, *, deadline: float) -> SupportBundle:
         """Returns a node's support bundle, with secrets redacted."""
 
-    async def history(self, node: str, *, coarse: bool, deadline: float) -> History:
+    async def fetch_history(self, node: str, *, coarse: bool, deadline: float) -> MetricsHistory:
         """Returns the metrics of `node` (default: all) for the last minutes, or hours if `coarse` is set."""
 
-    def alerts(self) -> Alerts:
+    def list_alerts(self) -> Alerts:
         """Returns the alerts of all online nodes, without runbooks."""
 
-    def config(self) -> tuple[ConfigValue, ...]:
+    def list_settings(self) -> tuple[ConfigValue, ...]:
         """Returns the effective settings and their sources, with secrets masked."""
 
 
-class Migrations(Protocol):
+class MigrationControl(Protocol):
     """Manages bucket migrations from other S3 endpoints. Invalid requests raise ClientError."""
 
-    async def source_buckets(self, target: str) -> tuple[str, ...]: ...
+    async def list_source_buckets(self, target: str) -> tuple[str, ...]: ...
 
     async def plan(
         self, scope: Scope, caller: Caller, wanted: NewMigration, *, deadline: float
     ) -> MigrationPlan:
         """Returns which settings a migration would copy or lose, without changing anything."""
 
-    async def begin(
+    async def start(
         self, scope: Scope, caller: Caller, wanted: NewMigration, *, deadline: float
     ) -> Migration:
         """Starts a migration. The new bucket belongs to the caller and serves the source's objects immediately."""
 
-    async def migrations(self, *, deadline: float) -> tuple[Migration, ...]: ...
+    async def list_migrations(self, *, deadline: float) -> tuple[Migration, ...]: ...
 
-    async def migration(self, bucket: str, *, deadline: float) -> Migration: ...
+    async def get_migration(self, bucket: str, *, deadline: float) -> Migration: ...
 
-    async def pause(self, bucket: str, paused: bool, *, deadline: float) -> Migration: ...
+    async def set_paused(self, bucket: str, paused: bool, *, deadline: float) -> Migration: ...
 
-    async def request(
+    async def request_task(
         self,
         scope: Scope,
         caller: Caller,
         bucket: str,
         task: str,
-        wanted: MigrationTask,
+        wanted: MigrationTaskOptions,
         *,
         deadline: float,
     ) -> Migration: ...

@@ -16,7 +16,7 @@ from contextlib import suppress
 
 import msgspec
 
-from node.buckets.system_documents import DocumentConflict, Documents
+from node.buckets.system_documents import DocumentConflict, DocumentStore
 from node.errors import HoldfastError, LockContended
 from node.runtime.interfaces import Clock
 
@@ -31,48 +31,48 @@ _stored = msgspec.msgpack.Decoder(dict[bytes, int])  # expiry by session ID
 
 
 class RevokedSessions:
-    def __init__(self, documents: Callable[[], Documents], clock: Clock) -> None:
+    def __init__(self, documents: Callable[[], DocumentStore], clock: Clock) -> None:
         self._documents = documents
         self._clock = clock
-        self._ended: dict[bytes, int] = {}
+        self._revoked: dict[bytes, int] = {}
         self._read_at = float("-inf")
 
     async def revoke(self, session_id: bytes, expires_s: float, *, deadline: float) -> None:
         """Revokes a session durably. If this raises Unavailable, the session may remain valid."""
         for _ in range(TRIES):
-            version = await self._read(deadline)
-            ended = _bounded(self._ended | {session_id: int(expires_s)})
+            version = await self._reload(deadline)
+            revoked = _trim_revocations(self._revoked | {session_id: int(expires_s)})
             with suppress(DocumentConflict):  # concurrent logout
                 await self._documents().write(
-                    _NAME, msgspec.msgpack.encode(ended), expected=version, deadline=deadline
+                    _NAME, msgspec.msgpack.encode(revoked), expected=version, deadline=deadline
                 )
-                self._ended = ended
+                self._revoked = revoked
                 return
         raise LockContended("Too many concurrent logouts. Try again.")
 
     async def is_revoked(self, session_id: bytes, expires_s: float, *, deadline: float) -> bool:
         now = self._clock.monotonic()
-        if session_id not in self._ended and now - self._read_at >= CACHE_S:
+        if session_id not in self._revoked and now - self._read_at >= CACHE_S:
             self._read_at = now  # keeps concurrent requests from reloading too
             with suppress(HoldfastError, TimeoutError):
                 async with asyncio.timeout(READ_TIMEOUT_S):
-                    await self._read(deadline)
-        return session_id in self._ended or expires_s <= self._ended.get(_ALL_UP_TO, 0)
+                    await self._reload(deadline)
+        return session_id in self._revoked or expires_s <= self._revoked.get(_ALL_UP_TO, 0)
 
-    async def _read(self, deadline: float) -> int:
+    async def _reload(self, deadline: float) -> int:
         """Reloads the list and returns the document's version, or 0 if it does not exist."""
         document = await self._documents().read(_NAME, deadline=deadline)
         there = {} if document is None else _stored.decode(document.data)
         now_s = self._clock.now()
-        self._ended = {session_id: end_s for session_id, end_s in there.items() if end_s > now_s}
+        self._revoked = {session_id: end_s for session_id, end_s in there.items() if end_s > now_s}
         self._read_at = self._clock.monotonic()
         return 0 if document is None else document.version
 
 
-def _bounded(ended: dict[bytes, int]) -> dict[bytes, int]:
-    if len(ended) <= MAX_SESSIONS:
-        return ended
-    up_to_s = max(sorted(ended.values())[-MAX_SESSIONS], ended.get(_ALL_UP_TO, 0))
-    return {session_id: end_s for session_id, end_s in ended.items() if end_s > up_to_s} | {
+def _trim_revocations(revoked: dict[bytes, int]) -> dict[bytes, int]:
+    if len(revoked) <= MAX_SESSIONS:
+        return revoked
+    up_to_s = max(sorted(revoked.values())[-MAX_SESSIONS], revoked.get(_ALL_UP_TO, 0))
+    return {session_id: end_s for session_id, end_s in revoked.items() if end_s > up_to_s} | {
         _ALL_UP_TO: up_to_s
     }

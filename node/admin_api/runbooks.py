@@ -19,7 +19,7 @@ _ALERTS = "ALERTS"
 _PAGES = {path.stem: path.read_text("utf-8") for path in sorted(_DOCS.glob("*.md"))}
 
 
-def runbook(alert: str) -> str:
+def find_runbook(alert: str) -> str:
     """Returns the Markdown section about an alert, or "" if there is none."""
     found = re.search(
         rf"^## {re.escape(alert)}\n(.*?)(?=^## |\Z)", _PAGES.get(_ALERTS, ""), re.M | re.S
@@ -39,7 +39,7 @@ def render_markdown(text: str, name: str = _ALERTS) -> str:
     tokens = reader.parse(re.sub(r"^<!--.*?-->\n", "", text, flags=re.M | re.S))
     for at, token in enumerate(tokens):
         if token.type == "heading_open":
-            token.attrSet("id", _anchor(tokens[at + 1].content))
+            token.attrSet("id", _heading_anchor(tokens[at + 1].content))
         for inner in token.children or ():
             _rewrite_link(inner, name)
         token.children = [each for each in token.children or () if each.type != "image"]
@@ -47,7 +47,7 @@ def render_markdown(text: str, name: str = _ALERTS) -> str:
     return html.replace("<pre>", '<pre tabindex="0">')  # allows keyboard scrolling
 
 
-def _anchor(heading: str) -> str:
+def _heading_anchor(heading: str) -> str:
     """Returns the anchor that GitHub generates for a heading."""
     return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from fastapi import Request
 
-from node.admin_api.interfaces import BucketAdmin, ClusterView, Identity, Migrations
+from node.admin_api.interfaces import BucketAdmin, ClusterView, IdentityAccess, MigrationControl
 from node.admin_api.revoked_sessions import RevokedSessions
 from node.admin_api.session import LoginThrottle
 from node.config.settings import Settings
@@ -20,14 +20,14 @@ DEADLINE = "holdfast.deadline"  # ASGI scope key, set by the console's middlewar
 
 
 @dataclass(frozen=True, kw_only=True)
-class Services:
+class RouteServices:
     get_store: Callable[[], BucketAdmin]  # the getters raise Unavailable until the node is ready
-    get_identity: Callable[[], Identity]
+    get_identity: Callable[[], IdentityAccess]
     data: LocalS3Client
     authorizer: LocalIamClient
     revoked_sessions: RevokedSessions
     view: ClusterView
-    get_migrations: Callable[[], Migrations]
+    get_migrations: Callable[[], MigrationControl]
     clock: Clock
     rng: Rng
     settings: Settings
@@ -39,11 +39,11 @@ class Services:
         return self.get_store()
 
     @property
-    def identity(self) -> Identity:
+    def identity(self) -> IdentityAccess:
         return self.get_identity()
 
     @property
-    def migrations(self) -> Migrations:
+    def migrations(self) -> MigrationControl:
         return self.get_migrations()
 
 

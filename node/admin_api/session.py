@@ -35,7 +35,7 @@ _MAC_BYTES = 32
 NONCE_BYTES = 8
 
 
-class _Payload(msgspec.Struct, frozen=True, array_like=True):
+class _CookiePayload(msgspec.Struct, frozen=True, array_like=True):
     format: int
     access_key: str
     expires_s: int
@@ -45,7 +45,7 @@ class _Payload(msgspec.Struct, frozen=True, array_like=True):
 
 @dataclass(frozen=True, slots=True)
 class SessionClaims:
-    """The decoded contents of a session cookie. They are untrusted until `verify` accepts them."""
+    """The decoded contents of a session cookie. They are untrusted until `verify_session` accepts them."""
 
     access_key: str
     expires_s: float
@@ -88,7 +88,7 @@ def join_cookies(scheme: str, cookies: Mapping[str, str]) -> str:
     return first if several is None else several[2] + "".join(others[: int(several[1]) - 1])
 
 
-def issue(
+def issue_session(
     keys: Sequence[bytes],
     access_key: str,
     secret: str,
@@ -99,21 +99,21 @@ def issue(
 ) -> tuple[str, str, float]:
     """Returns (cookie value, CSRF token, expiry in Unix time) of a new session."""
     expires_s = int(now_s + limits.SESSION_S)
-    claim = _Payload(_FORMAT, access_key, expires_s, nonce, session_token)
+    claim = _CookiePayload(_FORMAT, access_key, expires_s, nonce, session_token)
     payload = msgspec.msgpack.encode(claim)
-    mac = _mac(keys[0], secret, b"session", payload)
+    mac = _compute_mac(keys[0], secret, b"session", payload)
     token = base64.urlsafe_b64encode(payload + mac).decode("ascii").rstrip("=")
-    return token, csrf_token(keys[0], secret, payload), float(expires_s)
+    return token, derive_csrf_token(keys[0], secret, payload), float(expires_s)
 
 
-def read(token: str) -> SessionClaims | None:
+def decode_session(token: str) -> SessionClaims | None:
     """Decodes a cookie value without verifying it. Returns None if it is malformed."""
     if not token or len(token) > _MAX_TOKEN_CHARS or not token.isascii():
         return None
     try:
         data = base64.b64decode(token + "=" * (-len(token) % 4), altchars=b"-_", validate=True)
         payload, mac = data[:-_MAC_BYTES], data[-_MAC_BYTES:]
-        claim = msgspec.msgpack.decode(payload, type=_Payload)
+        claim = msgspec.msgpack.decode(payload, type=_CookiePayload)
     except (binascii.Error, ValueError, msgspec.DecodeError):
         return None
     if claim.format != _FORMAT:
@@ -123,23 +123,23 @@ def read(token: str) -> SessionClaims | None:
     )
 
 
-def verify(
-    claimed: SessionClaims, keys: Sequence[bytes], secret: str, *, now_s: float
+def verify_session(
+    claims: SessionClaims, keys: Sequence[bytes], secret: str, *, now_s: float
 ) -> str | None:
     """Returns the session's CSRF token, or None if the session has expired or its MAC is invalid."""
-    if now_s >= claimed.expires_s:
+    if now_s >= claims.expires_s:
         return None
     for key in keys:
-        if hmac.compare_digest(_mac(key, secret, b"session", claimed.payload), claimed.mac):
-            return csrf_token(key, secret, claimed.payload)
+        if hmac.compare_digest(_compute_mac(key, secret, b"session", claims.payload), claims.mac):
+            return derive_csrf_token(key, secret, claims.payload)
     return None
 
 
-def csrf_token(key: bytes, secret: str, payload: bytes) -> str:
-    return _mac(key, secret, b"csrf", payload).hex()
+def derive_csrf_token(key: bytes, secret: str, payload: bytes) -> str:
+    return _compute_mac(key, secret, b"csrf", payload).hex()
 
 
-def _mac(key: bytes, secret: str, purpose: bytes, payload: bytes) -> bytes:
+def _compute_mac(key: bytes, secret: str, purpose: bytes, payload: bytes) -> bytes:
     bound = hmac.digest(key, secret.encode(), "sha256")
     return hmac.digest(bound, purpose + b"\0" + payload, "sha256")
 
@@ -153,29 +153,33 @@ class LoginThrottle:
     def __init__(self) -> None:
         self._sources: OrderedDict[str, tuple[float, float]] = OrderedDict()  # (tokens, time)
 
-    def take(self, source: str, now: float) -> float:
+    def try_acquire(self, source: str, now: float) -> float:
         """Takes a token and returns 0.0, or returns the seconds until one is available."""
-        tokens = self._tokens(source, now)
+        tokens = self._available_tokens(source, now)
         if tokens < 1.0:
             return (1.0 - tokens) * limits.LOGIN_REFILL_S
-        self._keep(source, tokens - 1.0, now)
+        self._store_tokens(source, tokens - 1.0, now)
         return 0.0
 
     def refund(self, source: str, now: float) -> None:
-        self._keep(source, min(self._tokens(source, now) + 1.0, limits.LOGIN_BURST), now)
+        self._store_tokens(
+            source, min(self._available_tokens(source, now) + 1.0, limits.LOGIN_BURST), now
+        )
 
-    def _tokens(self, source: str, now: float) -> float:
+    def _available_tokens(self, source: str, now: float) -> float:
         tokens, since = self._sources.get(source, (float(limits.LOGIN_BURST), now))
         return min(tokens + (now - since) / limits.LOGIN_REFILL_S, float(limits.LOGIN_BURST))
 
-    def _keep(self, source: str, tokens: float, now: float) -> None:
+    def _store_tokens(self, source: str, tokens: float, now: float) -> None:
         self._sources[source] = (tokens, now)
         self._sources.move_to_end(source)
         while len(self._sources) > limits.LOGIN_SOURCES:
             self._sources.popitem(last=False)
 
 
-def client_address(address: str, forwarded: Sequence[str], trusted_proxies: tuple[str, ...]) -> str:
+def resolve_client_address(
+    address: str, forwarded: Sequence[str], trusted_proxies: tuple[str, ...]
+) -> str:
     """Returns the address to throttle: that of the socket, or the one that a trusted proxy forwarded.
 
     An IPv6 address is reduced to its /64, because one client controls the entire network.

@@ -12,10 +12,16 @@ from node.app.machine import App
 from node.config.settings import Settings
 from node.errors import ConfigError, Unavailable
 from node.http.asgi import Receive, Scope, Send
-from node.http.proxies import client_origin
+from node.http.proxies import resolve_client_origin
 from node.observe import audit
 from node.observe.audit import AuditRecord
-from node.observe.audit_log import AuditFile, AuditLog, Outbox, syslog_sender, webhook_sender
+from node.observe.audit_log import (
+    AuditFile,
+    AuditLog,
+    AuditOutbox,
+    create_syslog_sender,
+    create_webhook_sender,
+)
 from node.observe.log import get_logger
 from node.observe.metrics import Metrics
 from node.runtime.interfaces import Clock
@@ -34,18 +40,18 @@ def build_audit_log(
         return None
     address = settings.audit.value
     if address.startswith("/"):
-        destination: AuditFile | Outbox = AuditFile(Path(address))
+        destination: AuditFile | AuditOutbox = AuditFile(Path(address))
         send = None
     else:
         assert settings.audit_outbox is not None
         try:
-            destination = Outbox(Path(settings.audit_outbox))
+            destination = AuditOutbox(Path(settings.audit_outbox))
         except OSError as error:
             raise ConfigError(f"HOLDFAST_AUDIT_OUTBOX cannot be used: {error}") from error
         send = (
-            syslog_sender(address)
+            create_syslog_sender(address)
             if address.startswith("syslog:")
-            else webhook_sender(address, post)
+            else create_webhook_sender(address, post)
         )
     return AuditLog(
         destination,
@@ -58,14 +64,14 @@ def build_audit_log(
 
 
 class AuditSink(Protocol):
-    """A destination for audit records. If `refuses` is set, requests fail while it is `full`."""
+    """A destination for audit records. If `refuses` is set, requests fail while it is full."""
 
     refuses: bool
 
     @property
-    def full(self) -> bool: ...
+    def is_full(self) -> bool: ...
 
-    def note(self, line: bytes) -> None: ...
+    def append(self, line: bytes) -> None: ...
 
     async def run(self) -> None: ...
 
@@ -87,14 +93,14 @@ class AuditMiddleware:
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return
-        if self._log.full and self._log.refuses and scope["path"] not in self._free:
-            await _refuse(send)
+        if self._log.is_full and self._log.refuses and scope["path"] not in self._free:
+            await _send_unavailable(send)
             return
         began, headers = self._clock.monotonic(), dict(scope["headers"])
         record = AuditRecord(
             time=datetime.fromtimestamp(self._clock.now(), UTC).isoformat(timespec="milliseconds"),
             node=self._settings.node,
-            client=client_origin(scope, self._settings.trusted_proxies)[0],
+            client=resolve_client_origin(scope, self._settings.trusted_proxies)[0],
             method=scope["method"],
             path=scope["raw_path"].decode("latin-1"),
             agent=headers.get(b"user-agent", b"").decode("latin-1"),
@@ -113,10 +119,10 @@ class AuditMiddleware:
                         headers.get(b"authorization", b"") or scope["query_string"]
                     )
                     record.key, record.claimed = (claim[1].decode(), True) if claim else ("", False)
-                self._log.note(audit.encode_line(record))
+                self._log.append(audit.encode_line(record))
 
 
-async def _refuse(send: Send) -> None:
+async def _send_unavailable(send: Send) -> None:
     status, headers, body = bad_request_response(Unavailable("the audit log is full"))
     headers = [*headers, (b"Content-Length", str(len(body)).encode())]
     await send({"type": "http.response.start", "status": status, "headers": headers})

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from node.app.engine import Engine
-from node.app.host import Host
-from node.app.runner import Job
-from node.drives.gate import DriveState
+from node.app.engine import NodeEngine
+from node.app.job_runner import PeriodicJob
+from node.app.node_components import NodeComponents
+from node.drives.dispatcher import DriveState
 from node.limits import (
     BOOTSTRAP_REPORT_S,
     COLLECT_INTERVAL_S,
@@ -21,7 +21,7 @@ from node.limits import (
     STATUS_REPORT_INTERVAL_S,
     UPLOAD_SWEEP_S,
 )
-from node.s3.authorization.principals import PrincipalIdBackfill
+from node.s3.authorization.principal_ids import PrincipalIdBackfill
 
 LIFECYCLE_RUN_INTERVAL_S = 3.0
 INVENTORY_RUN_INTERVAL_S = 3.0
@@ -42,26 +42,26 @@ VAULT_TOKEN_READ_S = 1.0  # between reads of the token file
 JobRun = Callable[[], Awaitable[object]]
 
 
-def main_process_jobs(node: Host, engine: Engine) -> tuple[Job, ...]:
+def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[PeriodicJob, ...]:
     backfill = PrincipalIdBackfill(engine.objects, engine.identity)
     pause, now, token = engine.pause, node.clock.monotonic, engine.vault_token
 
-    async def heal() -> None:
+    async def repair() -> None:
         if not pause.known:
             await pause.refresh(deadline=now() + PAUSE_READ_S)
-        await engine.repairs.round()
+        await engine.repairs.run_once()
 
-    async def fill() -> None:
+    async def rebuild() -> None:
         await engine.rollback_recovery.run_once()
         if pause.known:
             await engine.rebuilder.run_once()
 
-    async def move() -> None:
+    async def rebalance() -> None:
         if pause.known:
             await engine.rebalancer.run_once()
 
     async def usage(deadline: float) -> None:
-        total = await engine.usages.refresh(deadline=deadline)
+        total = await engine.usages.refresh_total(deadline=deadline)
         if total is not None:
             objects = total.objects + total.older_versions
             node.metrics.buckets.set_usage(objects, total.size_bytes + total.older_bytes)
@@ -72,7 +72,7 @@ def main_process_jobs(node: Host, engine: Engine) -> tuple[Job, ...]:
             if drive.state is DriveState.ONLINE:
                 fails = await node.machine.smart(drive.path)
                 if fails is not None:
-                    node.metrics.condition.drives.set_warned(drive.path, fails)
+                    node.metrics.condition.drives.set_smart_warning(drive.path, fails)
 
     has_served = False
 
@@ -81,44 +81,49 @@ def main_process_jobs(node: Host, engine: Engine) -> tuple[Job, ...]:
 
         def check() -> bool:
             nonlocal has_served
-            has_served = has_served or node.health.ready_write()[0]
+            has_served = has_served or node.health.check_write_ready()[0]
             return has_served and is_due()
 
         return check
 
     async def gauges() -> None:
-        engine.gauge()
+        engine.publish_status()
         node.history.run_once()
-        node.alerts.run_once(node.facts.peer_time)
+        node.alerts.run_once(node.status_exchange.median_peer_time)
 
     return (
         # cluster
         make_job("gauges", GAUGES_INTERVAL_S, gauges),
-        Job("peer_facts", STATUS_REPORT_INTERVAL_S, node.facts.poll, node.facts.is_due),
-        make_job("drive_review", BOOTSTRAP_REPORT_S, node.bootstrap.review),
+        PeriodicJob(
+            "peer_facts",
+            STATUS_REPORT_INTERVAL_S,
+            node.status_exchange.poll_peers,
+            node.status_exchange.is_poll_due,
+        ),
+        make_job("drive_review", BOOTSTRAP_REPORT_S, node.bootstrap.recheck_drives),
         make_job("pools", POOLS_STEP_S, engine.pools.run_once, engine.pools.is_due),
         make_job("smart", SMART_INTERVAL_S, smart),
         *([make_job("vault_token", VAULT_TOKEN_READ_S, token.run_once)] if token else []),
         # repair
-        Job("pause", PAUSE_REFRESH_S, lambda deadline: pause.refresh(deadline=deadline)),
-        make_job("heal", REPAIR_INTERVAL_S, heal),
-        make_job("settle", RESOLVE_INTERVAL_S, engine.resolver.round),
+        PeriodicJob("pause", PAUSE_REFRESH_S, lambda deadline: pause.refresh(deadline=deadline)),
+        make_job("heal", REPAIR_INTERVAL_S, repair),
+        make_job("settle", RESOLVE_INTERVAL_S, engine.resolver.run_once),
         make_job("collect", COLLECT_INTERVAL_S, engine.collector.run_once),
-        make_job("fill", REBUILD_INTERVAL_S, fill),
+        make_job("fill", REBUILD_INTERVAL_S, rebuild),
         make_job(
             "census",
             REDUNDANCY_SCAN_INTERVAL_S,
             lambda: engine.completion_check.run_once(now() + REDUNDANCY_SCAN_RUN_S),
         ),
         make_job("scrub", SCRUB_INTERVAL_S, engine.scrubber.run_once),
-        make_job("move", REBALANCE_INTERVAL_S, move),
-        Job(
+        make_job("move", REBALANCE_INTERVAL_S, rebalance),
+        PeriodicJob(
             "upload_sweep",
             UPLOAD_SWEEP_S,
-            lambda deadline: engine.upload_sweep.round(deadline=deadline),
+            lambda deadline: engine.upload_sweep.run_once(deadline=deadline),
         ),
         # bucket features
-        Job("usage", USAGE_REFRESH_S, usage),
+        PeriodicJob("usage", USAGE_REFRESH_S, usage),
         make_job("lifecycle", LIFECYCLE_RUN_INTERVAL_S, engine.lifecycle.run_once, once_serving()),
         make_job("cold", LIFECYCLE_RUN_INTERVAL_S, engine.cold.run_once, once_serving()),
         make_job(
@@ -138,32 +143,34 @@ def main_process_jobs(node: Host, engine: Engine) -> tuple[Job, ...]:
         ),
         make_job("resync", RESYNC_INTERVAL_S, engine.resync.run_once, once_serving()),
         make_job("migrate", MIGRATION_INTERVAL_S, engine.migration.worker.run_once),
-        Job("identity_refresh", KEY_USE_STORE_INTERVAL_S, backfill.run_once, backfill.is_due),
-        *per_process_jobs(engine),
+        PeriodicJob(
+            "identity_refresh", KEY_USE_STORE_INTERVAL_S, backfill.run_once, backfill.is_due
+        ),
+        *build_per_process_jobs(engine),
     )
 
 
-def per_process_jobs(engine: Engine) -> tuple[Job, ...]:
+def build_per_process_jobs(engine: NodeEngine) -> tuple[PeriodicJob, ...]:
     """Returns the jobs that every process runs for the requests that it has served."""
     return (
-        Job(
+        PeriodicJob(
             "readings",
             SHARD_KEEP_INTERVAL_S,
-            engine.data_path.sources.active_reads.renew_holds,
-            engine.data_path.sources.active_reads.is_due,
+            engine.data_path.sources.active_reads.renew_shard_pins,
+            engine.data_path.sources.active_reads.needs_renewal,
         ),
-        make_job("access_log", ACCESS_LOG_INTERVAL_S, engine.objects.access_log.deliver),
-        Job(
+        make_job("access_log", ACCESS_LOG_INTERVAL_S, engine.objects.access_log.flush),
+        PeriodicJob(
             "key_uses",
             KEY_USE_STORE_INTERVAL_S,
-            lambda deadline: engine.identity.store_uses(deadline=deadline),
-            engine.identity.uses.is_due,
+            lambda deadline: engine.identity.flush_key_usage(deadline=deadline),
+            engine.identity.key_usage.needs_flush,
         ),
     )
 
 
 def make_job(
     name: str, interval_s: float, run: JobRun, is_due: Callable[[], bool] = lambda: True
-) -> Job:
+) -> PeriodicJob:
     """Returns a job whose run sets its own deadlines."""
-    return Job(name, interval_s, lambda _deadline: run(), is_due)
+    return PeriodicJob(name, interval_s, lambda _deadline: run(), is_due)

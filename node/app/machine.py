@@ -8,42 +8,49 @@ from functools import partial
 from typing import Protocol
 
 from node.config.tls import TlsFiles
-from node.drives.gate import DriveService
+from node.drives.dispatcher import DriveProcessClient
 from node.http.asgi import Receive, Scope, Send
 from node.http.server import HttpServer
 from node.runtime.arena import Arena
-from node.runtime.drive_client import DriveProcess, DriveSettings
-from node.runtime.grpc_wire import GrpcHeartbeatSender, GrpcServer, GrpcWire
-from node.runtime.http_client import HttpClient, HttpResponse, fetch, post
-from node.runtime.interfaces import Clock, Cpu, HeartbeatSender, Rng, Wire, WireStream
-from node.runtime.memory_usage import used_bytes
+from node.runtime.drive_client import DriveProcess, DriveProcessOptions
+from node.runtime.grpc_transport import GrpcHeartbeatSender, GrpcServer, GrpcTransport
+from node.runtime.http_client import HttpClient, HttpResponse, http_get, post_json
+from node.runtime.interfaces import (
+    Clock,
+    CpuExecutor,
+    HeartbeatSender,
+    PeerStream,
+    PeerTransport,
+    Rng,
+)
+from node.runtime.memory_usage import process_tree_bytes
 from node.runtime.mounts import may_adopt_drive
-from node.runtime.smart import predicts_failure
+from node.runtime.smart_health import predicts_failure
 from node.runtime.system_resources import CpuThreadPool, SystemClock, SystemRng
-from node.runtime.tls import Certificates
+from node.runtime.tls import CertificateStore
 from node.s3.errors import bad_request_response
 
 
-class ClosableCpuPool(Cpu, Protocol):
+class ClosableCpuPool(CpuExecutor, Protocol):
     """A thread pool for CPU-bound work that can be closed."""
 
     def close(self) -> None: ...
 
 
-class PeerServer(Protocol):
+class PeerListener(Protocol):
     """The server for peer connections. `start` raises OSError or RuntimeError if the address is unavailable.
 
-    `renew` switches to a reloaded certificate, or raises OSError if that is not possible yet.
+    `reload_certificate` switches to a reloaded certificate, or raises OSError if that is not possible yet.
     """
 
     async def start(self, host: str, port: int) -> int: ...
 
-    async def renew(self) -> None: ...
+    async def reload_certificate(self) -> None: ...
 
     async def stop(self, grace_s: float = 0.0) -> None: ...
 
 
-class WebServer(Protocol):
+class AsgiServer(Protocol):
     """Serves one ASGI application on one port; `start` raises ConfigError."""
 
     async def start(self) -> None: ...
@@ -52,7 +59,7 @@ class WebServer(Protocol):
 
 
 # `Accept` is called with the kind of each incoming stream. `HeartbeatHandler` responds to a heartbeat.
-Accept = Callable[[str, WireStream], Awaitable[None]]
+Accept = Callable[[str, PeerStream], Awaitable[None]]
 HeartbeatHandler = Callable[[bytes], bytes]
 App = Callable[[Scope, Receive, Send], Awaitable[None]]  # an ASGI application
 
@@ -69,15 +76,15 @@ class Machine:
     clock: Clock
     rng: Rng
     cpu: ClosableCpuPool
-    wire: Wire
+    wire: PeerTransport
     heartbeats: HeartbeatSender
-    drive: Callable[[str, Arena, DriveSettings], DriveService]
-    peer_server: Callable[[Accept, HeartbeatHandler], PeerServer]
-    web_server: Callable[[App, str, int], WebServer]
+    drive: Callable[[str, Arena, DriveProcessOptions], DriveProcessClient]
+    peer_server: Callable[[Accept, HeartbeatHandler], PeerListener]
+    web_server: Callable[[App, str, int], AsgiServer]
     arena: Callable[[int], Arena] = Arena  # takes the size in bytes
     may_be_taken: Callable[[str], bool]  # whether an empty drive may be adopted automatically
-    fetch: Callable[..., Awaitable[bytes]] = fetch
-    post: Callable[[str, bytes], Awaitable[int]] = post
+    fetch: Callable[..., Awaitable[bytes]] = http_get
+    post: Callable[[str, bytes], Awaitable[int]] = post_json
     request: Callable[..., Awaitable[HttpResponse]] = field(
         default_factory=lambda: HttpClient().send
     )
@@ -85,21 +92,21 @@ class Machine:
     vault_request: Callable[..., Awaitable[HttpResponse]] = field(
         default_factory=lambda: HttpClient().send
     )
-    certificates: Certificates | None = None
+    certificates: CertificateStore | None = None
     smart: Callable[[str], Awaitable[bool | None]] = no_smart_data  # whether failure is predicted
     memory: Callable[[], int] = int  # bytes in use, including the drive processes
 
 
-def system_machine(files: TlsFiles | None = None) -> Machine:
+def build_system_machine(files: TlsFiles | None = None) -> Machine:
     """Returns the production machine. Raises ConfigError if the certificate in `files` is unusable."""
-    certificates = Certificates(files) if files is not None else None
-    for_peers = certificates if certificates is not None and certificates.for_peers else None
+    certificates = CertificateStore(files) if files is not None else None
+    for_peers = certificates if certificates is not None and certificates.has_peer_tls else None
     for_clients = certificates.context if certificates is not None else None
     return Machine(
         clock=SystemClock(),
         rng=SystemRng(),
         cpu=CpuThreadPool(),
-        wire=GrpcWire(for_peers),
+        wire=GrpcTransport(for_peers),
         heartbeats=GrpcHeartbeatSender(for_peers),
         drive=DriveProcess,
         peer_server=partial(GrpcServer, certificates=for_peers),
@@ -107,5 +114,5 @@ def system_machine(files: TlsFiles | None = None) -> Machine:
         may_be_taken=may_adopt_drive,
         certificates=certificates,
         smart=predicts_failure,
-        memory=used_bytes,
+        memory=process_tree_bytes,
     )

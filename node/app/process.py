@@ -12,21 +12,21 @@ from functools import partial
 import uvloop
 
 from node.app import worker_process
-from node.app.compose import Node, Superseded
-from node.app.workers.environment import SystemEnvironment, WorkerEnvironment
+from node.app.storage_node import IncarnationSuperseded, Node
 from node.app.workers.fork_server import ForkServer
+from node.app.workers.launcher import ForkingLauncher, WorkerLauncher
 from node.config.settings import Settings
-from node.drives.format import FormatError
-from node.drives.gate import DriveService
+from node.drives.dispatcher import DriveProcessClient
+from node.drives.format_file import FormatError
 from node.errors import CannotListen, ConfigError
 from node.observe.log import configure, get_logger
 from node.runtime.drive_client import DriveProcess
-from node.runtime.shutdown import ShutdownRequest, exit_process, wait_for_drive_processes
+from node.runtime.shutdown import ShutdownSignal, exit_process, wait_for_drive_processes
 from node.runtime.system_resources import freeze_gc, tune_malloc
 
 
-async def run(
-    settings: Settings, ending: ShutdownRequest, fork_server: ForkServer | None = None
+async def run_until_shutdown(
+    settings: Settings, shutdown: ShutdownSignal, fork_server: ForkServer | None = None
 ) -> int:
     """Runs a node until SIGTERM, SIGINT or an operator stops it. Returns the exit code."""
     configure(settings.log_level, node=settings.node)
@@ -34,16 +34,16 @@ async def run(
     for warning in settings.warnings:
         log.warning(warning)
     for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, ending.ask)
+        asyncio.get_running_loop().add_signal_handler(number, shutdown.request)
     above = 0
-    environment = None if fork_server is None else partial(_environment, fork_server)
+    environment = None if fork_server is None else partial(_build_worker_environment, fork_server)
     while True:
         try:
             await _run_node(
-                Node(settings, above=above, ending=ending, environment=environment), ending
+                Node(settings, above=above, ending=shutdown, environment=environment), shutdown
             )
             return 0
-        except Superseded as error:
+        except IncarnationSuperseded as error:
             log.warning("restarting with a later incarnation", reason=str(error))
             above = error.current
         except (ConfigError, FormatError) as error:
@@ -57,16 +57,18 @@ def _exit_after_timeout(restart: bool) -> None:
     exit_process(0, restart=restart)
 
 
-def _environment(fork_server: ForkServer, services: Sequence[DriveService]) -> WorkerEnvironment:
-    return SystemEnvironment(
+def _build_worker_environment(
+    fork_server: ForkServer, services: Sequence[DriveProcessClient]
+) -> WorkerLauncher:
+    return ForkingLauncher(
         fork_server, [each for each in services if isinstance(each, DriveProcess)]
     )
 
 
-async def _run_node(node: Node, ending: ShutdownRequest) -> None:
+async def _run_node(node: Node, shutdown: ShutdownSignal) -> None:
     """Runs one incarnation of the node until shutdown is requested, or raises its fatal error."""
-    failed = asyncio.ensure_future(node.until_failed())
-    asked = asyncio.ensure_future(ending.wait())
+    failed = asyncio.ensure_future(node.wait_for_failure())
+    asked = asyncio.ensure_future(shutdown.wait())
     try:
         await node.start()
         freeze_gc()
@@ -81,7 +83,9 @@ async def _run_node(node: Node, ending: ShutdownRequest) -> None:
 
 def start_fork_server(settings: Settings) -> ForkServer | None:
     """Starts the fork server if the node has workers. It forks, so call it before any thread exists."""
-    return ForkServer(partial(worker_process.serve, settings)) if settings.workers > 1 else None
+    return (
+        ForkServer(partial(worker_process.run_worker, settings)) if settings.workers > 1 else None
+    )
 
 
 def serve(settings: Settings, fork_server: ForkServer | None = None) -> None:
@@ -91,16 +95,16 @@ def serve(settings: Settings, fork_server: ForkServer | None = None) -> None:
     """
     tune_malloc()
 
-    async def to_the_end() -> None:
-        status, ending = 1, ShutdownRequest(_exit_after_timeout)
+    async def run_and_exit() -> None:
+        status, shutdown = 1, ShutdownSignal(_exit_after_timeout)
         try:
-            status = await run(settings, ending, fork_server)
+            status = await run_until_shutdown(settings, shutdown, fork_server)
         except Exception:  # the process must exit so that a service manager can restart it
             traceback.print_exc()
         if fork_server is not None:
             fork_server.close()
         await wait_for_drive_processes()
-        exit_process(status, restart=ending.restart)
+        exit_process(status, restart=shutdown.restart)
 
     sys.setswitchinterval(0.0005)  # limits how long coding and hashing threads delay the event loop
-    uvloop.run(to_the_end())
+    uvloop.run(run_and_exit())

@@ -17,29 +17,29 @@ from collections.abc import Awaitable, Callable, Iterable
 from locks.messages import Reply, Request
 from locks.messages import decode as decode_message
 from locks.messages import encode as encode_message
-from node.app.apis import build_s3
 from node.app.audit import AuditSink
-from node.app.compose import Node
-from node.app.engine import Engine
-from node.app.jobs import make_job, per_process_jobs
+from node.app.engine import NodeEngine
+from node.app.http_apps import build_s3_app
+from node.app.job_runner import PeriodicJob
+from node.app.jobs import build_per_process_jobs, make_job
 from node.app.machine import Machine
-from node.app.runner import Job
+from node.app.storage_node import Node
 from node.app.workers import messages
-from node.app.workers.channel import MessageChannel
-from node.app.workers.environment import Handlers
+from node.app.workers.ipc_channel import MessageChannel
+from node.app.workers.launcher import Handlers
 from node.app.workers.messages import MessageType
-from node.app.workers.relay import Relay
+from node.app.workers.request_relay import RequestRelay
 from node.app.workers.shared_epoch_cache import SharedEpochCache
 from node.app.workers.supervisor import NO_REVISION
 from node.cluster.lock_server import LockServer
 from node.cluster.pools import LEVEL
 from node.cluster.topology import Topology, build_topology
 from node.config.settings import Settings
-from node.drives.format import decode_format
+from node.drives.format_file import decode_format
 from node.errors import ConfigError, TargetFailed
-from node.iam_api.api import QueryApi
+from node.iam_api.api import IamApi
 from node.identity.directory_encryption import KeyEncryptionKeys
-from node.identity.drive_copies import DriveCopies
+from node.identity.local_copies import LocalDirectoryCopies
 from node.identity.replica import decode_announcement
 from node.identity.service import derive_node_keks
 from node.limits import (
@@ -63,14 +63,14 @@ MAX_REPORTED_LATENCIES = 256  # per report
 _STALL_S = 1.0  # a tick this late means that this process was stalled
 
 
-class Worker(Node):
+class S3Worker(Node):
     """A node that serves only S3 clients. `connect(handlers)` opens the channel to the main process."""
 
     def __init__(
         self,
         settings: Settings,
         machine: Machine,
-        start: messages.StartWorker,
+        start: messages.WorkerStartMessage,
         connect: Callable[[Handlers], Awaitable[MessageChannel]],
         pid: int,
     ) -> None:
@@ -84,55 +84,55 @@ class Worker(Node):
         self._format_known = asyncio.Event()
         self.announced_identities = 0
         self.audit_full = False
-        self._took: deque[tuple[float, float]] = deque(maxlen=MAX_REPORTED_LATENCIES)
+        self._latencies: deque[tuple[float, float]] = deque(maxlen=MAX_REPORTED_LATENCIES)
         self._lines_at = self._requests_at = 0
         super().__init__(settings, machine, incarnation=start.incarnation, number=start.number)
         self.epochs = self._written = SharedEpochCache(forward_observed=False)
-        self.notify_bucket_change = self._notify_main_process
-        self.guard.requests.took = self._note_took
+        self.notify_bucket_change = self._forward_bucket_change
+        self.guard.requests.on_latency = self._record_latency
         self._metric_sender = MetricsReporter(self.metrics)
         self._last_seen_at = self.clock.monotonic()
 
     # ---- messages from the main process ---------------------------------------------------------
-    def request(self, subject: int, payload: bytes) -> asyncio.Future[bytes]:
+    def request_main(self, subject: int, payload: bytes) -> asyncio.Future[bytes]:
         if self._main is None:
             raise TargetFailed("the worker is still starting")
         return self._main.request(subject, payload)
 
-    def notify(self, subject: int, payload: bytes) -> None:
+    def notify_main(self, subject: int, payload: bytes) -> None:
         if self._main is not None:
             self._main.notify(subject, payload)
 
-    async def _notify_main_process(self, notice: bytes, deadline: float) -> None:
+    async def _forward_bucket_change(self, notice: bytes, deadline: float) -> None:
         with contextlib.suppress(TimeoutError):  # treated like an unresponsive peer
             async with asyncio.timeout(deadline - self.clock.monotonic()):
-                await self.request(MessageType.BUCKET, notice)
+                await self.request_main(MessageType.BUCKET, notice)
 
-    def _handlers_of_main(self) -> Handlers:
+    def _build_message_handlers(self) -> Handlers:
         return {
-            MessageType.STATE: self._on_update,
+            MessageType.STATE: self._on_state_update,
             MessageType.FORMAT: self._on_format_update,
-            MessageType.IDENTITY: self._on_identity,
-            MessageType.BUCKET: self._on_bucket,
+            MessageType.IDENTITY: self._on_identity_change,
+            MessageType.BUCKET: self._on_bucket_change,
             MessageType.STOP: self._on_stop,
         }
 
-    def _on_update(self, payload: bytes) -> bytes:
+    def _on_state_update(self, payload: bytes) -> bytes:
         update = messages.decode_state_update(payload)
         self._last_seen_at = self.clock.monotonic()
         for peer, beat, rtt_s in update.heartbeats:
             with contextlib.suppress(PeerRefused):
                 if peer:
-                    self.membership.answered(peer, beat, rtt_s)
+                    self.membership.on_heartbeat_response(peer, beat, rtt_s)
                 else:
-                    self.membership.receive(beat)
-        self.membership.tick()
+                    self.membership.handle_heartbeat(beat)
+        self.membership.check_peers()
         self.announced_identities = max(self.announced_identities, update.identity)
         self.audit_full = update.audit_full
         for set_index, key, epoch, is_object in update.written:
             self.epochs.observe_commit(set_index, key, epoch, is_object=is_object)
-        if written := self._written.take():
-            self.notify(MessageType.WROTE, messages.encode(written))
+        if written := self._written.pop_unsent():
+            self.notify_main(MessageType.WROTE, messages.encode(written))
         return b""
 
     def _on_format_update(self, payload: bytes) -> bytes:
@@ -140,25 +140,27 @@ class Worker(Node):
         self.bootstrap.cluster = cluster = decode_format(update.format)
         self._format_known.set()
         if self.engine is not None:
-            self.engine.adopt(build_topology(self.settings, cluster), ())
-            self._leave_out()
-            self._report()
+            self.engine.apply_topology(build_topology(self.settings, cluster), ())
+            self._unbind_foreign_drives()
+            self._send_report()
         return b""
 
-    def _leave_out(self) -> None:
+    def _unbind_foreign_drives(self) -> None:
         assert self._format is not None
         for drive in self._format.left_out:
-            self.gate.bind(drive, b"")
+            self.gate.bind_drive_id(drive, b"")
 
-    async def _on_identity(self, payload: bytes) -> bytes:
+    async def _on_identity_change(self, payload: bytes) -> bytes:
         # From now on, no request is authenticated against an older version.
         self.announced_identities = max(self.announced_identities, decode_announcement(payload))
         if self.engine is None:
             return b""  # the identities have not been loaded yet
         return await self.engine.identity.handle_announcement(payload)
 
-    def _on_bucket(self, payload: bytes) -> bytes:
-        return b"" if self.engine is None else self.engine.buckets.on_changed(None, payload)
+    def _on_bucket_change(self, payload: bytes) -> bytes:
+        return (
+            b"" if self.engine is None else self.engine.buckets.handle_invalidation(None, payload)
+        )
 
     def _on_stop(self, _payload: bytes) -> bytes:
         self.stopping.set()
@@ -168,20 +170,20 @@ class Worker(Node):
     async def start(self) -> None:
         """Listens when it is ready, or immediately if the node itself is still waiting for its cluster."""
         self.gate.start()
-        self._main = await self._connect(self._handlers_of_main())
+        self._main = await self._connect(self._build_message_handlers())
         self.peers.start()
         self.membership.publish(LEVEL, self.settings.feature_level)
-        self._spawn(self._bring_up())
+        self._spawn_task(self._start_engine())
         if not self._listen_early:
             await asyncio.wait_for(self._serves.wait(), WORKER_START_TIMEOUT_S)
-        await self._listen(self.s3, *self.settings.s3_listen)
-        self._spawn(self._tick_loop())
+        await self._start_http_server(self.s3, *self.settings.s3_listen)
+        self._spawn_task(self._report_periodically())
 
     async def wait_for_main_exit(self) -> None:
         assert self._main is not None
         await asyncio.shield(self._main.lost)
 
-    async def _bring_up(self) -> None:
+    async def _start_engine(self) -> None:
         await self._format_known.wait()
         assert self._format is not None and self.bootstrap.cluster is not None
         topology = build_topology(self.settings, self.bootstrap.cluster)
@@ -190,22 +192,22 @@ class Worker(Node):
             self.settings, topology.cluster_id, self.cpu, self._format.keks
         )
         self.engine = engine = WorkerEngine(self, topology, keks)
-        engine.start(_jobs(self, engine))
-        self._leave_out()
+        engine.start(_build_worker_jobs(self, engine))
+        self._unbind_foreign_drives()
         self._serves.set()
-        self._report()
+        self._send_report()
 
-    def _note_took(self, seconds: float) -> None:
-        self._took.append((self.clock.monotonic() - seconds, seconds))
+    def _record_latency(self, seconds: float) -> None:
+        self._latencies.append((self.clock.monotonic() - seconds, seconds))
 
-    async def _tick_loop(self) -> None:
+    async def _report_periodically(self) -> None:
         """Sends reports, checks that the main process responds, and reloads the certificate."""
         certificates, renew_at = self.machine.certificates, 0.0
         while True:
             pause_s = aligned_delay(self.clock.monotonic(), REPORT_INTERVAL_S)
             due = self.clock.monotonic() + pause_s
             await self.clock.sleep(pause_s)
-            self._report()
+            self._send_report()
             now = self.clock.monotonic()
             if now - due > _STALL_S:
                 self._last_seen_at = now  # messages that arrived during the stall are still unread
@@ -214,53 +216,55 @@ class Worker(Node):
             if certificates is not None and now >= renew_at:
                 renew_at = now + CERTIFICATE_CHECK_INTERVAL_S
                 with contextlib.suppress(ConfigError, OSError):  # the main process logs the error
-                    await certificates.renew()
+                    await certificates.reload()
 
-    def _report(self) -> None:
+    def _send_report(self) -> None:
         engine, cluster = self.engine, self.bootstrap.cluster
-        running, begun = self.guard.requests.activity()
-        lines, self._lines_at = recent.page(self._lines_at, _every, RECENT_LOG_LINES)
-        requests, self._requests_at = self.trace.page(self._requests_at, _every, RECENT_REQUESTS)
+        running, begun = self.guard.requests.get_counts()
+        lines, self._lines_at = recent.read_page(self._lines_at, _match_all, RECENT_LOG_LINES)
+        requests, self._requests_at = self.trace.read_page(
+            self._requests_at, _match_all, RECENT_REQUESTS
+        )
         kept = -(-RECENT_REQUESTS // self.settings.workers)  # this worker's share of the trace
         report = messages.WorkerReport(
             pid=self._pid,
             serving=engine is not None,
             running=running,
             begun=begun,
-            took=tuple(self._took),
+            took=tuple(self._latencies),
             revision=NO_REVISION if cluster is None else cluster.revision,
             view=NO_REVISION if engine is None else engine.cluster.view_number,
             placement=NO_REVISION if engine is None else engine.cluster.oldest_revision(),
-            share=self._metric_sender.take(),
+            share=self._metric_sender.build_report(),
             lines=lines,
             requests=requests[-kept:],
         )
-        self._took.clear()
-        self.notify(MessageType.REPORT, messages.encode(report))
+        self._latencies.clear()
+        self.notify_main(MessageType.REPORT, messages.encode(report))
 
-    def _audit_log(self) -> AuditSink | None:
+    def _build_audit_log(self) -> AuditSink | None:
         return None if self.settings.audit is None else ForwardedAuditLog(self)
 
-    def _s3_app(self) -> S3App:
+    def _build_s3_app(self) -> S3App:
         """Returns the S3 application with health, metrics, IAM and admin requests relayed to the main process."""
-        iam = Relay(self.request, QueryApi.takes, QUERY_BODY_BYTES)
-        minio_admin = Relay(self.request, max_bytes=ARCHIVE_BYTES)
-        return build_s3(self, iam, minio_admin, Relay(self.request))
+        iam = RequestRelay(self.request_main, IamApi.matches_request, QUERY_BODY_BYTES)
+        minio_admin = RequestRelay(self.request_main, max_bytes=ARCHIVE_BYTES)
+        return build_s3_app(self, iam, minio_admin, RequestRelay(self.request_main))
 
 
 class ForwardedAuditLog:
     """Sends each audit line to the main process as soon as its request ends."""
 
-    def __init__(self, worker: Worker) -> None:
+    def __init__(self, worker: S3Worker) -> None:
         self.refuses = worker.settings.audit_when_full == "refuse"
         self._worker = worker
 
     @property
-    def full(self) -> bool:
+    def is_full(self) -> bool:
         return self._worker.audit_full
 
-    def note(self, line: bytes) -> None:
-        self._worker.notify(MessageType.AUDIT, line)
+    def append(self, line: bytes) -> None:
+        self._worker.notify_main(MessageType.AUDIT, line)
 
     async def run(self) -> None:
         pass
@@ -272,7 +276,7 @@ class ForwardedAuditLog:
 class ForwardedLockServer(LockServer):
     """Sends lock requests to the main process's lock server. Its own table stays empty."""
 
-    def __init__(self, worker: Worker, topology: Topology) -> None:
+    def __init__(self, worker: S3Worker, topology: Topology) -> None:
         super().__init__(
             topology.me,
             topology.lock_servers,
@@ -283,20 +287,20 @@ class ForwardedLockServer(LockServer):
         )
         self._worker = worker
 
-    async def ask(self, message: Request) -> Reply:
-        return await self.answer(encode_message(message))
+    async def handle_request(self, message: Request) -> Reply:
+        return await self.handle_encoded(encode_message(message))
 
-    def answer(self, data: bytes) -> asyncio.Future[Reply]:
+    def handle_encoded(self, data: bytes) -> asyncio.Future[Reply]:
         found: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
-        pending = self._worker.request(MessageType.LOCK, data)
-        pending.add_done_callback(lambda done: _pass_on(done, found))
+        pending = self._worker.request_main(MessageType.LOCK, data)
+        pending.add_done_callback(lambda done: _resolve_lock_reply(done, found))
         return found
 
-    def notify_encoded(self, data: bytes) -> None:
-        self._worker.notify(MessageType.LOCK, data)
+    def handle_one_way(self, data: bytes) -> None:
+        self._worker.notify_main(MessageType.LOCK, data)
 
 
-def _pass_on(done: asyncio.Future[bytes], found: asyncio.Future[Reply]) -> None:
+def _resolve_lock_reply(done: asyncio.Future[bytes], found: asyncio.Future[Reply]) -> None:
     if found.done():
         return
     if (error := done.exception()) is not None:
@@ -309,39 +313,39 @@ def _pass_on(done: asyncio.Future[bytes], found: asyncio.Future[Reply]) -> None:
         found.set_result(reply)
 
 
-class WorkerEngine(Engine):
+class WorkerEngine(NodeEngine):
     """The engine of a worker, which leaves node-wide services to the main process."""
 
-    def __init__(self, worker: Worker, topology: Topology, keks: KeyEncryptionKeys) -> None:
+    def __init__(self, worker: S3Worker, topology: Topology, keks: KeyEncryptionKeys) -> None:
         self._worker = worker
         super().__init__(worker, topology, keks)
 
-    def _lock_server(self) -> LockServer:
+    def _build_lock_server(self) -> LockServer:
         return ForwardedLockServer(self._worker, self.topology)
 
     def _start_services(self) -> None:
         """Does nothing: the main process runs the rollback check and the lock server."""
 
-    def _copies(self) -> DriveCopies:
+    def _build_identity_copies(self) -> LocalDirectoryCopies:
         return _ReadOnlyIdentityCopies(self._worker.gate, self._worker.clock)
 
-    def _newest_identities(self) -> int:
-        return max(super()._newest_identities(), self._worker.announced_identities)
+    def _highest_identity_version(self) -> int:
+        return max(super()._highest_identity_version(), self._worker.announced_identities)
 
 
-class _ReadOnlyIdentityCopies(DriveCopies):
+class _ReadOnlyIdentityCopies(LocalDirectoryCopies):
     """Reads the drives' copies of the identities. Only the main process writes them."""
 
-    async def keep(self, version: int, data: bytes) -> None:
+    async def write(self, version: int, data: bytes) -> None:
         pass
 
 
-def _jobs(worker: Worker, engine: Engine) -> Iterable[Job]:
+def _build_worker_jobs(worker: S3Worker, engine: NodeEngine) -> Iterable[PeriodicJob]:
     async def evaluate_peers() -> None:
-        engine.cluster.latencies.evaluate(worker.metrics.quorum)
+        engine.cluster.latencies.update_slow_nodes(worker.metrics.quorum)
 
-    return (make_job("gauges", GAUGES_INTERVAL_S, evaluate_peers), *per_process_jobs(engine))
+    return (make_job("gauges", GAUGES_INTERVAL_S, evaluate_peers), *build_per_process_jobs(engine))
 
 
-def _every(_item: object) -> bool:
+def _match_all(_item: object) -> bool:
     return True

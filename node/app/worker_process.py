@@ -13,10 +13,10 @@ from typing import Any
 
 import uvloop
 
-from node.app.machine import Machine, system_machine
-from node.app.worker import Worker
+from node.app.machine import Machine, build_system_machine
+from node.app.worker import S3Worker
 from node.app.workers import messages
-from node.app.workers.channel import SocketChannel
+from node.app.workers.ipc_channel import SocketChannel
 from node.config.settings import Settings
 from node.errors import HoldfastError
 from node.http.server import HttpServer
@@ -29,7 +29,7 @@ from node.runtime.system_resources import freeze_gc, tune_malloc
 from node.s3.errors import bad_request_response
 
 
-def serve(settings: Settings, message: bytes, descriptors: list[int]) -> None:
+def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> None:
     """Runs in the forked process until it exits."""
     tune_malloc()
     sys.setswitchinterval(0.0005)  # as in node.app.process
@@ -38,20 +38,24 @@ def serve(settings: Settings, message: bytes, descriptors: list[int]) -> None:
     connection, drive_socket, listener = (socket.socket(fileno=each) for each in descriptors[:3])
     drives = [WorkerDriveClient(path) for path in settings.local_paths]
 
-    async def live() -> None:
-        machine = _machine(settings, start, drives, listener, descriptors[3])
-        worker = Worker(
-            settings, machine, start, partial(SocketChannel.over, connection), os.getpid()
+    async def serve_until_stopped() -> None:
+        machine = _build_worker_machine(settings, start, drives, listener, descriptors[3])
+        worker = S3Worker(
+            settings, machine, start, partial(SocketChannel.from_socket, connection), os.getpid()
         )
         drive_socket.setblocking(False)
         asyncio.get_running_loop().add_reader(
-            drive_socket.fileno(), _take_connection, drive_socket, drives
+            drive_socket.fileno(), _receive_drive_connection, drive_socket, drives
         )
         await worker.start()
         freeze_gc()
         ends: list[asyncio.Future[Any]] = [
             asyncio.ensure_future(each)
-            for each in (worker.wait_for_main_exit(), worker.until_failed(), worker.stopping.wait())
+            for each in (
+                worker.wait_for_main_exit(),
+                worker.wait_for_failure(),
+                worker.stopping.wait(),
+            )
         ]
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         if ends[0].done():
@@ -61,10 +65,10 @@ def serve(settings: Settings, message: bytes, descriptors: list[int]) -> None:
         async with asyncio.timeout(DRAIN_S + 1.0):
             await worker.stop()
 
-    async def to_the_end() -> None:
+    async def run_and_exit() -> None:
         status = 1
         try:
-            await live()
+            await serve_until_stopped()
             status = 0
         except (HoldfastError, TimeoutError) as error:
             get_logger("holdfast.worker").warning("worker exiting", reason=str(error))
@@ -72,18 +76,18 @@ def serve(settings: Settings, message: bytes, descriptors: list[int]) -> None:
             traceback.print_exc()
         exit_process(status, restart=False)  # does not wait for threads; see node.app.process
 
-    uvloop.run(to_the_end())
+    uvloop.run(run_and_exit())
 
 
-def _machine(
+def _build_worker_machine(
     settings: Settings,
-    start: messages.StartWorker,
+    start: messages.WorkerStartMessage,
     drives: list[WorkerDriveClient],
     listener: socket.socket,
     arena: int,
 ) -> Machine:
     """Uses the inherited sockets and memory. A worker never starts the heartbeat sender or the peer server."""
-    system = system_machine(settings.tls)
+    system = build_system_machine(settings.tls)
     for_clients = None if system.certificates is None else system.certificates.context
     return replace(
         system,
@@ -95,7 +99,7 @@ def _machine(
     )
 
 
-def _take_connection(drive_socket: socket.socket, drives: list[WorkerDriveClient]) -> None:
+def _receive_drive_connection(drive_socket: socket.socket, drives: list[WorkerDriveClient]) -> None:
     """Receives a connection to a drive process that has just started."""
     try:
         data, descriptors, _, _ = socket.recv_fds(drive_socket, 2, 1)

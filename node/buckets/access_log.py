@@ -70,67 +70,67 @@ class AccessLog:
         self._rng = rng
         self._observer = observer
         self._log = log
-        self._waiting: dict[_Destination, _LineBuffer] = {}
+        self._buffers: dict[_Destination, _LineBuffer] = {}
         self._size_bytes = 0
 
-    def note(self, info: BucketInfo, line: Callable[[BucketInfo], str]) -> None:
+    def record_request(self, info: BucketInfo, line: Callable[[BucketInfo], str]) -> None:
         """Buffers a line. `line` is called only if the bucket has logging enabled."""
         setting = info.settings.get(TARGET)
         if not setting:
             return
         data = line(info).encode() + b"\n"
         if self._size_bytes + len(data) > ACCESS_LOG_WAITING_BYTES:
-            self._observer.access_lines_dropped(1)
+            self._observer.count_dropped_log_lines(1)
             return
         target = _decoder.decode(setting)
-        day = self._time("%Y/%m/%d") if target.dates is PartitionDateSource.EVENT else ""
-        waiting = self._waiting.setdefault(
+        day = self._format_now("%Y/%m/%d") if target.dates is PartitionDateSource.EVENT else ""
+        buffer = self._buffers.setdefault(
             (info.owner, target, day), _LineBuffer(self._clock.monotonic())
         )
-        waiting.lines.append(data)
-        waiting.size_bytes += len(data)
+        buffer.lines.append(data)
+        buffer.size_bytes += len(data)
         self._size_bytes += len(data)
 
-    async def deliver(self, *, everything: bool = False) -> None:
+    async def flush(self, *, everything: bool = False) -> None:
         """Writes the buffers that are due. Those that cannot be written are kept."""
         now = self._clock.monotonic()
-        for place, waiting in list(self._waiting.items()):
-            old = now - waiting.since >= ACCESS_LOG_AGE_S
-            if everything or old or waiting.size_bytes >= ACCESS_LOG_OBJECT_BYTES:
-                await self._write(place, waiting)
+        for destination, buffer in list(self._buffers.items()):
+            old = now - buffer.since >= ACCESS_LOG_AGE_S
+            if everything or old or buffer.size_bytes >= ACCESS_LOG_OBJECT_BYTES:
+                await self._write_buffer(destination, buffer)
 
-    async def _write(self, place: _Destination, waiting: _LineBuffer) -> None:
-        owner, target, day = place
-        lines = tuple(waiting.lines)  # more may arrive during the write
+    async def _write_buffer(self, destination: _Destination, buffer: _LineBuffer) -> None:
+        owner, target, day = destination
+        lines = tuple(buffer.lines)  # more may arrive during the write
         try:
             await self._put(
                 owner,
                 target.bucket,
-                target.prefix + self._name(target, day),
+                target.prefix + self._new_object_name(target, day),
                 b"".join(lines),
                 self._clock.monotonic() + ACCESS_LOG_WRITE_S,
             )
         except NoSuchBucket:
-            self._observer.access_lines_dropped(len(lines))
+            self._observer.count_dropped_log_lines(len(lines))
         except HoldfastError as error:
             self._log.warning("access log delivery failed", bucket=target.bucket, error=str(error))
             return
-        del waiting.lines[: len(lines)]
+        del buffer.lines[: len(lines)]
         size_bytes = sum(map(len, lines))
-        waiting.size_bytes -= size_bytes
+        buffer.size_bytes -= size_bytes
         self._size_bytes -= size_bytes
-        waiting.since = self._clock.monotonic()
-        if not waiting.lines:
-            del self._waiting[place]
+        buffer.since = self._clock.monotonic()
+        if not buffer.lines:
+            del self._buffers[destination]
 
-    def _name(self, target: LogDestination, day: str) -> str:
+    def _new_object_name(self, target: LogDestination, day: str) -> str:
         """Returns an object name in the AWS format: a timestamp and a unique suffix."""
-        moment = self._time("%Y-%m-%d-%H-%M-%S")
+        moment = self._format_now("%Y-%m-%d-%H-%M-%S")
         if target.dates is PartitionDateSource.EVENT:
             moment = f"{day}/{day.replace('/', '-')}-00-00-00"
         elif target.dates is PartitionDateSource.DELIVERY:
-            moment = self._time("%Y/%m/%d/") + moment
+            moment = self._format_now("%Y/%m/%d/") + moment
         return f"{moment}-{self._rng.bytes(8).hex().upper()}"
 
-    def _time(self, form: str) -> str:
+    def _format_now(self, form: str) -> str:
         return time.strftime(form, time.gmtime(self._clock.now()))

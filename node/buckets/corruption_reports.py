@@ -12,7 +12,7 @@ from node.protocol.record import Record, split_catalog_key
 from node.quorum.erasure_sets import SYSTEM_BUCKET
 
 
-def log_corrupt(name: bytes, record: Record, error: DataCorrupt) -> None:
+def log_corrupt_object(name: bytes, record: Record, error: DataCorrupt) -> None:
     """Logs which version has to be restored. `name` is its catalog key."""
     bucket, key = split_catalog_key(name)
     if bucket == SYSTEM_BUCKET and key.startswith(VERSION_PREFIX):  # a noncurrent version

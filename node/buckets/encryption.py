@@ -35,8 +35,8 @@ from node.model.encryption import (
     SEALS,
     VAULT_PREFIX,
     WRAPPED,
-    Encryption,
-    Method,
+    EncryptionSettings,
+    SseMethod,
 )
 from node.model.objects import Body, BodyResult, MemoryCredit, ObjectReader
 from node.protocol.record import Record
@@ -56,11 +56,11 @@ class KeyRing(Protocol):
 
     async def unwrap(self, key_id: str, wrapped: bytes, context: str) -> bytes: ...
 
-    async def renew(self, key_id: str, wrapped: bytes, context: str) -> bytes:
+    async def rewrap(self, key_id: str, wrapped: bytes, context: str) -> bytes:
         """Returns the same key, wrapped in a way that any node can unwrap now. `wrap` alone may rely on a cache."""
         ...
 
-    async def verify(self, key_id: str, wrapped: bytes) -> None:
+    async def check_can_unwrap(self, key_id: str, wrapped: bytes) -> None:
         """Raises the error that `unwrap` would raise on a node that has cached nothing."""
         ...
 
@@ -75,49 +75,49 @@ class EncryptingBody:
         self.size = body.size
         self.checksum = body.checksum
 
-    def want(self, algorithm: str) -> None:
-        self._body.want(algorithm)
+    def add_checksum(self, algorithm: str) -> None:
+        self._body.add_checksum(algorithm)
 
     async def readinto(self, view: memoryview) -> int:
         return await self._body.readinto(view)
 
-    def digest(self, view: memoryview) -> None:
-        self._body.digest(view)
+    def update_digests(self, view: memoryview) -> None:
+        self._body.update_digests(view)
         view[:] = self._encryptor.update(view)  # the library cannot encrypt in place
 
     async def finish(self) -> BodyResult:
         return await self._body.finish()
 
-    def seal(self) -> str:
+    def finish_encryption(self) -> str:
         """Returns the nonce and tag as stored in the record. Call it after the last chunk."""
         self._encryptor.finalize()
-        return _text(self._nonce + self._encryptor.tag) if self.size else ""
+        return _to_base64(self._nonce + self._encryptor.tag) if self.size else ""
 
 
 @dataclass(frozen=True, slots=True)
-class ObjectKey:
+class ObjectEncryptionKey:
     """An object's data encryption key, and the system metadata that stores it in wrapped form."""
 
     key: bytes = field(repr=False)
     system: dict[str, str]
 
 
-class Encrypter:
+class DataKeyManager:
     """Creates and unwraps the data encryption keys of objects."""
 
     def __init__(self, ring: KeyRing, rng: Rng) -> None:
         self._ring = ring
         self._rng = rng
 
-    def sealing(self, body: Body, key: ObjectKey) -> EncryptingBody:
+    def encrypt_body(self, body: Body, key: ObjectEncryptionKey) -> EncryptingBody:
         return EncryptingBody(body, key.key, self._rng.bytes(NONCE_BYTES))
 
-    async def new_key(
-        self, info: BucketInfo, wanted: Encryption | None, *, provisional: bool = False
-    ) -> ObjectKey | None:
+    async def create_data_key(
+        self, info: BucketInfo, wanted: EncryptionSettings | None, *, provisional: bool = False
+    ) -> ObjectEncryptionKey | None:
         """Returns a data key for the requested encryption or the bucket's default, or None if there is neither.
 
-        To store a body before the commit, ask for a `provisional` key and call `with_current_master_key` afterwards.
+        To store a body before the commit, ask for a `provisional` key and call `rewrap_data_key` afterwards.
         """
         wanted = wanted or default_encryption(info)
         if wanted is None:
@@ -125,52 +125,58 @@ class Encrypter:
         key = self._rng.bytes(KEY_BYTES)
         if wanted.customer_key:
             wrapped = wrap_key(wanted.customer_key, key, self._rng.bytes(NONCE_BYTES))
-            return ObjectKey(
+            return ObjectEncryptionKey(
                 key,
                 {
-                    METHOD: Method.CUSTOMER,
-                    WRAPPED: _text(wrapped),
+                    METHOD: SseMethod.CUSTOMER,
+                    WRAPPED: _to_base64(wrapped),
                     KEY_MD5: customer_key_md5(wanted.customer_key),
                 },
             )
         key_id, wrapped = await self._ring.wrap(wanted.key_id, key, wanted.context)
-        system = {METHOD: wanted.method, WRAPPED: _text(wrapped), KEY_ID: key_id}
+        system = {METHOD: wanted.method, WRAPPED: _to_base64(wrapped), KEY_ID: key_id}
         if wanted.context:
             system[CONTEXT] = wanted.context
-        return ObjectKey(key, system if provisional else await self.with_current_master_key(system))
+        return ObjectEncryptionKey(
+            key, system if provisional else await self.rewrap_data_key(system)
+        )
 
-    async def with_current_master_key(self, system: Mapping[str, str]) -> dict[str, str]:
+    async def rewrap_data_key(self, system: Mapping[str, str]) -> dict[str, str]:
         """Returns a record's annotations for an immediate commit: its master key may have changed meanwhile."""
         if KEY_ID not in system:
             return dict(system)
         wrapped = base64.b64decode(system[WRAPPED])
-        wrapped = await self._ring.renew(system[KEY_ID], wrapped, system.get(CONTEXT, ""))
-        return {**system, WRAPPED: _text(wrapped)}
+        wrapped = await self._ring.rewrap(system[KEY_ID], wrapped, system.get(CONTEXT, ""))
+        return {**system, WRAPPED: _to_base64(wrapped)}
 
-    async def verify(self, upload: Record) -> None:
+    async def check_master_key(self, upload: Record) -> None:
         """Raises if the upload's master key was withdrawn, so that the upload could not be completed."""
         if KEY_ID in upload.system:
-            await self._ring.verify(upload.system[KEY_ID], base64.b64decode(upload.system[WRAPPED]))
+            await self._ring.check_can_unwrap(
+                upload.system[KEY_ID], base64.b64decode(upload.system[WRAPPED])
+            )
 
-    async def key_of(self, record: Record, customer_key: bytes) -> ObjectKey | None:
+    async def unwrap_data_key(
+        self, record: Record, customer_key: bytes
+    ) -> ObjectEncryptionKey | None:
         """Returns an object's data key. Raises InvalidRequest or AccessDenied if the customer key does not match."""
         check_customer_key(record, customer_key)
-        system = key_metadata(record)
+        system = get_data_key_metadata(record)
         if not system:
             return None
         wrapped = base64.b64decode(system[WRAPPED])
-        if system[METHOD] != Method.CUSTOMER:
+        if system[METHOD] != SseMethod.CUSTOMER:
             key = await self._ring.unwrap(system[KEY_ID], wrapped, system.get(CONTEXT, ""))
-            return ObjectKey(key, system)
+            return ObjectEncryptionKey(key, system)
         try:
-            return ObjectKey(unwrap_key(customer_key, wrapped), system)
+            return ObjectEncryptionKey(unwrap_key(customer_key, wrapped), system)
         except (SealBroken, WrongSecret) as error:
             raise DataCorrupt("The stored encryption key of the object is corrupt.") from error
 
 
 def check_customer_key(record: Record, customer_key: bytes, *, writes: bool = False) -> None:
     """Requires a matching customer key if, and only if, the object uses SSE-C. `writes`: for a part upload."""
-    if record.system.get(METHOD) != Method.CUSTOMER:
+    if record.system.get(METHOD) != SseMethod.CUSTOMER:
         if customer_key:
             raise CodedError(
                 "InvalidRequest", "The encryption parameters are not applicable to this object."
@@ -192,13 +198,13 @@ def check_customer_key(record: Record, customer_key: bytes, *, writes: bool = Fa
 _KEPT = (METHOD, WRAPPED, KEY_ID, CONTEXT, KEY_MD5)
 
 
-def default_encryption(info: BucketInfo) -> Encryption | None:
+def default_encryption(info: BucketInfo) -> EncryptionSettings | None:
     """Returns the bucket's default encryption. The setting is a method and an optional key id."""
     method, _, key_id = info.settings.get(DEFAULT_ENCRYPTION, "").partition(" ")
-    return Encryption(method=method, key_id=key_id) if method else None
+    return EncryptionSettings(method=method, key_id=key_id) if method else None
 
 
-def defaults_to_vault(settings: Mapping[str, str]) -> bool:
+def uses_vault_by_default(settings: Mapping[str, str]) -> bool:
     return settings.get(DEFAULT_ENCRYPTION, "").partition(" ")[2].startswith(VAULT_PREFIX)
 
 
@@ -215,52 +221,52 @@ def customer_key_md5(key: bytes) -> str:
     return base64.b64encode(hashlib.md5(key, usedforsecurity=False).digest()).decode()
 
 
-def key_metadata(record: Record) -> dict[str, str]:
+def get_data_key_metadata(record: Record) -> dict[str, str]:
     """Returns the annotations of a record that describe its encryption key."""
     return {name: record.system[name] for name in _KEPT if name in record.system}
 
 
-def multipart_annotations(upload: Record, parts: Iterable[Record]) -> dict[str, str]:
+def merge_part_encryption(upload: Record, parts: Iterable[Record]) -> dict[str, str]:
     """Returns the encryption annotations of a completed multipart upload. `parts` must be in order."""
     if METHOD not in upload.system:
         return {}
     seals = b"".join(base64.b64decode(part.system.get(SEALS, "")) for part in parts)
-    return {**key_metadata(upload), SEALS: _text(seals)}
+    return {**get_data_key_metadata(upload), SEALS: _to_base64(seals)}
 
 
 class DecryptingReader:
     """Wraps an `ObjectReader` of ciphertext and yields the plaintext."""
 
-    def __init__(self, sealed: ObjectReader, key: ObjectKey) -> None:
+    def __init__(self, sealed: ObjectReader, key: ObjectEncryptionKey) -> None:
         self.record = sealed.record
         self.start = sealed.start
         self.end = sealed.end
-        self._sealed = sealed
+        self._ciphertext = sealed
         self._key = key.key
         seals = base64.b64decode(self.record.system.get(SEALS, ""))
         self._seals = [seals[at : at + _SEAL_BYTES] for at in range(0, len(seals), _SEAL_BYTES)]
 
     @property
     def min_memory_bytes(self) -> int:
-        return 2 * self._sealed.min_memory_bytes
+        return 2 * self._ciphertext.min_memory_bytes
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         """Yields plaintext. A part that is read completely is authenticated before its last chunk."""
-        parts = iter(self._parts())
-        opener, left = next(parts, (None, 0))
-        async for chunk in self._sealed.chunks(credit):
+        parts = iter(self._part_decryptors())
+        decryptor, left = next(parts, (None, 0))
+        async for chunk in self._ciphertext.chunks(credit):
             view = memoryview(chunk)
             while view:
-                if opener is None:
+                if decryptor is None:
                     raise DataCorrupt("The data of the object is longer than its parts.")
                 piece, view = view[:left], view[left:]
                 left -= len(piece)
-                opened = opener.open(piece, last=not left)
+                plaintext = decryptor.decrypt(piece, last=not left)
                 if not left:
-                    opener, left = next(parts, (None, 0))
-                yield opened
+                    decryptor, left = next(parts, (None, 0))
+                yield plaintext
 
-    def _parts(self) -> Iterable[tuple[_PartDecryptor, int]]:
+    def _part_decryptors(self) -> Iterable[tuple[_PartDecryptor, int]]:
         """Yields (decryptor, bytes to read) for each part in the range."""
         begin = 0
         sealed = (part for part in self.record.parts if part.size)
@@ -272,7 +278,7 @@ class DecryptingReader:
             begin += part.size
 
     async def close(self) -> None:
-        await self._sealed.close()
+        await self._ciphertext.close()
 
 
 class _PartDecryptor:
@@ -286,10 +292,10 @@ class _PartDecryptor:
             self._ctr = Cipher(algorithms.AES(key), modes.CTR(nonce + counter)).decryptor()
             self._ctr.update(bytes(first % _BLOCK))
 
-    def open(self, piece: memoryview, *, last: bool) -> bytes:
+    def decrypt(self, piece: memoryview, *, last: bool) -> bytes:
         if self._gcm is None:
             return self._ctr.update(piece)
-        opened = self._gcm.update(piece)
+        plaintext = self._gcm.update(piece)
         if last:
             try:
                 self._gcm.finalize_with_tag(self._tag)
@@ -297,8 +303,8 @@ class _PartDecryptor:
                 raise DataCorrupt(
                     "The data of the object was altered after it was encrypted."
                 ) from error
-        return opened
+        return plaintext
 
 
-def _text(data: bytes) -> str:
+def _to_base64(data: bytes) -> str:
     return base64.b64encode(data).decode()

@@ -13,32 +13,32 @@ from collections.abc import Sequence
 
 import msgspec
 
-from node.buckets.system_documents import DocumentConflict, Documents
+from node.buckets.system_documents import DocumentConflict, DocumentStore
 from node.errors import DeadlineExceeded, HoldfastError, Shed, Unavailable
 from node.limits import EVENTS_DOCUMENT_BYTES, EVENTS_DOCUMENTS, EVENTS_TRIES, EVENTS_WRITE_S
-from node.model.notifications import Event
+from node.model.notifications import NotificationEvent
 from node.quorum.erasure_sets import Cluster
 from node.runtime.interfaces import Rng
 
 EVENTS = "events/"  # for webhooks
 REPLICATION = "replication/events/"
 _encoder = msgspec.msgpack.Encoder()
-_decoder = msgspec.msgpack.Decoder(tuple[Event, ...])
+_decoder = msgspec.msgpack.Decoder(tuple[NotificationEvent, ...])
 
 
-def encode(events: Sequence[Event]) -> bytes:
+def encode_events(events: Sequence[NotificationEvent]) -> bytes:
     return _encoder.encode(events)
 
 
-def decode(data: bytes) -> tuple[Event, ...]:
+def decode_events(data: bytes) -> tuple[NotificationEvent, ...]:
     return _decoder.decode(data)
 
 
-class Outbox:
+class EventOutbox:
     """A persistent queue of events on this node, for either notifications or replication."""
 
     def __init__(
-        self, cluster: Cluster, documents: Documents, rng: Rng, prefix: str = EVENTS
+        self, cluster: Cluster, documents: DocumentStore, rng: Rng, prefix: str = EVENTS
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -46,12 +46,12 @@ class Outbox:
         self._prefix = prefix
         self._count = max(EVENTS_DOCUMENTS // len(cluster.nodes), EVENTS_TRIES)
         self._number = int.from_bytes(rng.bytes(4), "big") % self._count
-        self._held: tuple[Event, ...] = ()  # events in the open document
+        self._held: tuple[NotificationEvent, ...] = ()  # events in the open document
         self._version = 0  # of the open document; 0: none is open
-        self._waiting: list[tuple[tuple[Event, ...], asyncio.Future[None]]] = []
+        self._waiting: list[tuple[tuple[NotificationEvent, ...], asyncio.Future[None]]] = []
         self._writing = False
 
-    async def add(self, events: tuple[Event, ...]) -> None:
+    async def add(self, events: tuple[NotificationEvent, ...]) -> None:
         """Stores events durably. Raises Unavailable or Shed."""
         if not events:
             return
@@ -59,71 +59,73 @@ class Outbox:
         self._waiting.append((events, done))
         if not self._writing:
             self._writing = True
-            self._cluster.spawn(self._drain())
+            self._cluster.spawn_task(self._flush_pending())
         try:
             async with asyncio.timeout(2 * EVENTS_WRITE_S):  # the current write, then its own
                 await done
         except TimeoutError:
             raise DeadlineExceeded("timed out storing the event for this write") from None
 
-    async def _drain(self) -> None:
-        together: list[asyncio.Future[None]] = []
+    async def _flush_pending(self) -> None:
+        waiters: list[asyncio.Future[None]] = []
         try:
             while self._waiting:
-                events, together = self._next()
+                events, waiters = self._pop_batch()
                 try:
-                    await self._write(events)
+                    await self._store_batch(events)
                 except HoldfastError as error:
-                    _complete(together, error)
+                    _resolve_futures(waiters, error)
                 else:
-                    _complete(together, None)
+                    _resolve_futures(waiters, None)
         finally:
             self._writing = False
-            _complete(together, Unavailable("the event for this write could not be stored"))
+            _resolve_futures(waiters, Unavailable("the event for this write could not be stored"))
 
-    def _next(self) -> tuple[tuple[Event, ...], list[asyncio.Future[None]]]:
+    def _pop_batch(self) -> tuple[tuple[NotificationEvent, ...], list[asyncio.Future[None]]]:
         """Takes as many waiting events as fit in one document, and at least those of one request."""
-        events: tuple[Event, ...] = ()
-        together: list[asyncio.Future[None]] = []
+        events: tuple[NotificationEvent, ...] = ()
+        waiters: list[asyncio.Future[None]] = []
         while self._waiting:
             more, done = self._waiting[0]
-            if together and len(encode(events + more)) > EVENTS_DOCUMENT_BYTES:
+            if waiters and len(encode_events(events + more)) > EVENTS_DOCUMENT_BYTES:
                 break
             del self._waiting[0]
             if not done.done():  # otherwise its request gave up
                 events += more
-                together.append(done)
-        return events, together
+                waiters.append(done)
+        return events, waiters
 
-    async def _write(self, events: tuple[Event, ...]) -> None:
+    async def _store_batch(self, events: tuple[NotificationEvent, ...]) -> None:
         if not events:
             return
         deadline = self._clock.monotonic() + EVENTS_WRITE_S
-        if self._version and len(encode(self._held + events)) <= EVENTS_DOCUMENT_BYTES:
+        if self._version and len(encode_events(self._held + events)) <= EVENTS_DOCUMENT_BYTES:
             try:
-                await self._put(self._held + events, self._version, deadline)
+                await self._write_document(self._held + events, self._version, deadline)
                 return
             except DocumentConflict:
                 pass  # it was delivered meanwhile
         for _ in range(EVENTS_TRIES):
             self._number = (self._number + 1) % self._count
             try:
-                await self._put(events, 0, deadline)
+                await self._write_document(events, 0, deadline)
                 return
             except DocumentConflict:
                 continue  # not yet delivered
         raise Shed("too many events are waiting for delivery")
 
-    async def _put(self, events: tuple[Event, ...], expected: int, deadline: float) -> None:
+    async def _write_document(
+        self, events: tuple[NotificationEvent, ...], expected: int, deadline: float
+    ) -> None:
         self._version = 0  # the contents are unknown until the write succeeds
         name = f"{self._prefix}{self._cluster.me}/{self._number:04}"
         written = await self._documents.write(
-            name, encode(events), expected=expected, deadline=deadline
+            name, encode_events(events), expected=expected, deadline=deadline
         )
         self._held, self._version = events, written.version
 
 
-def _complete(waiting: list[asyncio.Future[None]], error: HoldfastError | None) -> None:
+def _resolve_futures(waiting: list[asyncio.Future[None]], error: HoldfastError | None) -> None:
     for done in waiting:
         if done.done():
             continue

@@ -13,15 +13,15 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mappi
 from dataclasses import dataclass
 from typing import AnyStr
 
-from node.buckets.quorum_listing import QuorumPageFetch
+from node.buckets.quorum_listing import QuorumPageFetcher
 from node.errors import QuorumLost
 from node.limits import MAX_LIST_KEYS
-from node.model.listings import ListedObject, Listing
+from node.model.listings import ListedObject, ObjectListing
 from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol.record import Kind
+from node.protocol.record import RecordKind
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
-from node.quorum.lookup import Lookup
+from node.quorum.lookup import QuorumLookup
 
 _GROUP = 0  # entry kind of a common prefix (a "group")
 _FEW = 100  # smaller pages are requested from all drives, saving a round
@@ -40,7 +40,7 @@ class _PageEnd:
     group: bool
 
     @property
-    def position(self) -> tuple[bytes, int]:
+    def sort_position(self) -> tuple[bytes, int]:
         """The sort position. A common prefix sorts after all of its keys, where its scan resumes."""
         return (_prefix_upper_bound(self.key), 0) if self.group else (self.key, 1)
 
@@ -48,9 +48,9 @@ class _PageEnd:
         """Returns whether the page covers a name. A common prefix counts from its start: any key may prove it."""
         if group:
             return key <= self.key
-        return (key, 1) <= self.position
+        return (key, 1) <= self.sort_position
 
-    def cursor(self, prefix: bytes, delimiter: bytes) -> bytes:
+    def resume_cursor(self, prefix: bytes, delimiter: bytes) -> bytes:
         """Returns where the scan resumes. A key that equals its common prefix must not skip the whole prefix."""
         if not self.group and common_prefix(self.key, prefix, delimiter) == self.key:
             return self.key + b"\0"  # sorts before the next key: keys contain no NUL
@@ -59,21 +59,21 @@ class _PageEnd:
 
 @dataclass(slots=True)
 class _SetListing:
-    """The merged listing entries of one erasure set, complete up to `reach` (None: to the end)."""
+    """The merged listing entries of one erasure set, complete up to `page_end` (None: to the end)."""
 
     newest: dict[_Name, drive_ops.ListingEntry]
-    reach: _PageEnd | None
+    page_end: _PageEnd | None
     proven: set[bytes]  # common prefixes that all responses show as non-empty
 
 
-class Lister:
+class KeyLister:
     """Lists the keys of a bucket across all erasure sets, one page at a time."""
 
-    def __init__(self, cluster: Cluster, lookup: Lookup) -> None:
+    def __init__(self, cluster: Cluster, lookup: QuorumLookup) -> None:
         self._cluster = cluster
         self._lookup = lookup
 
-    async def page(
+    async def list_page(
         self,
         bucket: str,
         *,
@@ -82,16 +82,16 @@ class Lister:
         after: str = "",
         limit: int = 1000,
         deadline: float,
-    ) -> Listing:
+    ) -> ObjectListing:
         """Returns up to `limit` keys and common prefixes after `after`, in UTF-8 byte order."""
         if limit <= 0:
-            return Listing(objects=(), common_prefixes=(), next_after=None)
+            return ObjectListing(objects=(), common_prefixes=(), next_after=None)
         objects: list[ListedObject] = []
         prefixes: list[str] = []
         last = ""
         cursor = after.encode()
         while True:
-            entries, end = await self.entries(
+            entries, end = await self.list_entries(
                 bucket,
                 prefix=prefix.encode(),
                 delimiter=delimiter.encode(),
@@ -104,21 +104,21 @@ class Lister:
                 if entry.kind == _GROUP and (name in prefixes[-1:] or name == after):
                     continue  # a drive repeated it after a cursor inside the prefix
                 if len(objects) + len(prefixes) == limit:
-                    return Listing(
+                    return ObjectListing(
                         objects=tuple(objects), common_prefixes=tuple(prefixes), next_after=last
                     )
                 last = name
                 if entry.kind == _GROUP:
                     prefixes.append(name)
                 else:
-                    objects.append(_shown(name, entry))
+                    objects.append(_to_listed_object(name, entry))
             if end is None:
-                return Listing(
+                return ObjectListing(
                     objects=tuple(objects), common_prefixes=tuple(prefixes), next_after=None
                 )
             cursor = end
 
-    async def entries(
+    async def list_entries(
         self,
         bucket: str,
         *,
@@ -139,17 +139,17 @@ class Lister:
             bucket, prefix, after, delimiter, min(limit, _SCAN_KEYS), with_records
         )
         scanned = await asyncio.gather(
-            *(self._scan(view, scan, only, deadline) for view in self._cluster.views)
+            *(self._scan_set(view, scan, only, deadline) for view in self._cluster.views)
         )
-        reach = _nearest(s.reach for s in scanned if s.reach is not None)
+        page_end = _earliest_page_end(s.page_end for s in scanned if s.page_end is not None)
         found: dict[_Name, tuple[SetView, drive_ops.ListingEntry]] = {}
         proven: set[bytes] = set()
         for view, one in zip(self._cluster.views, scanned, strict=True):
-            if not self._cluster.moving:  # else a key may be deleted in its new set
+            if not self._cluster.is_rebalancing:  # else a key may be deleted in its new set
                 proven |= one.proven
-            all_in_reach = one.reach is reach
+            all_in_reach = one.page_end is page_end
             for name, entry in one.newest.items():
-                if all_in_reach or reach is None or reach.covers(*name):
+                if all_in_reach or page_end is None or page_end.covers(*name):
                     known = found.get(name)
                     if known is None or entry.epoch > known[1].epoch:
                         found[name] = (view, entry)
@@ -158,15 +158,21 @@ class Lister:
             key, (view, entry) = name[0], found[name]
             if entry.kind == _GROUP:
                 # One drive's entry is not enough: it may have missed the deletes.
-                if key in proven or await self._alive_below(bucket, key, None, deadline):
+                if key in proven or await self._has_key_under(bucket, key, None, deadline):
                     live.append(entry)
                 continue
             resolved = (
-                entry if entry.decided else await self.resolved(view, bucket, entry, deadline)
+                entry
+                if entry.decided
+                else await self._resolve_in_doubt(view, bucket, entry, deadline)
             )
-            if resolved.kind == Kind.OBJECT or (markers and resolved.kind == Kind.MARKER):
-                live.append(_rolled_up(resolved, prefix, delimiter) if delimiter else resolved)
-        return live, None if reach is None else reach.cursor(prefix, delimiter)
+            if resolved.kind == RecordKind.OBJECT or (
+                markers and resolved.kind == RecordKind.MARKER
+            ):
+                live.append(
+                    _roll_up_to_prefix(resolved, prefix, delimiter) if delimiter else resolved
+                )
+        return live, None if page_end is None else page_end.resume_cursor(prefix, delimiter)
 
     async def scan_system_bucket(
         self,
@@ -180,7 +186,7 @@ class Lister:
         """Yields every live entry under the prefix. `limit` and `deadline()` apply to each page."""
         cursor: bytes | None = b""
         while cursor is not None:
-            entries, cursor = await self.entries(
+            entries, cursor = await self.list_entries(
                 SYSTEM_BUCKET,
                 prefix=prefix.encode(),
                 after=cursor,
@@ -192,16 +198,16 @@ class Lister:
             for entry in entries:
                 yield entry
 
-    async def resolved(
+    async def _resolve_in_doubt(
         self, view: SetView, bucket: str, entry: drive_ops.ListingEntry, deadline: float
     ) -> drive_ops.ListingEntry:
         """Returns the entry of the current version of a key whose newest write is in doubt."""
         key = bucket.encode() + b"\0" + entry.key
         former = view.previous_placement(bucket, entry.key.decode())
-        found = await self._lookup.locate(view, key, former, deadline=deadline)
+        found = await self._lookup.find_in_either_set(view, key, former, deadline=deadline)
         record = found.record
         if record is None:
-            return drive_ops.ListingEntry(entry.key, Kind.TOMBSTONE)
+            return drive_ops.ListingEntry(entry.key, RecordKind.TOMBSTONE)
         return drive_ops.ListingEntry(
             entry.key,
             record.kind,
@@ -216,7 +222,7 @@ class Lister:
             records.storage_class_of(record),
         )
 
-    async def _alive_below(
+    async def _has_key_under(
         self,
         bucket: str,
         prefix: bytes,
@@ -227,7 +233,7 @@ class Lister:
     ) -> bool:
         cursor = b""
         while True:
-            live, end = await self.entries(
+            live, end = await self.list_entries(
                 bucket,
                 prefix=prefix,
                 after=cursor,
@@ -242,63 +248,63 @@ class Lister:
                 return False
             cursor = end
 
-    async def any_key(
+    async def has_keys(
         self, bucket: str, *, markers: bool = False, only: Slots | None = None, deadline: float
     ) -> bool:
         """Returns whether the bucket has a key. With `markers`, a current delete marker counts too."""
-        return await self._alive_below(bucket, b"", only, deadline, markers=markers)
+        return await self._has_key_under(bucket, b"", only, deadline, markers=markers)
 
-    async def _scan(
+    async def _scan_set(
         self, view: SetView, scan: drive_ops.Scan, only: Slots | None, deadline: float
     ) -> _SetListing:
         drives = frozenset(range(view.n) if only is None else only[view.index])
-        scanned = QuorumPageFetch(self._cluster, view, scan, drives, deadline)
+        scanned = QuorumPageFetcher(self._cluster, view, scan, drives, deadline)
         if scan.limit > _FEW:
-            await scanned.first_page()
-        await scanned.others()
+            await scanned.fetch_reference_page()
+        await scanned.fetch_until_quorum()
         if len(scanned.pages) < view.read_quorum:
             raise QuorumLost(
                 f"no read quorum for the listing: {len(scanned.pages)} of {view.n} drives "
                 f"responded, {view.read_quorum} needed"
             )
-        return _merge(scanned.different())
+        return _merge_pages(scanned.distinct_pages())
 
 
-def _merge(pages: list[drive_ops.Page]) -> _SetListing:
+def _merge_pages(pages: list[drive_ops.ListingPage]) -> _SetListing:
     """Returns each key's newest entry, up to the point that every truncated page covers.
 
     `pages` has the distinct pages of R drives. A common prefix is proven non-empty if every page reports the same
     write as its first live object: an epoch identifies one write of one key, and it is current if R drives hold it
     as newest.
     """
-    reach = _nearest(
+    page_end = _earliest_page_end(
         _PageEnd(p.entries[-1].key, p.entries[-1].kind == _GROUP)
         for p in pages
         if p.more and p.entries
     )
     newest: dict[_Name, drive_ops.ListingEntry] = {}
-    witnesses: dict[bytes, list[bytes]] = {}
+    prefix_epochs: dict[bytes, list[bytes]] = {}
     alike = len(pages) == 1
     for page in pages:
         for entry in page.entries:
             name = (entry.key, entry.kind == _GROUP)
-            if not alike and reach is not None and not reach.covers(*name):
+            if not alike and page_end is not None and not page_end.covers(*name):
                 continue
             if entry.kind == _GROUP:
-                witnesses.setdefault(entry.key, []).append(entry.epoch)
+                prefix_epochs.setdefault(entry.key, []).append(entry.epoch)
             known = newest.get(name)
             if known is None or (entry.epoch, entry.decided) > (known.epoch, known.decided):
                 newest[name] = entry
     proven = {
         key
-        for key, epochs in witnesses.items()
+        for key, epochs in prefix_epochs.items()
         if epochs[0] and len(epochs) == len(pages) and len(set(epochs)) == 1
     }
-    return _SetListing(newest, reach, proven)
+    return _SetListing(newest, page_end, proven)
 
 
-def _nearest(reaches: Iterable[_PageEnd]) -> _PageEnd | None:
-    return min(reaches, key=lambda reach: reach.position, default=None)
+def _earliest_page_end(page_ends: Iterable[_PageEnd]) -> _PageEnd | None:
+    return min(page_ends, key=lambda page_end: page_end.sort_position, default=None)
 
 
 def _prefix_upper_bound(group: bytes) -> bytes:
@@ -312,7 +318,7 @@ def common_prefix(key: AnyStr, prefix: AnyStr, delimiter: AnyStr) -> AnyStr | No
     return key[: cut + len(delimiter)] if cut >= 0 else None
 
 
-def _rolled_up(
+def _roll_up_to_prefix(
     entry: drive_ops.ListingEntry, prefix: bytes, delimiter: bytes
 ) -> drive_ops.ListingEntry:
     """Replaces a live key by its common prefix, if it has one. Drives may have listed it individually."""
@@ -320,7 +326,7 @@ def _rolled_up(
     return entry if group is None else drive_ops.ListingEntry(group, _GROUP)
 
 
-def _shown(name: str, entry: drive_ops.ListingEntry) -> ListedObject:
+def _to_listed_object(name: str, entry: drive_ops.ListingEntry) -> ListedObject:
     return ListedObject(
         key=name,
         size=entry.size,

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import msgspec
 
 from node.protocol import drive_ops
-from node.quorum.erasure_sets import Cluster, SetMember, SetView, replies
+from node.quorum.erasure_sets import Cluster, SetMember, SetView, unpack_replies
 from node.quorum.fan_out import FanOut
 from node.quorum.latency_tracker import RequestKind
 
@@ -17,7 +17,7 @@ _FEW_IN_DOUBT = 16
 _TIMES_AGAIN = 3  # retries of drives that lagged behind the others of their node
 
 
-class QuorumPageFetch:
+class QuorumPageFetcher:
     """Collects the same listing page from a read quorum (R) of the drives of one erasure set.
 
     The drives differ only by writes in flight, so one sends its page and the others send theirs only if it differs.
@@ -31,39 +31,39 @@ class QuorumPageFetch:
         drives: frozenset[int],
         deadline: float,
     ) -> None:
-        self.pages: dict[int, drive_ops.Page] = {}
+        self.pages: dict[int, drive_ops.ListingPage] = {}
         self._cluster = cluster
         self._view = view
         self._scan = scan
         self._drives = drives  # slots that may respond
         self._deadline = deadline
-        self._first: drive_ops.Page | None = None
-        self._queue = cluster.reachable(view)
-        self._asked: dict[str, tuple[int, ...]] = {}
+        self._first: drive_ops.ListingPage | None = None
+        self._queue = cluster.preferred_members(view)
+        self._queried: dict[str, tuple[int, ...]] = {}
         self._fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
 
-    async def first_page(self) -> None:
+    async def fetch_reference_page(self) -> None:
         """Fetches the reference page from a nearby drive. If it is slow, the others send full pages."""
         if not self._queue:
             return
         member = self._queue[0]
-        able = self._drives & self._cluster.online(self._view) - self._cluster.rebuilding_slots(
+        able = self._drives & self._cluster.online_slots(
             self._view
-        )
+        ) - self._cluster.rebuilding_slots(self._view)
         slots = [slot for slot in member.slots if slot in able][:1]
         if not slots:
             return
         one: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
-        one.add(member.node, self._sent(member, slots))
-        timeout_s = self._late_s((member.node,))
-        await one.until(lambda: False, min(timeout_s, self._left_s()))
-        for answer in one.results.values():
-            page = drive_ops.decode_reply(replies(answer)[0])
-            if isinstance(page, drive_ops.Page):
+        one.add(member.node, self._send_scan(member, slots))
+        timeout_s = self._hedge_timeout_s((member.node,))
+        await one.wait_until(lambda: False, min(timeout_s, self._remaining_s()))
+        for response in one.results.values():
+            page = drive_ops.decode_reply(unpack_replies(response)[0])
+            if isinstance(page, drive_ops.ListingPage):
                 self._first = self.pages[slots[0]] = page
-                self._scan = self._compared(page)
+                self._scan = self._build_digest_scan(page)
 
-    def _compared(self, page: drive_ops.Page) -> drive_ops.Scan:
+    def _build_digest_scan(self, page: drive_ops.ListingPage) -> drive_ops.Scan:
         """Returns the scan that asks a drive whether it has the same page.
 
         The comparison ignores commit flags, and the caller looks up in-doubt entries. If there are many, full pages
@@ -77,68 +77,68 @@ class QuorumPageFetch:
             self._scan, known=drive_ops.listing_digest(page), limit=limit
         )
 
-    async def others(self) -> None:
+    async def fetch_until_quorum(self) -> None:
         """Queries more drives until R have responded or none is left."""
         fan_out, queue, quorum = self._fan_out, self._queue, self._view.read_quorum
         times_again = _TIMES_AGAIN
-        while not self._enough():
-            under_way = sum(len(s) for n, s in self._asked.items() if n in fan_out.pending)
-            while queue and len(self.pages) + under_way < quorum:
-                under_way += self._ask(queue.pop(0))
-            left = self._left_s()
+        while not self._has_quorum():
+            in_flight = sum(len(s) for n, s in self._queried.items() if n in fan_out.pending)
+            while queue and len(self.pages) + in_flight < quorum:
+                in_flight += self._query_member(queue.pop(0))
+            left = self._remaining_s()
             if not fan_out.pending and not queue:
                 if not times_again or left <= 0:
                     break
                 times_again -= 1
-                queue += self._cluster.reachable(self._view)
+                queue += self._cluster.preferred_members(self._view)
             if not fan_out.pending:
                 continue
-            late_s = self._late_s(fan_out.pending)
-            bound = min(left, late_s) if queue else left
-            if await fan_out.until(self._enough, bound):
+            late_s = self._hedge_timeout_s(fan_out.pending)
+            timeout_s = min(left, late_s) if queue else left
+            if await fan_out.wait_until(self._has_quorum, timeout_s):
                 break
             if queue:
-                self._ask(queue.pop(0))
+                self._query_member(queue.pop(0))
             elif fan_out.pending:
                 break  # deadline reached
 
-    def different(self) -> list[drive_ops.Page]:
+    def distinct_pages(self) -> list[drive_ops.ListingPage]:
         """Returns the distinct pages."""
         return list({id(page): page for page in self.pages.values()}.values())
 
-    def _enough(self) -> bool:
+    def _has_quorum(self) -> bool:
         results = self._fan_out.results
         while results:
             node = next(iter(results))
-            answer = replies(results.pop(node))
-            for slot, data in zip(self._asked[node], answer, strict=False):
+            response = unpack_replies(results.pop(node))
+            for slot, data in zip(self._queried[node], response, strict=False):
                 reply = drive_ops.decode_reply(data)
                 page = self._first if isinstance(reply, drive_ops.DigestMatch) else reply
-                if isinstance(page, drive_ops.Page):
+                if isinstance(page, drive_ops.ListingPage):
                     self.pages[slot] = page
         return len(self.pages) >= self._view.read_quorum
 
-    def _ask(self, member: SetMember) -> int:
+    def _query_member(self, member: SetMember) -> int:
         """Sends the scan to a member and returns the number of drives queried."""
         slots = tuple(s for s in member.slots if s in self._drives and s not in self.pages)
         if slots:
-            self._asked[member.node] = slots
-            self._fan_out.add(member.node, self._sent(member, slots))
+            self._queried[member.node] = slots
+            self._fan_out.add(member.node, self._send_scan(member, slots))
         return len(slots)
 
-    def _sent(
+    def _send_scan(
         self, member: SetMember, slots: Iterable[int]
     ) -> asyncio.Future[tuple[bytes, ...] | bytes]:
         op = drive_ops.encode(self._scan)
         items = tuple((self._view.drive_of[slot], op) for slot in slots)
         return self._cluster.run_ops(member, items, deadline=self._deadline)
 
-    def _late_s(self, nodes: Iterable[str]) -> float:
+    def _hedge_timeout_s(self, nodes: Iterable[str]) -> float:
         """Returns the hedging timeout. It grows with the page, which costs a drive far more than one record."""
         return (
-            self._cluster.latencies.late_after_s(RequestKind.READ, nodes)
+            self._cluster.latencies.adaptive_timeout_s(RequestKind.READ, nodes)
             + self._scan.limit * SCAN_KEY_S
         )
 
-    def _left_s(self) -> float:
+    def _remaining_s(self) -> float:
         return self._deadline - self._cluster.clock.monotonic()

@@ -29,7 +29,7 @@ _encoder = msgspec.json.Encoder()
 _decoder = msgspec.json.Decoder(Quota)
 
 
-def quota_of(settings: Mapping[str, str]) -> Quota:
+def get_quota(settings: Mapping[str, str]) -> Quota:
     return _decoder.decode(settings[QUOTA]) if QUOTA in settings else NO_QUOTA
 
 
@@ -43,13 +43,13 @@ def set_quota(settings: dict[str, str], quota: Quota) -> None:
 @dataclass(slots=True)
 class _CachedUsage:
     until: float
-    asked_at: float
+    fetched_at: float
     usage: BucketUsage | None
     objects: int = 0  # admitted on this node since the read
     size_bytes: int = 0
 
 
-class Quotas:
+class QuotaEnforcer:
     """Admits or refuses writes according to bucket quotas."""
 
     def __init__(self, usages: UsageReader, clock: Clock) -> None:
@@ -58,68 +58,68 @@ class Quotas:
         self._known: dict[str, _CachedUsage] = {}
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
-    async def admit(
+    async def admit_write(
         self, info: BucketInfo, size_bytes: int, *, objects: int = 1, deadline: float
     ) -> None:
         """Admits an object of this size, or a part if `objects` is 0. Raises CodedError QuotaExceeded."""
         if QUOTA not in info.settings:
             return
-        quota, began = quota_of(info.settings), self._clock.monotonic()
-        known = await self._usage(info.name, deadline)
-        if _refusal(info.name, quota, known, size_bytes, objects) is not None:
-            known = await self._usage_since(info.name, began, deadline)
-            if (refusal := _refusal(info.name, quota, known, size_bytes, objects)) is not None:
+        quota, began = get_quota(info.settings), self._clock.monotonic()
+        known = await self._get_cached_usage(info.name, deadline)
+        if _quota_error(info.name, quota, known, size_bytes, objects) is not None:
+            known = await self._get_fresh_usage(info.name, began, deadline)
+            if (refusal := _quota_error(info.name, quota, known, size_bytes, objects)) is not None:
                 raise refusal
         known.objects += objects
         known.size_bytes += size_bytes
 
-    async def _usage_since(self, bucket: str, began: float, deadline: float) -> _CachedUsage:
+    async def _get_fresh_usage(self, bucket: str, began: float, deadline: float) -> _CachedUsage:
         """Returns usage that was read after `began`. Concurrent callers share one read."""
         async with self._locks.setdefault(bucket, asyncio.Lock()):
             known = self._known.get(bucket)
-            if known is None or known.asked_at <= began:
+            if known is None or known.fetched_at <= began:
                 await self._clock.sleep(QUOTA_SETTLE_S)
-                known = await self._ask(bucket, deadline)
+                known = await self._fetch_usage(bucket, deadline)
             return known
 
-    async def _usage(self, bucket: str, deadline: float) -> _CachedUsage:
+    async def _get_cached_usage(self, bucket: str, deadline: float) -> _CachedUsage:
         now = self._clock.monotonic()
         known = self._known.get(bucket)
         if known is not None and now < known.until:
             return known
         if known is not None:
             known.until = now + QUOTA_CACHE_S  # other requests use the old value during the refresh
-        return await self._ask(bucket, deadline)
+        return await self._fetch_usage(bucket, deadline)
 
-    async def _ask(self, bucket: str, deadline: float) -> _CachedUsage:
-        asked_at = self._clock.monotonic()
+    async def _fetch_usage(self, bucket: str, deadline: float) -> _CachedUsage:
+        fetched_at = self._clock.monotonic()
         try:
-            usage = (await self._usages.of([bucket], deadline=deadline))[bucket]
+            usage = (await self._usages.read_buckets([bucket], deadline=deadline))[bucket]
         except QuorumLost:
             usage = None
         if len(self._known) >= BUCKET_CACHE_ENTRIES:
             self._known.pop(next(iter(self._known)))
         until = self._clock.monotonic() + QUOTA_CACHE_S
-        known = self._known[bucket] = _CachedUsage(until, asked_at, usage)
+        known = self._known[bucket] = _CachedUsage(until, fetched_at, usage)
         return known
 
 
-def _refusal(
+def _quota_error(
     bucket: str, quota: Quota, known: _CachedUsage, size_bytes: int, objects: int
 ) -> CodedError | None:
     """Returns the error for a write that would exceed the quota, or None."""
     if known.usage is None:
         return None
-    there_bytes = known.usage.size_bytes + known.usage.older_bytes + known.size_bytes
-    there = known.usage.objects + known.usage.older_versions + known.objects
-    if quota.size_bytes and there_bytes + size_bytes > quota.size_bytes:
+    used_bytes = known.usage.size_bytes + known.usage.older_bytes + known.size_bytes
+    used_objects = known.usage.objects + known.usage.older_versions + known.objects
+    if quota.size_bytes and used_bytes + size_bytes > quota.size_bytes:
         return CodedError(
             "QuotaExceeded",
-            f"The bucket quota is {quota.size_bytes} bytes and {there_bytes} are used, so "
+            f"The bucket quota is {quota.size_bytes} bytes and {used_bytes} are used, so "
             f"{size_bytes} more do not fit.",
             BucketName=bucket,
         )
-    if objects and quota.objects and there >= quota.objects:
+    if objects and quota.objects and used_objects >= quota.objects:
         return CodedError(
             "QuotaExceeded",
             f"The bucket has reached its quota of {quota.objects} objects.",

@@ -19,7 +19,7 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from node.buckets.listing import Slots
-from node.buckets.system_documents import Document, DocumentConflict, Documents
+from node.buckets.system_documents import DocumentConflict, DocumentStore, SystemDocument
 from node.cluster.membership import PeerStatus
 from node.errors import (
     BucketAlreadyExists,
@@ -36,15 +36,15 @@ from node.guard.policy import ADMIN
 from node.limits import BUCKET_CACHE_ENTRIES, BUCKET_CACHE_S, BUCKET_NOTIFY_TIMEOUT_S
 from node.model.buckets import BucketInfo
 from node.model.conditions import Condition
-from node.model.names import check_labels
+from node.model.names import check_dns_labels
 from node.observe.metrics.identity import IdentityMetrics
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Record
-from node.quorum.coordinator import Coordinator, RecordFactory
-from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView, replies
+from node.quorum.coordinator import RecordFactory, WriteCoordinator
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView, unpack_replies
 from node.quorum.fan_out import FanOut
-from node.rpc.methods import Method
+from node.rpc.methods import RpcMethod
 
 BUCKET_NOTIFY_RETRY_S = 0.1
 T = TypeVar("T")
@@ -73,7 +73,7 @@ class BucketRegistry:
     def __init__(
         self,
         cluster: Cluster,
-        documents: Documents,
+        documents: DocumentStore,
         region: str,
         guard: Guard,
         observer: IdentityMetrics,
@@ -85,13 +85,13 @@ class BucketRegistry:
         self._region = region
         self._guard = guard
         self._observer = observer
-        self._known: dict[str, tuple[float, BucketInfo]] = {}
+        self._cache: dict[str, tuple[float, BucketInfo]] = {}
         self._reading: dict[str, asyncio.Future[BucketInfo]] = {}
         self._outdated: dict[str, int] = {}  # buckets that changed while being read
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         # Notifies this node's other processes by a deadline. None if there are none.
         self.notify_workers = notify_workers
-        cluster.membership.on_change(self._on_member)
+        cluster.membership.on_change(self._on_peer_status_change)
 
     async def get(
         self, name: str, *, fresh: bool = False, generation: int = 0, deadline: float
@@ -99,7 +99,7 @@ class BucketRegistry:
         """Returns a bucket. Raises NoSuchBucket only after a quorum read. A cached `generation` does not expire."""
         if name == SYSTEM_BUCKET:
             return BucketInfo(name=name, created_s=0.0, generation=0, owner="")
-        known = self._known.get(name)
+        known = self._cache.get(name)
         if known is not None and not fresh:
             until, info = known
             if self._clock.monotonic() < until or info.generation == generation:
@@ -107,7 +107,7 @@ class BucketRegistry:
         # Concurrent cache misses share one read, and each waits until its own deadline.
         reading = self._reading.get(name)
         if reading is None:
-            reading = self._cluster.spawn(self._read(name))
+            reading = self._cluster.spawn_task(self._load_bucket(name))
             self._reading[name] = reading
             reading.add_done_callback(lambda _: self._reading.pop(name, None))
         await asyncio.wait([reading], timeout=max(0.0, deadline - self._clock.monotonic()))
@@ -115,16 +115,16 @@ class BucketRegistry:
             raise DeadlineExceeded("timed out reading the bucket configuration")
         return reading.result()
 
-    async def _read(self, name: str) -> BucketInfo:
-        """Reads a bucket document under the config_read policy. A timeout is 503, never "not found"."""
+    async def _load_bucket(self, name: str) -> BucketInfo:
+        """Reads a bucket document under the record_config_read policy. A timeout is 503, never "not found"."""
         policy = ADMIN["config_read"]
         began = self._clock.monotonic()
 
-        async def attempt(until: float) -> Document | None:
+        async def attempt(until: float) -> SystemDocument | None:
             return await self._documents.read(_PREFIX + name, deadline=until)
 
         try:
-            document = await self._guard.run(
+            document = await self._guard.run_with_retries(
                 "config",
                 "config_read",
                 policy,
@@ -133,23 +133,23 @@ class BucketRegistry:
                 deadline=began + policy.total_s,
             )
         except DeadlineExceeded:
-            self._observer.config_read_timeout("config")
+            self._observer.count_config_timeout("config")
             raise
         finally:
-            self._observer.config_read("config", self._clock.monotonic() - began)
+            self._observer.record_config_read("config", self._clock.monotonic() - began)
         if document is None:
-            self.forget(name)
+            self.evict(name)
             raise NoSuchBucket(bucket=name)
-        return self._remember(_info(document))
+        return self._add_to_cache(_decode_bucket(document))
 
-    def _remember(self, info: BucketInfo) -> BucketInfo:
-        known = self._known.get(info.name)
+    def _add_to_cache(self, info: BucketInfo) -> BucketInfo:
+        known = self._cache.get(info.name)
         if known is not None and known[1].generation > info.generation:
             return known[1]  # a read that started before a change may finish after it
-        if len(self._known) >= BUCKET_CACHE_ENTRIES:
-            self._known.pop(next(iter(self._known)))
+        if len(self._cache) >= BUCKET_CACHE_ENTRIES:
+            self._cache.pop(next(iter(self._cache)))
         is_old = info.generation < self._outdated.pop(info.name, 0)
-        self._known[info.name] = (
+        self._cache[info.name] = (
             _OLD if is_old else self._clock.monotonic() + BUCKET_CACHE_S,
             info,
         )
@@ -164,55 +164,55 @@ class BucketRegistry:
         until = min(deadline, self._clock.monotonic() + BUCKET_NOTIFY_TIMEOUT_S)
         if self.notify_workers is not None:
             await self.notify_workers(notice, until)
-        alive = self._cluster.membership.alive
+        alive = self._cluster.membership.online_peers
         left = set(alive())
         while left and self._clock.monotonic() < until:
             notices: FanOut[str, bytes] = FanOut()
             for peer in left:
-                call = self._cluster.peers.call(peer, Method.BUCKET, notice, deadline=until)
+                call = self._cluster.peers.call(peer, RpcMethod.BUCKET, notice, deadline=until)
                 notices.add(peer, call)
-            await notices.until_only_quiet_pending(self._cluster.is_unresponsive)
+            await notices.wait_for_responsive(self._cluster.is_unresponsive)
             left = {peer for peer in notices.errors if not self._cluster.is_unresponsive(peer)}
             left &= set(alive())
             if left:
                 await self._clock.sleep(BUCKET_NOTIFY_RETRY_S)
 
-    def _on_member(self, _peer: str, old: PeerStatus, _new: PeerStatus) -> None:
+    def _on_peer_status_change(self, _peer: str, old: PeerStatus, _new: PeerStatus) -> None:
         """Invalidates the cache when a peer returns, because notices may have been missed in the meantime."""
         if old is PeerStatus.DEAD:
-            self._known = {name: (_OLD, info) for name, (_, info) in self._known.items()}
+            self._cache = {name: (_OLD, info) for name, (_, info) in self._cache.items()}
 
-    def on_changed(self, _context: object, notice: bytes) -> bytes:
+    def handle_invalidation(self, _context: object, notice: bytes) -> bytes:
         """Handles Method.BUCKET by invalidating the cached bucket, which is read again on demand."""
         try:
             name, generation = _notices.decode(notice)
         except msgspec.DecodeError as error:
             raise HoldfastError(f"invalid bucket change notice: {error}") from error
-        known = self._known.get(name)
+        known = self._cache.get(name)
         if known is not None and known[1].generation < generation:
-            self._known[name] = _OLD, known[1]
+            self._cache[name] = _OLD, known[1]
         if name in self._reading:
             self._outdated[name] = generation
         return b""
 
-    def remembered(self, name: str) -> BucketInfo | None:
+    def get_cached(self, name: str) -> BucketInfo | None:
         """Returns the cached bucket, which may be stale."""
-        known = self._known.get(name)
+        known = self._cache.get(name)
         return None if known is None else known[1]
 
-    def unchanged(self, name: str) -> BucketInfo | None:
+    def get_cached_if_valid(self, name: str) -> BucketInfo | None:
         """Returns the cached bucket unless it was invalidated."""
-        until, info = self._known.get(name, (_OLD, None))
+        until, info = self._cache.get(name, (_OLD, None))
         return None if until == _OLD else info
 
-    def forget(self, name: str) -> None:
-        self._known.pop(name, None)
+    def evict(self, name: str) -> None:
+        self._cache.pop(name, None)
         self._outdated.pop(name, None)
 
     async def create(
         self, name: str, owner: str, settings: Mapping[str, str], *, deadline: float
     ) -> BucketInfo:
-        check_labels(name)
+        check_dns_labels(name)
         now = self._clock.now()
         stored = _StoredBucket(name, now, owner, self._region, settings=dict(settings))
         try:
@@ -221,7 +221,7 @@ class BucketRegistry:
             )
         except DocumentConflict as error:
             raise BucketAlreadyExists(bucket=name) from error
-        return self._remember(_info(document))
+        return self._add_to_cache(_decode_bucket(document))
 
     async def configure(
         self,
@@ -243,11 +243,11 @@ class BucketRegistry:
         except TimeoutError:
             raise DeadlineExceeded("timed out waiting for other changes to the bucket") from None
         try:
-            return await self._configure(name, change, at_once=at_once, deadline=deadline)
+            return await self._update_settings(name, change, at_once=at_once, deadline=deadline)
         finally:
             lock.release()
 
-    async def _configure(
+    async def _update_settings(
         self,
         name: str,
         change: Callable[[dict[str, str]], None],
@@ -273,10 +273,10 @@ class BucketRegistry:
                 )
             except DocumentConflict:
                 continue
-            info = self._remember(_info(written))
+            info = self._add_to_cache(_decode_bucket(written))
             await self._notify_peers(name, info.generation, deadline)
             if at_once:
-                await self._fence(name, document.version, deadline)
+                await self._fence_generation(name, document.version, deadline)
             return info
         raise LockContended("too many concurrent changes to the bucket")
 
@@ -293,15 +293,15 @@ class BucketRegistry:
             raise NoSuchBucket(bucket=name)
         if not await is_empty(None):
             raise BucketNotEmpty(bucket=name)
-        fenced = await self._fence(name, document.version, deadline)
-        self.forget(name)
+        fenced = await self._fence_generation(name, document.version, deadline)
+        self.evict(name)
         try:
             empty = await is_empty(fenced)
         except BaseException:
-            self._cluster.spawn(self._reopen(name, document, deadline))
+            self._cluster.spawn_task(self._bump_generation(name, document, deadline))
             raise
         if not empty:
-            await self._reopen(name, document, deadline)
+            await self._bump_generation(name, document, deadline)
             raise BucketNotEmpty(bucket=name)
         try:
             await self._documents.delete(
@@ -314,54 +314,56 @@ class BucketRegistry:
                 "OperationAborted",
                 "A conflicting operation is in progress against this bucket. Try again.",
             ) from error
-        self.forget(name)
+        self.evict(name)
         await self._notify_peers(name, document.version + 1, deadline)
         return document.version
 
-    async def reopen(self, name: str, generation: int, *, deadline: float) -> BucketInfo:
+    async def lift_fence(self, name: str, generation: int, *, deadline: float) -> BucketInfo:
         """Lifts the fence of a bucket that still exists, for a write that it blocks. Raises NoSuchBucket.
 
         The DeleteBucket either failed, or is overtaken: its delete is conditional on the document that it read.
         """
         document = await self._documents.read(_PREFIX + name, deadline=deadline)
         if document is None:
-            self.forget(name)
+            self.evict(name)
             raise NoSuchBucket(bucket=name)
         if document.version != generation:
-            return self._remember(_info(document))
+            return self._add_to_cache(_decode_bucket(document))
         try:
-            await self._reopen(name, document, deadline)
+            await self._bump_generation(name, document, deadline)
         except DocumentConflict:
-            self.forget(name)  # another write was faster, or the bucket was deleted
+            self.evict(name)  # another write was faster, or the bucket was deleted
         return await self.get(name, deadline=deadline)
 
-    async def renew(self, info: BucketInfo, *, deadline: float) -> BucketInfo:
+    async def refresh_generation(self, info: BucketInfo, *, deadline: float) -> BucketInfo:
         """Returns the current bucket after the drives refused the generation in `info`. Raises NoSuchBucket."""
         fresh = await self.get(info.name, fresh=True, deadline=deadline)
         if fresh.generation == info.generation:
-            fresh = await self.reopen(info.name, info.generation, deadline=deadline)
+            fresh = await self.lift_fence(info.name, info.generation, deadline=deadline)
         return fresh
 
-    async def _reopen(self, name: str, document: Document, deadline: float) -> None:
+    async def _bump_generation(self, name: str, document: SystemDocument, deadline: float) -> None:
         """Rewrites the same document, which gives the bucket a generation above the fence."""
         written = await self._documents.write(
             _PREFIX + name, document.data, expected=document.version, deadline=deadline
         )
-        self._remember(_info(written))
+        self._add_to_cache(_decode_bucket(written))
 
-    async def _fence(self, name: str, generation: int, deadline: float) -> Slots:
+    async def _fence_generation(self, name: str, generation: int, deadline: float) -> Slots:
         """Fences a generation on enough drives of every set that it cannot reach a quorum. Returns those slots."""
         fenced: dict[int, set[int]] = {}
         op = drive_ops.encode(drive_ops.BucketFence(name, generation))
         for view in self._cluster.views:
             fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
             done = fenced[view.index] = set()
-            for member in self._cluster.reachable(view):
+            for member in self._cluster.preferred_members(view):
                 items = tuple((drive, op) for drive in member.drives)
                 fan_out.add(member.node, self._cluster.run_ops(member, items, deadline=deadline))
-            await fan_out.until(lambda: False, deadline - self._clock.monotonic())
-            for node, answer in fan_out.results.items():
-                for slot, data in zip(view.by_node[node].slots, replies(answer), strict=False):
+            await fan_out.wait_until(lambda: False, deadline - self._clock.monotonic())
+            for node, response in fan_out.results.items():
+                for slot, data in zip(
+                    view.by_node[node].slots, unpack_replies(response), strict=False
+                ):
                     if isinstance(drive_ops.decode_reply(data), drive_ops.Done):
                         done.add(slot)
             if len(done) < view.n // 2 + 1:
@@ -384,12 +386,12 @@ async def retry_if_bucket_stale(
         try:
             return await attempt(info)
         except NoSuchBucket:
-            info = await buckets.renew(info, deadline=deadline)
+            info = await buckets.refresh_generation(info, deadline=deadline)
     return await attempt(info)
 
 
 async def write_with_bucket_retry(
-    writer: Coordinator,
+    writer: WriteCoordinator,
     buckets: BucketRegistry,
     view: SetView,
     info: BucketInfo,
@@ -409,7 +411,7 @@ async def write_with_bucket_retry(
         return await writer.write(
             view,
             (known.name, key),
-            with_generation(known, make),
+            stamp_generation(known, make),
             shards=shards,
             staged=staged,
             condition=condition,
@@ -421,7 +423,7 @@ async def write_with_bucket_retry(
     return await retry_if_bucket_stale(buckets, info, attempt, deadline=deadline)
 
 
-def with_generation(info: BucketInfo, make: RecordFactory) -> RecordFactory:
+def stamp_generation(info: BucketInfo, make: RecordFactory) -> RecordFactory:
     """Wraps a record factory so that its records carry the generation in `info`."""
 
     def made(epoch: bytes, base: bytes) -> Record:
@@ -433,7 +435,7 @@ def with_generation(info: BucketInfo, make: RecordFactory) -> RecordFactory:
     return made
 
 
-def _info(document: Document) -> BucketInfo:
+def _decode_bucket(document: SystemDocument) -> BucketInfo:
     stored = _decoder.decode(document.data)
     return BucketInfo(
         name=stored.name,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
-from node.buckets.system_documents import Documents
+from node.buckets.system_documents import DocumentStore
 
 _NAME = "config/repair.json"
 
@@ -20,10 +20,10 @@ class _StoredPauseState(msgspec.Struct, frozen=True):
 _decoder = msgspec.json.Decoder(_StoredPauseState)
 
 
-class PauseSwitch:
+class RepairPauseFlag:
     """This node's copy of the cluster-wide setting that pauses repair. `known` is set after the first read."""
 
-    def __init__(self, documents: Documents) -> None:
+    def __init__(self, documents: DocumentStore) -> None:
         self._documents = documents
         self.paused = False
         self.known = False
@@ -33,7 +33,7 @@ class PauseSwitch:
         document = await self._documents.read(_NAME, deadline=deadline)
         self.set_paused(_decoder.decode(document.data).paused if document is not None else False)
 
-    async def store(self, paused: bool, *, deadline: float) -> None:
+    async def save(self, paused: bool, *, deadline: float) -> None:
         """Stores the switch durably. On Unavailable, it may or may not be stored."""
         data = msgspec.json.encode(_StoredPauseState(paused))
         await self._documents.write(_NAME, data, expected=None, deadline=deadline)

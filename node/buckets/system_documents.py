@@ -8,17 +8,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from node.buckets.corruption_reports import log_corrupt
+from node.buckets.corruption_reports import log_corrupt_object
 from node.errors import DataCorrupt, PreconditionFailed, QuorumLost
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from node.protocol.record import Kind, Part, Record
-from node.quorum.coordinator import Coordinator
+from node.protocol.record import Part, Record, RecordKind
+from node.quorum.coordinator import WriteCoordinator
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
-from node.quorum.lookup import Lookup
+from node.quorum.lookup import QuorumLookup
 from node.runtime.interfaces import Rng
 from node.shards import stripes
-from node.shards.inline import inline_bytes
+from node.shards.inline_reader import read_inline_object
 
 
 class DocumentConflict(PreconditionFailed):
@@ -26,55 +26,59 @@ class DocumentConflict(PreconditionFailed):
 
 
 @dataclass(frozen=True, slots=True)
-class Document:
+class SystemDocument:
     data: bytes
     version: int
     mtime_ns: int
 
 
-class Documents:
+class DocumentStore:
     """Reads and conditionally writes the small objects that hold cluster metadata."""
 
-    def __init__(self, cluster: Cluster, lookup: Lookup, writer: Coordinator, rng: Rng) -> None:
+    def __init__(
+        self, cluster: Cluster, lookup: QuorumLookup, writer: WriteCoordinator, rng: Rng
+    ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._lookup = lookup
         self._writer = writer
         self._rng = rng
 
-    async def read(self, name: str, *, deadline: float) -> Document | None:
+    async def read(self, name: str, *, deadline: float) -> SystemDocument | None:
         """Returns the document, or None if it does not exist. Raises Unavailable if that cannot be determined."""
-        view = self._cluster.view(SYSTEM_BUCKET, name)
+        view = self._cluster.set_for_key(SYSTEM_BUCKET, name)
         key = records.catalog_key(SYSTEM_BUCKET, name)
         former = view.previous_placement(SYSTEM_BUCKET, name)
-        found = await self._lookup.locate(view, key, former, inline=True, deadline=deadline)
+        found = await self._lookup.find_in_either_set(
+            view, key, former, inline=True, deadline=deadline
+        )
         record = found.record
-        if record is None or record.kind != Kind.OBJECT:
+        if record is None or record.kind != RecordKind.OBJECT:
             return None
         try:
-            data = await inline_bytes(self._lookup, found, deadline=deadline)
+            data = await read_inline_object(self._lookup, found, deadline=deadline)
         except DataCorrupt as error:
             # Callers keep their cached copy of a document that is unavailable, which is right here, too.
-            log_corrupt(key, record, error)
+            log_corrupt_object(key, record, error)
             raise QuorumLost(f"the document {name} is corrupt") from error
-        return Document(data, ep.number(record.epoch), record.mtime_ns)
+        return SystemDocument(data, ep.epoch_number(record.epoch), record.mtime_ns)
 
     async def write(
         self, name: str, data: bytes, *, expected: int | None, deadline: float
-    ) -> Document:
+    ) -> SystemDocument:
         """Replaces version `expected` (0: must not exist, None: any). Raises DocumentConflict on a mismatch."""
-        view = self._cluster.view(SYSTEM_BUCKET, name)
+        view = self._cluster.set_for_key(SYSTEM_BUCKET, name)
         geometry = view.system_geometry
-        rotation = self._cluster.rotation(view, SYSTEM_BUCKET, name)
+        rotation = self._cluster.shard_rotation(view, SYSTEM_BUCKET, name)
         data_id = self._rng.bytes(16)
-        frames = stripes.inline_frames(data, data_id, geometry.k, geometry.n)
+        frames = stripes.encode_inline_shards(data, data_id, geometry.k, geometry.n)
         now_ns = int(self._clock.now() * 1e9)
 
         def make(epoch: bytes, base: bytes) -> Record:
             return Record(
                 epoch=epoch,
                 base=base,
-                kind=Kind.OBJECT,
+                kind=RecordKind.OBJECT,
                 mtime_ns=now_ns,
                 k=geometry.k,
                 n=geometry.n,
@@ -94,15 +98,15 @@ class Documents:
             deadline=deadline,
         )
         assert written is not None
-        return Document(data, ep.number(written.epoch), now_ns)
+        return SystemDocument(data, ep.epoch_number(written.epoch), now_ns)
 
     async def delete(self, name: str, *, expected: int | None, deadline: float) -> None:
-        view = self._cluster.view(SYSTEM_BUCKET, name)
+        view = self._cluster.set_for_key(SYSTEM_BUCKET, name)
         now_ns = int(self._clock.now() * 1e9)
         await self._writer.write(
             view,
             (SYSTEM_BUCKET, name),
-            lambda epoch, base: records.tombstone(epoch, base, now_ns, 0),
+            lambda epoch, base: records.new_tombstone(epoch, base, now_ns, 0),
             condition=version_condition(expected),
             skip_absent=True,
             former=view.previous_placement(SYSTEM_BUCKET, name),
@@ -116,7 +120,7 @@ def version_condition(expected: int | None) -> Callable[[Record | None], None] |
         return None
 
     def condition(record: Record | None) -> None:
-        version = ep.number(record.epoch) if record is not None else 0
+        version = ep.epoch_number(record.epoch) if record is not None else 0
         if version != expected:
             raise DocumentConflict(f"the document has version {version}, expected {expected}")
 

@@ -18,7 +18,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TypeVar
 
-from node.buckets.repair_pause import PauseSwitch
+from node.buckets.repair_pause import RepairPauseFlag
 from node.limits import MAX_THROTTLE_DELAY_S, THROTTLE_DELAY_FACTOR
 from node.runtime.interfaces import Clock
 
@@ -40,38 +40,40 @@ class ClientImpactEstimator:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._pieces: deque[tuple[float, float]] = deque(maxlen=_PIECES_KEPT)  # (start, end)
+        self._work_intervals: deque[tuple[float, float]] = deque(
+            maxlen=_PIECES_KEPT
+        )  # (start, end)
         # (start, seconds).
         self._requests: deque[tuple[float, float]] = deque(maxlen=_REQUESTS_KEPT)
         self._slow = {True: 0.0, False: 0.0}  # log seconds, by "during work"
         self._seen = {True: 0, False: 0}
 
-    def request_took(self, seconds: float, began: float | None = None) -> None:
+    def record_request(self, seconds: float, began: float | None = None) -> None:
         """Records a successful request. Without `began`, it is taken to have just ended."""
         if began is None:
             began = self._clock.monotonic() - seconds
         self._requests.append((began, seconds))
 
-    def worked(self, seconds: float) -> None:
+    def record_work(self, seconds: float) -> None:
         """Records a finished work item and classifies the requests recorded so far."""
         now = self._clock.monotonic()
-        self._pieces.append((now - seconds, now))
+        self._work_intervals.append((now - seconds, now))
         while self._requests:
             began, took_s = self._requests.popleft()
-            during_work = self._was_at_work(began)
+            during_work = self._was_working_at(began)
             if during_work is not None:
-                self._learn(during_work, math.log(max(took_s, 1e-6)))
+                self._update_quantile(during_work, math.log(max(took_s, 1e-6)))
 
-    def _was_at_work(self, moment: float) -> bool | None:
+    def _was_working_at(self, moment: float) -> bool | None:
         """Classifies a request by its start time, because long requests would overlap work more often."""
-        for begin, end in reversed(self._pieces):
+        for begin, end in reversed(self._work_intervals):
             if moment >= end:
                 return False
             if moment >= begin:
                 return True
         return None
 
-    def _learn(self, during_work: bool, value: float) -> None:
+    def _update_quantile(self, during_work: bool, value: float) -> None:
         """Moves the estimate towards the quantile: nine steps up for a slower request, otherwise one down."""
         if not self._seen[during_work]:
             self._slow[during_work] = value
@@ -80,7 +82,7 @@ class ClientImpactEstimator:
             self._slow[during_work] += _STEP * (_SLOW if above else _SLOW - 1)
         self._seen[during_work] += 1
 
-    def slowed(self) -> float | None:
+    def estimate_slowdown(self) -> float | None:
         """Returns the latency ratio of slow requests, or None until enough were seen since the last result."""
         if min(self._seen.values()) < MIN_IMPACT_SAMPLES:
             return None
@@ -97,31 +99,31 @@ class Throttle:
         self.client_impact = ClientImpactEstimator(clock)
         self.delay_factor = THROTTLE_DELAY_FACTOR
 
-    def busy(self) -> bool:
+    def has_active_clients(self) -> bool:
         return self._clients() > 0
 
-    async def delay(self, worked_s: float) -> None:
+    async def sleep_after_work(self, worked_s: float) -> None:
         """Sleeps after a work item that took `worked_s`, if clients are active."""
-        self.client_impact.worked(worked_s)
-        if self.busy():
-            self._adapt()
+        self.client_impact.record_work(worked_s)
+        if self.has_active_clients():
+            self._adjust_delay()
             await self._clock.sleep(min(worked_s * self.delay_factor, MAX_THROTTLE_DELAY_S))
 
-    def _adapt(self) -> None:
-        slowed = self.client_impact.slowed()
+    def _adjust_delay(self) -> None:
+        slowed = self.client_impact.estimate_slowdown()
         if slowed is not None and slowed > MAX_CLIENT_SLOWDOWN:
             self.delay_factor = min(self.delay_factor * 1.5, MAX_DELAY_FACTOR)
         elif slowed is not None and slowed < 1 + (MAX_CLIENT_SLOWDOWN - 1) / 2:
             self.delay_factor = max(self.delay_factor / 1.2, THROTTLE_DELAY_FACTOR)
 
-    async def each(
+    async def run_each(
         self,
         items: Sequence[T],
         work: Callable[[T], Awaitable[R]],
         *,
         concurrency: int,
         until: float,
-        pause: PauseSwitch | None = None,
+        pause: RepairPauseFlag | None = None,
     ) -> list[R]:
         """Runs `work` on the items, starting them in order.
 
@@ -136,14 +138,14 @@ class Throttle:
             while begun < len(items) and self._clock.monotonic() < until:
                 if pause is not None and pause.paused:
                     return
-                if number and self.busy():
+                if number and self.has_active_clients():
                     await self._clock.sleep(MAX_THROTTLE_DELAY_S)
                     continue
                 item = items[begun]
                 begun += 1
                 began = self._clock.monotonic()
                 results.append(await work(item))
-                await self.delay(self._clock.monotonic() - began)
+                await self.sleep_after_work(self._clock.monotonic() - began)
 
         workers = [asyncio.ensure_future(worker(n)) for n in range(min(concurrency, len(items)))]
         try:
@@ -155,7 +157,7 @@ class Throttle:
 
 
 class ClientLoad:
-    """Measures client activity. Call `tick` periodically; `others` returns the peers' last counts."""
+    """Measures client activity. Call `sample` periodically; `others` returns the peers' last counts."""
 
     def __init__(
         self, activity: Callable[[], tuple[int, int]], others: Callable[[], Iterable[int]]
@@ -166,13 +168,13 @@ class ClientLoad:
         self._begun = 0
         self.own = 0
 
-    def tick(self) -> int:
+    def sample(self) -> int:
         """Returns this node's requests since the last tick, to be published to peers."""
         running, begun = self._activity()
         self.own = max(running, begun - self._begun)
         self._begun = begun
         return self.own
 
-    def count(self) -> int:
+    def peak_request_count(self) -> int:
         """Returns the request count of this node or the busiest peer, whichever is higher."""
         return max(self.own, self._activity()[0], max(self._others(), default=0))

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from node.buckets.throttle import Throttle
-from node.drives.gate import DriveGate, DriveState, LocalDrive
+from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDrive
 from node.errors import HoldfastError, QuorumLost
 from node.limits import RECOUNT_EVERY_S
 from node.model.buckets import BucketUsage
@@ -21,8 +21,8 @@ from node.observe.log import Log
 from node.observe.metrics.buckets import BucketMetrics
 from node.protocol import drive_ops
 from node.protocol.drive_ops import UsageCounts
-from node.quorum.batches import call_slots
 from node.quorum.erasure_sets import Cluster, SetView
+from node.quorum.slot_requests import call_slots
 
 USAGE_BATCH_BUCKETS = 1000  # per request
 USAGE_TIMEOUT_S = 1.0
@@ -38,30 +38,32 @@ class UsageReader:
         self._cluster = cluster
         self.total: BucketUsage | None = None  # of all buckets, at the last refresh
 
-    async def of(self, buckets: Sequence[str], *, deadline: float) -> dict[str, BucketUsage]:
+    async def read_buckets(
+        self, buckets: Sequence[str], *, deadline: float
+    ) -> dict[str, BucketUsage]:
         """Returns the usage of each bucket. Raises QuorumLost if fewer than R drives of a set know it."""
         found: dict[str, BucketUsage] = {}
         for begin in range(0, len(buckets), USAGE_BATCH_BUCKETS):
             page = buckets[begin : begin + USAGE_BATCH_BUCKETS]
-            found.update(zip(page, await self._ask(tuple(page), deadline), strict=True))
+            found.update(zip(page, await self._fetch_usage(tuple(page), deadline), strict=True))
         return found
 
-    async def refresh(self, *, deadline: float) -> BucketUsage | None:
+    async def refresh_total(self, *, deadline: float) -> BucketUsage | None:
         """Refreshes and returns the total, or None if it is unavailable."""
         try:
-            [self.total] = await self._ask((), deadline)
+            [self.total] = await self._fetch_usage((), deadline)
         except QuorumLost:
             self.total = None
         return self.total
 
-    async def _ask(self, buckets: tuple[str, ...], deadline: float) -> list[BucketUsage]:
+    async def _fetch_usage(self, buckets: tuple[str, ...], deadline: float) -> list[BucketUsage]:
         """Returns usage in the order of `buckets`, or the total of all buckets if it is empty."""
         sums = [UsageCounts()] * max(len(buckets), 1)
         until = min(deadline, self._cluster.clock.monotonic() + USAGE_TIMEOUT_S)
         for view in self._cluster.views:
-            answers = await self._of_set(view, drive_ops.ReadUsage(buckets), until)
+            responses = await self._fetch_set_counters(view, drive_ops.ReadUsage(buckets), until)
             sums = [
-                _sum(before, _middle([answer[at] for answer in answers]))
+                _add_counts(before, _median_counts([response[at] for response in responses]))
                 for at, before in enumerate(sums)
             ]
         return [
@@ -74,16 +76,16 @@ class UsageReader:
             for each in sums
         ]
 
-    async def _of_set(
+    async def _fetch_set_counters(
         self, view: SetView, op: drive_ops.ReadUsage, deadline: float
     ) -> list[tuple[UsageCounts, ...]]:
-        asked = dict.fromkeys(range(view.n), (op,))
-        answers = await call_slots(
-            self._cluster, view, asked, deadline=deadline, without=self._cluster.is_quiet
+        requests = dict.fromkeys(range(view.n), (op,))
+        responses = await call_slots(
+            self._cluster, view, requests, deadline=deadline, without=self._cluster.is_straggler
         )
         known = [
             reply.tallies
-            for replies in answers.values()
+            for replies in responses.values()
             if isinstance(reply := replies[0], drive_ops.BucketUsages) and reply.tallies
         ]
         if len(known) < view.read_quorum:
@@ -94,13 +96,13 @@ class UsageReader:
         return known
 
 
-def _middle(tallies: list[UsageCounts]) -> UsageCounts:
-    return sorted(tallies, key=lambda each: (each.objects, each.size_bytes, each.older))[
-        len(tallies) // 2
+def _median_counts(counts: list[UsageCounts]) -> UsageCounts:
+    return sorted(counts, key=lambda each: (each.objects, each.size_bytes, each.older))[
+        len(counts) // 2
     ]
 
 
-def _sum(one: UsageCounts, other: UsageCounts) -> UsageCounts:
+def _add_counts(one: UsageCounts, other: UsageCounts) -> UsageCounts:
     return UsageCounts(
         one.objects + other.objects,
         one.size_bytes + other.size_bytes,
@@ -115,7 +117,7 @@ class UsageRecounter:
     def __init__(
         self,
         cluster: Cluster,
-        gate: DriveGate,
+        gate: DriveDispatcher,
         throttle: Throttle,
         observer: BucketMetrics,
         log: Log,
@@ -132,7 +134,7 @@ class UsageRecounter:
             if not self._is_due(drive):
                 continue
             try:
-                await self._count(drive, until)
+                await self._recount_drive(drive, until)
             except HoldfastError as error:  # this drive resumes in the next run
                 self._log.warning("usage recount interrupted", drive=drive.path, error=str(error))
 
@@ -142,23 +144,23 @@ class UsageRecounter:
         # A clock that was set back must not postpone the next recount indefinitely.
         return not 0 <= self._clock.now() - drive.usage.counted_s < RECOUNT_EVERY_S
 
-    async def _count(self, drive: LocalDrive, until: float) -> None:
+    async def _recount_drive(self, drive: LocalDrive, until: float) -> None:
         """Continues a recount. The drive keeps the cursor."""
         while (began := self._clock.monotonic()) < until:
-            answer = await self._gate.ask(
+            response = await self._gate.request(
                 drive.drive_id,
                 drive_ops.Recount(RECOUNT_PAGE_KEYS),
                 deadline=began + RECOUNT_DEADLINE_S,
             )
-            assert isinstance(answer, drive_ops.Recounted)
-            if answer.done:
-                self._observer.usage_corrected(answer.corrected)
-                say = self._log.warning if answer.corrected else self._log.info
-                say(
+            assert isinstance(response, drive_ops.RecountProgress)
+            if response.done:
+                self._observer.count_usage_corrections(response.corrected)
+                log = self._log.warning if response.corrected else self._log.info
+                log(
                     "usage recount finished",
                     drive=drive.path,
-                    keys=answer.keys,
-                    corrected=answer.corrected,
+                    keys=response.keys,
+                    corrected=response.corrected,
                 )
                 return
-            await self._throttle.delay(self._clock.monotonic() - began)
+            await self._throttle.sleep_after_work(self._clock.monotonic() - began)

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from node.buckets.listing import Lister, common_prefix, decode_entry_record
+from node.buckets.listing import KeyLister, common_prefix, decode_entry_record
 from node.model.listings import ListedVersion, VersionListing
 from node.model.versions import VERSION_PREFIX, has_id, is_source_id, public_id, sort_key_of
 from node.protocol.record import Record
@@ -20,7 +20,7 @@ _BEHIND = b"\xff"  # above every byte of a key: keys are UTF-8
 
 
 @dataclass(frozen=True, slots=True)
-class _Entry:
+class _KeyRecord:
     key: bytes
     record: Record
 
@@ -29,7 +29,7 @@ class _ScanCursor:
     """Iterates over the entries of one scan in order, a page at a time."""
 
     def __init__(
-        self, lister: Lister, bucket: str, root: bytes, prefix: bytes, page: int, deadline: float
+        self, lister: KeyLister, bucket: str, root: bytes, prefix: bytes, page: int, deadline: float
     ) -> None:
         """`root` is the prefix before each key in `bucket`. A version's position may follow the key."""
         self._lister = lister
@@ -38,7 +38,7 @@ class _ScanCursor:
         self._prefix = prefix
         self._page = page
         self._deadline = deadline
-        self._entries: deque[_Entry] = deque()
+        self._entries: deque[_KeyRecord] = deque()
         self._cursor: bytes | None = b""
 
     def seek(self, after: bytes) -> None:
@@ -48,9 +48,9 @@ class _ScanCursor:
         if not self._entries and self._cursor is not None:
             self._cursor = max(self._cursor, self._root + after)
 
-    async def peek(self) -> _Entry | None:
+    async def peek(self) -> _KeyRecord | None:
         while not self._entries and self._cursor is not None:
-            found, self._cursor = await self._lister.entries(
+            found, self._cursor = await self._lister.list_entries(
                 self._bucket,
                 prefix=self._root + self._prefix,
                 after=self._cursor,
@@ -61,10 +61,10 @@ class _ScanCursor:
             )
             for entry in found:
                 key = entry.key[len(self._root) :].partition(b"\0")[0]
-                self._entries.append(_Entry(key, decode_entry_record(entry)))
+                self._entries.append(_KeyRecord(key, decode_entry_record(entry)))
         return self._entries[0] if self._entries else None
 
-    async def take(self, key: bytes) -> Record | None:
+    async def pop_record(self, key: bytes) -> Record | None:
         """Returns the next record of this key, if there is one."""
         entry = await self.peek()
         if entry is None or entry.key != key:
@@ -75,10 +75,10 @@ class _ScanCursor:
 class VersionLister:
     """Lists pages of object versions."""
 
-    def __init__(self, lister: Lister) -> None:
+    def __init__(self, lister: KeyLister) -> None:
         self._lister = lister
 
-    async def page(
+    async def list_page(
         self,
         bucket: str,
         *,
@@ -95,19 +95,19 @@ class VersionLister:
         size = min(limit + 1, 1000)
         root = f"{VERSION_PREFIX}{bucket}/".encode()
         current = _ScanCursor(self._lister, bucket, b"", prefix.encode(), size, deadline)
-        kept = _ScanCursor(self._lister, SYSTEM_BUCKET, root, prefix.encode(), size, deadline)
+        noncurrent = _ScanCursor(self._lister, SYSTEM_BUCKET, root, prefix.encode(), size, deadline)
         if after:
             # With a version marker the key itself is scanned again. Nothing sorts between a key and key + NUL.
             behind = after.encode() + (b"" if after_version else b"\0" + _BEHIND)
-            for source in (current, kept):
-                source.seek(_just_before(behind) if after_version else behind)
+            for source in (current, noncurrent):
+                source.seek(_cursor_before(behind) if after_version else behind)
         versions: list[ListedVersion] = []
         prefixes: list[str] = []
         last = ("", "")
-        while (key := await _next_key(current, kept)) is not None:
+        while (key := await _peek_next_key(current, noncurrent)) is not None:
             group = common_prefix(key.decode(), prefix, delimiter)
             if group is not None:
-                for source in (current, kept):
+                for source in (current, noncurrent):
                     source.seek(group.encode() + _BEHIND)
                 if group == after or group in prefixes[-1:]:
                     continue
@@ -117,7 +117,7 @@ class VersionLister:
                 last = (group, "")
                 continue
             skip = after_version if key.decode() == after else ""
-            for version in await _of_key(key, current, kept, skip):
+            for version in await _pop_key_versions(key, current, noncurrent, skip):
                 if len(versions) + len(prefixes) == limit:
                     return VersionListing(tuple(versions), tuple(prefixes), *last)
                 versions.append(version)
@@ -125,25 +125,25 @@ class VersionLister:
         return VersionListing(tuple(versions), tuple(prefixes))
 
 
-def _just_before(key: bytes) -> bytes:
+def _cursor_before(key: bytes) -> bytes:
     """Returns a cursor just below `key`, so that a listing after it starts at `key`."""
     return key[:-1] + bytes((key[-1] - 1,)) + _BEHIND if key[-1] else key[:-1]
 
 
-async def _next_key(*sources: _ScanCursor) -> bytes | None:
+async def _peek_next_key(*sources: _ScanCursor) -> bytes | None:
     found = [entry.key for source in sources if (entry := await source.peek()) is not None]
     return min(found, default=None)
 
 
-async def _of_key(
-    key: bytes, current: _ScanCursor, kept: _ScanCursor, skip: str
+async def _pop_key_versions(
+    key: bytes, current: _ScanCursor, noncurrent: _ScanCursor, skip: str
 ) -> list[ListedVersion]:
     """Returns the versions of a key that follow the one with the id `skip`."""
     found: list[ListedVersion] = []
-    newest = await current.take(key)
+    newest = await current.pop_record(key)
     if newest is not None:
         found.append(to_listed_version(key, newest, latest=True))
-    while (record := await kept.take(key)) is not None:
+    while (record := await noncurrent.pop_record(key)) is not None:
         if newest is None or public_id(record) != public_id(newest):
             found.append(to_listed_version(key, record, latest=False))
     return versions_after(found, skip) if skip else found

@@ -13,7 +13,7 @@ from urllib.parse import quote
 import typer
 
 from node.cli.client import AdminClient, ClientConfig, RequestFailed, load_client_config
-from node.config.sources import environment
+from node.config.sources import process_environment
 from node.limits import ADMIN_PAGE
 
 Command = Callable[..., None]
@@ -34,7 +34,9 @@ class AdminApi:
     console: str | None
 
     def load_config(self) -> ClientConfig:
-        return load_client_config(environment(), endpoint=self.endpoint, console=self.console)
+        return load_client_config(
+            process_environment(), endpoint=self.endpoint, console=self.console
+        )
 
     def request(self, method: str, path: str, body: object = None, *, query: Query = ()) -> Any:
         """Returns the decoded response. Raises RequestFailed or InvalidConfig."""
@@ -46,7 +48,7 @@ class AdminApi:
         rows: list[dict[str, Any]] = []
         while True:
             query = (("after", str(rows[-1][cursor_field])),) if rows else ()
-            page = response_rows(self.request("GET", f"/{collection}", query=query), collection)
+            page = extract_rows(self.request("GET", f"/{collection}", query=query), collection)
             rows += page
             if len(page) < ADMIN_PAGE:
                 return rows
@@ -80,7 +82,7 @@ def quote_segment(text: str) -> str:
     return quote(text, safe="")
 
 
-def response_rows(answer: Any, member: str) -> list[dict[str, Any]]:
+def extract_rows(answer: Any, member: str) -> list[dict[str, Any]]:
     """Returns the list of objects under `member`. Raises RequestFailed if the response has no such list."""
     rows = answer.get(member) if isinstance(answer, dict) else answer
     if not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):

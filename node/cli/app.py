@@ -6,8 +6,8 @@ from typing import Annotated
 
 import typer
 
-from node.cli import admin, chaos, dev, local_commands
-from node.cli.examples import add_examples
+from node.cli import admin_commands, chaos, dev, local_commands
+from node.cli.help_examples import add_examples
 
 app = typer.Typer(
     name="holdfast",
@@ -18,12 +18,12 @@ app = typer.Typer(
 
 
 @app.callback()
-def _options(
+def _global_options(
     version: Annotated[
         bool,
         typer.Option(
             "--version",
-            callback=local_commands.show_version,
+            callback=local_commands.handle_version_flag,
             is_eager=True,
             help="Show the version and exit.",
         ),
@@ -32,8 +32,8 @@ def _options(
     """S3-compatible, erasure-coded storage cluster."""
 
 
-local_commands.register(app)
-app.command("dev")(dev.dev)
-admin.register(app)
+local_commands.register_commands(app)
+app.command("dev")(dev.run_dev_cluster)
+admin_commands.register_commands(app)
 app.add_typer(chaos.app, name="chaos", no_args_is_help=True)
 add_examples(app)

@@ -10,25 +10,25 @@ from rich.text import Text
 
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_segment
 from node.cli.archive_import import DryRun, Partial, import_archive
-from node.cli.status import format_bytes
-from node.cli.terminal_output import borderless_table, plain_console
+from node.cli.status_output import format_bytes
+from node.cli.terminal_output import make_plain_console, make_table
 from node.config.sizes import parse_size
 from node.errors import ConfigError
 
 
-def _list(api: AdminApi, as_json: AsJson = False) -> None:
+def _list_buckets(api: AdminApi, as_json: AsJson = False) -> None:
     """List all buckets with their object count, size and quota."""
     rows = api.list_all("buckets")
     if as_json:
         print_json({"buckets": rows})
         return
-    shown = borderless_table("bucket", "objects", "size", "noncurrent versions", "quota")
+    shown = make_table("bucket", "objects", "size", "noncurrent versions", "quota")
     for row in rows:
-        shown.add_row(Text(row["name"]), *_usage(row), _format_quota(row))
-    plain_console().print(shown)
+        shown.add_row(Text(row["name"]), *_format_usage(row), _format_quota(row))
+    make_plain_console().print(shown)
 
 
-def _quota(
+def _set_quota(
     api: AdminApi,
     bucket: str,
     size: Annotated[
@@ -47,14 +47,14 @@ def _quota(
     except ValueError as error:
         raise ConfigError(str(error)) from error
     path = f"/buckets/{quote_segment(bucket)}/quota"
-    answer = api.request("PUT", path, body)
-    count, used, _ = _usage(answer)
+    response = api.request("PUT", path, body)
+    count, used, _ = _format_usage(response)
     typer.echo(
-        f"quota of {bucket}: {_format_quota(answer) or 'unlimited'}; current usage: {count} objects, {used}"
+        f"quota of {bucket}: {_format_quota(response) or 'unlimited'}; current usage: {count} objects, {used}"
     )
 
 
-def _import(
+def _import_buckets(
     api: AdminApi,
     archive: Annotated[
         Path, typer.Argument(help="Zip file written by `mc admin cluster bucket export`.")
@@ -73,7 +73,7 @@ def _import(
     import_archive(api, "/buckets/import", archive, query, dry_run=dry_run, partial=partial)
 
 
-def _usage(row: dict[str, Any]) -> tuple[str, str, str]:
+def _format_usage(row: dict[str, Any]) -> tuple[str, str, str]:
     """Formats the object count, size and noncurrent versions. Each is "?" while the drives are still counting."""
     if row.get("objects") is None:
         return "?", "?", "?"
@@ -92,4 +92,8 @@ def _format_quota(row: dict[str, Any]) -> str:
     return ", ".join(limits)
 
 
-COMMANDS: dict[str, Command] = {"list": _list, "quota": _quota, "import": _import}
+COMMANDS: dict[str, Command] = {
+    "list": _list_buckets,
+    "quota": _set_quota,
+    "import": _import_buckets,
+}

@@ -12,12 +12,12 @@ from typing import Annotated
 import typer
 
 from chaos import scenario as scenarios
-from chaos.cluster import Cluster
+from chaos.cluster import ClusterHarness
 from chaos.environments import ClusterEnvironment, LabEnvironment, LoopbackEnvironment
 from chaos.faults import FAULTS
 from chaos.injector import ACTIONS, unsupported_faults
-from chaos.lab import LabError, missing_requirement
-from chaos.runner import Result, ScenarioRunner
+from chaos.lab import LabError, find_missing_requirement
+from chaos.runner import ScenarioResult, ScenarioRunner
 from chaos.running_clusters import ComposeCluster, RunningDevCluster
 from chaos.scenario import InvalidScenario, Scenario
 from node.config import text_files
@@ -40,35 +40,39 @@ _ENVIRONMENTS: dict[TestEnvironment, type[ClusterEnvironment]] = {
 
 
 @app.command("list")
-def show_list() -> None:
+def list_scenarios() -> None:
     """List the built-in scenarios and fault types, with the environments that support each."""
     for name in scenarios.builtin_scenario_names():
-        made = scenarios.read(name)
-        able = [
+        parsed = scenarios.read_scenario(name)
+        supported = [
             against.value
-            for against, world in _ENVIRONMENTS.items()
-            if not unsupported_faults(world, made.fault)
+            for against, environment in _ENVIRONMENTS.items()
+            if not unsupported_faults(environment, parsed.fault)
         ]
-        typer.echo(f"{name:<20} {made.title} ({', '.join(able)})")
+        typer.echo(f"{name:<20} {parsed.title} ({', '.join(supported)})")
     typer.echo("\nFault types for scenario files:")
     for kind, text in FAULTS.items():
-        able = [against.value for against, world in _ENVIRONMENTS.items() if kind in ACTIONS[world]]
-        typer.echo(f"{kind:<20} {text} ({', '.join(able)})")
+        supported = [
+            against.value
+            for against, environment in _ENVIRONMENTS.items()
+            if kind in ACTIONS[environment]
+        ]
+        typer.echo(f"{kind:<20} {text} ({', '.join(supported)})")
 
 
 @app.command("validate")
-def validate(
+def validate_scenarios(
     scenario: Annotated[
         list[str], typer.Argument(help="Scenario files, or names from `holdfast chaos list`.")
     ],
 ) -> None:
     """Check scenarios for errors without running them."""
-    for name, made in _read(scenario):
-        typer.echo(f"{name}: valid: {made.title}")
+    for name, parsed in _load_scenarios(scenario):
+        typer.echo(f"{name}: valid: {parsed.title}")
 
 
 @app.command("run")
-def run(
+def run_chaos_tests(
     scenario: Annotated[
         list[str],
         typer.Argument(help="Scenario files, names, or `all` for every supported scenario."),
@@ -92,83 +96,85 @@ def run(
     """Run scenarios on a four-node test cluster. Exits with code 1 if a scenario fails."""
     if directory is not None and against is not TestEnvironment.DEV:
         raise ConfigError("--dir refers to a `holdfast dev` cluster; use it with --against dev")
-    world_type = _ENVIRONMENTS[against] if directory is None else RunningDevCluster
+    environment_type = _ENVIRONMENTS[against] if directory is None else RunningDevCluster
     if scenario == ["all"]:
         chosen = [
             each
-            for each in _read(scenarios.builtin_scenario_names())
-            if not unsupported_faults(world_type, each[1].fault)
+            for each in _load_scenarios(scenarios.builtin_scenario_names())
+            if not unsupported_faults(environment_type, each[1].fault)
         ]
     else:
-        chosen = _read(scenario)
-    for name, made in chosen:
-        if unable := unsupported_faults(world_type, made.fault):
+        chosen = _load_scenarios(scenario)
+    for name, parsed in chosen:
+        if unsupported := unsupported_faults(environment_type, parsed.fault):
             raise ConfigError(
-                f"{name}: {against} does not support {', '.join(unable)}; use --against lab"
+                f"{name}: {against} does not support {', '.join(unsupported)}; use --against lab"
             )
-    if against is TestEnvironment.LAB and (reason := missing_requirement()):
+    if against is TestEnvironment.LAB and (reason := find_missing_requirement()):
         raise ConfigError(f"{reason}; --against dev has no such requirement")
-    from chaos.report import save  # imported late: only this command needs the templates
+    from chaos.report import write_reports  # imported late: only this command needs the templates
 
-    results: list[Result] = []
+    results: list[ScenarioResult] = []
     for workers in (False, True):  # scenarios that need workers get a separate cluster
-        some = [each for each in chosen if each[1].wants_workers is workers]
+        some = [each for each in chosen if each[1].needs_workers is workers]
         if some:
             settings = {"extra_env": {"HOLDFAST_WORKERS": "2"}} if workers else {}
-            world = (
+            environment = (
                 _ENVIRONMENTS[against](**settings)
                 if directory is None
                 else RunningDevCluster(directory)
             )
-            results += _run_scenarios(world, some)
-    save(results, out, world_type.description)
+            results += _run_scenarios(environment, some)
+    write_reports(results, out, environment_type.description)
     typer.echo(f"\nresults saved in {out}: report.html, table.md, results.json")
     if len(results) < len(chosen) or not all(result.passed for result in results):
         raise typer.Exit(1)
 
 
-def _read(names: list[str]) -> list[tuple[str, Scenario]]:
+def _load_scenarios(names: list[str]) -> list[tuple[str, Scenario]]:
     """Reads the scenarios. Raises one ConfigError that lists the problems of all of them."""
-    made, problems = [], []
+    parsed, problems = [], []
     for name in names:
         try:
-            made.append((Path(name).stem, scenarios.read(name, text_files.decode)))
+            parsed.append((Path(name).stem, scenarios.read_scenario(name, text_files.decode)))
         except InvalidScenario as error:
             problems.append(str(error))
     if problems:
         raise ConfigError("\n".join(problems))
-    return made
+    return parsed
 
 
-def _run_scenarios(world: ClusterEnvironment, chosen: list[tuple[str, Scenario]]) -> list[Result]:
+def _run_scenarios(
+    environment: ClusterEnvironment, chosen: list[tuple[str, Scenario]]
+) -> list[ScenarioResult]:
     """Runs the scenarios in order. Stops if the cluster does not recover, since later results would be meaningless."""
-    results: list[Result] = []
+    results: list[ScenarioResult] = []
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # so that `finally` stops the cluster
-    typer.echo(f"four nodes; {world.description}")
+    typer.echo(f"four nodes; {environment.description}")
     with tempfile.TemporaryDirectory(prefix="holdfast-chaos-") as folder:
         try:
-            world.up()
+            environment.set_up()
         except (OSError, LabError) as error:
             raise ConfigError(f"cannot set up the cluster: {error}") from error
         try:
-            cluster = Cluster(world, Path(folder))
-            for name, made in chosen:
-                typer.echo(f"\n{name}: {made.title}")
-                trial = ScenarioRunner(cluster, name, made, typer.echo)
+            cluster = ClusterHarness(environment, Path(folder))
+            for name, parsed in chosen:
+                typer.echo(f"\n{name}: {parsed.title}")
+                runner = ScenarioRunner(cluster, name, parsed, typer.echo)
                 try:
-                    trial.run()
+                    runner.run()
                 except (OSError, LabError) as error:
-                    trial.result.problems.append(str(error))
+                    runner.result.problems.append(str(error))
                     break
                 finally:
-                    results.append(trial.result)
-                    _print_result(trial.result)
+                    results.append(runner.result)
+                    _print_result(runner.result)
         finally:
-            world.down()
+            environment.tear_down()
     return results
 
 
-def _print_result(result: Result) -> None:
+def _print_result(result: ScenarioResult) -> None:
     for problem in result.problems:
         typer.echo(f"  {problem}")
     typer.secho(

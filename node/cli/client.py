@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 from iam.signer import encode_pairs, sign_headers
 from node.config.options import Secret
 from node.config.settings import InvalidConfig, parse_values
-from node.config.sources import resolve
+from node.config.sources import resolve_settings
 from node.limits import MAX_ADMIN_RESPONSE_BYTES
 from node.runtime.system_resources import SystemClock
 from node.runtime.tls import read_pem, temporary_pem_file
@@ -36,7 +36,7 @@ class RequestFailed(Exception):
         self.status = status
 
 
-class NotConnected(RequestFailed):
+class ConnectionFailed(RequestFailed):
     """A request that failed because the port is closed or speaks another protocol."""
 
 
@@ -56,7 +56,7 @@ def load_client_config(
     environ: Mapping[str, str], *, endpoint: str | None = None, console: str | None = None
 ) -> ClientConfig:
     """Reads the endpoint and root credentials from the environment. Raises InvalidConfig if any is missing."""
-    resolved = resolve({"endpoint": endpoint}, environ)
+    resolved = resolve_settings({"endpoint": endpoint}, environ)
     problems: list[str] = []
     parsed = parse_values(resolved, problems)
     wanted = ("ENDPOINT", "ROOT_USER", "ROOT_PASSWORD", "REGION")
@@ -86,10 +86,12 @@ def default_console_endpoint(s3: str) -> str:
     return f"{parts.scheme}://{host}:{port + 1}"
 
 
-def get_status(endpoint: str, path: str, *, timeout_s: float = 2.0) -> int:
+def probe_http_status(endpoint: str, path: str, *, timeout_s: float = 2.0) -> int:
     """Returns the status of an unsigned GET, or 0 if there is no response. Does not verify the certificate."""
     try:
-        return _send(endpoint, "GET", path, {}, b"", timeout_s, ssl._create_unverified_context())[0]
+        return _send_request(
+            endpoint, "GET", path, {}, b"", timeout_s, ssl._create_unverified_context()
+        )[0]
     except RequestFailed:
         return 0
 
@@ -97,8 +99,8 @@ def get_status(endpoint: str, path: str, *, timeout_s: float = 2.0) -> int:
 class AdminClient:
     """Sends signed requests to the admin API of one node."""
 
-    def __init__(self, access: ClientConfig) -> None:
-        self._access = access
+    def __init__(self, config: ClientConfig) -> None:
+        self._config = config
 
     def request(
         self,
@@ -112,45 +114,45 @@ class AdminClient:
 
         A `body` of bytes is sent unchanged; any other value is sent as JSON.
         """
-        console = self._access.console
+        console = self._config.console
         data = (
             b"" if body is None else body if isinstance(body, bytes) else json.dumps(body).encode()
         )
         kind = "octet-stream" if isinstance(body, bytes) else "json"
         try:
-            status, answer = send_signed(
-                self._access, console, method, path, query, data, f"application/{kind}"
+            status, content = send_signed(
+                self._config, console, method, path, query, data, f"application/{kind}"
             )
-        except NotConnected:
-            _refuse_console_as_endpoint(self._access)
+        except ConnectionFailed:
+            _check_endpoint_mixup(self._config)
             raise
         if status >= 300:
-            if answer.startswith(b"<?xml"):
+            if content.startswith(b"<?xml"):
                 raise RequestFailed(
                     f"{console} is an S3 endpoint, not the console: pass it as --endpoint, and the console's URL "
                     "as --console if its port is not the next one"
                 )
-            raise RequestFailed(_error_message(console, status, answer), status)
-        if not answer:
+            raise RequestFailed(_format_error(console, status, content), status)
+        if not content:
             return None
         try:
-            return json.loads(answer)
+            return json.loads(content)
         except ValueError:
             raise RequestFailed(f"{console} did not respond with JSON", status) from None
 
 
-def _refuse_console_as_endpoint(access: ClientConfig) -> None:
+def _check_endpoint_mixup(config: ClientConfig) -> None:
     """Raises RequestFailed if the S3 endpoint is a console, which rejects an unsigned request in JSON."""
     try:
-        status, answer = _send(
-            access.s3, "GET", "/admin/v1/cluster", {}, b"", 2.0, _tls_context(access.ca)
+        status, content = _send_request(
+            config.s3, "GET", "/admin/v1/cluster", {}, b"", 2.0, _load_tls_context(config.ca)
         )
     except RequestFailed:
         return
-    if status in (401, 403) and answer.startswith(b"{"):
-        address, _, port = default_console_endpoint(access.s3).rpartition(":")
+    if status in (401, 403) and content.startswith(b"{"):
+        address, _, port = default_console_endpoint(config.s3).rpartition(":")
         raise RequestFailed(
-            f"{access.s3} is the console, but --endpoint and HOLDFAST_ENDPOINT take the S3 endpoint: "
+            f"{config.s3} is the console, but --endpoint and HOLDFAST_ENDPOINT take the S3 endpoint: "
             f"try --endpoint {address}:{int(port) - 2}"
         )
 
@@ -173,12 +175,12 @@ def send_signed(
         SystemClock().now(), hashlib.sha256(data).hexdigest(),
     )  # fmt: skip
     target = f"{path}?{encode_pairs(query)}" if query else path
-    context = _tls_context(access.ca) if urlsplit(endpoint).scheme == "https" else None
-    return _send(endpoint, method, target, headers, data, TIMEOUT_S, context)
+    context = _load_tls_context(access.ca) if urlsplit(endpoint).scheme == "https" else None
+    return _send_request(endpoint, method, target, headers, data, TIMEOUT_S, context)
 
 
 @cache
-def _tls_context(ca: str) -> ssl.SSLContext:
+def _load_tls_context(ca: str) -> ssl.SSLContext:
     """Returns a TLS context. It is cached, because creating one takes longer than a request."""
     context = ssl.create_default_context()
     if ca:
@@ -187,7 +189,7 @@ def _tls_context(ca: str) -> ssl.SSLContext:
     return context
 
 
-def _send(
+def _send_request(
     endpoint: str,
     method: str,
     target: str,
@@ -206,22 +208,22 @@ def _send(
     try:
         connection.request(method, target, body=body or None, headers=dict(headers))
         response = connection.getresponse()
-        answer = response.read(MAX_ADMIN_RESPONSE_BYTES + 1)
-        if len(answer) > MAX_ADMIN_RESPONSE_BYTES:
+        content = response.read(MAX_ADMIN_RESPONSE_BYTES + 1)
+        if len(content) > MAX_ADMIN_RESPONSE_BYTES:
             raise RequestFailed(
                 f"the response from {endpoint} exceeds the limit of {MAX_ADMIN_RESPONSE_BYTES} bytes"
             )
         if response.length:  # read(n) does not notice a connection that ends early
-            raise http.client.IncompleteRead(answer, response.length)
-        return response.status, answer
+            raise http.client.IncompleteRead(content, response.length)
+        return response.status, content
     except (OSError, http.client.HTTPException) as error:
         if type(error) is http.client.BadStatusLine:
-            raise NotConnected(
+            raise ConnectionFailed(
                 f"{endpoint} does not speak plain HTTP: it may be a node's peer port, or need https://"
             ) from error
         if isinstance(error, ssl.SSLError) and error.reason in _NOT_TLS:
-            raise NotConnected(f"{endpoint} does not speak TLS: try http://") from error
-        raise (NotConnected if isinstance(error, ConnectionError) else RequestFailed)(
+            raise ConnectionFailed(f"{endpoint} does not speak TLS: try http://") from error
+        raise (ConnectionFailed if isinstance(error, ConnectionError) else RequestFailed)(
             f"no response from {endpoint} ({error}). Check that the node is running, or "
             "select another with --endpoint or HOLDFAST_ENDPOINT"
         ) from error
@@ -229,9 +231,9 @@ def _send(
         connection.close()
 
 
-def _error_message(endpoint: str, status: int, answer: bytes) -> str:
+def _format_error(endpoint: str, status: int, content: bytes) -> str:
     try:
-        error_body = json.loads(answer)
+        error_body = json.loads(content)
     except ValueError:
         error_body = {}
     if not isinstance(error_body, dict):

@@ -21,13 +21,13 @@ import typer
 from rich.table import Table
 
 from chaos.running_clusters import HOLD_FILE, PERMIT_FILE
-from node.cli.client import get_status
+from node.cli.client import probe_http_status
 from node.cli.local_commands import assign_sites_evenly
-from node.cli.terminal_output import plain_console
+from node.cli.terminal_output import make_plain_console
 from node.config.drive_reserve import DriveReserve
-from node.config.settings import InvalidConfig, load, parse_values
-from node.config.sources import SettingValue, environment, resolve
-from node.drives.format import FormatError, decode_format
+from node.config.settings import InvalidConfig, load_settings, parse_values
+from node.config.sources import SettingValue, process_environment, resolve_settings
+from node.drives.format_file import FormatError, decode_format
 from node.errors import ConfigError
 from node.limits import MIB
 from node.runtime.system_resources import SystemClock
@@ -57,7 +57,7 @@ IGNORED = {
     "tls_key": "the nodes speak plain HTTP on 127.0.0.1",
     "tls_ca": "the nodes speak plain HTTP on 127.0.0.1",
 }
-# Settings that `choose_credentials` handles, or that apply only to commands.
+# Settings that `resolve_credentials` handles, or that apply only to commands.
 NOT_FORWARDED = ("root_user", "root_password", "cluster_secret", "endpoint")
 
 
@@ -79,11 +79,11 @@ class LocalNode:
     console: str
 
     @property
-    def log(self) -> Path:
+    def log_path(self) -> Path:
         return self.directory / "log"
 
 
-def dev(
+def run_dev_cluster(
     nodes: Annotated[int, typer.Option(min=1, max=64, help="Number of nodes.")] = 4,
     drives: Annotated[int, typer.Option(min=1, max=64, help="Number of drives per node.")] = 4,
     sites: Annotated[int, typer.Option(min=1, help="Number of simulated sites.")] = 1,
@@ -112,21 +112,21 @@ def dev(
     directory = directory.absolute()
     _check_directory(directory)
     lock = lock_directory(directory)
-    environ = environment()
-    credentials = choose_credentials(directory, environ)
+    environ = process_environment()
+    credentials = resolve_credentials(directory, environ)
     members = plan_nodes(
         nodes=nodes, drives=drives, directory=directory, base_port=base_port, credentials=credentials,
         parity=parity, durability=durability, environ=environ, sites=sites,
     )  # fmt: skip
     check_topology(directory, nodes, drives, base_port)
-    for line in ignored_setting_warnings(environ):
+    for line in describe_ignored_settings(environ):
         _warn(line)
-    taken = ports_in_use(base_port, nodes)
+    taken = find_busy_ports(base_port, nodes)
     if taken:
         raise ConfigError(
             f"ports already in use: {', '.join(taken)}. Free them, or use another --base-port"
         )
-    full = check_free_space(directory, load({}, members[0].environment).drive_reserve)
+    full = check_free_space(directory, load_settings({}, members[0].environment).drive_reserve)
     if full:
         _warn(full)
     for member in members:
@@ -135,7 +135,7 @@ def dev(
     permit = directory / PERMIT_FILE
     try:
         if allow_chaos:
-            _write_private(permit, _permit(members, credentials))
+            _write_private_file(permit, _format_chaos_permit(members, credentials))
         code = asyncio.run(LocalCluster(members, credentials, auto_restart=allow_chaos).run())
     finally:
         permit.unlink(missing_ok=True)
@@ -144,9 +144,9 @@ def dev(
 
 
 # ---- planning ------------------------------------------------------------------------------------------
-def choose_credentials(directory: Path, environ: Mapping[str, str]) -> Credentials:
+def resolve_credentials(directory: Path, environ: Mapping[str, str]) -> Credentials:
     """Takes each credential from the environment or from an earlier run, or generates and saves a new one."""
-    resolved = resolve({}, environ)
+    resolved = resolve_settings({}, environ)
     problems = list(resolved.problems)
     given = parse_values(resolved, problems)
     if problems:
@@ -166,7 +166,7 @@ def choose_credentials(directory: Path, environ: Mapping[str, str]) -> Credentia
         "cluster_secret": kept.get("cluster_secret") or secrets.token_hex(32),
     }
     if made != kept:
-        _write_private(path, json.dumps(made, indent=1) + "\n")
+        _write_private_file(path, json.dumps(made, indent=1) + "\n")
     return Credentials(
         user=given["root_user"] or made["user"],
         password=given["root_password"].value if given["root_password"] else made["password"],
@@ -198,8 +198,8 @@ def plan_nodes(
     )
     shared = {name: value for name, value in environ.items() if not name.startswith("HOLDFAST_")}
     shared |= {
-        value.option.variable: value.text
-        for name, value in _user_settings(environ).items()
+        value.option.env_variable: value.text
+        for name, value in _read_user_settings(environ).items()
         if value.text is not None and name not in IGNORED and name not in NOT_FORWARDED
     }
     shared |= {
@@ -232,20 +232,22 @@ def plan_nodes(
                 console=f"http://127.0.0.1:{port + 1}",
             )
         )
-    load({}, members[0].environment)
+    load_settings({}, members[0].environment)
     return tuple(members)
 
 
-def _user_settings(environ: Mapping[str, str]) -> dict[str, SettingValue]:
+def _read_user_settings(environ: Mapping[str, str]) -> dict[str, SettingValue]:
     """Returns the settings that the user has set in variables or files."""
-    return {name: v for name, v in resolve({}, environ).values.items() if v.origin != "default"}
+    return {
+        name: v for name, v in resolve_settings({}, environ).values.items() if v.origin != "default"
+    }
 
 
-def ignored_setting_warnings(environ: Mapping[str, str]) -> list[str]:
+def describe_ignored_settings(environ: Mapping[str, str]) -> list[str]:
     """Returns a warning for each user setting that a local cluster ignores."""
     return [
-        f"{value.option.variable} is ignored ({value.origin}): {IGNORED[name]}"
-        for name, value in _user_settings(environ).items()
+        f"{value.option.env_variable} is ignored ({value.origin}): {IGNORED[name]}"
+        for name, value in _read_user_settings(environ).items()
         if name in IGNORED
     ]
 
@@ -282,7 +284,7 @@ def _check_directory(directory: Path) -> None:
 def check_free_space(directory: Path, reserve: DriveReserve) -> str:
     """Returns a warning if the disk is too full for writes. Raises ConfigError instead if no cluster exists yet."""
     disk = shutil.disk_usage(directory)
-    kept = reserve.of(disk.total)
+    kept = reserve.reserved_bytes(disk.total)
     if disk.free > kept:
         return ""
     text = (
@@ -307,7 +309,7 @@ def lock_directory(directory: Path) -> IO[str]:
     return file
 
 
-def ports_in_use(base_port: int, nodes: int) -> list[str]:
+def find_busy_ports(base_port: int, nodes: int) -> list[str]:
     """Returns the cluster's ports that are already in use."""
     taken = []
     for port in (
@@ -322,7 +324,7 @@ def ports_in_use(base_port: int, nodes: int) -> list[str]:
     return taken
 
 
-def _permit(members: tuple[LocalNode, ...], credentials: Credentials) -> str:
+def _format_chaos_permit(members: tuple[LocalNode, ...], credentials: Credentials) -> str:
     """Returns the connection details for `holdfast chaos`. The existence of their file permits fault injection."""
     nodes = [
         {"s3": m.s3, "console": m.console, "peer": m.environment["HOLDFAST_NODE"]} for m in members
@@ -331,7 +333,7 @@ def _permit(members: tuple[LocalNode, ...], credentials: Credentials) -> str:
     return json.dumps(details, indent=1) + "\n"
 
 
-def _write_private(path: Path, text: str) -> None:
+def _write_private_file(path: Path, text: str) -> None:
     temporary = path.with_suffix(".new")
     temporary.unlink(missing_ok=True)
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
@@ -364,7 +366,7 @@ class LocalCluster:
         self._processes: dict[str, asyncio.subprocess.Process] = {}
         self._stop = asyncio.Event()
         self._clock = SystemClock()
-        self._console = plain_console()
+        self._console = make_plain_console()
 
     @property
     def processes(self) -> tuple[asyncio.subprocess.Process, ...]:
@@ -377,10 +379,12 @@ class LocalCluster:
             loop.add_signal_handler(number, self._stop.set)
         try:
             for member in self._members:
-                await self._spawn(member)
-            watch = [asyncio.ensure_future(self._supervise(member)) for member in self._members]
+                await self._start_node(member)
+            watch = [
+                asyncio.ensure_future(self._supervise_node(member)) for member in self._members
+            ]
             stop_requested = asyncio.ensure_future(self._stop.wait())
-            ready = asyncio.ensure_future(self._until_ready())
+            ready = asyncio.ensure_future(self._wait_until_ready())
             pending = {*watch, stop_requested, ready}
             while True:
                 done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
@@ -388,7 +392,7 @@ class LocalCluster:
                     self._print("stopping")
                     return 0
                 for member, task in zip(self._members, watch, strict=True):
-                    if task in done and not (ready.done() and self._was_stopped(member)):
+                    if task in done and not (ready.done() and self._check_clean_exit(member)):
                         self._report_exit(member)
                         return 1
                 if all(task.done() for task in watch):
@@ -400,8 +404,8 @@ class LocalCluster:
         finally:
             await self._stop_all()
 
-    async def _spawn(self, member: LocalNode) -> None:
-        with member.log.open("ab") as log:
+    async def _start_node(self, member: LocalNode) -> None:
+        with member.log_path.open("ab") as log:
             self._processes[member.name] = await asyncio.create_subprocess_exec(
                 *self._command, stdin=asyncio.subprocess.DEVNULL, stdout=log, stderr=log,
                 env=dict(member.environment),
@@ -410,7 +414,7 @@ class LocalCluster:
 
         (member.directory / "pid").write_text(f"{self._processes[member.name].pid}\n")
 
-    async def _supervise(self, member: LocalNode) -> None:
+    async def _supervise_node(self, member: LocalNode) -> None:
         """Returns when the node has exited and will not be restarted."""
         await self._processes[member.name].wait()
         while self._auto_restart:
@@ -420,15 +424,15 @@ class LocalCluster:
             if self._closing.is_set():
                 return
             held.unlink(missing_ok=True)
-            await self._spawn(member)
+            await self._start_node(member)
             await self._processes[member.name].wait()
 
-    async def _until_ready(self) -> bool:
+    async def _wait_until_ready(self) -> bool:
         started = reported = self._clock.monotonic()
         waiting = list(self._members)
         while waiting:
             states = await asyncio.gather(
-                *(asyncio.to_thread(get_status, member.s3, _READY) for member in waiting)
+                *(asyncio.to_thread(probe_http_status, member.s3, _READY) for member in waiting)
             )
             waiting = [m for m, status in zip(waiting, states, strict=True) if status != 200]
             now = self._clock.monotonic()
@@ -459,7 +463,7 @@ class LocalCluster:
                     process.kill()
             await stopped
 
-    def _was_stopped(self, member: LocalNode) -> bool:
+    def _check_clean_exit(self, member: LocalNode) -> bool:
         """Returns whether the node exited cleanly, for example after `holdfast node stop`, and reports it if so."""
         stopped = self._processes[member.name].returncode == 0
         if stopped:
@@ -477,8 +481,8 @@ class LocalCluster:
         self._print_log_tail(member)
 
     def _print_log_tail(self, member: LocalNode) -> None:
-        lines = member.log.read_text(errors="replace").splitlines()[-_LOG_LINES:]
-        self._print(f"last lines of {member.log}:")
+        lines = member.log_path.read_text(errors="replace").splitlines()[-_LOG_LINES:]
+        self._print(f"last lines of {member.log_path}:")
         for line in lines:
             self._console.print(f"  {line}")
 
@@ -488,12 +492,16 @@ class LocalCluster:
             table.add_row(member.name, member.s3, member.console)
         self._console.print(table)
         self._print(f"logs are in {self._members[0].directory.parent}/node*/log")
-        self._console.print(ready_message(self._members[0].s3, self._credentials, self._members))
+        self._console.print(
+            format_ready_message(self._members[0].s3, self._credentials, self._members)
+        )
         # Scripts wait for this exact line.
         print("ready", flush=True)
 
 
-def ready_message(endpoint: str, credentials: Credentials, members: tuple[LocalNode, ...]) -> str:
+def format_ready_message(
+    endpoint: str, credentials: Credentials, members: tuple[LocalNode, ...]
+) -> str:
     """Returns the credentials and usage examples to print when the cluster is ready."""
     region = members[0].environment.get("HOLDFAST_REGION") or "us-east-1"
     return f"""

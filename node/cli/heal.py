@@ -25,29 +25,35 @@ from node.cli.admin_requests import (
     print_json,
 )
 from node.cli.client import RequestFailed
-from node.cli.scrub import scrub
-from node.cli.terminal_output import borderless_table, plain_console
+from node.cli.scrub import run_scrub
+from node.cli.terminal_output import make_plain_console, make_table
 
 SCAN_POLL_INTERVAL_S = 0.5
 SCAN_STALL_TIMEOUT_S = 60.0  # the command gives up on a scan that makes no progress for this long
 EXIT_DEGRADED = 1
 
 
-def heal_app() -> typer.Typer:
+def build_heal_app() -> typer.Typer:
     app = typer.Typer(
         help="Show and control repair, check redundancy and scrub drives.",
         pretty_exceptions_enable=False,
         invoke_without_command=True,
     )
-    app.callback()(add_connection_options(_heal))
+    app.callback()(add_connection_options(_dispatch_flags))
     add_commands(
         app,
-        {"status": _status, "pause": _pause, "resume": _resume, "census": _scan, "scrub": scrub},
+        {
+            "status": _show_repair_status,
+            "pause": _pause_repair,
+            "resume": _resume_repair,
+            "census": _run_scan,
+            "scrub": run_scrub,
+        },
     )
     return app
 
 
-def _heal(
+def _dispatch_flags(
     api: AdminApi,
     context: typer.Context,
     scan: Annotated[
@@ -62,41 +68,49 @@ def _heal(
         return
     if scan + pause + resume > 1:
         raise typer.BadParameter("use only one of --scan, --pause and --resume")
-    command = _scan if scan else _pause if pause else _resume if resume else _status
+    command = (
+        _run_scan
+        if scan
+        else _pause_repair
+        if pause
+        else _resume_repair
+        if resume
+        else _show_repair_status
+    )
     command(api, as_json)
 
 
-def _status(api: AdminApi, as_json: AsJson = False) -> None:
+def _show_repair_status(api: AdminApi, as_json: AsJson = False) -> None:
     """Show the repair queue, drive rebuilds and the result of the last redundancy scan."""
-    _show(api.request("GET", "/heal"), as_json)
+    _print_repair_status(api.request("GET", "/heal"), as_json)
 
 
-def _pause(api: AdminApi, as_json: AsJson = False) -> None:
+def _pause_repair(api: AdminApi, as_json: AsJson = False) -> None:
     """Pause repair on every node. It stays paused across restarts until you resume it."""
-    _show(api.request("POST", "/heal", {"paused": True}), as_json)
+    _print_repair_status(api.request("POST", "/heal", {"paused": True}), as_json)
 
 
-def _resume(api: AdminApi, as_json: AsJson = False) -> None:
+def _resume_repair(api: AdminApi, as_json: AsJson = False) -> None:
     """Resume repair."""
-    _show(api.request("POST", "/heal", {"paused": False}), as_json)
+    _print_repair_status(api.request("POST", "/heal", {"paused": False}), as_json)
 
 
-def _scan(api: AdminApi, as_json: AsJson = False) -> None:
+def _run_scan(api: AdminApi, as_json: AsJson = False) -> None:
     """Run a redundancy scan, which counts the shards of every object. Same as `heal --scan`.
 
     Exits with code 0 if all objects are healthy, and 1 otherwise. The scan runs on a node at low priority and
     continues if you interrupt this command.
     """
     before = api.request("POST", "/heal/census")
-    answer = _follow(api, before)
+    response = _wait_for_scan(api, before)
     if as_json:
-        print_json(answer)
+        print_json(response)
     else:
-        print_scan(answer, plain_console())
-    raise typer.Exit(0 if answer.get("whole") else EXIT_DEGRADED)
+        print_scan(response, make_plain_console())
+    raise typer.Exit(0 if response.get("whole") else EXIT_DEGRADED)
 
 
-def _follow(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
+def _wait_for_scan(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
     """Polls until a scan newer than `before` has finished. Shows a progress bar on a terminal."""
     stalled_since: float | None = None
     columns = (
@@ -113,19 +127,23 @@ def _follow(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
     with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
         task = progress.add_task("census", total=None, rate=0.0, problem="")
         while True:
-            answer: dict[str, Any] = api.request("GET", "/heal/census/progress")
-            if not answer.get("running") and answer.get("finished_s") != before.get("finished_s"):
-                return answer
-            problem = str(answer.get("problem", ""))
+            response: dict[str, Any] = api.request("GET", "/heal/census/progress")
+            if not response.get("running") and response.get("finished_s") != before.get(
+                "finished_s"
+            ):
+                return response
+            problem = str(response.get("problem", ""))
             progress.update(
                 task,
-                completed=answer.get("counted", 0),
-                total=max(answer.get("expected", 0), answer.get("counted", 0)) or None,
-                rate=answer.get("rate_per_s", 0.0),
+                completed=response.get("counted", 0),
+                total=max(response.get("expected", 0), response.get("counted", 0)) or None,
+                rate=response.get("rate_per_s", 0.0),
                 problem=problem,
             )
             now = time.monotonic()
-            stalled_since = (stalled_since or now) if problem or not answer.get("running") else None
+            stalled_since = (
+                (stalled_since or now) if problem or not response.get("running") else None
+            )
             if stalled_since is not None and now - stalled_since > SCAN_STALL_TIMEOUT_S:
                 raise RequestFailed(
                     f"the redundancy scan is not making progress: {problem or 'the node was restarted'}"
@@ -134,17 +152,17 @@ def _follow(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
 
 
 # ---- output ----
-def _show(repair: dict[str, Any], as_json: bool) -> None:
+def _print_repair_status(repair: dict[str, Any], as_json: bool) -> None:
     if as_json:
         print_json(repair)
         return
-    terminal = plain_console()
-    terminal.print(_queue_line(repair))
+    terminal = make_plain_console()
+    terminal.print(_format_queue(repair))
     for rebuild in repair.get("fills", []):
         terminal.print(
             f"rebuilding {rebuild['node']}{rebuild['path']}: {rebuild['keys']:,} of at most "
             f"{rebuild['expected']:,} keys, "
-            f"{rebuild['rate_per_s']:,.0f}/s{_time_left(rebuild)}{_blocked_reason(rebuild)}"
+            f"{rebuild['rate_per_s']:,.0f}/s{_format_time_left(rebuild)}{_format_blocked_reason(rebuild)}"
         )
     scan = repair.get("census")
     if scan and scan.get("whole") and (repair.get("queue") or repair.get("fills")):
@@ -157,24 +175,24 @@ def _show(repair: dict[str, Any], as_json: bool) -> None:
         terminal.print("no redundancy scan yet; run `holdfast heal --scan`")
 
 
-def _queue_line(repair: dict[str, Any]) -> str:
+def _format_queue(repair: dict[str, Any]) -> str:
     queue = repair.get("queue", 0)
     words = [f"{queue:,} objects queued"]
     if repair.get("paused"):
         words.append("paused")
     elif queue:
-        words.append(f"{repair.get('rate_per_s', 0.0):,.1f}/s{_time_left(repair)}")
+        words.append(f"{repair.get('rate_per_s', 0.0):,.1f}/s{_format_time_left(repair)}")
     words.append(f"{repair.get('undecided', 0):,} in-doubt writes")
     words.append(f"{repair.get('repaired', 0):,} repaired since the nodes started")
     return "repair: " + ", ".join(words)
 
 
-def _time_left(progress: dict[str, Any]) -> str:
+def _format_time_left(progress: dict[str, Any]) -> str:
     eta_s = progress.get("eta_s")
     return "" if eta_s is None else f", about {eta_s:,.0f} s left"
 
 
-def _blocked_reason(rebuild: dict[str, Any]) -> str:
+def _format_blocked_reason(rebuild: dict[str, Any]) -> str:
     return f"; blocked: {rebuild['problem']}" if rebuild.get("problem") else ""
 
 
@@ -184,11 +202,11 @@ def print_scan(scan: dict[str, Any], terminal: Console) -> None:
         terminal.print(
             f"redundancy scan in progress on {scan.get('node', '?')}: "
             f"{scan.get('counted', 0):,} of at most {scan.get('expected', 0):,} "
-            f"keys{_time_left(scan)}"
+            f"keys{_format_time_left(scan)}"
         )
     if not scan.get("finished_s"):
         return
-    shown = borderless_table("set", "shards", "objects", "")
+    shown = make_table("set", "shards", "objects", "")
     for each in scan.get("sets", []):
         n, k = each["n"], each["k"]
         for shards in sorted({*map(int, each["by_shards"]), n}, reverse=True):
@@ -198,7 +216,7 @@ def print_scan(scan: dict[str, Any], terminal: Console) -> None:
             if unasked:
                 shown.add_row(*place, f"{unasked:,}", "healthy on all reachable drives")
             if objects or not unasked:
-                shown.add_row(*place, f"{objects:,}", _health_label(shards, n, k))
+                shown.add_row(*place, f"{objects:,}", _format_health(shards, n, k))
     terminal.print(shown)
     age_s = max(time.time() - scan["finished_s"], 0.0)
     words = "all objects are healthy" if scan.get("whole") else "some objects are degraded"
@@ -212,7 +230,7 @@ def print_scan(scan: dict[str, Any], terminal: Console) -> None:
         terminal.print(f"  unreachable: {drive}")
 
 
-def _health_label(shards: int, n: int, k: int) -> Text:
+def _format_health(shards: int, n: int, k: int) -> Text:
     if shards >= n:
         return Text("healthy", style="green")
     if shards >= k:

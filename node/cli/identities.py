@@ -9,10 +9,10 @@ import typer
 
 from node.cli.admin_requests import AdminApi, Command
 from node.cli.archive_import import DryRun, Partial, import_archive, print_section, read_archive
-from node.cli.policy_corrections import bucket_policies_in, correct_bucket_policies
+from node.cli.policy_corrections import correct_bucket_policies, extract_bucket_policies
 
 
-def _import(
+def _import_identities(
     api: AdminApi,
     archive: Annotated[
         Path,
@@ -32,7 +32,7 @@ def _import(
     import_archive(api, "/identities/import", archive, query, dry_run=dry_run, partial=partial)
 
 
-def _correct(
+def _correct_policies(
     api: AdminApi,
     archive: Annotated[
         Path,
@@ -48,7 +48,7 @@ def _correct(
     Policies that were edited after the import are listed and left unchanged.
     """
     data = read_archive(archive)
-    if (policies := bucket_policies_in(data)) is not None:
+    if (policies := extract_bucket_policies(data)) is not None:
         found = correct_bucket_policies(api.load_config(), policies, dry_run=dry_run)
     else:
         query = (("root", root), ("dry_run", str(dry_run).lower()))
@@ -60,4 +60,4 @@ def _correct(
         typer.echo("No policy in this archive needs to be corrected.")
 
 
-COMMANDS: dict[str, Command] = {"import": _import, "correct": _correct}
+COMMANDS: dict[str, Command] = {"import": _import_identities, "correct": _correct_policies}

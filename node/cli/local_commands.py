@@ -14,15 +14,15 @@ from erasure.errors import ErasureError
 from erasure.geometry import Tolerance, compute_tolerance
 from erasure.sites import SiteLoss, compute_site_losses, pool_parity
 from node.cli.admin_requests import add_commands
-from node.cli.client import get_status
+from node.cli.client import probe_http_status
 from node.cli.declare import commands
-from node.cli.status import format_bytes
-from node.cli.terminal_output import borderless_table, plain_console
-from node.config.options import parse_listen
-from node.config.settings import InvalidConfig, build, check_pool, load
+from node.cli.status_output import format_bytes
+from node.cli.terminal_output import make_plain_console, make_table
+from node.config.options import parse_listen_address
+from node.config.settings import InvalidConfig, build_settings, check_pool_geometry, load_settings
 from node.config.sizes import parse_drive_size
-from node.config.sources import environment, resolve
-from node.config.volumes import join_address, node_names, parse_volumes, site_names
+from node.config.sources import process_environment, resolve_settings
+from node.config.volumes import join_address, node_names, parse_volumes, sites_by_node
 from node.errors import ConfigError
 
 _STATIC_DIR = Path(__file__).with_name("static")
@@ -43,23 +43,23 @@ _FILES = {
 }
 
 
-def register(app: typer.Typer) -> None:
+def register_commands(app: typer.Typer) -> None:
     app.command("serve")(serve)
-    app.add_typer(_config_app(), name="config")
-    app.command("plan")(plan)
-    app.command("version")(version)
+    app.add_typer(_build_config_app(), name="config")
+    app.command("plan")(plan_capacity)
+    app.command("version")(print_version)
     app.command("healthcheck")(healthcheck)
-    app.command("export")(export)
+    app.command("export")(print_bundled_file)
 
 
-def _config_app() -> typer.Typer:
+def _build_config_app() -> typer.Typer:
     app = typer.Typer(
         invoke_without_command=True,
         help="Show a node's settings, or apply and export the cluster's users, policies and buckets.",
         pretty_exceptions_enable=False,
     )
     app.callback()(show_config)
-    add_commands(app, {"apply": commands.apply, "export": commands.export})
+    add_commands(app, {"apply": commands.apply_config, "export": commands.export_config})
     return app
 
 
@@ -94,7 +94,7 @@ def serve(
         "log_level": log_level,
         "config": config,
     }
-    settings = load(flags)
+    settings = load_settings(flags)
     gc.disable()  # start-up creates no garbage; the node enables collection again afterwards
     from node.app import process  # imported late, so that other commands start quickly
 
@@ -108,23 +108,27 @@ def show_config(
     """Show the effective settings, their origin and any errors. Secrets are hidden."""
     if context.invoked_subcommand:
         return
-    resolved = resolve({"config": config}, environment())
+    resolved = resolve_settings({"config": config}, process_environment())
     problem: InvalidConfig | None = None
     try:
-        build(resolved)
+        build_settings(resolved)
     except InvalidConfig as error:
         problem = error
-    shown = borderless_table("name", "value", "origin")
+    shown = make_table("name", "value", "origin")
     for value in resolved.values.values():
-        shown.add_row(value.option.variable, value.shown, value.origin if value.text else "not set")
-    plain_console().print(shown)
+        shown.add_row(
+            value.option.env_variable,
+            value.display_value,
+            value.origin if value.text else "not set",
+        )
+    make_plain_console().print(shown)
     for warning in resolved.warnings:
         typer.echo(f"warning: {warning}", err=True)
     if problem is not None:
         raise problem
 
 
-def plan(
+def plan_capacity(
     nodes: Annotated[int, typer.Option(min=1, help="Number of nodes.")] = 4,
     drives: Annotated[int, typer.Option(min=1, help="Number of drives per node.")] = 4,
     parity: Annotated[int | None, typer.Option(min=0, help="Show this parity only.")] = None,
@@ -141,12 +145,12 @@ def plan(
 ) -> None:
     """Show the usable capacity and fault tolerance of a topology for each possible parity."""
     try:
-        places = assign_sites_evenly(nodes, sites)
+        node_sites = assign_sites_evenly(nodes, sites)
         if volumes is not None:
-            nodes, drives, places = _topology_of(volumes)
+            nodes, drives, node_sites = _parse_topology(volumes)
         size = parse_drive_size(drive_size)
-        default = compute_tolerance(nodes, drives, pool_parity(nodes, drives, places))
-        chosen = [parity] if parity is not None else _parities(default)
+        default = compute_tolerance(nodes, drives, pool_parity(nodes, drives, node_sites))
+        chosen = [parity] if parity is not None else _list_parity_choices(default)
         rows = [compute_tolerance(nodes, drives, m) for m in chosen]
     except (ErasureError, ValueError) as error:
         raise ConfigError(str(error)) from error
@@ -156,13 +160,13 @@ def plan(
     if drive.replace(" ", "") != drive_size.replace(" ", ""):
         drive = f"{drive_size} ({drive})"
     typer.echo(
-        f"{_plural(nodes, 'node')} with {_plural(drives, 'drive')} of {drive}: "
-        f"{_plural(default.sets, 'erasure set')} of {_plural(n, 'drive')}, {format_bytes(raw)} raw"
+        f"{_format_count(nodes, 'node')} with {_format_count(drives, 'drive')} of {drive}: "
+        f"{_format_count(default.sets, 'erasure set')} of {_format_count(n, 'drive')}, {format_bytes(raw)} raw"
     )
     heads = ["stripe", "usable", "reads tolerate", "writes tolerate", ""]
-    if places:
+    if node_sites:
         heads.insert(-1, "after a site failure")
-    shown = borderless_table(*heads)
+    shown = make_table(*heads)
     for row in rows:
         m = row.geometry.m
         shown.add_row(
@@ -170,28 +174,32 @@ def plan(
             f"{format_bytes(row.usable_bytes(raw))} ({row.usable_fraction:.0%})",
             _format_tolerance(row.read_nodes_dark, row.read_spare_drives, row.read_drives_dark),
             _format_tolerance(row.write_nodes_dark, row.write_spare_drives, row.write_drives_dark),
-            *([_worst(compute_site_losses(row.geometry, drives, places))] if places else []),
+            *(
+                [_describe_worst_site_loss(compute_site_losses(row.geometry, drives, node_sites))]
+                if node_sites
+                else []
+            ),
             "default" if m == default.geometry.m else f"HOLDFAST_PARITY={m}",
         )
-    plain_console().print(shown)
+    make_plain_console().print(shown)
     chosen_one = default if parity is None else rows[0]
-    for line in _without_sites(compute_site_losses(chosen_one.geometry, drives, places)):
+    for line in _describe_site_losses(compute_site_losses(chosen_one.geometry, drives, node_sites)):
         typer.echo(line)
-    if not all(loss.writable for loss in compute_site_losses(default.geometry, drives, places)):
+    if not all(loss.writable for loss in compute_site_losses(default.geometry, drives, node_sites)):
         typer.echo(
             "With three sites of equal size, both reads and writes would tolerate the failure of any one site."
         )
 
 
-def version() -> None:
+def print_version() -> None:
     """Show the version."""
     typer.echo(f"holdfast {distribution_version('holdfast')}")
 
 
-def show_version(wanted: bool) -> None:
+def handle_version_flag(wanted: bool) -> None:
     """Implements the `--version` option."""
     if wanted:
-        version()
+        print_version()
         raise typer.Exit
 
 
@@ -199,20 +207,20 @@ def healthcheck(
     path: Annotated[str, typer.Option(help="Path to request.")] = "/health/live",
 ) -> None:
     """Check the health of the node on this machine, for use in containers. Exits with code 0 if it is healthy."""
-    resolved = resolve({}, environment())
+    resolved = resolve_settings({}, process_environment())
     try:
-        host, port = parse_listen(resolved.values["s3_listen"].text or "")
+        host, port = parse_listen_address(resolved.values["s3_listen"].text or "")
     except ValueError as error:
         raise ConfigError(f"HOLDFAST_S3_LISTEN: {error}") from error
     local = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)
     scheme = "https" if resolved.values["tls_certificate"].text else "http"
     endpoint = f"{scheme}://{join_address(local, port)}"
-    status = get_status(endpoint, path)
+    status = probe_http_status(endpoint, path)
     typer.echo(f"{endpoint}{path}: {status or 'no response'}")
     raise typer.Exit(0 if status == 200 else 1)
 
 
-def export(
+def print_bundled_file(
     what: Annotated[
         BundledFile,
         typer.Argument(
@@ -234,14 +242,14 @@ def assign_sites_evenly(nodes: int, sites: int) -> tuple[str, ...]:
     return tuple(f"site{node * sites // nodes + 1}" for node in range(nodes))
 
 
-def _worst(found: tuple[SiteLoss, ...]) -> str:
+def _describe_worst_site_loss(found: tuple[SiteLoss, ...]) -> str:
     """Returns the operations that remain available after the failure of any one site."""
     if all(loss.writable for loss in found):
         return "reads, writes"
     return "reads" if all(loss.readable for loss in found) else "nothing"
 
 
-def _without_sites(found: tuple[SiteLoss, ...]) -> list[str]:
+def _describe_site_losses(found: tuple[SiteLoss, ...]) -> list[str]:
     """Describes the effect of each site's failure, with one line for sites that have the same effect."""
     alike: dict[tuple[str, int], list[str]] = {}
     for loss in found:
@@ -254,35 +262,35 @@ def _without_sites(found: tuple[SiteLoss, ...]) -> list[str]:
         )
         alike.setdefault((outcome, loss.drives), []).append(loss.site)
     return [
-        f"without {' or '.join(names)} ({_plural(drives, 'drive')} per erasure set): {outcome}"
+        f"without {' or '.join(names)} ({_format_count(drives, 'drive')} per erasure set): {outcome}"
         for (outcome, drives), names in alike.items()
     ]
 
 
-def _topology_of(volumes: str) -> tuple[int, int, tuple[str, ...]]:
+def _parse_topology(volumes: str) -> tuple[int, int, tuple[str, ...]]:
     """Returns the number of nodes, the drives per node and each node's site."""
     listed = parse_volumes(volumes)
     if listed[-1].pool:
         raise ConfigError("plan one pool at a time: omit the other pools and the +")
     names = node_names(listed)
     problems: list[str] = []
-    check_pool(listed, None, problems)
+    check_pool_geometry(listed, None, problems)
     if problems:
         raise ConfigError(problems[0].removeprefix("HOLDFAST_VOLUMES: "))
-    return len(names), len(listed) // len(names), tuple(site_names(listed).values())
+    return len(names), len(listed) // len(names), tuple(sites_by_node(listed).values())
 
 
-def _parities(default: Tolerance) -> list[int]:
+def _list_parity_choices(default: Tolerance) -> list[int]:
     n = default.geometry.n
     return list(range(1, n // 2 + 1)) if n > 1 else [0]
 
 
 def _format_tolerance(nodes: int, spare: int, drives: int) -> str:
     if not nodes:
-        return f"any {_plural(drives, 'drive')}"
-    more = f" and {_plural(spare, 'drive')}" if spare else ""
-    return f"any {_plural(nodes, 'node')}{more}, or any {_plural(drives, 'drive')}"
+        return f"any {_format_count(drives, 'drive')}"
+    more = f" and {_format_count(spare, 'drive')}" if spare else ""
+    return f"any {_format_count(nodes, 'node')}{more}, or any {_format_count(drives, 'drive')}"
 
 
-def _plural(count: int, what: str) -> str:
+def _format_count(count: int, what: str) -> str:
     return f"{count} {what}" if count == 1 else f"{count} {what}s"

@@ -11,7 +11,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.admin_requests import AdminApi, AsJson, Query, print_json, response_rows
+from node.cli.admin_requests import AdminApi, AsJson, Query, extract_rows, print_json
 from node.limits import FOLLOW_INTERVAL_S
 
 FOLLOW_TIMEOUT_S = 3600.0
@@ -33,7 +33,7 @@ class LogLevel(enum.StrEnum):
     ERROR = "error"
 
 
-def logs(
+def show_logs(
     api: AdminApi,
     level: Annotated[LogLevel, typer.Option(help="Lowest level to show.")] = LogLevel.DEBUG,
     node: NodeOption = "",
@@ -43,20 +43,24 @@ def logs(
     """Show a node's recent log lines."""
 
     def show(answer: Any) -> None:
-        for line in response_rows(answer, "lines"):
+        for line in extract_rows(answer, "lines"):
             more = (
-                f"{key}={_word(value)}" for key, value in line.items() if key not in _COMMON_FIELDS
+                f"{key}={_format_field(value)}"
+                for key, value in line.items()
+                if key not in _COMMON_FIELDS
             )
-            head = (_word(line.get(key, "-")) for key in _COMMON_FIELDS[:3])
+            head = (_format_field(line.get(key, "-")) for key in _COMMON_FIELDS[:3])
             event = str(line.get("event", ""))
-            typer.echo(" ".join((*head, event if event.isprintable() else _word(event), *more)))
+            typer.echo(
+                " ".join((*head, event if event.isprintable() else _format_field(event), *more))
+            )
 
     query = (("level", str(level)), ("node", node))
-    for answer in _pages(api, "/logs", "lines", query, follow):
-        print_json(answer) if as_json else show(answer)
+    for response in _poll_pages(api, "/logs", "lines", query, follow):
+        print_json(response) if as_json else show(response)
 
 
-def trace(
+def show_trace(
     api: AdminApi,
     failed: Annotated[bool, typer.Option("--failed", help="Show failed requests.")] = False,
     slow: Annotated[bool, typer.Option("--slow", help="Show slow requests.")] = False,
@@ -67,35 +71,38 @@ def trace(
     """Show a node's recent S3 requests: end time, status, duration, operation, bucket, error, client and ID."""
 
     def show(answer: Any) -> None:
-        for row in response_rows(answer, "requests"):
+        for row in extract_rows(answer, "requests"):
             ended = datetime.fromtimestamp(row["finished_s"], UTC).isoformat(
                 timespec="milliseconds"
             )
-            words = (_word(row[name] or "-") for name in ("bucket", "code", "client", "request_id"))
+            words = (
+                _format_field(row[name] or "-")
+                for name in ("bucket", "code", "client", "request_id")
+            )
             typer.echo(
                 f"{ended} {row['status'] or '-':>3} {row['seconds']:8.3f} s {row['operation']} "
                 + " ".join(words)
             )
 
     query = (("failed", str(failed)), ("slow", str(slow)), ("node", node))
-    for answer in _pages(api, "/trace", "requests", query, follow):
-        print_json(answer) if as_json else show(answer)
+    for response in _poll_pages(api, "/trace", "requests", query, follow):
+        print_json(response) if as_json else show(response)
 
 
-def _pages(api: AdminApi, path: str, member: str, query: Query, follow: bool) -> Iterator[Any]:
+def _poll_pages(api: AdminApi, path: str, member: str, query: Query, follow: bool) -> Iterator[Any]:
     """Yields the latest page and, with `follow`, each later non-empty page until FOLLOW_TIMEOUT_S has passed."""
     until = time.monotonic() + FOLLOW_TIMEOUT_S
-    answer = api.request("GET", path, query=query)
-    yield answer
+    response = api.request("GET", path, query=query)
+    yield response
     while follow and time.monotonic() < until:
         time.sleep(FOLLOW_INTERVAL_S)
-        after = ("after", str(answer["next_after"]))
-        answer = api.request("GET", path, query=(*query, after))
-        if response_rows(answer, member):
-            yield answer
+        after = ("after", str(response["next_after"]))
+        response = api.request("GET", path, query=(*query, after))
+        if extract_rows(response, member):
+            yield response
 
 
-def _word(value: Any) -> str:
+def _format_field(value: Any) -> str:
     """Formats a value as one word. Uses JSON if it is empty or contains spaces or control characters."""
     text = value if isinstance(value, str) else json.dumps(value)
     return text if text and " " not in text and text.isprintable() else json.dumps(value)

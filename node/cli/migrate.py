@@ -11,8 +11,8 @@ from rich.markup import escape
 
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_segment
 from node.cli.client import RequestFailed
-from node.cli.status import format_bytes, format_duration
-from node.cli.terminal_output import borderless_table, plain_console
+from node.cli.status_output import format_bytes, format_duration
+from node.cli.terminal_output import make_plain_console, make_table
 
 MIGRATION_POLL_S = 2.0
 MIGRATION_STALL_TIMEOUT_S = 120.0  # the command gives up on a task that is blocked for this long
@@ -39,25 +39,29 @@ _MAX_DETAIL_LINES = 20
 _FIRST_POLL_S = 0.1
 
 
-def _path(bucket: str, what: str = "") -> str:
+def _migration_path(bucket: str, what: str = "") -> str:
     return f"/migrations/{quote_segment(bucket)}{what}"
 
 
 # ---- planning and starting ----
-def plan(api: AdminApi, source: Source, buckets: Buckets = None, as_json: AsJson = False) -> None:
+def plan_migration(
+    api: AdminApi, source: Source, buckets: Buckets = None, as_json: AsJson = False
+) -> None:
     """Show which settings would be migrated and which would be lost, without changing anything.
 
     Exits with code 1 if a setting would be lost.
     """
-    plans = [_planned(api, source, name, "") for name in _names(api, source, buckets)]
+    plans = [
+        _fetch_plan(api, source, name, "") for name in _select_source_buckets(api, source, buckets)
+    ]
     if as_json:
         print_json({"buckets": plans})
     else:
-        _show_plans(plans)
+        _print_plans(plans)
     raise typer.Exit(1 if any(one["lost"] for one in plans) else 0)
 
 
-def start(
+def start_migration(
     api: AdminApi,
     source: Source,
     buckets: Buckets = None,
@@ -75,16 +79,16 @@ def start(
     Objects that have not been copied yet are read from the source. All buckets are checked first. If there is an
     error or a loss that you have not accepted, nothing is started.
     """
-    names = _names(api, source, buckets)
+    names = _select_source_buckets(api, source, buckets)
     if into and len(names) != 1:
         raise typer.BadParameter("--into requires exactly one bucket")
-    plans = [_planned(api, source, name, into) for name in names]
-    _show_plans(plans)
-    accepted = _loss_names(accept_loss)
+    plans = [_fetch_plan(api, source, name, into) for name in names]
+    _print_plans(plans)
+    accepted = _parse_loss_names(accept_loss)
     refused = {
         loss["name"]: None
         for one in plans
-        for loss in _losses(one)
+        for loss in _list_lost_settings(one)
         if loss["name"] not in accepted and (loss["critical"] or not accept)
     }
     if refused:
@@ -97,17 +101,17 @@ def start(
         typer.echo(f"{begun['bucket']}: copying from {begun['source']}")
 
 
-def _loss_names(options: list[str] | None) -> list[str]:
+def _parse_loss_names(options: list[str] | None) -> list[str]:
     return [name.strip() for option in options or () for name in option.split(",")]
 
 
-def _losses(plan: dict[str, Any]) -> list[dict[str, Any]]:
+def _list_lost_settings(plan: dict[str, Any]) -> list[dict[str, Any]]:
     """Returns the settings that would be lost. A node of an earlier version reports them without names."""
     unnamed = [{"name": "", "text": text, "critical": False} for text in plan["lost"]]
     return plan.get("losses") or unnamed
 
 
-def _names(api: AdminApi, source: str, buckets: list[str] | None) -> list[str]:
+def _select_source_buckets(api: AdminApi, source: str, buckets: list[str] | None) -> list[str]:
     if buckets:
         return buckets
     found = api.request("GET", f"/migrations/sources/{quote_segment(source)}")
@@ -117,25 +121,25 @@ def _names(api: AdminApi, source: str, buckets: list[str] | None) -> list[str]:
     return names
 
 
-def _planned(api: AdminApi, source: str, bucket: str, into: str) -> dict[str, Any]:
+def _fetch_plan(api: AdminApi, source: str, bucket: str, into: str) -> dict[str, Any]:
     body = {"target": source, "bucket": bucket, "into": into}
     found: dict[str, Any] = api.request("POST", "/migrations/plan", body)
     return found
 
 
-def _show_plans(plans: list[dict[str, Any]]) -> None:
-    terminal = plain_console()
+def _print_plans(plans: list[dict[str, Any]]) -> None:
+    terminal = make_plain_console()
     for one in plans:
         what = "all versions" if one["versioned"] else "objects"
         settings = f"; settings: {', '.join(one['carried'])}" if one["carried"] else ""
         terminal.print(f"{one['source']} -> {one['bucket']}: {what}{settings}")
-        for loss in _losses(one):
+        for loss in _list_lost_settings(one):
             option = f" (--accept-loss {loss['name']})" if loss["name"] else ""
             terminal.print(f"  not carried over: {loss['text']}{option}")
 
 
 # ---- progress ----
-def status(
+def show_status(
     api: AdminApi,
     bucket: Annotated[
         str,
@@ -150,27 +154,27 @@ def status(
     If a migration cannot continue, for example because the source is unreachable, the error is shown below the table.
     A "+" after a total means that the source is still being counted.
     """
-    answer = api.request("GET", _path(bucket) if bucket else "/migrations")
-    rows = [answer] if bucket else answer["migrations"]
+    response = api.request("GET", _migration_path(bucket) if bucket else "/migrations")
+    rows = [response] if bucket else response["migrations"]
     if as_json:
-        print_json(answer)
+        print_json(response)
         return
-    terminal = plain_console()
+    terminal = make_plain_console()
     if not rows:
         terminal.print("no bucket is being migrated")
         return
-    shown = borderless_table("bucket", "source", "state", "versions", "size", "rate", "left")
+    shown = make_table("bucket", "source", "state", "versions", "size", "rate", "left")
     for row in rows:
-        shown.add_row(row["bucket"], row["source"], _state(row), *_progress(row))
+        shown.add_row(row["bucket"], row["source"], _format_state(row), *_format_progress(row))
     terminal.print(shown)
     for row in rows:
         if row["waits"]:
             terminal.print(f"{row['bucket']} is blocked: {row['waits']}")
     if bucket:
-        _show_reports(bucket, answer["reports"], terminal)
+        _print_reports(bucket, response["reports"], terminal)
 
 
-def _state(row: dict[str, Any]) -> str:
+def _format_state(row: dict[str, Any]) -> str:
     if row["state"] == "working":
         return f"{row['task']}, {len(row['nodes'])} nodes"
     if row.get("recheck") and row["state"] == "resting":
@@ -180,7 +184,7 @@ def _state(row: dict[str, Any]) -> str:
     return _STATES.get(row["state"], str(row["state"]))
 
 
-def _progress(row: dict[str, Any]) -> tuple[str, str, str, str]:
+def _format_progress(row: dict[str, Any]) -> tuple[str, str, str, str]:
     more = "" if row["counted"] else "+"
     left = row["left_s"]
     return (
@@ -191,7 +195,7 @@ def _progress(row: dict[str, Any]) -> tuple[str, str, str, str]:
     )
 
 
-def _show_reports(bucket: str, reports: dict[str, Any], terminal: Console) -> None:
+def _print_reports(bucket: str, reports: dict[str, Any], terminal: Console) -> None:
     for task, report in sorted(reports.items(), key=lambda one: one[1]["finished_s"]):
         counts = ", ".join(
             f"{report[name]:,} {text}"
@@ -210,7 +214,7 @@ def _show_reports(bucket: str, reports: dict[str, Any], terminal: Console) -> No
             + (f": {counts}" if counts else ": identical to the source")
         )
         if task in ("verify", "content"):
-            terminal.print(f"  {_totals(report.get('totals'))}")
+            terminal.print(f"  {_format_totals(report.get('totals'))}")
         named = report["named"]
         for line in named[:_MAX_DETAIL_LINES]:
             terminal.print(f"  {line}")
@@ -221,7 +225,7 @@ def _show_reports(bucket: str, reports: dict[str, Any], terminal: Console) -> No
             )
 
 
-def _totals(totals: dict[str, int] | None) -> str:
+def _format_totals(totals: dict[str, int] | None) -> str:
     if totals is None:
         return "not cross-checked: a node of an earlier version took part"
     versions, objects, copied, superseded = (
@@ -234,20 +238,20 @@ def _totals(totals: dict[str, int] | None) -> str:
     )
 
 
-def pause(api: AdminApi, bucket: Bucket) -> None:
+def pause_migration(api: AdminApi, bucket: Bucket) -> None:
     """Pause copying on every node. Client requests are not affected."""
-    api.request("POST", _path(bucket, "/pause"), {"paused": True})
+    api.request("POST", _migration_path(bucket, "/pause"), {"paused": True})
     typer.echo(f"{bucket}: paused")
 
 
-def resume(api: AdminApi, bucket: Bucket) -> None:
+def resume_migration(api: AdminApi, bucket: Bucket) -> None:
     """Resume copying."""
-    api.request("POST", _path(bucket, "/pause"), {"paused": False})
+    api.request("POST", _migration_path(bucket, "/pause"), {"paused": False})
     typer.echo(f"{bucket}: resumed")
 
 
 # ---- tasks that the command waits for ----
-def switch(api: AdminApi, bucket: Bucket) -> None:
+def run_final_sync(api: AdminApi, bucket: Bucket) -> None:
     """Synchronize with the source a final time, after all writes to it have stopped.
 
     Copies new versions and deletes the versions that were deleted at the source.
@@ -256,7 +260,7 @@ def switch(api: AdminApi, bucket: Bucket) -> None:
     raise typer.Exit(1 if report["failed"] else 0)
 
 
-def verify(
+def verify_migration(
     api: AdminApi,
     bucket: Bucket,
     content: Annotated[
@@ -272,12 +276,16 @@ def verify(
 ) -> None:
     """Compare the settings and every version on both sides. Exit code 1 if there is a difference."""
     target, _, name = source.partition("/")
-    options = {"accept_losses": _loss_names(accept_loss), "target": target, "source_bucket": name}
+    options = {
+        "accept_losses": _parse_loss_names(accept_loss),
+        "target": target,
+        "source_bucket": name,
+    }
     report = _run_task(api, bucket, "content" if content else "verify", options)
     raise typer.Exit(1 if report["different"] or report["failed"] else 0)
 
 
-def repair(
+def repair_migration(
     api: AdminApi,
     bucket: Bucket,
     prefix: Annotated[str, typer.Option(help="Repair only the keys with this prefix.")] = "",
@@ -290,12 +298,12 @@ def repair(
     raise typer.Exit(1 if report["failed"] else 0)
 
 
-def back(api: AdminApi, bucket: Bucket, accept_loss: AcceptLoss = None) -> None:
+def copy_back(api: AdminApi, bucket: Bucket, accept_loss: AcceptLoss = None) -> None:
     """Roll back: copy the changes made in this cluster to the source, and pause the migration.
 
     Applications can then use the source again. Exits with code 1 if a change could not be applied.
     """
-    report = _run_task(api, bucket, "back", {"accept_losses": _loss_names(accept_loss)})
+    report = _run_task(api, bucket, "back", {"accept_losses": _parse_loss_names(accept_loss)})
     raise typer.Exit(1 if report["failed"] else 0)
 
 
@@ -303,7 +311,7 @@ def _run_task(
     api: AdminApi, bucket: str, task: str, options: dict[str, Any] | None = None
 ) -> dict[str, Any]:
     """Requests the task and waits for its report. The task continues if this command is interrupted."""
-    row = api.request("POST", _path(bucket, f"/tasks/{task}"), options)
+    row = api.request("POST", _migration_path(bucket, f"/tasks/{task}"), options)
     before = row["reports"].get(task) if task in row.get("wanted", ()) else None
 
     def is_pending() -> bool:
@@ -315,10 +323,10 @@ def _run_task(
     progressed_at, pause_s = time.monotonic(), _FIRST_POLL_S
     with terminal.status("", spinner="line") as line:
         while is_pending():
-            line.update(escape(f"{row['task']}: {', '.join(_progress(row))} {row['waits']}"))
+            line.update(escape(f"{row['task']}: {', '.join(_format_progress(row))} {row['waits']}"))
             time.sleep(pause_s)
             pause_s = min(pause_s * 1.5, MIGRATION_POLL_S)
-            row = api.request("GET", _path(bucket))
+            row = api.request("GET", _migration_path(bucket))
             if row["state"] == "paused" and is_pending():
                 raise RequestFailed(
                     f"{bucket} was paused; run `holdfast migrate resume` to continue"
@@ -330,12 +338,12 @@ def _run_task(
                     f"{bucket} is blocked: {row['waits']}. The task resumes automatically when this is resolved"
                 )
     report: dict[str, Any] = row["reports"][task]
-    _show_reports(bucket, {task: report}, plain_console())
+    _print_reports(bucket, {task: report}, make_plain_console())
     return report
 
 
 # ---- finishing ----
-def finish(
+def finish_migration(
     api: AdminApi,
     bucket: Bucket,
     force: Annotated[
@@ -343,19 +351,19 @@ def finish(
     ] = False,
 ) -> None:
     """End the migration and stop reading from the source. This cannot be undone."""
-    api.request("POST", _path(bucket, "/finish"), {"force": force})
+    api.request("POST", _migration_path(bucket, "/finish"), {"force": force})
     typer.echo(f"{bucket}: finishing; the migration's state is removed in the background")
 
 
 COMMANDS: dict[str, Command] = {
-    "plan": plan,
-    "start": start,
-    "status": status,
-    "pause": pause,
-    "resume": resume,
-    "switch": switch,
-    "verify": verify,
-    "repair": repair,
-    "back": back,
-    "finish": finish,
+    "plan": plan_migration,
+    "start": start_migration,
+    "status": show_status,
+    "pause": pause_migration,
+    "resume": resume_migration,
+    "switch": run_final_sync,
+    "verify": verify_migration,
+    "repair": repair_migration,
+    "back": copy_back,
+    "finish": finish_migration,
 }

@@ -32,7 +32,7 @@ Force = Annotated[
 ]
 
 
-def _restart(
+def _restart_nodes(
     api: AdminApi,
     names: Annotated[
         list[str] | None,
@@ -45,10 +45,10 @@ def _restart(
     if bool(names) is every:
         raise ConfigError("name the nodes to restart, or use --all")
     rolling = NodeController(api, force=force)
-    rolling.restart(names or rolling.every_node())
+    rolling.restart(names or rolling.list_nodes())
 
 
-def _stop(
+def _stop_node(
     api: AdminApi,
     name: Annotated[str, typer.Argument(help="Node name, as shown by `holdfast status`.")],
     force: Force = False,
@@ -60,7 +60,7 @@ def _stop(
     NodeController(api, force=force).stop(name, wait=wait)
 
 
-def _replace(
+def _replace_node(
     api: AdminApi,
     old: Annotated[str, typer.Argument(metavar="OLD", help="The failed node, as host:port.")],
     new: Annotated[str, typer.Argument(metavar="NEW", help="The replacement node, as host:port.")],
@@ -77,7 +77,7 @@ class NodeController:
         self._api = api
         self._force = force
 
-    def every_node(self) -> list[str]:
+    def list_nodes(self) -> list[str]:
         """Returns all node names. The contacted node comes last, because it reports on the others."""
         cluster = self._api.request("GET", "/cluster")
         return sorted((node["name"] for node in cluster["nodes"]), key=cluster["node"].__eq__)
@@ -87,9 +87,9 @@ class NodeController:
         for number, name in enumerate(names):
             try:
                 if number:
-                    self._until_repaired()
+                    self._wait_for_repair()
                 before = self._request_action("restart", name, wait=number > 0)
-                self._until_back(name, before)
+                self._wait_for_restart(name, before)
             except RequestFailed as error:
                 if len(names) == 1:
                     raise
@@ -102,17 +102,17 @@ class NodeController:
     def stop(self, name: str, *, wait: bool = False) -> None:
         """Returns when the node no longer responds or has been restarted."""
         if wait:
-            self._until_repaired()
+            self._wait_for_repair()
         before = self._request_action("stop", name, wait=wait)
 
         def blocker() -> str:
             try:
-                is_running = self._readiness(name)["incarnation"] == before
+                is_running = self._fetch_readiness(name)["incarnation"] == before
             except RequestFailed:
                 return ""
             return "node is finishing its requests" if is_running else ""
 
-        self._until(blocker, NODE_STOP_TIMEOUT_S, f"{name} is still running")
+        self._wait_until_unblocked(blocker, NODE_STOP_TIMEOUT_S, f"{name} is still running")
         typer.echo(f"{name}: stopped")
 
     # ---- steps -------------------------------------------------------------------------------------
@@ -131,26 +131,30 @@ class NodeController:
                 return str(error)
             return ""
 
-        self._until(blocker, NODE_RESTART_TIMEOUT_S, f"{name} cannot be stopped safely")
+        self._wait_until_unblocked(
+            blocker, NODE_RESTART_TIMEOUT_S, f"{name} cannot be stopped safely"
+        )
         typer.echo(f"{name}: {action} requested")
         return incarnation
 
-    def _until_back(self, name: str, before: int) -> None:
+    def _wait_for_restart(self, name: str, before: int) -> None:
         began = time.monotonic()
 
         def blocker() -> str:
             try:
-                now = self._readiness(name)
+                now = self._fetch_readiness(name)
             except RequestFailed:
                 return "node is not responding yet"
             if now["incarnation"] == before:
                 return "node is finishing its requests"
             return "; ".join(now["hindrances"])
 
-        self._until(blocker, NODE_RESTART_TIMEOUT_S, f"{name} does not accept writes")
+        self._wait_until_unblocked(
+            blocker, NODE_RESTART_TIMEOUT_S, f"{name} does not accept writes"
+        )
         typer.echo(f"{name}: accepts writes again after {time.monotonic() - began:.1f} s")
 
-    def _until_repaired(self) -> None:
+    def _wait_for_repair(self) -> None:
         """Waits until repair has restored the shards that the previous node missed while it was offline.
 
         Under load the repair queue is never empty. It is then enough that a repair run which began after the node's
@@ -169,9 +173,11 @@ class NodeController:
                 return ""
             return "repair is paused" if repair["paused"] else "repair is restoring missed writes"
 
-        self._until(blocker, NODE_RESTART_TIMEOUT_S, "objects are still degraded")
+        self._wait_until_unblocked(blocker, NODE_RESTART_TIMEOUT_S, "objects are still degraded")
 
-    def _until(self, blocker: Callable[[], str], timeout_s: float, failure: str) -> None:
+    def _wait_until_unblocked(
+        self, blocker: Callable[[], str], timeout_s: float, failure: str
+    ) -> None:
         """Polls `blocker` until it returns "", and prints each new reason. Raises RequestFailed on timeout."""
         end = time.monotonic() + timeout_s
         last_reason = ""
@@ -183,8 +189,12 @@ class NodeController:
             last_reason = reason
             time.sleep(NODE_POLL_INTERVAL_S)
 
-    def _readiness(self, name: str) -> Any:
+    def _fetch_readiness(self, name: str) -> Any:
         return self._api.request("GET", "/nodes/standing", query=(("node", name),))
 
 
-COMMANDS: dict[str, Command] = {"restart": _restart, "stop": _stop, "replace": _replace}
+COMMANDS: dict[str, Command] = {
+    "restart": _restart_nodes,
+    "stop": _stop_node,
+    "replace": _replace_node,
+}

@@ -5,19 +5,19 @@ from __future__ import annotations
 import json
 
 from iam.errors import MalformedPolicy
-from iam.foreign_policies import bucket_policy, equivalent
+from iam.foreign_policies import are_equivalent, translate_bucket_policy
 from node.cli.client import ClientConfig
 from node.cli.declare.bucket_settings import BucketClient
 from node.errors import ConfigError
-from node.model.archives import InvalidArchive, unpack
+from node.model.archives import InvalidArchive, unpack_archive
 
 _IDENTITIES = ("users.json", "policies.json")
 
 
-def bucket_policies_in(archive: bytes) -> dict[str, str] | None:
+def extract_bucket_policies(archive: bytes) -> dict[str, str] | None:
     """Returns the policies in an archive of buckets by bucket, or None for an archive of identities."""
     try:
-        files = unpack(archive)
+        files = unpack_archive(archive)
     except InvalidArchive as error:
         raise ConfigError(str(error)) from None
     if any(path.endswith(_IDENTITIES) for path in files):
@@ -33,21 +33,21 @@ def correct_bucket_policies(
     """Replaces the affected policies. Returns a report in the format of the admin API's identity correction."""
     buckets = BucketClient(access)
     found: dict[str, list[str]] = {"done": [], "conflicts": [], "differences": []}
-    for bucket in sorted(policies.keys() & buckets.names()):
-        what, stored = f"policy of the bucket {bucket}", buckets.get(bucket, "policy")
+    for bucket in sorted(policies.keys() & buckets.list_buckets()):
+        what, stored = f"policy of the bucket {bucket}", buckets.get_setting(bucket, "policy")
         try:
-            text, lost = bucket_policy(policies[bucket], bucket)
+            text, lost = translate_bucket_policy(policies[bucket], bucket)
         except MalformedPolicy as error:
             found["differences"].append(f"{what}: {error}")
             continue
         here = json.dumps(stored) if stored else ""
-        if equivalent(here, text):
+        if are_equivalent(here, text):
             continue
-        if not equivalent(here, policies[bucket]):
+        if not are_equivalent(here, policies[bucket]):
             found["conflicts"].append(what)
             continue
         if not dry_run:
-            buckets.put(bucket, "policy", json.loads(text) if text else {})
+            buckets.put_setting(bucket, "policy", json.loads(text) if text else {})
         found["done"].append(what)
         found["differences"] += [f"{what}: {each}" for each in lost]
     return found

@@ -11,8 +11,8 @@ from erasure.errors import ErasureError
 from erasure.sites import pool_parity
 from erasure.survival import combine_tolerances
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json
-from node.cli.status import format_bytes, format_duration
-from node.cli.terminal_output import borderless_table, plain_console
+from node.cli.status_output import format_bytes, format_duration
+from node.cli.terminal_output import make_plain_console, make_table
 
 Number = Annotated[int, typer.Argument(help="Pool number, as shown by `holdfast pool list`.")]
 
@@ -22,16 +22,16 @@ _STEPS = {
 }
 
 
-def _list(api: AdminApi, as_json: AsJson = False) -> None:
+def _list_pools(api: AdminApi, as_json: AsJson = False) -> None:
     """List pools with their free space, share of objects and rebalancing progress."""
-    answer = api.request("GET", "/pools")
+    response = api.request("GET", "/pools")
     if as_json:
-        print_json(answer)
+        print_json(response)
     else:
-        print_pools(answer, plain_console())
+        print_pools(response, make_plain_console())
 
 
-def _add(
+def _add_pool(
     api: AdminApi,
     parity: Annotated[
         int | None,
@@ -47,19 +47,19 @@ def _add(
     """Activate the pool that you appended to HOLDFAST_VOLUMES. Objects move to it in the background."""
     before = api.request("GET", "/pools")
     _check_tolerance(before.get("pools", []), parity, weaker=weaker)
-    answer = api.request("POST", "/pools", {"parity": parity})
-    print_pools(answer, plain_console())
+    response = api.request("POST", "/pools", {"parity": parity})
+    print_pools(response, make_plain_console())
 
 
 def _check_tolerance(pools: list[dict[str, Any]], parity: int | None, *, weaker: bool) -> None:
     """Prints the fault tolerance with the new pool. Exits if that is lower than now, unless `weaker` is set."""
-    holding = [_topology(pool) for pool in pools if pool["state"] not in ("listed", "empty")]
+    holding = [_get_topology(pool) for pool in pools if pool["state"] not in ("listed", "empty")]
     listed = next((pool for pool in pools if pool["state"] == "listed"), None)
     if listed is None or not holding:
         return  # the node reports the error
     try:
         now = combine_tolerances(holding)
-        then = combine_tolerances((*holding, _topology(listed, parity)))
+        then = combine_tolerances((*holding, _get_topology(listed, parity)))
     except ErasureError as error:
         raise typer.BadParameter(str(error)) from error
     if not then.is_less_than(now):
@@ -74,12 +74,12 @@ def _check_tolerance(pools: list[dict[str, Any]], parity: int | None, *, weaker:
         raise typer.Exit(1)
 
 
-def _topology(pool: dict[str, Any], parity: int | None = None) -> tuple[int, int, int]:
+def _get_topology(pool: dict[str, Any], parity: int | None = None) -> tuple[int, int, int]:
     nodes, drives = len(pool["nodes"]), pool["drives_per_node"]
     return nodes, drives, parity or pool.get("parity") or pool_parity(nodes, drives)
 
 
-def _drain(
+def _drain_pool(
     api: AdminApi,
     number: Number,
     force: Annotated[
@@ -91,11 +91,11 @@ def _drain(
 ) -> None:
     """Move all objects of a pool to the others, so that it can be removed."""
     body = {"force": force}
-    answer = api.request("POST", f"/pools/{number}/drain", body)
-    print_pools(answer, plain_console())
+    response = api.request("POST", f"/pools/{number}/drain", body)
+    print_pools(response, make_plain_console())
 
 
-def _remove(api: AdminApi, number: Number) -> None:
+def _remove_pool(api: AdminApi, number: Number) -> None:
     """Remove a drained pool from the cluster. Its nodes can then be shut down permanently."""
     api.request("DELETE", f"/pools/{number}")
     typer.echo(f"removed pool {number}; stop its nodes and remove them from HOLDFAST_VOLUMES")
@@ -103,7 +103,7 @@ def _remove(api: AdminApi, number: Number) -> None:
 
 def print_pools(answer: dict[str, Any], console: Console) -> None:
     """Prints a response of GET /admin/v1/pools."""
-    shown = borderless_table("pool", "state", "share", "free", "total", "drives", "parity", "nodes")
+    shown = make_table("pool", "state", "share", "free", "total", "drives", "parity", "nodes")
     for pool in answer.get("pools", []):
         nodes = pool.get("nodes", [])
         shown.add_row(
@@ -121,13 +121,13 @@ def print_pools(answer: dict[str, Any], console: Console) -> None:
         console.print("a listed pool is not in use yet; run `holdfast pool add` to add it")
     if answer.get("change"):
         console.print(
-            f"{_STEPS.get(answer['change'], answer['change'])}{_progress(answer.get('move'))}"
+            f"{_STEPS.get(answer['change'], answer['change'])}{_format_progress(answer.get('move'))}"
         )
     for reason in answer.get("awaited", []):
         console.print(f"  waiting: {reason}")
 
 
-def _progress(move: dict[str, Any] | None) -> str:
+def _format_progress(move: dict[str, Any] | None) -> str:
     if move is None:
         return ""
     left = move.get("left", 0)
@@ -143,4 +143,9 @@ def _progress(move: dict[str, Any] | None) -> str:
     )
 
 
-COMMANDS: dict[str, Command] = {"list": _list, "add": _add, "drain": _drain, "remove": _remove}
+COMMANDS: dict[str, Command] = {
+    "list": _list_pools,
+    "add": _add_pool,
+    "drain": _drain_pool,
+    "remove": _remove_pool,
+}

@@ -20,7 +20,7 @@ _RETRY_PAUSES_S = (1.0, 2.0, 4.0)
 
 
 @dataclass(slots=True)
-class _ScanTotals:
+class _KeyUsageTotals:
     newest_version: int = 0
     in_use: Counter[int] = field(default_factory=Counter)
     older_nodes: bool = False
@@ -28,41 +28,41 @@ class _ScanTotals:
     failed: int = 0
 
     @property
-    def is_current(self) -> bool:
+    def is_fully_rewrapped(self) -> bool:
         return not self.failed and self.in_use.keys() <= {self.newest_version}
 
 
-def usage(api: AdminApi, name: KeyId, as_json: AsJson = False) -> None:
+def show_key_usage(api: AdminApi, name: KeyId, as_json: AsJson = False) -> None:
     """Count the object versions and open uploads that need each version of a Vault key."""
-    found = _run_pass(api, "usage", name)
-    _print(name, found, as_json)
+    found = _scan_all_objects(api, "usage", name)
+    _print_key_usage(name, found, as_json)
     if found.failed:
         raise typer.Exit(1)
 
 
-def rewrap(api: AdminApi, name: KeyId, as_json: AsJson = False) -> None:
+def rewrap_objects(api: AdminApi, name: KeyId, as_json: AsJson = False) -> None:
     """Rewrap all objects and open uploads with the newest version of a Vault key. It is safe to repeat."""
     rewrapped = 0
     for _ in range(_ROUNDS):
-        done = _run_pass(api, "rewrap", name)
+        done = _scan_all_objects(api, "rewrap", name)
         rewrapped += done.rewrapped
-        found = _run_pass(api, "usage", name)
-        if found.is_current or done.failed:
+        found = _scan_all_objects(api, "usage", name)
+        if found.is_fully_rewrapped or done.failed:
             break
     found.rewrapped, found.failed = rewrapped, max(done.failed, found.failed)
     if not as_json:
         typer.echo(f"rewrapped {rewrapped}, failed {found.failed}")
-    _print(name, found, as_json)
-    if not found.is_current:
+    _print_key_usage(name, found, as_json)
+    if not found.is_fully_rewrapped:
         typer.echo(f"Some objects are not under the newest version of {name}.", err=True)
         raise typer.Exit(1)
 
 
-def _run_pass(api: AdminApi, route: str, name: str) -> _ScanTotals:
+def _scan_all_objects(api: AdminApi, route: str, name: str) -> _KeyUsageTotals:
     """Prints each failure as it arrives, because there may be too many to keep."""
-    total, after = _ScanTotals(), None
+    total, after = _KeyUsageTotals(), None
     while True:
-        step = _step(api, route, {"name": name, "after": after})
+        step = _request_batch(api, route, {"name": name, "after": after})
         total.newest_version, total.older_nodes = step["newest_version"], step["older_nodes"]
         total.in_use.update({int(version): count for version, count in step["in_use"].items()})
         total.rewrapped += step["rewrapped"]
@@ -75,7 +75,7 @@ def _run_pass(api: AdminApi, route: str, name: str) -> _ScanTotals:
             return total
 
 
-def _step(api: AdminApi, route: str, body: object) -> Any:
+def _request_batch(api: AdminApi, route: str, body: object) -> Any:
     """Retries a 503, so that a brief fault does not send a long pass back to its start."""
     pauses = iter(_RETRY_PAUSES_S)
     while True:
@@ -88,7 +88,7 @@ def _step(api: AdminApi, route: str, body: object) -> Any:
             time.sleep(pause_s)
 
 
-def _print(name: str, found: _ScanTotals, as_json: bool) -> None:
+def _print_key_usage(name: str, found: _KeyUsageTotals, as_json: bool) -> None:
     in_use = dict(sorted(found.in_use.items()))
     safe = min([found.newest_version, *in_use])
     if found.older_nodes:

@@ -12,31 +12,31 @@ from rich.text import Text
 
 from node.cli.admin_requests import AdminApi, AsJson, print_json
 from node.cli.client import RequestFailed
-from node.cli.status import format_bytes
-from node.cli.terminal_output import borderless_table, plain_console
+from node.cli.status_output import format_bytes
+from node.cli.terminal_output import make_plain_console, make_table
 
 SCRUB_POLL_INTERVAL_S = 1.0
 SCRUB_STALL_TIMEOUT_S = 120.0  # the command gives up after this long without progress
 EXIT_FAULTS = 1
 
 
-def scrub(api: AdminApi, as_json: AsJson = False) -> None:
+def run_scrub(api: AdminApi, as_json: AsJson = False) -> None:
     """Verify the checksums of all data on every drive now, and repair any corruption.
 
     Exits with code 1 if errors were found. The scrub continues if you interrupt this command; see `holdfast
     status`.
     """
     before = api.request("POST", "/heal/scrub")
-    answer = _follow(api, before)
-    faults = sum(drive.get("faults", 0) for drive in answer["drives"])
+    response = _wait_for_scrub(api, before)
+    faults = sum(drive.get("faults", 0) for drive in response["drives"])
     if as_json:
-        print_json(answer)
+        print_json(response)
     else:
-        _show(answer, faults)
+        _print_scrub_result(response, faults)
     raise typer.Exit(EXIT_FAULTS if faults else 0)
 
 
-def _follow(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
+def _wait_for_scrub(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
     """Polls until each drive has finished a scrub newer than `before`. Shows progress bars on a terminal."""
     ended = {drive["drive"]: drive.get("finished_s") for drive in before["drives"]}
     moved_at, seen = time.monotonic(), 0
@@ -45,8 +45,8 @@ def _follow(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
     with Progress(*columns, TimeElapsedColumn(), console=shown, transient=True) as progress:
         tasks: dict[str, TaskID] = {}
         while True:
-            answer: dict[str, Any] = api.request("GET", "/heal/scrub")
-            for drive in answer["drives"]:
+            response: dict[str, Any] = api.request("GET", "/heal/scrub")
+            for drive in response["drives"]:
                 name, keys = drive["drive"], drive.get("keys", 0)
                 if name not in tasks:
                     tasks[name] = progress.add_task(name, total=None, read="")
@@ -55,14 +55,14 @@ def _follow(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
                 progress.update(tasks[name], completed=keys, total=total, read=read)
             left = [
                 drive["drive"]
-                for drive in answer["drives"]
+                for drive in response["drives"]
                 if drive.get("running")
                 or (drive.get("online") and drive.get("finished_s") == ended.get(drive["drive"]))
             ]
             if not left:
-                return answer
+                return response
             done = sum(
-                drive.get("size_bytes", 0) + drive.get("keys", 0) for drive in answer["drives"]
+                drive.get("size_bytes", 0) + drive.get("keys", 0) for drive in response["drives"]
             )
             if done != seen:
                 moved_at, seen = time.monotonic(), done
@@ -73,17 +73,17 @@ def _follow(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
             time.sleep(SCRUB_POLL_INTERVAL_S)
 
 
-def _show(answer: dict[str, Any], faults: int) -> None:
-    shown = borderless_table("drive", "keys", "read", "errors")
-    unread = [drive["drive"] for drive in answer["drives"] if not drive.get("online")]
-    for drive in answer["drives"]:
+def _print_scrub_result(response: dict[str, Any], faults: int) -> None:
+    shown = make_table("drive", "keys", "read", "errors")
+    unread = [drive["drive"] for drive in response["drives"] if not drive.get("online")]
+    for drive in response["drives"]:
         shown.add_row(
             Text(drive["drive"]),
             f"{drive.get('keys', 0):,}",
             format_bytes(drive.get("size_bytes", 0)),
             str(drive.get("faults", 0)),
         )
-    terminal = plain_console()
+    terminal = make_plain_console()
     terminal.print(shown)
     if faults:
         terminal.print(

@@ -11,7 +11,7 @@ from rich.table import Column, Table
 _PIPE_COLUMNS = 10_000  # wider than any row, so that rows are never wrapped
 
 
-def plain_console() -> Console:
+def make_plain_console() -> Console:
     """Returns a console that prints names literally, without interpreting markup or emoji codes."""
     return Console(
         soft_wrap=True,
@@ -22,7 +22,7 @@ def plain_console() -> Console:
     )
 
 
-def borderless_table(*heads: str) -> Table:
+def make_table(*heads: str) -> Table:
     """Returns a borderless table that wraps long cells instead of truncating them."""
     return Table(*(Column(head, overflow="fold") for head in heads), box=None, pad_edge=False)
 

@@ -18,9 +18,9 @@ An empty drive in a formed cluster is enrolled with a new id only if it is a sep
 was emptied for that purpose, because an unmounted drive looks like an empty directory on the system disk. Other
 drives are excluded with a reason and probed again periodically.
 
-node.cluster.pools adds pools and replaces nodes. A change reaches each node through `learn`, and counts as known
-there once it is on the node's drives (`stored_revision`). Bootstrap never gives up: it reports what is missing and
-waits. Only a conflict between this node's drives and its configuration ends it (FormatError).
+node.cluster.pools adds pools and replaces nodes. A change reaches each node through `merge_peer_format`, and counts as
+known there once it is on the node's drives (`stored_revision`). Bootstrap never gives up: it reports what is missing
+and waits. Only a conflict between this node's drives and its configuration ends it (FormatError).
 """
 
 from __future__ import annotations
@@ -32,17 +32,24 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace as replace_fields
 
-from node.cluster.format_files import DriveAccess, FormatFiles
-from node.cluster.topology import parity_for
+from node.cluster.format_files import FormatAccess, FormatFiles
+from node.cluster.topology import choose_parity
 from node.config.settings import Settings
-from node.drives.format import ID_BYTES, Format, FormatError, PoolState, new_format, new_pool
+from node.drives.format_file import (
+    ID_BYTES,
+    DriveFormat,
+    FormatError,
+    PoolState,
+    new_format,
+    new_pool,
+)
 from node.drives.startup_classification import (
-    DriveProbe,
+    ClassificationResult,
+    DriveClassification,
     DriveStartupState,
-    ProbeSummary,
     classify_drives,
     configured_drives,
-    node_replacements,
+    find_node_replacements,
 )
 from node.errors import ClientError, Unavailable
 from node.limits import BOOTSTRAP_REPORT_S, BOOTSTRAP_TIMEOUT_S
@@ -55,17 +62,17 @@ _REMINDED_S = 12 * BOOTSTRAP_REPORT_S  # interval for repeating an unchanged rep
 _JOIN_POLL_FACTOR = 10
 
 
-OnChange = Callable[[Format, tuple[DriveProbe, ...]], None]
+OnChange = Callable[[DriveFormat, tuple[DriveClassification, ...]], None]
 
 
-class Bootstrap:
+class ClusterBootstrap:
     """Formats or joins the cluster, and then keeps format.json current on this node's drives."""
 
     def __init__(
         self,
         *,
         settings: Settings,
-        access: DriveAccess,
+        access: FormatAccess,
         clock: Clock,
         rng: Rng,
         may_be_taken: Callable[[str], Awaitable[bool]],
@@ -79,98 +86,102 @@ class Bootstrap:
         self._may_be_taken = may_be_taken
         self._log = log
         drives = configured_drives(settings)
-        self._mine = [drive for drive in drives if drive.node == settings.node]
-        self._others = [drive for drive in drives if drive.node != settings.node]
+        self._local_drives = [drive for drive in drives if drive.node == settings.node]
+        self._peer_drives = [drive for drive in drives if drive.node != settings.node]
         self._accepted: set[int] = set()
         self._reported: tuple[set[str], float] = (set(), 0.0)
         self._listeners: list[OnChange] = []
         self._notified: object = None
         self._lock = asyncio.Lock()  # serializes probes and format writes
-        self._peer_format: Format | None = None  # seen before this node is a member
-        self.cluster: Format | None = None  # the formed cluster, as known here
-        self.half_formed: Format | None = None  # from a local drive in state `forming`
-        self.local: tuple[DriveProbe, ...] = ()
+        self._peer_format: DriveFormat | None = None  # seen before this node is a member
+        self.cluster: DriveFormat | None = None  # the formed cluster, as known here
+        self.half_formed: DriveFormat | None = None  # from a local drive in state `forming`
+        self.local: tuple[DriveClassification, ...] = ()
         self.waiting_for: tuple[str, ...] = ()
         # Empty drives of a formed cluster that were not enrolled and need an operator.
         self.left_empty: frozenset[int] = frozenset()
 
     @property
     def drive_count(self) -> int:
-        return len(self._mine)
+        return len(self._local_drives)
 
-    def is_empty(self, drive: int) -> bool:
+    def is_drive_empty(self, drive: int) -> bool:
         """Returns whether a drive was empty at the last probe."""
         return any(f.drive == drive and f.kind is DriveStartupState.EMPTY for f in self.local)
 
     # ---- start -------------------------------------------------------------------------------------
-    async def run(self) -> Format:
+    async def run(self) -> DriveFormat:
         """Waits for as long as it takes to know the formed cluster, and returns it. Raises FormatError."""
         while True:
             async with self._lock:
-                cluster = await self._find()
+                cluster = await self._discover_cluster()
                 if cluster is not None:
                     await self._reconcile_drives(cluster)
                     assert self.cluster is not None
                     return self.cluster
-            self._report("waiting for cluster bootstrap")
-            await self._pause()
+            self._log_waiting("waiting for cluster bootstrap")
+            await self._wait_before_retry()
 
-    async def _pause(self) -> None:
+    async def _wait_before_retry(self) -> None:
         seen = self._peer_format
         for _ in range(_JOIN_POLL_FACTOR if seen is not None else 1):
             await self._clock.sleep(BOOTSTRAP_RETRY_S)
             if self._peer_format is not seen:
                 return
 
-    async def _find(self) -> Format | None:
-        view = await self._probe_local(None)
+    async def _discover_cluster(self) -> DriveFormat | None:
+        view = await self._probe_local_drives(None)
         self.half_formed = view.cluster
-        if view.formed:
-            return self._if_mine(view.cluster)
-        if self._peer_format is not None and self._is_mine(self._peer_format):
-            return await self._joined(self._peer_format)
-        answers = await self._formats.read(self._others)
+        if view.is_bootstrapped:
+            return self._check_membership(view.cluster)
+        if self._peer_format is not None and self._is_member(self._peer_format):
+            return await self._reprobe_after_join(self._peer_format)
+        answers = await self._formats.read(self._peer_drives)
         try:
-            others = classify_drives(self._settings, self._others, answers, view.cluster)
+            others = classify_drives(self._settings, self._peer_drives, answers, view.cluster)
         except FormatError as error:
             self.waiting_for = (f"drives of other nodes do not match: {error}",)
             return None
-        if others.formed:
+        if others.is_bootstrapped:
             self._peer_format = others.cluster
-            return self._if_mine(others.cluster) and await self._joined(others.cluster)
+            return self._check_membership(others.cluster) and await self._reprobe_after_join(
+                others.cluster
+            )
         first_node = self._settings.pools[0].nodes[0]
         if self._settings.node != first_node:
             first = (
                 f"{first_node} forms the cluster when every listed drive responds; if a "
                 "cluster already exists, restart its nodes with this node's volume list"
             )
-            self.waiting_for = (*self._obstacles(view), first)
+            self.waiting_for = (*self._list_blocking_drives(view), first)
             return None
-        return await self._form(view, others)
+        return await self._format_cluster(view, others)
 
-    async def _probe_local(self, cluster: Format | None) -> ProbeSummary:
-        formats = await self._formats.read(self._mine)
-        view = classify_drives(self._settings, self._mine, formats, cluster)
-        self.local = view.findings
+    async def _probe_local_drives(self, cluster: DriveFormat | None) -> ClassificationResult:
+        formats = await self._formats.read(self._local_drives)
+        view = classify_drives(self._settings, self._local_drives, formats, cluster)
+        self.local = view.drives
         return view
 
-    async def _joined(self, cluster: Format | None) -> Format | None:
+    async def _reprobe_after_join(self, cluster: DriveFormat | None) -> DriveFormat | None:
         """Probes the local drives again: the cluster is formed, so they may have been written since the last probe."""
-        return (await self._probe_local(cluster)).cluster
+        return (await self._probe_local_drives(cluster)).cluster
 
-    def _is_mine(self, cluster: Format) -> bool:
-        return cluster.has(self._settings.node, 0)
+    def _is_member(self, cluster: DriveFormat) -> bool:
+        return cluster.has_active_drive(self._settings.node, 0)
 
-    def _if_mine(self, cluster: Format | None) -> Format | None:
+    def _check_membership(self, cluster: DriveFormat | None) -> DriveFormat | None:
         """Returns `cluster` if this node is a member. Otherwise records the remedy and returns None."""
         assert cluster is not None
         me = self._settings.node
-        if self._is_mine(cluster):
+        if self._is_member(cluster):
             return cluster
-        if any(finding.kind is DriveStartupState.FOREIGN for finding in self.local):
-            self.waiting_for = self._obstacles(ProbeSummary(findings=self.local, cluster=cluster))
+        if any(probe.kind is DriveStartupState.FOREIGN for probe in self.local):
+            self.waiting_for = self._list_blocking_drives(
+                ClassificationResult(drives=self.local, cluster=cluster)
+            )
             return None
-        olds = [old for old, new in node_replacements(self._settings, cluster) if new == me]
+        olds = [old for old, new in find_node_replacements(self._settings, cluster) if new == me]
         command = f"holdfast node replace {olds[0]} {me}" if olds else "holdfast pool add"
         self.waiting_for = (
             f"{me} is listed but not yet part of the cluster: when every node has this volume "
@@ -178,17 +189,21 @@ class Bootstrap:
         )
         return None
 
-    def _obstacles(self, *views: ProbeSummary) -> tuple[str, ...]:
+    def _list_blocking_drives(self, *views: ClassificationResult) -> tuple[str, ...]:
         kinds = (DriveStartupState.SILENT, DriveStartupState.FOREIGN)
-        return tuple(str(f) for view in views for f in view.findings if f.kind in kinds)
+        return tuple(str(f) for view in views for f in view.drives if f.kind in kinds)
 
-    async def _form(self, mine: ProbeSummary, others: ProbeSummary) -> Format | None:
-        self.waiting_for = self._obstacles(mine, others)
+    async def _format_cluster(
+        self, mine: ClassificationResult, others: ClassificationResult
+    ) -> DriveFormat | None:
+        self.waiting_for = self._list_blocking_drives(mine, others)
         if self.waiting_for:
             return None
-        plan = others.cluster or self._new_plan()  # `others` includes what local drives hold
-        every = [f for f in mine.findings + others.findings if plan.has(f.node, f.drive)]
-        empty = [finding for finding in every if finding.kind is DriveStartupState.EMPTY]
+        plan = (
+            others.cluster or self._build_initial_format()
+        )  # `others` includes what local drives hold
+        every = [f for f in mine.drives + others.drives if plan.has_active_drive(f.node, f.drive)]
+        empty = [probe for probe in every if probe.kind is DriveStartupState.EMPTY]
         self._log.info(
             "cluster bootstrap started", cluster_id=plan.cluster_id, drives_left=len(empty)
         )
@@ -202,19 +217,19 @@ class Bootstrap:
             return None
         # A node that missed the second round marks its own drives formed when it sees a formed one.
         self._log.info("cluster bootstrap finished", cluster_id=plan.cluster_id, drives=len(every))
-        await self._probe_local(plan)
-        return plan.merged(plan.for_drive(plan.node, plan.drive, PoolState.FORMED))
+        await self._probe_local_drives(plan)
+        return plan.merge(plan.for_drive(plan.node, plan.drive, PoolState.FORMED))
 
-    def _new_plan(self) -> Format:
+    def _build_initial_format(self) -> DriveFormat:
         first = self._settings.pools[0]
         count = len(first.nodes) * first.drives_per_node
         created = datetime.fromtimestamp(int(self._clock.now()), UTC)
         return new_format(
             cluster_id=self._rng.bytes(ID_BYTES),
             pool=new_pool(
-                nodes=first.dealt,
+                nodes=first.interleaved_nodes,
                 drives_per_node=first.drives_per_node,
-                parity=parity_for(first, self._settings.parity),
+                parity=choose_parity(first, self._settings.parity),
                 drive_ids=tuple(self._rng.bytes(ID_BYTES) for _ in range(count)),
             ),
             durability=self._settings.durability or "strict",
@@ -222,42 +237,42 @@ class Bootstrap:
         )
 
     # ---- in a formed cluster -----------------------------------------------------------------------
-    async def review(self) -> None:
+    async def recheck_drives(self) -> None:
         """Probes the local drives again, enrolls eligible empty ones and stores cluster changes."""
         async with self._lock:
             assert self.cluster is not None, "review comes after run"
-            view = await self._probe_local(self.cluster)
+            view = await self._probe_local_drives(self.cluster)
             assert view.cluster is not None
             await self._reconcile_drives(view.cluster)
         if self.waiting_for:
-            self._report("drives excluded from the cluster")
+            self._log_waiting("drives excluded from the cluster")
 
-    async def accept(self, drive: int) -> DriveProbe:
+    async def accept_drive(self, drive: int) -> DriveClassification:
         """Enrolls an empty local drive that is not a separate mount. Raises ClientError if that is impossible."""
-        if not 0 <= drive < len(self._mine):
-            raise ClientError(f"this node has drives 1 to {len(self._mine)}")
+        if not 0 <= drive < len(self._local_drives):
+            raise ClientError(f"this node has drives 1 to {len(self._local_drives)}")
         if self.cluster is None:
             raise ClientError("the cluster is not formed yet; its drives need no acceptance")
         self._accepted.add(drive)
         try:
-            await self.review()
+            await self.recheck_drives()
         finally:
             self._accepted.discard(drive)
-        finding = self.local[drive]
-        if finding.kind is not DriveStartupState.OURS:
-            raise ClientError(f"the drive cannot be accepted: {finding}")
-        return finding
+        probe = self.local[drive]
+        if probe.kind is not DriveStartupState.OURS:
+            raise ClientError(f"the drive cannot be accepted: {probe}")
+        return probe
 
-    def learn(self, other: Format) -> None:
-        """Merges a peer's pools and drive replacements. `store` or the next `review` writes them to the drives."""
+    def merge_peer_format(self, other: DriveFormat) -> None:
+        """Merges a peer's pools and drive replacements. `store_format` or `recheck_drives` stores them."""
         if other.state is not PoolState.FORMED:
             return
         if self.cluster is None:
             self._peer_format = other  # makes `run` probe again
-        elif self.cluster.fits(other):
-            merged = self.cluster.merged(other)
-            if merged.matrix != self.cluster.matrix:
-                self._adopt(merged)
+        elif self.cluster.is_compatible(other):
+            merged = self.cluster.merge(other)
+            if merged.cluster_fields != self.cluster.cluster_fields:
+                self._apply_format(merged)
 
     @property
     def known_revision(self) -> int:
@@ -275,18 +290,18 @@ class Bootstrap:
         ]
         return min(stored, default=self.cluster.revision)
 
-    async def store(self) -> None:
+    async def store_format(self) -> None:
         """Writes the known cluster format to this node's drives now."""
         async with self._lock:
             if self.cluster is not None:
-                await self._store(self.cluster)
+                await self._update_outdated_drives(self.cluster)
 
     @property
-    def is_stored(self) -> bool:
+    def is_format_stored(self) -> bool:
         """Whether the known cluster format is stored on this node's drives."""
         return self.cluster is None or self.stored_revision >= self.cluster.revision
 
-    async def change(self, cluster: Format) -> None:
+    async def commit_format(self, cluster: DriveFormat) -> None:
         """Stores and then adopts the next revision, created by this node (node.cluster.pools).
 
         Raises ClientError if another change came first, and Unavailable if no local drive could store it.
@@ -296,14 +311,14 @@ class Bootstrap:
                 raise ClientError(
                     "the cluster changed in the meantime: check its state and try again"
                 )
-            failed = await self._store(cluster)
+            failed = await self._update_outdated_drives(cluster)
             if failed and len(failed) == sum(
-                finding.kind is DriveStartupState.OURS for finding in self.local
+                probe.kind is DriveStartupState.OURS for probe in self.local
             ):
                 raise Unavailable(
                     f"no drive of this node could store the change: {'; '.join(failed)}"
                 )
-            self._adopt(cluster)
+            self._apply_format(cluster)
 
     async def finish_relocation(self, revision: int) -> None:
         """Ends a relocation by dropping the previous placement.
@@ -321,7 +336,7 @@ class Bootstrap:
                 f"the placement is at revision {cluster.placement}, not at {revision} with a "
                 "relocation in progress"
             )
-        await self.change(
+        await self.commit_format(
             replace_fields(
                 cluster, revision=cluster.revision + 1, placement=revision + 1, former_weights=None
             )
@@ -333,101 +348,101 @@ class Bootstrap:
         if self.cluster is not None:
             listener(self.cluster, self.local)
 
-    async def _reconcile_drives(self, cluster: Format) -> None:
+    async def _reconcile_drives(self, cluster: DriveFormat) -> None:
         """Brings this node's drives in line with a formed cluster."""
         before = self.local
         if self.cluster is not None:
-            cluster = cluster.merged(self.cluster)
-        for finding in before:
-            if finding.kind is DriveStartupState.EMPTY and await self._may_take(finding):
-                cluster = await self._enroll(finding, cluster)
-        await self._store(cluster)
+            cluster = cluster.merge(self.cluster)
+        for probe in before:
+            if probe.kind is DriveStartupState.EMPTY and await self._may_enroll(probe):
+                cluster = await self._enroll_drive(probe, cluster)
+        await self._update_outdated_drives(cluster)
         self.left_empty = frozenset(
             f.drive for f in self.local if f.kind is DriveStartupState.EMPTY
         )
         self.waiting_for = tuple(
-            _left_out(f) for f in self.local if f.kind is not DriveStartupState.OURS
+            _describe_exclusion(f) for f in self.local if f.kind is not DriveStartupState.OURS
         )
-        self._adopt(cluster)
+        self._apply_format(cluster)
 
-    async def _store(self, cluster: Format) -> tuple[str, ...]:
+    async def _update_outdated_drives(self, cluster: DriveFormat) -> tuple[str, ...]:
         """Writes the format to the local drives that are outdated. Returns the error messages."""
         stale = [
             f
             for f in self.local
-            if f.format and cluster.knows(f.node, f.drive) and _outdated(f.format, cluster)
+            if f.format and cluster.lists_drive(f.node, f.drive) and _is_outdated(f.format, cluster)
         ]
         failed = []
-        for finding, text in zip(
+        for probe, text in zip(
             stale, await self._formats.write(cluster, stale, PoolState.FORMED), strict=True
         ):
             if text:
                 failed.append(text)
                 continue
-            stored = cluster.for_drive(finding.node, finding.drive, PoolState.FORMED)
+            stored = cluster.for_drive(probe.node, probe.drive, PoolState.FORMED)
             self.local = tuple(
-                replace(f, format=stored) if f.drive == finding.drive else f for f in self.local
+                replace(f, format=stored) if f.drive == probe.drive else f for f in self.local
             )
         return tuple(failed)
 
-    async def _may_take(self, finding: DriveProbe) -> bool:
-        if finding.drive in self._accepted:
+    async def _may_enroll(self, probe: DriveClassification) -> bool:
+        if probe.drive in self._accepted:
             return True
         try:
             async with asyncio.timeout(BOOTSTRAP_TIMEOUT_S):
-                return await self._may_be_taken(finding.path)
+                return await self._may_be_taken(probe.path)
         except TimeoutError:
             return False
 
-    async def _enroll(self, finding: DriveProbe, cluster: Format) -> Format:
+    async def _enroll_drive(self, probe: DriveClassification, cluster: DriveFormat) -> DriveFormat:
         """Gives an empty drive a new id. Returns the updated format, or the old one if the write failed."""
         drive_id = self._rng.bytes(ID_BYTES).hex()
-        fresh = cluster.with_drive(finding.node, finding.drive, drive_id)
-        (failed,) = await self._formats.write(fresh, [finding], PoolState.FORMED)
+        fresh = cluster.replace_drive(probe.node, probe.drive, drive_id)
+        (failed,) = await self._formats.write(fresh, [probe], PoolState.FORMED)
         if failed:
             self._log.warning("empty drive enrollment failed", reason=failed)
             return cluster
-        self._log.info("empty drive enrolled", path=finding.path, drive_id=drive_id)
-        stored = fresh.for_drive(finding.node, finding.drive, PoolState.FORMED)
-        ours = replace(finding, kind=DriveStartupState.OURS, reason="", format=stored)
-        self.local = tuple(ours if f is finding else f for f in self.local)
+        self._log.info("empty drive enrolled", path=probe.path, drive_id=drive_id)
+        stored = fresh.for_drive(probe.node, probe.drive, PoolState.FORMED)
+        ours = replace(probe, kind=DriveStartupState.OURS, reason="", format=stored)
+        self.local = tuple(ours if f is probe else f for f in self.local)
         return fresh
 
-    def _adopt(self, cluster: Format) -> None:
+    def _apply_format(self, cluster: DriveFormat) -> None:
         if self.cluster is not None:
             # Peers may have sent updates while the drives were written.
-            cluster = cluster.merged(self.cluster)
+            cluster = cluster.merge(self.cluster)
         self.cluster = cluster
-        seen = (cluster.matrix, tuple((f.kind, f.reason) for f in self.local))
+        seen = (cluster.cluster_fields, tuple((f.kind, f.reason) for f in self.local))
         if seen != self._notified:
             self._notified = seen
             for listener in self._listeners:
                 listener(cluster, self.local)
 
-    def _report(self, event: str) -> None:
+    def _log_waiting(self, event: str) -> None:
         """Logs what this node is waiting for, on every change and once a minute."""
         now = self._clock.monotonic()
         reported, at = self._reported
-        awaited = _by_node(self.waiting_for)
+        awaited = _group_reasons_by_node(self.waiting_for)
         if awaited.keys() != reported or now - at >= _REMINDED_S:
             self._reported = (set(awaited), now)
-            self._log.warning(event, awaited=_shortened(tuple(awaited.values())))
+            self._log.warning(event, awaited=_truncate_reasons(tuple(awaited.values())))
 
 
-def _left_out(finding: DriveProbe) -> str:
-    if finding.kind is not DriveStartupState.EMPTY:
-        return str(finding)
+def _describe_exclusion(probe: DriveClassification) -> str:
+    if probe.kind is not DriveStartupState.EMPTY:
+        return str(probe)
     return (
-        f"{finding} in a formed cluster and not a separate mount: mount the drive, or run "
-        f"`holdfast drive accept {finding.node}:{finding.path}`"
+        f"{probe} in a formed cluster and not a separate mount: mount the drive, or run "
+        f"`holdfast drive accept {probe.node}:{probe.path}`"
     )
 
 
-def _outdated(stored: Format, cluster: Format) -> bool:
-    return stored.state is not PoolState.FORMED or stored.matrix != cluster.matrix
+def _is_outdated(stored: DriveFormat, cluster: DriveFormat) -> bool:
+    return stored.state is not PoolState.FORMED or stored.cluster_fields != cluster.cluster_fields
 
 
-def _by_node(reasons: tuple[str, ...]) -> dict[str, str]:
+def _group_reasons_by_node(reasons: tuple[str, ...]) -> dict[str, str]:
     """Merges a node's similar reasons into one line. The keys omit the cause, which may vary between probes."""
     alike: dict[str, list[str]] = {}
     for reason in reasons:
@@ -440,6 +455,6 @@ def _by_node(reasons: tuple[str, ...]) -> dict[str, str]:
     }
 
 
-def _shortened(reasons: tuple[str, ...], most: int = 8) -> list[str]:
+def _truncate_reasons(reasons: tuple[str, ...], most: int = 8) -> list[str]:
     more = [f"and {len(reasons) - most} more"] if len(reasons) > most else []
     return [*reasons[:most], *more]

@@ -11,16 +11,16 @@ from collections.abc import Callable
 
 import msgspec
 
-from node.cluster.bootstrap import Bootstrap
-from node.cluster.rollback_check import RollbackCheck, WatermarkExchange
-from node.cluster.topology import Fingerprint, fingerprint, fingerprint_mismatches
-from node.drives.format import Format, FormatError, decode_format, encode_format
-from node.drives.gate import DriveGate
+from node.cluster.bootstrap import ClusterBootstrap
+from node.cluster.rollback_check import RollbackCheck, WatermarkMessage
+from node.cluster.topology import ClusterFingerprint, build_fingerprint, fingerprint_mismatches
+from node.drives.dispatcher import DriveDispatcher
+from node.drives.format_file import DriveFormat, FormatError, decode_format, encode_format
 from node.errors import ClientError, DriveFailed, TargetFailed
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.rpc.client import PeerClient
-from node.rpc.methods import Method
+from node.rpc.methods import RpcMethod
 
 
 class ReadFormatRequest(msgspec.Struct, array_like=True, frozen=True, tag=1):
@@ -39,45 +39,47 @@ class WriteFormatRequest(msgspec.Struct, array_like=True, frozen=True, tag=2):
 class HandshakeMessage(msgspec.Struct, array_like=True, frozen=True, tag=3):
     """The handshake request and response. `fingerprint` is None while the sender knows no cluster."""
 
-    fingerprint: Fingerprint | None
+    fingerprint: ClusterFingerprint | None
     format: bytes = b""
 
 
 _encoder = msgspec.msgpack.Encoder()
-_question = msgspec.msgpack.Decoder(
-    ReadFormatRequest | WriteFormatRequest | HandshakeMessage | WatermarkExchange
+_request_decoder = msgspec.msgpack.Decoder(
+    ReadFormatRequest | WriteFormatRequest | HandshakeMessage | WatermarkMessage
 )
-_hello = msgspec.msgpack.Decoder(HandshakeMessage)
+_handshake_decoder = msgspec.msgpack.Decoder(HandshakeMessage)
 
 
-class ClusterDriveAccess:
+class RpcFormatAccess:
     """Reads and writes format.json on a local drive, or on a peer's drive by RPC."""
 
-    def __init__(self, me: str, gate: DriveGate, peers: PeerClient) -> None:
+    def __init__(self, me: str, gate: DriveDispatcher, peers: PeerClient) -> None:
         self._me = me
         self._gate = gate
         self._peers = peers
 
     async def read(self, node: str, drive: int, *, deadline: float) -> bytes:
         if node == self._me:
-            reply = await self._gate.call_by_index(drive, drive_ops.FormatRead(), deadline=deadline)
+            reply = await self._gate.request_by_index(
+                drive, drive_ops.FormatRead(), deadline=deadline
+            )
         else:
-            reply = await self._ask(node, ReadFormatRequest(drive), deadline)
-        if not isinstance(reply, drive_ops.Blob):
+            reply = await self._call_peer(node, ReadFormatRequest(drive), deadline)
+        if not isinstance(reply, drive_ops.FileContents):
             raise TargetFailed(f"{node} responded to a format request with {type(reply).__name__}")
         return reply.data
 
     async def write(self, node: str, drive: int, data: bytes, *, deadline: float) -> None:
         if node == self._me:
-            await self._gate.call_by_index(drive, drive_ops.FormatWrite(data), deadline=deadline)
+            await self._gate.request_by_index(drive, drive_ops.FormatWrite(data), deadline=deadline)
         else:
-            await self._ask(node, WriteFormatRequest(drive, data), deadline)
+            await self._call_peer(node, WriteFormatRequest(drive, data), deadline)
 
-    async def _ask(
-        self, node: str, question: ReadFormatRequest | WriteFormatRequest, deadline: float
+    async def _call_peer(
+        self, node: str, request: ReadFormatRequest | WriteFormatRequest, deadline: float
     ) -> drive_ops.Reply:
-        payload = _encoder.encode(question)
-        data = await self._peers.call(node, Method.FORMING, payload, deadline=deadline)
+        payload = _encoder.encode(request)
+        data = await self._peers.call(node, RpcMethod.FORMING, payload, deadline=deadline)
         try:
             reply = drive_ops.decode_reply(data)
         except msgspec.MsgspecError as error:
@@ -87,24 +89,26 @@ class ClusterDriveAccess:
         return reply
 
 
-class Handshake:
+class ClusterHandshake:
     """Checks that each peer belongs to the same cluster, and serves the peers' bootstrap requests."""
 
     def __init__(
         self,
         me: str,
-        gate: DriveGate,
-        forming: Bootstrap,
+        gate: DriveDispatcher,
+        bootstrap: ClusterBootstrap,
         rollback_check: Callable[[], RollbackCheck | None] = lambda: None,
     ) -> None:
         self._me = me
         self._gate = gate
-        self._forming = forming
+        self._bootstrap = bootstrap
         self._rollback_check = rollback_check  # set once the cluster is known
         self._differences: dict[str, tuple[str, ...]] = {}
-        self._met: dict[str, tuple[Format, HandshakeMessage]] = {}  # last compared: (own, peer's)
+        self._met: dict[
+            str, tuple[DriveFormat, HandshakeMessage]
+        ] = {}  # last compared: (own, peer's)
 
-    def differences(self) -> dict[str, tuple[str, ...]]:
+    def peer_mismatches(self) -> dict[str, tuple[str, ...]]:
         """Returns the incompatible peers, with reasons. This node is not ready while there are any."""
         return {peer: found for peer, found in self._differences.items() if found}
 
@@ -112,54 +116,54 @@ class Handshake:
         self, peer: str, peers: PeerClient, *, deadline: float
     ) -> tuple[str, ...]:
         """Compares with a peer on each connect, learns of its drive replacements and returns the differences."""
-        mine = _encoder.encode(self._hello())
-        data = await peers.call(peer, Method.FORMING, mine, deadline=deadline)
+        mine = _encoder.encode(self._build_handshake())
+        data = await peers.call(peer, RpcMethod.FORMING, mine, deadline=deadline)
         try:
-            self._meet(peer, _hello.decode(data))
+            self._compare_with_peer(peer, _handshake_decoder.decode(data))
         except msgspec.MsgspecError as error:
             raise TargetFailed(f"{peer} sent an invalid response: {error}") from error
         return self._differences.get(peer, ())
 
-    async def handle(self, peer: str, payload: bytes, *, deadline: float) -> bytes:
+    async def handle_request(self, peer: str, payload: bytes, *, deadline: float) -> bytes:
         """Handles one FORMING call."""
         try:
-            question = _question.decode(payload)
+            request = _request_decoder.decode(payload)
         except msgspec.MsgspecError as error:
             raise ClientError(f"invalid bootstrap request: {error}") from error
-        if isinstance(question, WatermarkExchange):
-            nothing_yet = WatermarkExchange((), ready=False)
+        if isinstance(request, WatermarkMessage):
+            nothing_yet = WatermarkMessage((), ready=False)
             rollback_check = self._rollback_check()
             return _encoder.encode(
-                rollback_check.handle(peer, question) if rollback_check else nothing_yet
+                rollback_check.handle_watermarks(peer, request) if rollback_check else nothing_yet
             )
-        if isinstance(question, HandshakeMessage):
-            self._meet(peer, question)
-            return _encoder.encode(self._hello())
+        if isinstance(request, HandshakeMessage):
+            self._compare_with_peer(peer, request)
+            return _encoder.encode(self._build_handshake())
         op: drive_ops.FormatRead | drive_ops.FormatWrite = drive_ops.FormatRead()
-        if isinstance(question, WriteFormatRequest):
-            refusal = self._refuse(question)
+        if isinstance(request, WriteFormatRequest):
+            refusal = self._write_refusal_reason(request)
             if refusal:
                 return drive_ops.encode(drive_ops.Failed(DriveFault.BAD_REQUEST, refusal))
-            op = drive_ops.FormatWrite(question.data)
-        if not 0 <= question.drive < self._forming.drive_count:
+            op = drive_ops.FormatWrite(request.data)
+        if not 0 <= request.drive < self._bootstrap.drive_count:
             return drive_ops.encode(
                 drive_ops.Failed(DriveFault.BAD_REQUEST, "this node lists fewer drives")
             )
         try:
             return drive_ops.encode(
-                await self._gate.call_by_index(question.drive, op, deadline=deadline)
+                await self._gate.request_by_index(request.drive, op, deadline=deadline)
             )
         except DriveFailed as error:
             return drive_ops.encode(drive_ops.Failed(error.fault, error.detail))
 
-    def _hello(self) -> HandshakeMessage:
-        cluster = self._forming.cluster
+    def _build_handshake(self) -> HandshakeMessage:
+        cluster = self._bootstrap.cluster
         if cluster is None:
             return HandshakeMessage(None)
-        return HandshakeMessage(fingerprint(cluster, self._me), encode_format(cluster))
+        return HandshakeMessage(build_fingerprint(cluster, self._me), encode_format(cluster))
 
-    def _meet(self, peer: str, hello: HandshakeMessage) -> None:
-        cluster = self._forming.cluster
+    def _compare_with_peer(self, peer: str, hello: HandshakeMessage) -> None:
+        cluster = self._bootstrap.cluster
         if hello.fingerprint is None:
             return
         if cluster is not None:
@@ -167,29 +171,33 @@ class Handshake:
             if mine_before is cluster and theirs_before == hello:
                 return  # unchanged
             self._met[peer] = (cluster, hello)
-        mine = hello.fingerprint if cluster is None else fingerprint(cluster, self._me)
+        mine = hello.fingerprint if cluster is None else build_fingerprint(cluster, self._me)
         found = fingerprint_mismatches(mine, hello.fingerprint)
         self._differences[peer] = tuple(found)
         if not found:
             try:
-                self._forming.learn(decode_format(hello.format))
+                self._bootstrap.merge_peer_format(decode_format(hello.format))
             except FormatError as error:
                 self._differences[peer] = (f"{peer}: {error}",)
 
-    def _refuse(self, question: WriteFormatRequest) -> str:
+    def _write_refusal_reason(self, request: WriteFormatRequest) -> str:
         """Returns why a peer may not write this format, or "" if it may."""
         try:
-            written = decode_format(question.data)
+            written = decode_format(request.data)
         except FormatError as error:
             return str(error)
-        if (written.node, written.drive) != (self._me, question.drive):
+        if (written.node, written.drive) != (self._me, request.drive):
             return f"the format is for drive {written.drive + 1} of {written.node}"
-        known: Format | None = self._forming.cluster or self._forming.half_formed
+        known: DriveFormat | None = self._bootstrap.cluster or self._bootstrap.half_formed
         if known is not None and known.cluster_id != written.cluster_id:
             return f"this node belongs to cluster {known.cluster_id}"
-        place = (self._me, question.drive)
-        if known is not None and known.has(*place) and known.drive_at(*place) != written.drive_id:
+        place = (self._me, request.drive)
+        if (
+            known is not None
+            and known.has_active_drive(*place)
+            and known.drive_id_at(*place) != written.drive_id
+        ):
             return "this node has a different id for that drive"
-        if self._forming.cluster is not None and self._forming.is_empty(question.drive):
+        if self._bootstrap.cluster is not None and self._bootstrap.is_drive_empty(request.drive):
             return "the cluster is already formed, and only this node may enroll its empty drives"
         return ""

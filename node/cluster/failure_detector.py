@@ -1,6 +1,6 @@
 """Decides from heartbeats whether one peer is up, suspect or offline (DEAD).
 
-Heartbeats and any other traffic from the peer count as activity, and `verdict` evaluates the time since the last
+Heartbeats and any other traffic from the peer count as activity, and `update_status` evaluates the time since the last
 one. Both timeouts adapt: a peer with irregular heartbeats, as on a starved machine, gets the mean gap plus four
 deviations. They are capped, so a peer is always declared DEAD within 3 s of a power failure. Three cases are
 distinguished from an unresponsive peer:
@@ -33,7 +33,7 @@ class PeerStatus(enum.StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DetectorRules:
+class DetectorTimeouts:
     """The heartbeat interval, and the timeouts after which a peer is suspect or offline."""
 
     interval_s: float = limits.HEARTBEAT_INTERVAL_S
@@ -57,58 +57,58 @@ class FailureDetector:
         "_talking_since",
         "_unseen_s",
         "lag_s",
-        "life_at",
+        "last_activity_at",
         "status",
     )
 
-    def __init__(self, rules: DetectorRules, now: float) -> None:
+    def __init__(self, rules: DetectorTimeouts, now: float) -> None:
         self.status = PeerStatus.UNKNOWN
         self.lag_s = 0.0
         self._rules = rules
-        self.life_at = now  # last activity; has no effect while the peer is DEAD
+        self.last_activity_at = now  # last activity; has no effect while the peer is DEAD
         self._last_beat_at: float | None = None
         self._mean_s = rules.interval_s
         self._deviation_s = 0.0
         self._unseen_s = 0.0  # how long the peer reports not having seen this node
         self._talking_since = now
 
-    def beat(self, now: float, lag_s: float, unseen_s: float | None) -> PeerStatus:
+    def record_heartbeat(self, now: float, lag_s: float, unseen_s: float | None) -> PeerStatus:
         """Records a heartbeat. `unseen_s` is the time since the peer last saw this node, or None if it never did."""
         if self._last_beat_at is not None and self.status is not PeerStatus.DEAD:
             gap_s = now - self._last_beat_at
             self._deviation_s += _WEIGHT * (abs(gap_s - self._mean_s) - self._deviation_s)
             self._mean_s += _WEIGHT * (gap_s - self._mean_s)
         self._last_beat_at = now
-        self.life_at = now
+        self.last_activity_at = now
         self.lag_s = lag_s
         self._unseen_s = 0.0 if unseen_s is None else unseen_s
-        self.status = self._evaluate(now)
+        self.status = self._compute_status(now)
         return self.status
 
     def discount_stall(self, seconds: float, now: float) -> None:
         """Discounts `seconds` during which this node's own event loop was stalled."""
-        self.life_at = min(now, self.life_at + seconds)
+        self.last_activity_at = min(now, self.last_activity_at + seconds)
         if self._last_beat_at is not None:
             self._last_beat_at = min(now, self._last_beat_at + seconds)
         if seconds >= self._rules.suspect_s:
             self._talking_since = now
 
-    def verdict(self, now: float) -> PeerStatus:
+    def update_status(self, now: float) -> PeerStatus:
         """Returns the current status. Call it every 100 ms."""
         if self.status in (PeerStatus.UP, PeerStatus.SUSPECT):
-            self.status = self._evaluate(now)
+            self.status = self._compute_status(now)
         return self.status
 
-    def suspicion(self, now: float) -> float:
+    def suspicion_level(self, now: float) -> float:
         """Returns a value from 0 (just seen) to 1 (offline)."""
         if self.status in (PeerStatus.UNKNOWN, PeerStatus.DEAD):
             return 1.0
-        silence = (now - self.life_at) / self._dead_after_s()
+        silence = (now - self.last_activity_at) / self._dead_after_s()
         return min(1.0, max(silence, self.lag_s / self._rules.max_lag_s))
 
-    def _evaluate(self, now: float) -> PeerStatus:
+    def _compute_status(self, now: float) -> PeerStatus:
         rules = self._rules
-        silence_s = now - self.life_at
+        silence_s = now - self.last_activity_at
         if max(silence_s, self.lag_s, self._unseen_s) < rules.suspect_s:
             return PeerStatus.UP  # fast path: no timeout below is shorter
         dead_s = self._dead_after_s()

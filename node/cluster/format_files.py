@@ -6,14 +6,14 @@ import asyncio
 from collections.abc import Sequence
 from typing import Protocol
 
-from node.drives.format import Format, PoolState, encode_format
-from node.drives.startup_classification import Answer, ConfiguredDrive, DriveProbe
+from node.drives.format_file import DriveFormat, PoolState, encode_format
+from node.drives.startup_classification import ConfiguredDrive, DriveClassification, FormatResponse
 from node.errors import HoldfastError
 from node.limits import BOOTSTRAP_TIMEOUT_S
 from node.runtime.interfaces import Clock
 
 
-class DriveAccess(Protocol):
+class FormatAccess(Protocol):
     """Reads and writes format.json of any listed drive by a deadline.
 
     Raises DriveFailed if the drive itself refuses, and another HoldfastError otherwise.
@@ -27,28 +27,28 @@ class DriveAccess(Protocol):
 class FormatFiles:
     """Accesses the format files of many drives, and reports failures per drive instead of raising."""
 
-    def __init__(self, access: DriveAccess, clock: Clock) -> None:
+    def __init__(self, access: FormatAccess, clock: Clock) -> None:
         self._access = access
         self._clock = clock
 
-    async def read(self, asked: Sequence[ConfiguredDrive]) -> list[Answer]:
+    async def read(self, drives: Sequence[ConfiguredDrive]) -> list[FormatResponse]:
         deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
 
-        async def one(place: ConfiguredDrive) -> Answer:
+        async def one(place: ConfiguredDrive) -> FormatResponse:
             try:
                 return await self._access.read(place.node, place.drive, deadline=deadline)
             except HoldfastError as error:
                 return error
 
-        return await asyncio.gather(*(one(place) for place in asked))
+        return await asyncio.gather(*(one(place) for place in drives))
 
     async def write(
-        self, plan: Format, targets: Sequence[DriveProbe], state: PoolState
+        self, plan: DriveFormat, targets: Sequence[DriveClassification], state: PoolState
     ) -> list[str]:
         """Writes each drive's own format. Returns an error message per drive, "" on success."""
         deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
 
-        async def one(target: DriveProbe) -> str:
+        async def one(target: DriveClassification) -> str:
             data = encode_format(plan.for_drive(target.node, target.drive, state))
             try:
                 await self._access.write(target.node, target.drive, data, deadline=deadline)

@@ -22,7 +22,7 @@ from node.cluster.membership import Membership, PeerStatus
 from node.errors import TargetFailed
 from node.limits import LOCK_LEASE_S, LOCK_TABLE_ENTRIES
 from node.rpc.client import PeerClient
-from node.rpc.methods import Method
+from node.rpc.methods import RpcMethod
 from node.runtime.interfaces import Clock
 
 LOCK_TICK_S = 0.1
@@ -62,8 +62,8 @@ class LockServer:
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        self._membership.on_change(self._on_change)
-        for peer in self._membership.states():
+        self._membership.on_change(self._on_peer_status)
+        for peer in self._membership.peer_states():
             # A peer that is still unseen when this server starts granting has been unresponsive longer than a
             # suspect.
             self._driver.set_suspected(peer.name, peer.status is not PeerStatus.UP)
@@ -75,7 +75,7 @@ class LockServer:
         loop = asyncio.get_running_loop()
         self._tasks = [
             loop.create_task(self._driver.recover(self.transport, self._others, self._me)),
-            loop.create_task(self._watch_fresh_start()),
+            loop.create_task(self._detect_full_restart()),
         ]
 
     async def stop(self) -> None:
@@ -85,47 +85,47 @@ class LockServer:
                 await task
         self._driver.close()
 
-    async def ask(self, message: Request) -> Reply:
+    async def handle_request(self, message: Request) -> Reply:
         """Returns the server's reply. A queued request gets it by the deadline in the message."""
         answer = self._driver.handle(message)
         return await answer if isinstance(answer, asyncio.Future) else answer
 
-    def answer(self, data: bytes) -> Reply | asyncio.Future[Reply]:
+    def handle_encoded(self, data: bytes) -> Reply | asyncio.Future[Reply]:
         """Handles an encoded request. Returns the reply, or a future if the request is queued."""
         return self._driver.handle(decode_request(data))
 
-    def notify_encoded(self, data: bytes) -> None:
+    def handle_one_way(self, data: bytes) -> None:
         """Handles an encoded one-way request."""
         self._driver.handle(decode_request(data))
 
-    async def _watch_fresh_start(self) -> None:
+    async def _detect_full_restart(self) -> None:
         seen: set[str] = set()
-        met = 0
+        digest = 0
         while self.table.recovering:
-            met = self._met()
+            digest = self._incarnations_digest()
             for peer in self._others:
-                state = self._membership.state(peer)
+                state = self._membership.peer_state(peer)
                 recovering = state.versions.get(LOCKS_RECOVERING) == 1
                 if state.status is PeerStatus.UP and (
-                    recovering or state.versions.get(LOCKS_MET) == met
+                    recovering or state.versions.get(LOCKS_MET) == digest
                 ):
                     seen.add(peer)
             if seen.issuperset(self._others):
                 self.table.skip_recovery()
                 break
             await self._clock.sleep(LOCK_TICK_S)
-        self._membership.publish(LOCKS_MET, met)
+        self._membership.publish(LOCKS_MET, digest)
         self._membership.publish(LOCKS_RECOVERING, 0)
 
-    def _met(self) -> int:
+    def _incarnations_digest(self) -> int:
         """Returns a digest of all lock servers' incarnations, equal on nodes that know the same ones."""
-        known = {peer: self._membership.state(peer).incarnation for peer in self._others}
+        known = {peer: self._membership.peer_state(peer).incarnation for peer in self._others}
         known[self._me] = self._membership.incarnation
         return zlib.crc32(repr(sorted(known.items())).encode())
 
-    def _on_change(self, peer: str, _old: PeerStatus, new: PeerStatus) -> None:
+    def _on_peer_status(self, peer: str, _old: PeerStatus, new: PeerStatus) -> None:
         self._driver.set_suspected(peer, new in (PeerStatus.SUSPECT, PeerStatus.DEAD))
-        incarnation = self._membership.state(peer).incarnation
+        incarnation = self._membership.peer_state(peer).incarnation
         if new is PeerStatus.UP and incarnation:
             self._driver.set_incarnation(peer, incarnation)
 
@@ -141,10 +141,10 @@ class PeerLockTransport:
 
     async def call(self, server: str, message: Request, timeout_s: float) -> Reply:
         if server == self._me:
-            return await asyncio.wait_for(self._server.ask(message), timeout_s)
+            return await asyncio.wait_for(self._server.handle_request(message), timeout_s)
         deadline = self._clock.monotonic() + timeout_s
         data = await self._peers.call(
-            server, Method.LOCK, encode_message(message), deadline=deadline
+            server, RpcMethod.LOCK, encode_message(message), deadline=deadline
         )
         reply = decode_message(data)
         if isinstance(reply, Request):

@@ -21,16 +21,16 @@ from dataclasses import dataclass
 
 from google.protobuf.message import DecodeError
 
-from node.cluster.failure_detector import DetectorRules, FailureDetector, PeerStatus
+from node.cluster.failure_detector import DetectorTimeouts, FailureDetector, PeerStatus
 from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
-from node.guard.targets import Target
+from node.guard.targets import CallTarget
 from node.limits import QUIET_AFTER_S
-from node.observe.metrics.guard import GuardMetrics
-from node.rpc.auth import IncarnationTable, wrong_secret
+from node.observe.metrics.calls_and_peers import CallMetrics
+from node.rpc.auth import IncarnationTable, wrong_secret_error
 from node.rpc.client import PeerClient
 from node.rpc.errors import BAD_MESSAGE, STALE_INCARNATION, UNKNOWN_NODE, WRONG_TARGET, PeerRefused
-from node.rpc.link import Identity
+from node.rpc.link import NodeCredentials
 from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.interfaces import Clock, HeartbeatSender
 from node.runtime.scheduling import aligned_delay
@@ -63,7 +63,7 @@ class PeerState:
     versions: Mapping[str, int]
 
 
-class _Peer:
+class _TrackedPeer:
     __slots__ = (
         "answered_at",
         "changed_at",
@@ -90,7 +90,7 @@ class _Peer:
         self.versions: dict[str, int] = {}
 
 
-def _unlisted(name: str) -> PeerState:
+def _unlisted_peer_state(name: str) -> PeerState:
     return PeerState(
         name=name,
         status=PeerStatus.DEAD,
@@ -109,14 +109,14 @@ class Membership:
     def __init__(
         self,
         *,
-        me: Identity,
+        me: NodeCredentials,
         peers: Sequence[str],
         heartbeats: HeartbeatSender,
         links: PeerClient,
         clock: Clock,
-        observer: GuardMetrics,
+        observer: CallMetrics,
         roster: IncarnationTable,
-        rules: DetectorRules | None = None,
+        rules: DetectorTimeouts | None = None,
     ) -> None:
         now = clock.monotonic()
         self._me = me
@@ -125,8 +125,10 @@ class Membership:
         self._clock = clock
         self._observer = observer
         self._roster = roster
-        self._rules = rules or DetectorRules()
-        self._peers = {name: _Peer(name, FailureDetector(self._rules, now), now) for name in peers}
+        self._rules = rules or DetectorTimeouts()
+        self._peers = {
+            name: _TrackedPeer(name, FailureDetector(self._rules, now), now) for name in peers
+        }
         self._alive: tuple[str, ...] = ()  # cached: every request reads it
         self.changes = 0  # counts status changes, to invalidate caches
         self._callbacks: list[OnChange] = []
@@ -134,17 +136,20 @@ class Membership:
         self._tick_at = now  # read by the heartbeat thread
         self._ticks = 0
         self._timer: asyncio.TimerHandle | None = None
-        self._strangers: dict[str, float] = {}  # last heartbeat of unlisted nodes
+        self._unlisted_seen_at: dict[str, float] = {}  # last heartbeat of unlisted nodes
         self.refused: dict[str, int] = {}  # refused heartbeats by reason
-        links.on_peer_activity(self.note_activity)
+        links.on_peer_activity(self.record_activity)
 
     # ---- lifecycle -------------------------------------------------------------------------------
     def start(self) -> None:
         self._tick_at = self._clock.monotonic()
         self._heartbeats.start(
-            tuple(self._peers), self._rules.interval_s, self.due_heartbeat, self.answered
+            tuple(self._peers),
+            self._rules.interval_s,
+            self.heartbeat_if_due,
+            self.on_heartbeat_response,
         )
-        self._plan()
+        self._schedule_tick()
 
     def stop(self) -> None:
         self._heartbeats.stop()
@@ -152,15 +157,15 @@ class Membership:
             self._timer.cancel()
             self._timer = None
 
-    def _plan(self) -> None:
+    def _schedule_tick(self) -> None:
         pause_s = aligned_delay(self._clock.monotonic(), TICK_S)
-        self._timer = asyncio.get_running_loop().call_later(pause_s, self._run)
+        self._timer = asyncio.get_running_loop().call_later(pause_s, self._on_timer)
 
-    def _run(self) -> None:
-        self._plan()
-        self.tick()
+    def _on_timer(self) -> None:
+        self._schedule_tick()
+        self.check_peers()
 
-    def tick(self) -> None:
+    def check_peers(self) -> None:
         now = self._clock.monotonic()
         late_s = now - self._tick_at - TICK_S
         self._tick_at = now
@@ -170,19 +175,19 @@ class Membership:
             if late_s > STANDSTILL_S:
                 detector.discount_stall(late_s, now)
             before = detector.status
-            after = detector.verdict(now)
+            after = detector.update_status(now)
             if after is not before:
-                self._changed(peer, before, after)
+                self._on_status_change(peer, before, after)
             elif self._ticks % REPORT_EVERY_TICKS == 0:
-                self._report(peer)
+                self._update_peer_metrics(peer)
 
     # ---- queries ---------------------------------------------------------------------------------
-    def state(self, peer: str) -> PeerState:
+    def peer_state(self, peer: str) -> PeerState:
         """Returns a peer's state. An unlisted node is DEAD."""
         now = self._clock.monotonic()
         known = self._peers.get(peer)
         if known is None:
-            return _unlisted(peer)
+            return _unlisted_peer_state(peer)
         return PeerState(
             name=peer,
             status=known.detector.status,
@@ -190,20 +195,20 @@ class Membership:
             rtt_s=known.rtt_s,
             lag_s=known.detector.lag_s,
             since_s=now - known.changed_at,
-            suspicion=known.detector.suspicion(now),
+            suspicion=known.detector.suspicion_level(now),
             versions=dict(known.versions),
         )
 
-    def published_by(self, peer: str, name: str) -> int:
+    def peer_value(self, peer: str, name: str) -> int:
         """Returns a value from the peer's last heartbeat (see `publish`), or 0."""
         known = self._peers.get(peer)
         return 0 if known is None else known.versions.get(name, 0)
 
-    def states(self) -> tuple[PeerState, ...]:
+    def peer_states(self) -> tuple[PeerState, ...]:
         """Returns the state of every other node, in listed order."""
-        return tuple(self.state(name) for name in self._peers)
+        return tuple(self.peer_state(name) for name in self._peers)
 
-    def alive(self) -> tuple[str, ...]:
+    def online_peers(self) -> tuple[str, ...]:
         """Returns the peers that are UP or SUSPECT, in listed order."""
         return self._alive
 
@@ -214,11 +219,18 @@ class Membership:
     def is_quiet(self, peer: str) -> bool:
         """Returns whether a peer was inactive for QUIET_AFTER_S. This is only a reason to prefer others."""
         known = self._peers.get(peer)
-        return known is None or self._clock.monotonic() - known.detector.life_at >= QUIET_AFTER_S
+        return (
+            known is None
+            or self._clock.monotonic() - known.detector.last_activity_at >= QUIET_AFTER_S
+        )
 
-    def quiet(self) -> list[str]:
+    def quiet_peers(self) -> list[str]:
         now = self._clock.monotonic()
-        return [p.name for p in self._peers.values() if now - p.detector.life_at >= QUIET_AFTER_S]
+        return [
+            p.name
+            for p in self._peers.values()
+            if now - p.detector.last_activity_at >= QUIET_AFTER_S
+        ]
 
     def is_suspect(self, peer: str) -> bool:
         """Returns whether a peer is suspect or offline."""
@@ -227,10 +239,10 @@ class Membership:
 
     def is_unlisted_online(self, node: str) -> bool:
         """Returns whether an unlisted node is still sending heartbeats as a member of this cluster."""
-        at = self._strangers.get(node)
+        at = self._unlisted_seen_at.get(node)
         return at is not None and self._clock.monotonic() - at < STRANGER_S
 
-    def published(self, name: str) -> int:
+    def local_value(self, name: str) -> int:
         """Returns a value from this node's own heartbeats, or 0."""
         return self._versions.get(name, 0)
 
@@ -254,7 +266,7 @@ class Membership:
             # Replaced rather than mutated, because the heartbeat thread may be reading the old dict.
             self._versions = {**self._versions, name: version}
 
-    def may_open(self, target: Target, guard: Guard) -> bool:
+    def may_open_breaker(self, target: CallTarget, guard: Guard) -> bool:
         """Returns whether a circuit breaker may open. Errors alone must never cost a quorum.
 
         The breaker of an UP peer stays closed if opening it would leave more nodes without a closed breaker in this
@@ -265,7 +277,7 @@ class Membership:
             return True
         others_open = sum(
             1
-            for other in guard.targets("peer")
+            for other in guard.list_targets("peer")
             if other.klass == target.klass
             and other.name != target.name
             and other.breaker.state is not BreakerState.CLOSED
@@ -274,7 +286,7 @@ class Membership:
         return others_open + 1 <= spare
 
     # ---- heartbeats ------------------------------------------------------------------------------------------
-    def due_heartbeat(self, peer: str) -> bytes:
+    def heartbeat_if_due(self, peer: str) -> bytes:
         """Returns the heartbeat to send to a peer now, or b"" if a recent response already carried one."""
         silent_s = self._clock.monotonic() - self._peers[peer].answered_at
         if peer < self._me.node and silent_s < ANSWERED_INTERVALS * self._rules.interval_s:
@@ -300,61 +312,63 @@ class Membership:
         data: bytes = sealed.SerializeToString()
         return data
 
-    def receive(self, data: bytes) -> bytes:
+    def handle_heartbeat(self, data: bytes) -> bytes:
         """Records a peer's heartbeat and returns this node's. Raises PeerRefused if it is invalid."""
-        beat = self._open(data, None)
-        self._note(beat)
+        beat = self._verify_heartbeat(data, None)
+        self._record_heartbeat(beat)
         self._peers[beat.node].answered_at = self._clock.monotonic()
         return self.make_heartbeat(beat.node)
 
-    def answered(self, peer: str, data: bytes, rtt_s: float) -> None:
+    def on_heartbeat_response(self, peer: str, data: bytes, rtt_s: float) -> None:
         """Records a peer's response to this node's heartbeat."""
         try:
-            beat = self._open(data, peer)
+            beat = self._verify_heartbeat(data, peer)
         except PeerRefused:
             return  # counted; the detector will time out
         known = self._peers[peer]
         known.rtt_s = rtt_s
-        self._observer.heartbeat_rtt(peer, rtt_s)
-        self._note(beat)
+        self._observer.record_heartbeat_rtt(peer, rtt_s)
+        self._record_heartbeat(beat)
 
-    def note_activity(self, peer: str) -> None:
+    def record_activity(self, peer: str) -> None:
         """Records that a batch or a chunk of a transfer arrived from the peer."""
         known = self._peers.get(peer)
         if known is not None:
-            known.last_seen_at = known.detector.life_at = self._clock.monotonic()
+            known.last_seen_at = known.detector.last_activity_at = self._clock.monotonic()
 
-    def _open(self, data: bytes, sender: str | None) -> pb.Beat:
+    def _verify_heartbeat(self, data: bytes, sender: str | None) -> pb.Beat:
         try:
             sealed = pb.Sealed.FromString(data)
             beat = pb.Beat.FromString(sealed.body)
         except DecodeError:
-            raise self._refuse(PeerRefused(BAD_MESSAGE, "malformed heartbeat")) from None
+            raise self._count_refusal(PeerRefused(BAD_MESSAGE, "malformed heartbeat")) from None
         if not self._me.keys.verify_heartbeat(sealed.body, sealed.macs):
-            raise self._refuse(wrong_secret(sender or beat.node))
+            raise self._count_refusal(wrong_secret_error(sender or beat.node))
         if beat.target != self._me.node:
-            raise self._refuse(
+            raise self._count_refusal(
                 PeerRefused(WRONG_TARGET, f"this is {self._me.node}, not {beat.target}")
             )
         if beat.node not in self._peers:
-            self._strangers[beat.node] = self._clock.monotonic()
+            self._unlisted_seen_at[beat.node] = self._clock.monotonic()
         if beat.node not in self._peers or (sender is not None and beat.node != sender):
-            raise self._refuse(PeerRefused(UNKNOWN_NODE, f"{beat.node} is not in the volume list"))
-        if not self._roster.observe(beat.node, beat.incarnation):
-            raise self._refuse(
+            raise self._count_refusal(
+                PeerRefused(UNKNOWN_NODE, f"{beat.node} is not in the volume list")
+            )
+        if not self._roster.record_if_current(beat.node, beat.incarnation):
+            raise self._count_refusal(
                 PeerRefused(STALE_INCARNATION, f"{beat.node}: heartbeat from a stale incarnation")
             )
         return beat
 
-    def _refuse(self, error: PeerRefused) -> PeerRefused:
+    def _count_refusal(self, error: PeerRefused) -> PeerRefused:
         self.refused[error.reason] = self.refused.get(error.reason, 0) + 1
         return error
 
-    def _note(self, beat: pb.Beat) -> None:
+    def _record_heartbeat(self, beat: pb.Beat) -> None:
         peer = self._peers[beat.node]
         now = self._clock.monotonic()
         if beat.incarnation != peer.incarnation:
-            self._restarted(peer, beat.incarnation, now)
+            self._on_peer_restart(peer, beat.incarnation, now)
         elif beat.sequence <= peer.sequence:
             return  # out of order, or replayed
         peer.sequence = beat.sequence
@@ -362,18 +376,18 @@ class Membership:
         peer.versions = dict(beat.versions)
         before = peer.detector.status
         unseen_s = None if beat.heard_ms < 0 else beat.heard_ms / 1000
-        after = peer.detector.beat(now, beat.lag_ms / 1000, unseen_s)
+        after = peer.detector.record_heartbeat(now, beat.lag_ms / 1000, unseen_s)
         if after is not before:
-            self._changed(peer, before, after)
+            self._on_status_change(peer, before, after)
         elif after is not PeerStatus.DEAD:
             self._links.retry_now(peer.name)
 
-    def _restarted(self, peer: _Peer, incarnation: int, now: float) -> None:
+    def _on_peer_restart(self, peer: _TrackedPeer, incarnation: int, now: float) -> None:
         """Handles a new incarnation of a peer, which proves that the previous process is gone."""
         before = peer.detector.status
         if before in (PeerStatus.UP, PeerStatus.SUSPECT):
             peer.detector.status = PeerStatus.DEAD
-            self._changed(peer, before, PeerStatus.DEAD)
+            self._on_status_change(peer, before, PeerStatus.DEAD)
         was_dead = peer.detector.status is PeerStatus.DEAD
         peer.detector = FailureDetector(self._rules, now)
         if was_dead:
@@ -382,7 +396,7 @@ class Membership:
         peer.sequence = 0
 
     # ---- status changes --------------------------------------------------------------------------
-    def _changed(self, peer: _Peer, old: PeerStatus, new: PeerStatus) -> None:
+    def _on_status_change(self, peer: _TrackedPeer, old: PeerStatus, new: PeerStatus) -> None:
         peer.changed_at = self._clock.monotonic()
         self.changes += 1
         self._alive = tuple(
@@ -391,17 +405,17 @@ class Membership:
             if each.detector.status in (PeerStatus.UP, PeerStatus.SUSPECT)
         )
         if new is PeerStatus.DEAD:
-            self._links.lost(peer.name)
+            self._links.on_peer_offline(peer.name)
         elif old in (PeerStatus.DEAD, PeerStatus.UNKNOWN):
-            self._links.returned(peer.name)
-        self._report(peer)
+            self._links.on_peer_online(peer.name)
+        self._update_peer_metrics(peer)
         for callback in self._callbacks:
             callback(peer.name, old, new)
 
-    def _report(self, peer: _Peer) -> None:
-        self._observer.peer_state(
+    def _update_peer_metrics(self, peer: _TrackedPeer) -> None:
+        self._observer.set_peer_state(
             peer.name,
             peer.detector.status in (PeerStatus.UP, PeerStatus.SUSPECT),
-            peer.detector.suspicion(self._clock.monotonic()),
+            peer.detector.suspicion_level(self._clock.monotonic()),
             peer.incarnation,
         )

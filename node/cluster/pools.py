@@ -1,7 +1,8 @@
 """Changes the cluster's topology: adds, drains and removes pools, and replaces nodes.
 
 Each command takes a cluster-wide lock, checks every node, and stores the next revision of the cluster format
-(node.drives.format) on this node. Heartbeats announce the revision, and outdated nodes fetch it (node.app.peer_sync).
+(node.drives.format_file) on this node. Heartbeats announce the revision, and outdated nodes fetch it
+(node.app.topology_sync).
 
 A pool joins in two steps. The first lists its nodes, so that they start. The second gives it its share of the keys,
 and is taken by the first node that sees all of them serving (`run_once`; every node would produce the same
@@ -21,16 +22,16 @@ from msgspec.structs import replace
 
 from erasure.errors import ErasureError
 from erasure.geometry import Geometry
-from node.cluster.bootstrap import Bootstrap
-from node.cluster.format_files import DriveAccess
+from node.cluster.bootstrap import ClusterBootstrap
+from node.cluster.format_files import FormatAccess
 from node.cluster.lock_server import LOCKS_RECOVERING
 from node.cluster.membership import Membership, PeerStatus
-from node.cluster.topology import parity_for
+from node.cluster.topology import choose_parity
 from node.config.feature_levels import OLDEST, POOLS
 from node.config.settings import ConfiguredPool, Settings
-from node.drives.format import (
+from node.drives.format_file import (
     ID_BYTES,
-    Format,
+    DriveFormat,
     FormatError,
     Pool,
     PoolState,
@@ -38,7 +39,7 @@ from node.drives.format import (
     encode_format,
     new_pool,
 )
-from node.drives.startup_classification import node_replacements
+from node.drives.startup_classification import find_node_replacements
 from node.errors import ClientError, HoldfastError, Unavailable
 from node.limits import BOOTSTRAP_TIMEOUT_S, POOLS_STEP_S
 from node.observe.log import Log
@@ -59,8 +60,8 @@ class PoolManager:
         self,
         *,
         settings: Settings,
-        forming: Bootstrap,
-        access: DriveAccess,
+        forming: ClusterBootstrap,
+        access: FormatAccess,
         members: Membership,
         shake_hands: Callable[[str, float], Awaitable[tuple[str, ...]]],
         alone: Callable[[float], AbstractAsyncContextManager[Callable[[], None]]],
@@ -73,11 +74,11 @@ class PoolManager:
         `alone(deadline)` takes the lock for these commands and yields a check that it is still held.
         """
         self._settings = settings
-        self._forming = forming
+        self._bootstrap = forming
         self._access = access
         self._members = members
         self._shake_hands = shake_hands
-        self._alone = alone
+        self._topology_lock = alone
         self._clock = clock
         self._rng = rng
         self._log = log
@@ -86,23 +87,23 @@ class PoolManager:
     # ---- commands --------------------------------------------------------------------------------
     async def add(self, parity: int | None, *, deadline: float) -> int:
         """Adds the first listed pool that is not yet part of the cluster. Returns its zero-based number."""
-        async with self._alone(deadline) as check_alone:
-            cluster = await self._stable_cluster(deadline)
-            listed = self._joining(cluster)
-            await self._meet(listed.nodes, deadline)
-            self._require_lists((*cluster.nodes, *listed.nodes))
-            await self._measured((*cluster.nodes, *listed.nodes))
-            plan = await self._plan(cluster, listed, parity)
-            await self._write_new(plan, listed)
-            check_alone()
-            await self._make(plan)
+        async with self._topology_lock(deadline) as check_lock:
+            cluster = await self._require_stable_format(deadline)
+            listed = self._find_new_pool(cluster)
+            await self._handshake_all(listed.nodes, deadline)
+            self._require_same_volumes((*cluster.nodes, *listed.nodes))
+            await self._wait_for_capacities((*cluster.nodes, *listed.nodes))
+            plan = await self._format_with_new_pool(cluster, listed, parity)
+            await self._format_new_drives(plan, listed)
+            check_lock()
+            await self._commit_format(plan)
         return len(plan.pools) - 1
 
     async def drain(self, number: int, *, force: bool, deadline: float) -> None:
         """Starts moving a pool's objects to the other pools. `force` skips the free space check."""
-        async with self._alone(deadline) as check_alone:
-            cluster = await self._stable_cluster(deadline)
-            _existing(cluster, number)
+        async with self._topology_lock(deadline) as check_lock:
+            cluster = await self._require_stable_format(deadline)
+            _require_pool(cluster, number)
             if not cluster.weights[number]:
                 raise ClientError(f"pool {number + 1} is already drained")
             left = tuple(0 if i == number else w for i, w in enumerate(cluster.weights))
@@ -110,35 +111,35 @@ class PoolManager:
                 raise ClientError(
                     f"pool {number + 1} is the only pool that accepts objects: add another one first"
                 )
-            await self._measured(cluster.nodes)
+            await self._wait_for_capacities(cluster.nodes)
             if not force:
-                self._require_room(cluster, number, left)
-            check_alone()
-            await self._make(_placed(cluster, left))
+                self._require_free_space(cluster, number, left)
+            check_lock()
+            await self._commit_format(_with_new_weights(cluster, left))
 
     async def remove(self, number: int, *, deadline: float) -> None:
         """Removes a drained pool. Its nodes may already be offline."""
-        async with self._alone(deadline) as check_alone:
-            known = self._known()
-            pool = _existing(known, number)
-            cluster = await self._stable_cluster(deadline, leaving=pool.nodes)
-            pool = _existing(cluster, number)
+        async with self._topology_lock(deadline) as check_lock:
+            known = self._require_format()
+            pool = _require_pool(known, number)
+            cluster = await self._require_stable_format(deadline, leaving=pool.nodes)
+            pool = _require_pool(cluster, number)
             if cluster.weights[number]:
                 raise ClientError(
                     f"pool {number + 1} holds objects: run `holdfast pool drain {number + 1}` first"
                 )
             pools = list(cluster.pools)
             pools[number] = replace(pool, removed=True)
-            check_alone()
-            await self._make(_next(cluster, pools=tuple(pools)))
+            check_lock()
+            await self._commit_format(_next_revision(cluster, pools=tuple(pools)))
 
-    async def replace(self, old: str, new: str, *, deadline: float) -> None:
+    async def replace_node(self, old: str, new: str, *, deadline: float) -> None:
         """Gives the slots of `old` to the node `new`, which has empty drives and replaces it in every volume list."""
-        async with self._alone(deadline) as check_alone:
-            known = self._known()
+        async with self._topology_lock(deadline) as check_lock:
+            known = self._require_format()
             if old not in known.nodes:
                 raise ClientError(f"{old} is not a node of the cluster: {', '.join(known.nodes)}")
-            if (old, new) not in node_replacements(self._settings, known):
+            if (old, new) not in find_node_replacements(self._settings, known):
                 raise ClientError(
                     f"this node does not list {new} instead of {old}: replace {old} with "
                     f"{new} in HOLDFAST_VOLUMES on every node, start {new}, and restart the "
@@ -146,110 +147,112 @@ class PoolManager:
                 )
             if self._members.is_unlisted_online(old):
                 raise ClientError(f"{old} is still online: stop it permanently before replacing it")
-            cluster = await self._agreed(deadline, leaving=(old,))
-            await self._meet((new,), deadline)
-            self._require_lists((*(node for node in cluster.nodes if node != old), new))
+            cluster = await self._sync_format(deadline, leaving=(old,))
+            await self._handshake_all((new,), deadline)
+            self._require_same_volumes((*(node for node in cluster.nodes if node != old), new))
             pools = tuple(
                 replace(p, nodes=tuple(new if n == old and not p.removed else n for n in p.nodes))
                 for p in cluster.pools
             )
-            check_alone()
-            await self._make(_next(cluster, pools=pools))
+            check_lock()
+            await self._commit_format(_next_revision(cluster, pools=pools))
 
     # ---- steps -----------------------------------------------------------------------------------
     def is_due(self) -> bool:
         """Returns whether a new pool is waiting for its share or has just received it."""
-        cluster = self._forming.cluster
+        cluster = self._bootstrap.cluster
         return bool(self.awaited) or (cluster is not None and cluster.coming_weights is not None)
 
     async def run_once(self) -> None:
         """Gives a new pool its share as soon as all nodes know of it and are serving."""
-        cluster = self._forming.cluster
+        cluster = self._bootstrap.cluster
         if cluster is None or cluster.coming_weights is None:
             self.awaited = ()
             return
-        self.awaited = tuple(self._not_ready(cluster))
+        self.awaited = tuple(self._list_unready_nodes(cluster))
         if not self.awaited:
-            await self._make(_placed(cluster, cluster.coming_weights))
+            await self._commit_format(_with_new_weights(cluster, cluster.coming_weights))
 
-    def _not_ready(self, cluster: Format) -> Iterable[str]:
+    def _list_unready_nodes(self, cluster: DriveFormat) -> Iterable[str]:
         for node in cluster.nodes:
-            if self._published(node, REVISION) < cluster.revision:
+            if self._heartbeat_value(node, REVISION) < cluster.revision:
                 yield f"{node} has not stored the change yet"
-            elif self._published(node, LOCKS_RECOVERING, 1):
+            elif self._heartbeat_value(node, LOCKS_RECOVERING, 1):
                 yield f"{node} is starting"
 
     # ---- preconditions ---------------------------------------------------------------------------
-    def _known(self) -> Format:
-        cluster = self._forming.cluster
+    def _require_format(self) -> DriveFormat:
+        cluster = self._bootstrap.cluster
         if cluster is None:
             raise Unavailable("the node is waiting for its cluster")
         return cluster
 
-    async def _stable_cluster(self, deadline: float, *, leaving: Collection[str] = ()) -> Format:
+    async def _require_stable_format(
+        self, deadline: float, *, leaving: Collection[str] = ()
+    ) -> DriveFormat:
         """Returns the format that all nodes agree on. Raises ClientError while another change is in progress."""
-        cluster = await self._agreed(deadline, leaving=leaving)
-        if cluster.is_changing:
+        cluster = await self._sync_format(deadline, leaving=leaving)
+        if cluster.is_placement_changing:
             raise ClientError(
                 "objects are being relocated between pools, and only one change can run at a "
                 "time: `holdfast pool list` shows the progress"
             )
         return cluster
 
-    async def _agreed(self, deadline: float, *, leaving: Collection[str]) -> Format:
+    async def _sync_format(self, deadline: float, *, leaving: Collection[str]) -> DriveFormat:
         """Exchanges formats with every node except those `leaving`, and returns the merged result."""
-        asked = [node for node in self._known().nodes if node not in leaving]
-        await self._meet(asked, deadline)
-        self._require_level(asked)
-        return self._known()
+        targets = [node for node in self._require_format().nodes if node not in leaving]
+        await self._handshake_all(targets, deadline)
+        self._require_feature_level(targets)
+        return self._require_format()
 
-    def _require_level(self, members: Collection[str]) -> None:
-        if old := self.below(POOLS, members):
+    def _require_feature_level(self, members: Collection[str]) -> None:
+        if old := self.nodes_below_level(POOLS, members):
             raise ClientError(
                 f"this needs feature level {POOLS}, which is not supported by "
                 f"{', '.join(old)}: upgrade them first, or unset their HOLDFAST_FEATURE_LEVEL"
             )
 
-    def below(self, wanted: int, members: Collection[str] = ()) -> tuple[str, ...]:
+    def nodes_below_level(self, wanted: int, members: Collection[str] = ()) -> tuple[str, ...]:
         """Returns the nodes below a feature level, among `members` and all listed nodes that were ever seen."""
-        me = (self._settings.node, self._members.published(LEVEL))
+        me = (self._settings.node, self._members.local_value(LEVEL))
         peers = [
             (state.name, state.versions.get(LEVEL, OLDEST))
-            for state in self._members.states()
+            for state in self._members.peer_states()
             if state.versions or state.name in members
         ]
         return tuple(name for name, level in (me, *peers) if level < wanted)
 
-    async def _meet(self, nodes: Iterable[str], deadline: float) -> None:
-        asked = [node for node in nodes if node != self._settings.node]
-        answers = await asyncio.gather(
+    async def _handshake_all(self, nodes: Iterable[str], deadline: float) -> None:
+        targets = [node for node in nodes if node != self._settings.node]
+        results = await asyncio.gather(
             *(
                 self._shake_hands(
                     node, min(deadline, self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S)
                 )
-                for node in asked
+                for node in targets
             ),
             return_exceptions=True,
         )
         problems = []
-        for node, answer in zip(asked, answers, strict=True):
-            if isinstance(answer, HoldfastError):
-                problems.append(f"{node} does not respond ({answer})")
-            elif isinstance(answer, BaseException):
-                raise answer
-            elif answer:
-                problems.append(f"{node} disagrees: {'; '.join(answer)}")
+        for node, result in zip(targets, results, strict=True):
+            if isinstance(result, HoldfastError):
+                problems.append(f"{node} does not respond ({result})")
+            elif isinstance(result, BaseException):
+                raise result
+            elif result:
+                problems.append(f"{node} disagrees: {'; '.join(result)}")
         if problems:
             raise Unavailable(
                 f"every node must take part in this change: {'; '.join(problems)}. Start or "
                 "replace the node first"
             )
 
-    def _require_lists(self, nodes: Iterable[str]) -> None:
+    def _require_same_volumes(self, nodes: Iterable[str]) -> None:
         other = [
             node
             for node in nodes
-            if self._published(node, LISTED) != self._members.published(LISTED)
+            if self._heartbeat_value(node, LISTED) != self._members.local_value(LISTED)
         ]
         if other:
             raise ClientError(
@@ -257,14 +260,14 @@ class PoolManager:
                 "node the same list and restart them one by one"
             )
 
-    def _published(self, node: str, name: str, default: int = 0) -> int:
+    def _heartbeat_value(self, node: str, name: str, default: int = 0) -> int:
         if node == self._settings.node:
-            return self._members.published(name)
-        state = self._members.state(node)
+            return self._members.local_value(name)
+        state = self._members.peer_state(node)
         return default if state.status is PeerStatus.DEAD else state.versions.get(name, default)
 
     # ---- adding a pool ---------------------------------------------------------------------------
-    def _joining(self, cluster: Format) -> ConfiguredPool:
+    def _find_new_pool(self, cluster: DriveFormat) -> ConfiguredPool:
         for listed in self._settings.pools:
             if not set(listed.nodes) & set(cluster.nodes):
                 return listed
@@ -274,13 +277,15 @@ class PoolManager:
             "one by one"
         )
 
-    async def _plan(self, cluster: Format, listed: ConfiguredPool, parity: int | None) -> Format:
+    async def _format_with_new_pool(
+        self, cluster: DriveFormat, listed: ConfiguredPool, parity: int | None
+    ) -> DriveFormat:
         """Returns the format of the first step, which includes the new pool with no share."""
         pool = new_pool(
-            nodes=listed.dealt,
+            nodes=listed.interleaved_nodes,
             drives_per_node=listed.drives_per_node,
-            parity=parity_for(listed, parity),
-            drive_ids=await self._drive_ids(cluster, listed),
+            parity=choose_parity(listed, parity),
+            drive_ids=await self._assign_drive_ids(cluster, listed),
         )
         try:
             n = len(pool.sets[0])
@@ -290,71 +295,80 @@ class PoolManager:
         weights = cluster.weights
         if sum(weight > 0 for weight in weights) == 1:  # a sole pool's weight moves no key
             weights = tuple(
-                self._weight(p) if w else 0 for p, w in zip(cluster.pools, weights, strict=True)
+                self._placement_weight(p) if w else 0
+                for p, w in zip(cluster.pools, weights, strict=True)
             )
-        return _next(
+        return _next_revision(
             cluster,
             pools=(*cluster.pools, pool),
             weights=(*weights, 0),
-            coming_weights=(*weights, self._weight(pool)),
+            coming_weights=(*weights, self._placement_weight(pool)),
         )
 
-    def _require_room(self, cluster: Format, number: int, left: tuple[int, ...]) -> None:
+    def _require_free_space(self, cluster: DriveFormat, number: int, left: tuple[int, ...]) -> None:
         """Raises ClientError if the remaining pools have too little free space for this pool's data."""
         leaving = cluster.pools[number]
-        held = self._weight(leaving) - self._usable(leaving, FREE)
+        held = self._placement_weight(leaving) - self._usable_gib(leaving, FREE)
         others = [pool for pool, weight in zip(cluster.pools, left, strict=True) if weight]
-        room = sum(self._usable(pool, FREE) for pool in others)
+        room = sum(self._usable_gib(pool, FREE) for pool in others)
         if held > room:
             raise ClientError(
                 f"pool {number + 1} holds up to {held} GiB and the others have {room} GiB "
                 "free: add a pool first, or use --force if other files use that space"
             )
 
-    async def _measured(self, nodes: Collection[str]) -> None:
+    async def _wait_for_capacities(self, nodes: Collection[str]) -> None:
         """Waits until the nodes report their capacity, which a node knows after its first drive checks."""
         until = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
-        while unknown := [node for node in nodes if not self._published(node, CAPACITY)]:
+        while unknown := [node for node in nodes if not self._heartbeat_value(node, CAPACITY)]:
             if self._clock.monotonic() >= until:
                 raise Unavailable(
                     f"the capacity of {', '.join(unknown)} is not known yet: try again in a few seconds"
                 )
             await self._clock.sleep(POOLS_STEP_S)
 
-    def _usable(self, pool: Pool, what: str) -> int:
+    def _usable_gib(self, pool: Pool, what: str) -> int:
         """Converts the raw GiB that a pool's nodes report as `what` into GiB of object data."""
         n = len(pool.sets[0])
-        return sum(self._published(node, what) for node in pool.nodes) * (n - pool.parity) // n
+        return (
+            sum(self._heartbeat_value(node, what) for node in pool.nodes) * (n - pool.parity) // n
+        )
 
-    def _weight(self, pool: Pool) -> int:
+    def _placement_weight(self, pool: Pool) -> int:
         """Returns the pool's usable capacity in GiB."""
-        return max(self._usable(pool, CAPACITY), 1)
+        return max(self._usable_gib(pool, CAPACITY), 1)
 
-    async def _drive_ids(self, cluster: Format, listed: ConfiguredPool) -> tuple[bytes, ...]:
+    async def _assign_drive_ids(
+        self, cluster: DriveFormat, listed: ConfiguredPool
+    ) -> tuple[bytes, ...]:
         """Returns new drive ids, or those that an earlier attempt wrote."""
         slots = [(node, drive) for node in listed.nodes for drive in range(listed.drives_per_node)]
         deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
-        answers = await asyncio.gather(
+        results = await asyncio.gather(
             *(self._access.read(*slot, deadline=deadline) for slot in slots), return_exceptions=True
         )
         written: dict[tuple[str, int], str] = {}
         problems = []
-        for (node, drive), answer in zip(slots, answers, strict=True):
+        for (node, drive), result in zip(slots, results, strict=True):
             where = f"drive {drive + 1} of {node}"
-            if isinstance(answer, HoldfastError):
-                problems.append(f"{where} does not respond ({answer})")
-            elif isinstance(answer, BaseException):
-                raise answer
-            elif answer:
-                found = _half_formed(answer, cluster)
+            if isinstance(result, HoldfastError):
+                problems.append(f"{where} does not respond ({result})")
+            elif isinstance(result, BaseException):
+                raise result
+            elif result:
+                found = _parse_unfinished_format(result, cluster)
                 if found is None:
                     problems.append(f"{where} already belongs to a cluster: use an empty drive")
                 else:
-                    written |= {slot: found.drive_at(*slot) for slot in slots if found.has(*slot)}
+                    written |= {
+                        slot: found.drive_id_at(*slot)
+                        for slot in slots
+                        if found.has_active_drive(*slot)
+                    }
         if problems:
             raise ClientError("; ".join(problems))
         blank = new_pool(
-            nodes=listed.dealt,
+            nodes=listed.interleaved_nodes,
             drives_per_node=listed.drives_per_node,
             parity=0,
             drive_ids=tuple(self._rng.bytes(ID_BYTES) for _ in slots),
@@ -366,10 +380,10 @@ class PoolManager:
             for position, drive_id in enumerate(ids)
         )
 
-    async def _write_new(self, plan: Format, listed: ConfiguredPool) -> None:
+    async def _format_new_drives(self, plan: DriveFormat, listed: ConfiguredPool) -> None:
         slots = [(node, drive) for node in listed.nodes for drive in range(listed.drives_per_node)]
         deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
-        answers = await asyncio.gather(
+        results = await asyncio.gather(
             *(
                 self._access.write(
                     *slot,
@@ -380,17 +394,17 @@ class PoolManager:
             ),
             return_exceptions=True,
         )
-        for (node, drive), answer in zip(slots, answers, strict=True):
-            if isinstance(answer, HoldfastError):
+        for (node, drive), result in zip(slots, results, strict=True):
+            if isinstance(result, HoldfastError):
                 raise Unavailable(
-                    f"drive {drive + 1} of {node} could not be written ({answer}): nothing has changed, run "
+                    f"drive {drive + 1} of {node} could not be written ({result}): nothing has changed, run "
                     "the command again"
                 )
-            if isinstance(answer, BaseException):
-                raise answer
+            if isinstance(result, BaseException):
+                raise result
 
-    async def _make(self, step: Format) -> None:
-        await self._forming.change(step)
+    async def _commit_format(self, step: DriveFormat) -> None:
+        await self._bootstrap.commit_format(step)
         self._log.info(
             "cluster topology changed",
             revision=step.revision,
@@ -398,13 +412,13 @@ class PoolManager:
         )
 
 
-def _next(cluster: Format, **changes: object) -> Format:
+def _next_revision(cluster: DriveFormat, **changes: object) -> DriveFormat:
     return replace(cluster, revision=cluster.revision + 1, **changes)
 
 
-def _placed(cluster: Format, weights: tuple[int, ...]) -> Format:
+def _with_new_weights(cluster: DriveFormat, weights: tuple[int, ...]) -> DriveFormat:
     """Returns the next revision, which places keys by `weights` and keeps the old weights for the relocation."""
-    return _next(
+    return _next_revision(
         cluster,
         placement=cluster.placement + 1,
         weights=weights,
@@ -413,14 +427,14 @@ def _placed(cluster: Format, weights: tuple[int, ...]) -> Format:
     )
 
 
-def _existing(cluster: Format, number: int) -> Pool:
+def _require_pool(cluster: DriveFormat, number: int) -> Pool:
     if not 0 <= number < len(cluster.pools) or cluster.pools[number].removed:
         numbers = [str(i + 1) for i, pool in enumerate(cluster.pools) if not pool.removed]
         raise ClientError(f"there is no pool {number + 1}; the pools are {', '.join(numbers)}")
     return cluster.pools[number]
 
 
-def _half_formed(data: bytes, cluster: Format) -> Format | None:
+def _parse_unfinished_format(data: bytes, cluster: DriveFormat) -> DriveFormat | None:
     """Returns the format that an earlier attempt to add this pool wrote to a drive, if `data` is one."""
     try:
         found = decode_format(data)

@@ -24,13 +24,13 @@ import msgspec
 
 from node.cluster.membership import Membership, PeerStatus
 from node.cluster.topology import Topology
-from node.drives.gate import DriveGate, DriveState
+from node.drives.dispatcher import DriveDispatcher, DriveState
 from node.errors import ClientError, HoldfastError
 from node.limits import OFFLINE_AFTER_S, WATERMARK_INTERVAL_S, WATERMARK_PEER_TIMEOUT_S
 from node.protocol import drive_ops, watermarks
 from node.protocol.drive_ops import Watermark
 from node.rpc.client import PeerClient
-from node.rpc.methods import Method
+from node.rpc.methods import RpcMethod
 from node.runtime.interfaces import Clock
 
 WATERMARK_TIMEOUT_S = 1.0
@@ -38,7 +38,7 @@ WATERMARK_TIMEOUT_S = 1.0
 Marks = watermarks.Watermarks
 
 
-class WatermarkExchange(msgspec.Struct, array_like=True, frozen=True, tag=4):
+class WatermarkMessage(msgspec.Struct, array_like=True, frozen=True, tag=4):
     """Carries each drive's last write number between nodes. `ready`: the sender has read those on its drives."""
 
     watermarks: tuple[Watermark, ...]
@@ -46,14 +46,14 @@ class WatermarkExchange(msgspec.Struct, array_like=True, frozen=True, tag=4):
 
 
 _encoder = msgspec.msgpack.Encoder()
-_decoder = msgspec.msgpack.Decoder(WatermarkExchange)
+_decoder = msgspec.msgpack.Decoder(WatermarkMessage)
 
 
 class RollbackCheck:
     """Keeps local drives out of service at startup until peers confirm that they lost no acknowledged writes."""
 
     def __init__(
-        self, me: str, gate: DriveGate, peers: PeerClient, members: Membership, clock: Clock
+        self, me: str, gate: DriveDispatcher, peers: PeerClient, members: Membership, clock: Clock
     ) -> None:
         self._me = me
         self._gate = gate
@@ -70,12 +70,14 @@ class RollbackCheck:
         self._asked_at: dict[str, float] = {}  # time of the first request to each peer
         self._awaited: frozenset[str] = frozenset()
 
-    def adopt(self, topology: Topology) -> None:
+    def apply_topology(self, topology: Topology) -> None:
         """Applies a drive replacement or pool change."""
         self._topology = topology
-        self._known.forget([drive for drive in self._known.drives if not topology.slot_of(drive)])
+        self._known.remove_drives(
+            [drive for drive in self._known.drives if not topology.find_slot(drive)]
+        )
 
-    def of_drive(self, drive: bytes) -> tuple[Watermark, ...]:
+    def drive_watermarks(self, drive: bytes) -> tuple[Watermark, ...]:
         return tuple(mark for mark in self._known if mark.drive == drive)
 
     def is_due(self) -> bool:
@@ -91,10 +93,10 @@ class RollbackCheck:
             if drive.drive_id and drive.state in (DriveState.ONLINE, DriveState.STARTING)
         ]
         await asyncio.gather(*(self._sync_drive(drive) for drive in drives))
-        companions = self._companions()
-        self._restart_round_if_peer_lost(companions)
-        await asyncio.gather(*(self._sync_peer(peer) for peer in self._due(companions)))
-        if self._waiting and self._may_confirm(companions):
+        set_peers = self._erasure_set_peers()
+        self._restart_round_if_peer_lost(set_peers)
+        await asyncio.gather(*(self._sync_peer(peer) for peer in self._peers_to_sync(set_peers)))
+        if self._waiting and self._has_enough_responses(set_peers):
             await asyncio.gather(
                 *(self._sync_drive(d, pass_rollback_check=True) for d in tuple(self._waiting))
             )
@@ -103,65 +105,65 @@ class RollbackCheck:
     async def _sync_drive(self, drive: bytes, *, pass_rollback_check: bool = False) -> None:
         first = drive not in self._kept
         kept = Marks() if first else self._kept[drive]
-        unsent = self._known.beyond(kept)
+        unsent = self._known.newer_than(kept)
         op = drive_ops.StoreWatermarks(
             unsent, pass_rollback_check=pass_rollback_check, include_others=first
         )
         deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
         try:
-            reply = await self._gate.ask(drive, op, deadline=deadline)
+            reply = await self._gate.request(drive, op, deadline=deadline)
         except HoldfastError:
             self._waiting.discard(drive)  # it is not serving; the gate has the reason
             self._kept.pop(drive, None)  # its process may be restarted
             self._gate.check_now(drive)
             return
         assert isinstance(reply, drive_ops.RollbackStatus)
-        kept.learn_all(unsent)
+        kept.add_all(unsent)
         self._kept[drive] = kept
         if first:
-            self._learn(reply.others, self._me)
+            self._merge_watermarks(reply.others, self._me)
         if not reply.rollback_checked:
             self._waiting.add(drive)
         elif drive in self._waiting:
             self._waiting.discard(drive)
             self._gate.check_now(drive)
         if reply.rollback_checked:
-            self._learn((reply.mine,), self._me)
+            self._merge_watermarks((reply.mine,), self._me)
 
     # ---- the other nodes -----------------------------------------------------------------------------
-    def _companions(self) -> frozenset[str]:
+    def _erasure_set_peers(self) -> frozenset[str]:
         """Returns the nodes that share an erasure set with this one."""
         if self._topology is None:
             return frozenset()
         shared = (s.nodes for s in self._topology.sets if self._me in s.nodes)
         return frozenset(node for nodes in shared for node in nodes) - {self._me}
 
-    def _restart_round_if_peer_lost(self, companions: frozenset[str]) -> None:
+    def _restart_round_if_peer_lost(self, set_peers: frozenset[str]) -> None:
         """Restarts the round if an awaited peer went offline: the others must now report what it sent them."""
-        awaited = frozenset(peer for peer in companions if self._may_live(peer))
+        awaited = frozenset(peer for peer in set_peers if self._may_be_online(peer))
         if self._waiting and not self._awaited <= awaited | self._responded:
             self._responded.clear()
         self._awaited = awaited
 
-    def _may_live(self, peer: str) -> bool:
-        status = self._members.state(peer).status
+    def _may_be_online(self, peer: str) -> bool:
+        status = self._members.peer_state(peer).status
         if status is PeerStatus.UNKNOWN:
             return self._clock.monotonic() - self._began < OFFLINE_AFTER_S
         return status is not PeerStatus.DEAD
 
-    def _due(self, companions: frozenset[str]) -> list[str]:
+    def _peers_to_sync(self, set_peers: frozenset[str]) -> list[str]:
         """Returns the peers to contact: those whose response is needed, and those missing some watermarks."""
-        alive = companions.intersection(self._members.alive())
+        alive = set_peers.intersection(self._members.online_peers())
         return [
             peer
             for peer in sorted(alive)
             if (self._waiting and peer not in self._responded)
-            or self._known.beyond(self._sent_to(peer))
+            or self._known.newer_than(self._watermarks_known_to(peer))
         ]
 
-    def _sent_to(self, peer: str) -> Marks:
+    def _watermarks_known_to(self, peer: str) -> Marks:
         """Returns what a peer is certain to know. The record starts empty for each incarnation."""
-        life = (peer, self._members.state(peer).incarnation)
+        life = (peer, self._members.peer_state(peer).incarnation)
         if life not in self._sent:
             self._sent = {
                 other: received for other, received in self._sent.items() if other[0] != peer
@@ -170,49 +172,49 @@ class RollbackCheck:
         return self._sent[life]
 
     async def _sync_peer(self, peer: str) -> None:
-        peer_knows = self._sent_to(peer)
-        unsent = self._known.beyond(peer_knows)
+        peer_knows = self._watermarks_known_to(peer)
+        unsent = self._known.newer_than(peer_knows)
         asked_at = self._asked_at.setdefault(peer, self._clock.monotonic())
         late = self._clock.monotonic() - asked_at >= WATERMARK_PEER_TIMEOUT_S
-        payload = _encoder.encode(WatermarkExchange(unsent, self._is_ready()))
+        payload = _encoder.encode(WatermarkMessage(unsent, self._has_read_local_watermarks()))
         deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
         try:
-            answer = await self._peers.call(peer, Method.FORMING, payload, deadline=deadline)
+            answer = await self._peers.call(peer, RpcMethod.FORMING, payload, deadline=deadline)
             received = _decoder.decode(answer)
         except ClientError:  # an older version that does not support the request
-            received = WatermarkExchange((), ready=True)
+            received = WatermarkMessage((), ready=True)
         except (HoldfastError, msgspec.MsgspecError):
             if late:
                 self._responded.add(peer)
             return
         for mark in (*unsent, *received.watermarks):
-            peer_knows.learn(mark)
+            peer_knows.add(mark)
         if received.ready or late:
             self._responded.add(peer)
-        self._learn(received.watermarks, peer)
+        self._merge_watermarks(received.watermarks, peer)
 
-    def handle(self, peer: str, received: WatermarkExchange) -> WatermarkExchange:
+    def handle_watermarks(self, peer: str, received: WatermarkMessage) -> WatermarkMessage:
         """Handles a peer's watermarks and returns this node's."""
-        answer = WatermarkExchange(tuple(self._known), self._is_ready())
-        self._learn(received.watermarks, peer)
+        answer = WatermarkMessage(tuple(self._known), self._has_read_local_watermarks())
+        self._merge_watermarks(received.watermarks, peer)
         return answer
 
-    def _is_ready(self) -> bool:
+    def _has_read_local_watermarks(self) -> bool:
         """Returns whether every starting local drive has reported the watermarks that it stores."""
         return self._topology is not None and all(
             drive.drive_id in self._kept or drive.state is not DriveState.STARTING
             for drive in self._gate.local_drives()
         )
 
-    def _learn(self, received: Iterable[Watermark], sender: str) -> None:
+    def _merge_watermarks(self, received: Iterable[Watermark], sender: str) -> None:
         for mark in received:
-            slot = self._topology.slot_of(mark.drive) if self._topology is not None else None
-            if slot is not None and self._known.learn(mark) and slot.node != sender:
+            slot = self._topology.find_slot(mark.drive) if self._topology is not None else None
+            if slot is not None and self._known.add(mark) and slot.node != sender:
                 self._responded.discard(slot.node)
 
-    def _may_confirm(self, companions: frozenset[str]) -> bool:
+    def _has_enough_responses(self, set_peers: frozenset[str]) -> bool:
         assert self._topology is not None
-        if any(self._may_live(peer) and peer not in self._responded for peer in companions):
+        if any(self._may_be_online(peer) and peer not in self._responded for peer in set_peers):
             return False
         there = {*self._responded, self._me}
         mine = (s for s in self._topology.sets if self._me in s.nodes)

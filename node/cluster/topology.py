@@ -13,8 +13,8 @@ from erasure.geometry import Geometry, group_drives
 from erasure.placement import pool_of, set_of
 from erasure.sites import pool_parity
 from node.config.settings import ConfiguredPool, Settings
-from node.config.volumes import site_names
-from node.drives.format import Format, Pool
+from node.config.volumes import sites_by_node
+from node.drives.format_file import DriveFormat, Pool
 from node.drives.startup_classification import configured_drives
 
 # Incremented for every change that nodes of different versions would misinterpret.
@@ -22,7 +22,7 @@ PROTOCOL_VERSION = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Slot:
+class DriveSlot:
     """One drive of a set. `drive` is its index on its node."""
 
     node: str
@@ -37,7 +37,7 @@ class ErasureSet:
 
     index: int  # across all pools
     pool: int = 0
-    slots: tuple[Slot, ...]
+    slots: tuple[DriveSlot, ...]
     geometry: Geometry
     system_geometry: Geometry  # parity n // 2, for identity and bucket configuration
     view: int = 0  # number of drive replacements; commits carry it
@@ -67,28 +67,28 @@ class Topology:
     revision: int = 0
     sites: Mapping[str, str] = field(default_factory=dict)
 
-    def home(self, bucket: str, key: str) -> ErasureSet:
+    def set_for_key(self, bucket: str, key: str) -> ErasureSet:
         """Returns the erasure set that owns a key."""
-        return self._home(bucket, key, self.weights)
+        return self._place_key(bucket, key, self.weights)
 
-    def previous_placement(self, bucket: str, key: str) -> ErasureSet | None:
+    def previous_set_for_key(self, bucket: str, key: str) -> ErasureSet | None:
         """Returns the previous erasure set that may still hold a key, if any."""
         if self.former_weights is None:
             return None
-        found = self._home(bucket, key, self.former_weights)
-        return None if found.index == self.home(bucket, key).index else found
+        found = self._place_key(bucket, key, self.former_weights)
+        return None if found.index == self.set_for_key(bucket, key).index else found
 
-    def _home(self, bucket: str, key: str, weights: tuple[int, ...]) -> ErasureSet:
+    def _place_key(self, bucket: str, key: str, weights: tuple[int, ...]) -> ErasureSet:
         pool = pool_of(self.cluster_id, bucket, key, weights)
-        sets = self._sets_of_pool[pool]
+        sets = self._sets_by_pool[pool]
         return sets[set_of(self.cluster_id, bucket, key, len(sets))]
 
     @cached_property
-    def _sets_of_pool(self) -> dict[int, tuple[ErasureSet, ...]]:
+    def _sets_by_pool(self) -> dict[int, tuple[ErasureSet, ...]]:
         pools = dict.fromkeys(s.pool for s in self.sets)
         return {pool: tuple(s for s in self.sets if s.pool == pool) for pool in pools}
 
-    def holds(self, pool: int) -> bool:
+    def pool_holds_keys(self, pool: int) -> bool:
         """Returns whether this pool owns keys or may still hold some."""
         return any(each[pool] for each in (self.weights, self.former_weights or self.weights))
 
@@ -113,22 +113,22 @@ class Topology:
         mine = [(s, i) for s in self.sets for i, slot in enumerate(s.slots) if slot.node == self.me]
         return tuple(sorted(mine, key=lambda found: found[0].slots[found[1]].drive))
 
-    def slot_of(self, drive_id: bytes) -> Slot | None:
-        return self._slots.get(drive_id)
+    def find_slot(self, drive_id: bytes) -> DriveSlot | None:
+        return self._slots_by_drive_id.get(drive_id)
 
     @cached_property
-    def _slots(self) -> dict[bytes, Slot]:
+    def _slots_by_drive_id(self) -> dict[bytes, DriveSlot]:
         return {slot.drive_id: slot for erasure_set in self.sets for slot in erasure_set.slots}
 
 
-def build_topology(settings: Settings, cluster: Format) -> Topology:
+def build_topology(settings: Settings, cluster: DriveFormat) -> Topology:
     """Builds the topology of a formed cluster. `cluster` must already be validated against the settings."""
     listed = {(place.node, place.drive): place.path for place in configured_drives(settings)}
     sets: list[ErasureSet] = []
     first_index = 0
     for number, pool in enumerate(cluster.pools):
         if not pool.removed:
-            sets += _sets_of(pool, number, first_index, listed)
+            sets += _build_erasure_sets(pool, number, first_index, listed)
         first_index += len(pool.sets)
     return Topology(
         cluster_id=bytes.fromhex(cluster.cluster_id),
@@ -140,17 +140,17 @@ def build_topology(settings: Settings, cluster: Format) -> Topology:
         weights=cluster.weights,
         former_weights=cluster.former_weights,
         revision=cluster.placement,
-        sites=site_names(settings.volumes),
+        sites=sites_by_node(settings.volumes),
     )
 
 
-def _sets_of(
+def _build_erasure_sets(
     pool: Pool, number: int, first_index: int, listed: Mapping[tuple[str, int], str]
 ) -> list[ErasureSet]:
     found = []
     for row, members in enumerate(group_drives([pool.drives_per_node] * len(pool.nodes))):
         slots = tuple(
-            Slot(
+            DriveSlot(
                 node=pool.nodes[node],
                 drive=drive,
                 drive_id=bytes.fromhex(pool.sets[row][position]),
@@ -172,7 +172,7 @@ def _sets_of(
     return found
 
 
-def parity_for(pool: ConfiguredPool, configured: int | None) -> int:
+def choose_parity(pool: ConfiguredPool, configured: int | None) -> int:
     """Returns the parity for a new pool: the configured value, or the default for its geometry."""
     if configured is not None:
         return configured
@@ -180,7 +180,7 @@ def parity_for(pool: ConfiguredPool, configured: int | None) -> int:
 
 
 # ---- handshake -----------------------------------------------------------------------------------
-class Fingerprint(msgspec.Struct, frozen=True, array_like=True):
+class ClusterFingerprint(msgspec.Struct, frozen=True, array_like=True):
     """The cluster identity that a node sends to a peer in the handshake."""
 
     protocol: int
@@ -194,27 +194,27 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True):
     revision: int = 0
 
 
-def fingerprint(cluster: Format, me: str) -> Fingerprint:
-    return Fingerprint(
+def build_fingerprint(cluster: DriveFormat, me: str) -> ClusterFingerprint:
+    return ClusterFingerprint(
         protocol=PROTOCOL_VERSION,
         node=me,
         cluster_id=cluster.cluster_id,
         topology=topology_hash(cluster),
-        parity=cluster.pool.parity,
+        parity=cluster.first_pool.parity,
         durability=cluster.durability,
-        nodes=cluster.pool.nodes,
-        drives_per_node=cluster.pool.drives_per_node,
+        nodes=cluster.first_pool.nodes,
+        drives_per_node=cluster.first_pool.drives_per_node,
         revision=cluster.revision,
     )
 
 
-def topology_hash(cluster: Format) -> str:
+def topology_hash(cluster: DriveFormat) -> str:
     """Hashes the immutable layout. Drive ids are excluded, because drives get replaced."""
-    shape = msgspec.json.encode((cluster.pool.nodes, cluster.pool.drives_per_node))
+    shape = msgspec.json.encode((cluster.first_pool.nodes, cluster.first_pool.drives_per_node))
     return blake2b(shape, digest_size=16).hexdigest()
 
 
-def fingerprint_mismatches(mine: Fingerprint, theirs: Fingerprint) -> list[str]:
+def fingerprint_mismatches(mine: ClusterFingerprint, theirs: ClusterFingerprint) -> list[str]:
     """Returns one message for each difference that makes two nodes incompatible."""
     peer = theirs.node
     if mine.protocol != theirs.protocol:

@@ -21,7 +21,7 @@ class DriveReserve:
     size_bytes: int = DRIVE_RESERVE_BYTES
     max_fraction: float = MAX_DRIVE_RESERVE_FRACTION
 
-    def of(self, total_bytes: int) -> int:
+    def reserved_bytes(self, total_bytes: int) -> int:
         return int(
             max(total_bytes * self.fraction, min(self.size_bytes, total_bytes * self.max_fraction))
         )

@@ -67,11 +67,11 @@ class Option:
     from_file: bool = False  # NAME_FILE may name a file that contains the value
 
     @property
-    def variable(self) -> str:
+    def env_variable(self) -> str:
         return PREFIX + self.name.upper()
 
 
-def parse_listen(text: str) -> Address:
+def parse_listen_address(text: str) -> Address:
     """Parses 'host:port', or ':port' for all addresses. IPv6 hosts are in brackets."""
     match = re.fullmatch(r"(?:\[([0-9a-fA-F:.]+)\]|([^:\[\]\s]*)):(\d{1,5})", text)
     if match is None or not 0 < int(match[3]) < 65536:
@@ -79,7 +79,7 @@ def parse_listen(text: str) -> Address:
     return (match[1] or match[2] or "0.0.0.0", int(match[3]))
 
 
-def _parse_memory(text: str) -> int:
+def _parse_memory_limit(text: str) -> int:
     size = parse_size(text)
     if size < MIN_MEMORY_BYTES:
         raise ValueError(
@@ -88,7 +88,7 @@ def _parse_memory(text: str) -> int:
     return size
 
 
-def _parse_user(text: str) -> str:
+def _parse_root_user(text: str) -> str:
     if len(text) < MIN_USER_CHARACTERS:
         raise ValueError(f"the root user needs at least {MIN_USER_CHARACTERS} characters")
     if not re.fullmatch(r"[A-Za-z0-9._@+-]{1,128}", text):
@@ -98,7 +98,7 @@ def _parse_user(text: str) -> str:
     return text
 
 
-def _secret_of(minimum: int, what: str) -> Callable[[str], Secret]:
+def _secret_parser(minimum: int, what: str) -> Callable[[str], Secret]:
     def parse(text: str) -> Secret:
         if len(text) < minimum:
             raise ValueError(f"{what} needs at least {minimum} characters; it has {len(text)}")
@@ -113,13 +113,13 @@ def _parse_parity(text: str) -> int:
     return int(text)
 
 
-def _parse_level(text: str) -> int:
+def _parse_feature_level(text: str) -> int:
     if not text.isdecimal() or not OLDEST <= int(text) <= NEWEST:
         raise ValueError(f"{text!r} is not a supported feature level; use {OLDEST} to {NEWEST}")
     return int(text)
 
 
-def _one_of(*choices: str) -> Callable[[str], str]:
+def _choice_parser(*choices: str) -> Callable[[str], str]:
     def parse(text: str) -> str:
         if text.lower() not in choices:
             raise ValueError(f"{text!r} is not one of {', '.join(choices)}")
@@ -128,7 +128,7 @@ def _one_of(*choices: str) -> Callable[[str], str]:
     return parse
 
 
-def _parse_day(text: str) -> float:
+def _parse_day_length(text: str) -> float:
     if not re.fullmatch(r"\d{1,6}", text) or not 0 < int(text) <= 86_400:
         raise ValueError(f"{text!r} is not a day length; use 1 to 86400 seconds")
     return float(text)
@@ -153,7 +153,7 @@ def _parse_endpoint(text: str) -> str:
     return text.rstrip("/")
 
 
-def _named_urls(text: str) -> list[str]:
+def _split_named_urls(text: str) -> list[str]:
     """Splits a list of NAME=URL. A comma would become part of a path or a secret, and send it to the wrong host."""
     if re.search(r"[,;]\s*[A-Za-z0-9_-]{1,80}=https?://", text):
         raise ValueError("separate the entries with spaces, not with commas or semicolons")
@@ -162,7 +162,7 @@ def _named_urls(text: str) -> list[str]:
 
 def _parse_webhooks(text: str) -> dict[str, Secret]:
     found = {}
-    for item in _named_urls(text):
+    for item in _split_named_urls(text):
         match = re.fullmatch(r"([A-Za-z0-9_-]{1,80})=(https?://[^/\s?#]+(?:[/?]\S*)?)", item)
         if match is None:
             raise ValueError("use NAME=https://host/path for each webhook, separated by spaces")
@@ -172,10 +172,10 @@ def _parse_webhooks(text: str) -> dict[str, Secret]:
     return found
 
 
-def _parse_remotes(text: str) -> dict[str, RemoteTargetConfig]:
+def _parse_remote_targets(text: str) -> dict[str, RemoteTargetConfig]:
     """Parses remote targets. A secret may contain anything but white space, so the host starts after the last @."""
     found = {}
-    for item in _named_urls(text):
+    for item in _split_named_urls(text):
         match = re.fullmatch(
             r"([A-Za-z0-9_-]{1,80})=(https?://)([^\s:@/]+):(\S+)@([^\s@/?#]+)/?(?:\?([^\s@]+))?",
             item,
@@ -215,7 +215,7 @@ def _parse_remote_query(name: str, query: str | None) -> tuple[str, Secret | Non
     return found.get("region", "us-east-1"), Secret(token) if token else None
 
 
-def _parse_vault(text: str) -> str:
+def _parse_vault_url(text: str) -> str:
     if not re.fullmatch(r"https?://[^/\s?#@]+/v1/[^\s?#]+", text):
         raise ValueError(
             f"{text!r} is not a transit engine URL, such as https://vault.example.com:8200/v1/transit"
@@ -223,7 +223,7 @@ def _parse_vault(text: str) -> str:
     return text
 
 
-def _parse_audit(text: str) -> Secret:
+def _parse_audit_destination(text: str) -> Secret:
     if not re.fullmatch(r"/\S*[^/\s]|syslog://[^/\s?#@]+|https?://[^/\s?#]+(?:[/?]\S*)?", text):
         raise ValueError(
             "the audit log destination must be a file (/var/log/holdfast/audit.jsonl), "
@@ -238,7 +238,7 @@ def _parse_path(text: str) -> str:
     return text
 
 
-def _parse_classes(text: str) -> dict[str, str]:
+def _parse_storage_classes(text: str) -> dict[str, str]:
     found = {}
     for item in text.split():
         match = re.fullmatch(
@@ -255,10 +255,10 @@ def _parse_classes(text: str) -> dict[str, str]:
     return found
 
 
-def _parse_logins(text: str) -> dict[str, OpenIdLogin]:
+def _parse_openid_logins(text: str) -> dict[str, OpenIdLogin]:
     """Parses OpenID Connect logins. The client ID and the secret may be percent-encoded."""
     found = {}
-    for item in _named_urls(text):
+    for item in _split_named_urls(text):
         match = re.fullmatch(
             r"([A-Za-z0-9_-]{1,80})=(https?://)([^\s:@/]+)(?::(\S+))?@([^\s@?#]+)\?role=([\w+=.@,-]+)"
             r"(?:&scope=([\w+=.,:/%~-]+))?",
@@ -289,24 +289,25 @@ def _parse_proxies(text: str) -> tuple[str, ...]:
     )
 
 
-_password = _secret_of(MIN_PASSWORD_CHARACTERS, "the root password")
-_cluster_secret = _secret_of(MIN_CLUSTER_SECRET_CHARACTERS, "a cluster secret")
+_password = _secret_parser(MIN_PASSWORD_CHARACTERS, "the root password")
+_cluster_secret = _secret_parser(MIN_CLUSTER_SECRET_CHARACTERS, "a cluster secret")
 # The previous secret may be the root password, which is used when no cluster secret is set.
-_previous_secret = _secret_of(MIN_PASSWORD_CHARACTERS, "the previous cluster secret")
+_previous_secret = _secret_parser(MIN_PASSWORD_CHARACTERS, "the previous cluster secret")
 
 OPTIONS: tuple[Option, ...] = (
     Option(name="volumes", parse=parse_volumes, help="drives of all nodes, such as node{1...4}:9002/data/disk{1...4}"),
     Option(name="node", parse=str.lower, help="this node's host:port in the volume list"),
-    Option(name="root_user", parse=_parse_user, help="access key of the root user", from_file=True),
+    Option(name="root_user", parse=_parse_root_user, help="access key of the root user", from_file=True),
     Option(name="root_password", parse=_password, help="secret key of the root user", secret=True, from_file=True),
     Option(name="cluster_secret", parse=_cluster_secret, secret=True, from_file=True,
            help="authenticates nodes to each other and encrypts identities; derived from the root password if not "
            "set"),
     Option(name="cluster_secret_previous", parse=_previous_secret,
            help="previous cluster secret, during a rotation", secret=True, from_file=True),
-    Option(name="s3_listen", parse=parse_listen, help="listen address of the S3 API", default="0.0.0.0:9000"),
-    Option(name="console_listen", parse=parse_listen, help="listen address of the console", default="0.0.0.0:9001"),
-    Option(name="peer_listen", parse=parse_listen,
+    Option(name="s3_listen", parse=parse_listen_address, help="listen address of the S3 API", default="0.0.0.0:9000"),
+    Option(name="console_listen", parse=parse_listen_address, help="listen address of the console",
+           default="0.0.0.0:9001"),
+    Option(name="peer_listen", parse=parse_listen_address,
            help="listen address for peers; defaults to this node's port in the volume list"),
     Option(name="tls_certificate", parse=str,
            help="PEM file with this node's certificate; enables TLS for S3 and the console"),
@@ -314,7 +315,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(name="tls_ca", parse=str,
            help="PEM file with the CA that signed all node certificates; enables mutual TLS between nodes"),
     Option(name="parity", parse=_parse_parity, help="parity shards per stripe"),
-    Option(name="durability", parse=_one_of("strict", "relaxed"),
+    Option(name="durability", parse=_choice_parser("strict", "relaxed"),
            help="strict or relaxed; relaxed skips fsync and is only for benchmarks"),
     Option(name="region", parse=_parse_region, help="region that clients use to sign requests", default="us-east-1"),
     Option(name="domain", parse=_parse_domain, help="domain for virtual-hosted-style bucket addresses"),
@@ -324,7 +325,7 @@ OPTIONS: tuple[Option, ...] = (
            help="S3 URL that browsers use for console uploads and links; defaults to the console's host and the S3 "
            "port"),
     Option(name="endpoint", parse=_parse_endpoint, help="S3 endpoint that CLI commands connect to"),
-    Option(name="memory_limit", parse=_parse_memory,
+    Option(name="memory_limit", parse=_parse_memory_limit,
            help="memory for a node and its drive processes, which determines the request limits; defaults to 512 MiB"
            " per worker, up to a quarter of the available memory"),
     Option(name="workers", parse=parse_workers,
@@ -333,36 +334,36 @@ OPTIONS: tuple[Option, ...] = (
     Option(name="drive_reserve", parse=parse_reserve,
            help="space kept free on each drive for deletes and repair, as a percentage (2%) or a size (10GiB); "
            "the default is 1 % of the drive or 1 GiB, whichever is larger, but 5 % on a drive under 20 GiB"),
-    Option(name="direct_io", parse=_one_of("on", "off"), default="on",
+    Option(name="direct_io", parse=_choice_parser("on", "off"), default="on",
            help="on: writes of large objects bypass the page cache on ext4 and XFS"),
-    Option(name="log_level", parse=_one_of("debug", "info", "warning", "error"), default="info",
+    Option(name="log_level", parse=_choice_parser("debug", "info", "warning", "error"), default="info",
            help="debug, info, warning or error"),
-    Option(name="feature_level", parse=_parse_level, default=str(NEWEST),
+    Option(name="feature_level", parse=_parse_feature_level, default=str(NEWEST),
            help="set to an older version's level to keep a downgrade to that version possible"),
-    Option(name="lifecycle_day_s", parse=_parse_day, default="86400",
+    Option(name="lifecycle_day_s", parse=_parse_day_length, default="86400",
            help="length of a day in seconds for lifecycle rules and inventories; change it only in tests"),
-    Option(name="guard", parse=_one_of("on", "off"), default="on",
+    Option(name="guard", parse=_choice_parser("on", "off"), default="on",
            help="off: disables circuit breakers, timeouts and retries; only for measuring their overhead"),
     Option(name="webhooks", parse=_parse_webhooks, secret=True, from_file=True,
            help="destinations for event notifications, such as audit=https://user:password@host/path"),
-    Option(name="replication_targets", parse=_parse_remotes, secret=True, from_file=True,
+    Option(name="replication_targets", parse=_parse_remote_targets, secret=True, from_file=True,
            help="remote S3 targets for replication, cold storage and migration, such as "
            "backup=https://ACCESSKEY:SECRET@host:port"),
-    Option(name="storage_classes", parse=_parse_classes, default="",
+    Option(name="storage_classes", parse=_parse_storage_classes, default="",
            help="buckets at remote targets that lifecycle rules can transition objects to, such as "
            "COLD=backup/archive"),
-    Option(name="vault", parse=_parse_vault,
+    Option(name="vault", parse=_parse_vault_url,
            help="Vault transit engine that holds the master keys vault/NAME, such as "
            "https://vault.example.com:8200/v1/transit"),
     Option(name="vault_token_file", parse=_parse_path, help="file with the Vault token; read again for each request"),
-    Option(name="audit", parse=_parse_audit, secret=True, from_file=True,
+    Option(name="audit", parse=_parse_audit_destination, secret=True, from_file=True,
            help="destination of the audit log: /var/log/holdfast/audit.jsonl, syslog://host:601 or "
            "https://user:password@host/path"),
     Option(name="audit_outbox", parse=_parse_path,
            help="directory for audit records that are queued for syslog or the webhook"),
-    Option(name="audit_when_full", parse=_one_of("drop", "refuse"), default="drop",
+    Option(name="audit_when_full", parse=_choice_parser("drop", "refuse"), default="drop",
            help="when the audit queue is full: drop serves requests without a record, refuse rejects them with 503"),
-    Option(name="openid_logins", parse=_parse_logins, secret=True, from_file=True,
+    Option(name="openid_logins", parse=_parse_openid_logins, secret=True, from_file=True,
            help="OpenID Connect providers for console login, such as "
            "work=https://CLIENT:SECRET@id.example.com?role=staff"),
     Option(name="trusted_proxies", parse=_parse_proxies, default="",
@@ -371,6 +372,6 @@ OPTIONS: tuple[Option, ...] = (
 BY_NAME = {option.name: option for option in OPTIONS}
 VARIABLES = frozenset(
     [f"{PREFIX}CONFIG"]
-    + [option.variable for option in OPTIONS]
-    + [f"{option.variable}_FILE" for option in OPTIONS if option.from_file]
+    + [option.env_variable for option in OPTIONS]
+    + [f"{option.env_variable}_FILE" for option in OPTIONS if option.from_file]
 )

@@ -17,9 +17,14 @@ from erasure.sites import interleave_sites, pool_parity
 from node.config import feature_levels
 from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
 from node.config.options import BY_NAME, Address, OpenIdLogin, RemoteTargetConfig, Secret
-from node.config.sources import ResolvedSettings, SettingValue, environment, resolve
+from node.config.sources import (
+    ResolvedSettings,
+    SettingValue,
+    process_environment,
+    resolve_settings,
+)
 from node.config.tls import TlsFiles
-from node.config.volumes import LOCAL_HOST, Volume, join_address, node_names, site_names
+from node.config.volumes import LOCAL_HOST, Volume, join_address, node_names, sites_by_node
 from node.config.workers import default_memory_limit, default_workers, memory_limit_error
 from node.errors import ConfigError
 from node.limits import MIB, MIN_PASSWORD_CHARACTERS
@@ -44,7 +49,7 @@ class ConfiguredPool:
     sites: tuple[str, ...] = ()
 
     @property
-    def dealt(self) -> tuple[str, ...]:
+    def interleaved_nodes(self) -> tuple[str, ...]:
         """The permanent node order of a new pool, interleaved so that each erasure set has drives at every site."""
         return interleave_sites(self.nodes, self.sites)
 
@@ -108,11 +113,13 @@ class Settings:
         return group_into_pools(self.volumes)
 
 
-def load(
+def load_settings(
     flags: Mapping[str, str | None] | None = None, environ: Mapping[str, str] | None = None
 ) -> Settings:
     """Returns the validated configuration. Raises InvalidConfig with every problem."""
-    return build(resolve(flags or {}, environment() if environ is None else environ))
+    return build_settings(
+        resolve_settings(flags or {}, process_environment() if environ is None else environ)
+    )
 
 
 def parse_values(resolved: ResolvedSettings, problems: list[str]) -> dict[str, Any]:
@@ -127,33 +134,33 @@ def parse_values(resolved: ResolvedSettings, problems: list[str]) -> dict[str, A
         except (ValueError, ConfigError) as error:
             source = (
                 ""
-                if value.origin == f"environment {value.option.variable}"
+                if value.origin == f"environment {value.option.env_variable}"
                 else f" ({value.origin})"
             )
-            problems.append(f"{value.option.variable}{source}: {error}")
+            problems.append(f"{value.option.env_variable}{source}: {error}")
     return parsed
 
 
-def build(resolved: ResolvedSettings) -> Settings:
+def build_settings(resolved: ResolvedSettings) -> Settings:
     """Validates the values individually and in combination. Raises InvalidConfig with every problem."""
     problems = list(resolved.problems)
     parsed = parse_values(resolved, problems)
     for name, advice in _REQUIRED.items():
-        variable = BY_NAME[name].variable
+        variable = BY_NAME[name].env_variable
         if resolved.values[name].text is None and not any(p.startswith(variable) for p in problems):
             problems.append(f"{variable} is not set: {advice}")
     volumes = cast(tuple[Volume, ...] | None, parsed["volumes"])
     node = None
     if volumes is not None:
-        node = _choose_node(volumes, parsed["node"], problems)
+        node = _resolve_node_name(volumes, parsed["node"], problems)
         for pool, members in groupby(volumes, key=lambda volume: volume.pool):
             # The configured parity applies to the first pool.
-            check_pool(tuple(members), None if pool else parsed["parity"], problems)
-    _default_peer_listen(volumes, node, resolved, parsed)
-    _check_listens(parsed, problems)
+            check_pool_geometry(tuple(members), None if pool else parsed["parity"], problems)
+    _set_default_peer_listen(volumes, node, resolved, parsed)
+    _check_port_conflicts(parsed, problems)
     _check_domains(parsed["domain"], parsed["website_domain"], problems)
-    tls = _tls_files(parsed, problems)
-    _check_secrets(parsed, problems)
+    tls = _parse_tls_files(parsed, problems)
+    _reject_placeholder_secrets(parsed, problems)
     if parsed["audit"] and parsed["audit"].value[0] != "/" and not parsed["audit_outbox"]:
         problems.append(
             "HOLDFAST_AUDIT_OUTBOX is not set: specify a directory for queued audit records, "
@@ -209,7 +216,7 @@ def build(resolved: ResolvedSettings) -> Settings:
         tls=tls,
         warnings=resolved.warnings,
         shown=tuple(
-            (v.option.variable, v.shown, v.origin if v.text else "not set")
+            (v.option.env_variable, v.display_value, v.origin if v.text else "not set")
             for v in resolved.values.values()
         ),
     )
@@ -236,7 +243,9 @@ def _secret_with_bom(resolved: ResolvedSettings) -> Secret | None:
     return Secret(with_bom) if with_bom else None
 
 
-def _choose_node(volumes: tuple[Volume, ...], node: str | None, problems: list[str]) -> str | None:
+def _resolve_node_name(
+    volumes: tuple[Volume, ...], node: str | None, problems: list[str]
+) -> str | None:
     names = node_names(volumes)
     if node in names:
         return node
@@ -264,13 +273,15 @@ def group_into_pools(volumes: tuple[Volume, ...]) -> tuple[ConfiguredPool, ...]:
             ConfiguredPool(
                 nodes=nodes,
                 drives_per_node=len(listed) // len(nodes),
-                sites=tuple(site_names(listed).values()),
+                sites=tuple(sites_by_node(listed).values()),
             )
         )
     return tuple(pools)
 
 
-def check_pool(volumes: tuple[Volume, ...], parity: int | None, problems: list[str]) -> None:
+def check_pool_geometry(
+    volumes: tuple[Volume, ...], parity: int | None, problems: list[str]
+) -> None:
     """Appends to `problems` why these drives cannot form one pool."""
     names = node_names(volumes)
     counts = [sum(volume.node == name for volume in volumes) for name in names]
@@ -283,7 +294,7 @@ def check_pool(volumes: tuple[Volume, ...], parity: int | None, problems: list[s
     except ErasureError as error:
         problems.append(f"HOLDFAST_VOLUMES: {error}")
         return
-    drives, sites = len(sets[0]), tuple(site_names(volumes).values())
+    drives, sites = len(sets[0]), tuple(sites_by_node(volumes).values())
     if parity is None or (parity == 0 and drives == 1):
         return
     if not 1 <= parity <= drives // 2:
@@ -296,7 +307,7 @@ def check_pool(volumes: tuple[Volume, ...], parity: int | None, problems: list[s
         )
 
 
-def _default_peer_listen(
+def _set_default_peer_listen(
     volumes: tuple[Volume, ...] | None,
     node: str | None,
     resolved: ResolvedSettings,
@@ -315,7 +326,7 @@ def _default_peer_listen(
     resolved.values["peer_listen"] = SettingValue(option=value.option, text=text, origin=origin)
 
 
-def _tls_files(parsed: dict[str, Any], problems: list[str]) -> TlsFiles | None:
+def _parse_tls_files(parsed: dict[str, Any], problems: list[str]) -> TlsFiles | None:
     certificate, key, ca = parsed["tls_certificate"], parsed["tls_key"], parsed["tls_ca"]
     if certificate and key:
         return TlsFiles(certificate=certificate, key=key, ca=ca)
@@ -326,15 +337,15 @@ def _tls_files(parsed: dict[str, Any], problems: list[str]) -> TlsFiles | None:
     return None
 
 
-def _check_secrets(parsed: dict[str, Any], problems: list[str]) -> None:
+def _reject_placeholder_secrets(parsed: dict[str, Any], problems: list[str]) -> None:
     """Rejects the documentation's placeholder secrets. One is allowed as the previous secret, to rotate it out."""
     for name in ("root_password", "cluster_secret"):
         secret = cast(Secret | None, parsed[name])
         if secret is not None and secret.value.lower().startswith(_PLACEHOLDER):
             problems.append(
-                f"{BY_NAME[name].variable} is a publicly known placeholder from an example: "
+                f"{BY_NAME[name].env_variable} is a publicly known placeholder from an example: "
                 "generate a secret with `openssl rand -hex 32`. If a cluster already uses "
-                f"the placeholder, keep it in {BY_NAME['cluster_secret_previous'].variable} "
+                f"the placeholder, keep it in {BY_NAME['cluster_secret_previous'].env_variable} "
                 "until every node has the new secret"
             )
 
@@ -348,7 +359,7 @@ def _check_domains(domain: str | None, website: str | None, problems: list[str])
         )
 
 
-def _check_listens(parsed: dict[str, Any], problems: list[str]) -> None:
+def _check_port_conflicts(parsed: dict[str, Any], problems: list[str]) -> None:
     taken: dict[int, str] = {}
     for name in ("s3_listen", "console_listen", "peer_listen"):
         address = cast(Address | None, parsed[name])
@@ -357,6 +368,6 @@ def _check_listens(parsed: dict[str, Any], problems: list[str]) -> None:
         other = taken.setdefault(address[1], name)
         if other != name:
             problems.append(
-                f"{BY_NAME[name].variable} uses the same port as {BY_NAME[other].variable} "
+                f"{BY_NAME[name].env_variable} uses the same port as {BY_NAME[other].env_variable} "
                 f"({address[1]}): use different ports"
             )

@@ -51,7 +51,7 @@ class SettingValue:
     path: str | None = None
 
     @property
-    def shown(self) -> str:
+    def display_value(self) -> str:
         if self.text is None:
             return ""
         return "********" if self.option.secret else self.text
@@ -66,23 +66,25 @@ class ResolvedSettings:
     warnings: tuple[str, ...]
 
 
-def environment() -> Mapping[str, str]:
+def process_environment() -> Mapping[str, str]:
     return os.environ
 
 
-def resolve(flags: Mapping[str, str | None], environ: Mapping[str, str]) -> ResolvedSettings:
+def resolve_settings(
+    flags: Mapping[str, str | None], environ: Mapping[str, str]
+) -> ResolvedSettings:
     """Returns every option's text and origin. The keys of `flags` are setting names, and "config" for the file."""
     problems: list[str] = []
     warnings: list[str] = []
-    _check_names(environ, problems, warnings)
+    _check_variable_names(environ, problems, warnings)
     path = flags.get("config") or environ.get(f"{PREFIX}CONFIG") or None
-    from_file = _read_file(Path(path), problems, warnings) if path else {}
+    from_file = _read_config_file(Path(path), problems, warnings) if path else {}
     values: dict[str, SettingValue] = {}
     for option in OPTIONS:
         value = SettingValue(option=option, text=option.default, origin="default")
         if option.name in from_file:
             value = SettingValue(option=option, text=from_file[option.name], origin=f"file {path}")
-        value = _from_environment(option, environ, problems, warnings) or value
+        value = _read_env_value(option, environ, problems, warnings) or value
         flag = flags.get(option.name)
         if flag is not None:
             origin = f"flag --{option.name.replace('_', '-')}"
@@ -92,24 +94,26 @@ def resolve(flags: Mapping[str, str | None], environ: Mapping[str, str]) -> Reso
     return ResolvedSettings(values=values, problems=tuple(problems), warnings=tuple(warnings))
 
 
-def _from_environment(
+def _read_env_value(
     option: Option, environ: Mapping[str, str], problems: list[str], warnings: list[str]
 ) -> SettingValue | None:
-    text = environ.get(option.variable) or None  # Compose passes unset values as ""
-    file_variable = f"{option.variable}_FILE"
+    text = environ.get(option.env_variable) or None  # Compose passes unset values as ""
+    file_variable = f"{option.env_variable}_FILE"
     path = (environ.get(file_variable) or None) if option.from_file else None
     if path is None:
-        origin = f"environment {option.variable}"
+        origin = f"environment {option.env_variable}"
         return None if text is None else SettingValue(option=option, text=text, origin=origin)
     if text is not None:
-        problems.append(f"{option.variable} and {file_variable} are both set: unset one of them")
+        problems.append(
+            f"{option.env_variable} and {file_variable} are both set: unset one of them"
+        )
         return None
     try:
         data = text_files.read_raw(Path(path))
         content = text_files.decode(data).strip("\n")
     except OSError as error:
         problems.append(
-            f"{file_variable}: {path} cannot be read ({_reason(error)}); make it readable"
+            f"{file_variable}: {path} cannot be read ({_describe_error(error)}); make it readable"
         )
         return None
     except ValueError as error:
@@ -132,7 +136,9 @@ def _from_environment(
     )
 
 
-def _check_names(environ: Mapping[str, str], problems: list[str], warnings: list[str]) -> None:
+def _check_variable_names(
+    environ: Mapping[str, str], problems: list[str], warnings: list[str]
+) -> None:
     for name in sorted(environ):
         if not name.startswith(PREFIX) or name in VARIABLES:
             continue
@@ -154,7 +160,7 @@ def _report_foreign_variables(
         ours = values[_FOREIGN_VARIABLES[theirs]]
         if ours.text is not None and ours.origin != "default":
             continue
-        name = ours.option.variable
+        name = ours.option.env_variable
         if ours.text is None and ours.option.name in ("root_user", "root_password", "volumes"):
             if not any(problem.startswith(name) for problem in problems):
                 problems.append(
@@ -168,11 +174,11 @@ def _suggest_name(name: str, known: Iterable[str]) -> str:
     return f"did you mean {difflib.get_close_matches(name, known, n=1, cutoff=0.0)[0]}?"
 
 
-def _read_file(path: Path, problems: list[str], warnings: list[str]) -> dict[str, str]:
+def _read_config_file(path: Path, problems: list[str], warnings: list[str]) -> dict[str, str]:
     try:
         table = tomllib.loads(text_files.read(path))
     except (OSError, ValueError) as error:
-        problems.append(f"configuration file {path} cannot be read: {_reason(error)}")
+        problems.append(f"configuration file {path} cannot be read: {_describe_error(error)}")
         return {}
     values: dict[str, str] = {}
     for name, value in table.items():
@@ -192,5 +198,5 @@ def _read_file(path: Path, problems: list[str], warnings: list[str]) -> dict[str
     return values
 
 
-def _reason(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     return error.strerror or str(error) if isinstance(error, OSError) else str(error)

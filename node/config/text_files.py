@@ -37,7 +37,7 @@ def read_raw(path: Path) -> bytes:
         return file.read(MAX_CONFIG_BYTES + 1)
 
 
-def read_input() -> str:
+def read_stdin() -> str:
     """Like `read`, for standard input."""
     return decode(sys.stdin.buffer.read(MAX_CONFIG_BYTES + 1))
 
@@ -50,7 +50,7 @@ def decode(data: bytes) -> str:
     try:
         text = data.decode(encoding)
     except UnicodeDecodeError as error:
-        raise ValueError(_decode_error(data, encoding, error)) from None
+        raise ValueError(_describe_decode_error(data, encoding, error)) from None
     if "\0" in text:
         raise ValueError(_UNMARKED)
     return re.sub("\r\n?", "\n", text)
@@ -61,7 +61,7 @@ def encoding_from_bom(data: bytes) -> str:
     return next((name for mark, name in _MARKS if data.startswith(mark)), "")
 
 
-def _decode_error(data: bytes, encoding: str, error: UnicodeDecodeError) -> str:
+def _describe_decode_error(data: bytes, encoding: str, error: UnicodeDecodeError) -> str:
     if encoding != "utf-8":
         return (
             f"it has a {encoding.upper().removesuffix('-SIG')} byte order mark but is not "

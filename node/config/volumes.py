@@ -70,25 +70,27 @@ def parse_volumes(text: str) -> tuple[Volume, ...]:
     pool = 0
     for entry in text.split():
         if entry == POOL_MARK:
-            _require_members(volumes, pool)
+            _require_nonempty_pool(volumes, pool)
             pool += 1
             continue
         site, drives = _split_site(entry)
-        volumes.extend(replace(_parse_entry(name, pool), site=site) for name in _expand(drives))
+        volumes.extend(
+            replace(_parse_entry(name, pool), site=site) for name in _expand_ranges(drives)
+        )
         if len(volumes) > MAX_VOLUMES:
             raise ConfigError(f"more than {MAX_VOLUMES} drives: check {entry!r} for a typo")
     if not volumes:
         raise ConfigError("the list is empty")
-    _require_members(volumes, pool)
+    _require_nonempty_pool(volumes, pool)
     plain = [volume.host == LOCAL_HOST for volume in volumes]
     if any(plain) and not all(plain):
         raise ConfigError(
             f"{volumes[plain.index(True)].path!r} has no host: write host:port/path for every "
             "entry, or plain paths for every entry (single node)"
         )
-    _refuse_overlaps(volumes)
-    _refuse_shared_nodes(volumes)
-    _refuse_unclear_sites(volumes)
+    _reject_overlapping_paths(volumes)
+    _reject_multi_pool_nodes(volumes)
+    _reject_inconsistent_sites(volumes)
     return tuple(volumes)
 
 
@@ -97,7 +99,7 @@ def node_names(volumes: Iterable[Volume]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(volume.node for volume in volumes))
 
 
-def site_names(volumes: Iterable[Volume]) -> dict[str, str]:
+def sites_by_node(volumes: Iterable[Volume]) -> dict[str, str]:
     """Returns the site of each node, or {} if the list names no sites."""
     return {volume.node: volume.site for volume in volumes if volume.site}
 
@@ -124,7 +126,7 @@ def _split_site(entry: str) -> tuple[str, str]:
     return site, match[2]
 
 
-def _expand(entry: str) -> Iterator[str]:
+def _expand_ranges(entry: str) -> Iterator[str]:
     parts = _RANGE.split(entry)  # text, first, last, text, first, last, ..., text
     literals, bounds = parts[0::3], list(zip(parts[1::3], parts[2::3], strict=True))
     if any("{" in literal or "}" in literal for literal in literals):
@@ -152,7 +154,9 @@ def _parse_entry(entry: str, pool: int) -> Volume:
     if "," in entry:
         raise ConfigError(f"{entry!r}: separate entries with spaces, not with commas")
     if entry.startswith("/"):
-        return Volume(host=LOCAL_HOST, port=LOCAL_PORT, path=_path(entry, entry), pool=pool)
+        return Volume(
+            host=LOCAL_HOST, port=LOCAL_PORT, path=_normalize_path(entry, entry), pool=pool
+        )
     address, slash, path = entry.partition("/")
     match = _ENTRY.fullmatch(address.lower() + slash + path)
     if match is None:
@@ -172,11 +176,11 @@ def _parse_entry(entry: str, pool: int) -> Volume:
         raise ConfigError(f"{entry!r}: the port must be a number from 1 to 65535")
     if match["path"] is None:
         raise ConfigError(f"{entry!r}: the path of the drive is missing, as in {entry}/data/disk1")
-    path = _path(match["path"], entry)
+    path = _normalize_path(match["path"], entry)
     return Volume(host=host, port=int(match["port"]), path=path, pool=pool)
 
 
-def _path(path: str, entry: str) -> str:
+def _normalize_path(path: str, entry: str) -> str:
     if ".." in path.split("/"):
         raise ConfigError(f"{entry!r}: write the path without '..'")
     normal = "/" + posixpath.normpath(path).lstrip("/")
@@ -185,12 +189,12 @@ def _path(path: str, entry: str) -> str:
     return normal
 
 
-def _require_members(volumes: list[Volume], pool: int) -> None:
+def _require_nonempty_pool(volumes: list[Volume], pool: int) -> None:
     if not volumes or volumes[-1].pool != pool:
         raise ConfigError(f"{POOL_MARK!r} separates two pools: list drives on both sides of it")
 
 
-def _refuse_shared_nodes(volumes: list[Volume]) -> None:
+def _reject_multi_pool_nodes(volumes: list[Volume]) -> None:
     pool_of: dict[str, int] = {}
     for volume in volumes:
         if pool_of.setdefault(volume.node, volume.pool) != volume.pool:
@@ -200,7 +204,7 @@ def _refuse_shared_nodes(volumes: list[Volume]) -> None:
             )
 
 
-def _refuse_unclear_sites(volumes: list[Volume]) -> None:
+def _reject_inconsistent_sites(volumes: list[Volume]) -> None:
     site_of: dict[str, str] = {}
     for volume in volumes:
         if site_of.setdefault(volume.node, volume.site) != volume.site:
@@ -212,7 +216,7 @@ def _refuse_unclear_sites(volumes: list[Volume]) -> None:
         )
 
 
-def _refuse_overlaps(volumes: list[Volume]) -> None:
+def _reject_overlapping_paths(volumes: list[Volume]) -> None:
     """Rejects duplicate and nested drive directories, which would turn one failure into two."""
     seen: set[tuple[str, str]] = set()
     for volume in volumes:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.config import resources
+from node.config import cgroup_limits
 from node.limits import MIB, MIN_MEMORY_BYTES
 
 WORKER_SHARE_BYTES = 128 * MIB  # minimum per worker, including its requests
@@ -37,7 +37,7 @@ def default_workers(memory_bytes: int) -> int:
 
     Each worker gets enough memory for as many concurrent transfers as a single-process node.
     """
-    cores = resources.available_cores()
+    cores = cgroup_limits.available_cores()
     if cores <= 2:
         return 1
     return max(1, min(cores, MAX_WORKERS, memory_bytes // DEFAULT_WORKER_MEMORY_BYTES))
@@ -45,7 +45,7 @@ def default_workers(memory_bytes: int) -> int:
 
 def default_memory_limit(workers: int | None) -> int:
     """Returns enough memory for the requested workers, or for one per core, within `_MEMORY_SHARE`."""
-    share = int(resources.available_memory_bytes() * _MEMORY_SHARE)
+    share = int(cgroup_limits.available_memory_bytes() * _MEMORY_SHARE)
     count = (
         min(workers, share // DEFAULT_WORKER_MEMORY_BYTES) if workers else default_workers(share)
     )

@@ -13,22 +13,22 @@ from fastapi.responses import JSONResponse, Response
 from starlette.exceptions import HTTPException
 
 from iam.errors import IamError
-from node.admin_api.access import AccessControl
-from node.admin_api.errors import ErrorInfo, NotLoggedIn, translate
-from node.admin_api.interfaces import BucketAdmin, ClusterView, Identity, Migrations
+from node.admin_api.access_control import AccessControl
+from node.admin_api.errors import ErrorInfo, NotLoggedIn, translate_error
+from node.admin_api.interfaces import BucketAdmin, ClusterView, IdentityAccess, MigrationControl
 from node.admin_api.revoked_sessions import RevokedSessions
 from node.admin_api.routes import router as api
-from node.admin_api.services import Services
-from node.buckets.system_documents import Documents
+from node.admin_api.services import RouteServices
+from node.buckets.system_documents import DocumentStore
 from node.config.settings import Settings
-from node.console.json_api import json_router
+from node.console.json_api import build_json_router
 from node.console.middleware import RequestMiddleware
 from node.console.pages import bucket_pages, cluster_pages, identity_pages
 from node.console.pages.rendering import (
     PageModule,
-    Pages,
+    PageRenderer,
+    build_page_router,
     is_html_path,
-    page_router,
     redirect_to_login,
 )
 from node.errors import HoldfastError
@@ -47,7 +47,7 @@ _MESSAGES = {404: "Page not found.", 405: "This page does not support the reques
 class ConsoleApp(FastAPI):
     """A FastAPI application that sends every HTTP request through `RequestMiddleware` first."""
 
-    def __init__(self, services: Services, guard: Guard, metrics: RequestMetrics) -> None:
+    def __init__(self, services: RouteServices, guard: Guard, metrics: RequestMetrics) -> None:
         super().__init__(
             title="Holdfast administration",
             version=version("holdfast"),
@@ -57,13 +57,15 @@ class ConsoleApp(FastAPI):
         )
         self.access = access = AccessControl(services)
         self._middleware = RequestMiddleware(super().__call__, guard, services, metrics)
-        pages = Pages(services, access, [link for module in PAGES for link in module.NAVIGATION])
+        pages = PageRenderer(
+            services, access, [link for module in PAGES for link in module.NAVIGATION]
+        )
         _add_error_handlers(self, pages)
         self.add_route(f"{api.PREFIX}/openapi.json", self._serve_schema, include_in_schema=False)
         # Not include_router: it builds every route a second time, during the first request and on the event loop.
-        self.router.routes += api.admin_router(services, access).routes
-        self.router.routes += json_router(services, access).routes
-        self.router.routes += page_router(pages, PAGES).routes
+        self.router.routes += api.build_admin_router(services, access).routes
+        self.router.routes += build_json_router(services, access).routes
+        self.router.routes += build_page_router(pages, PAGES).routes
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
@@ -78,12 +80,12 @@ class ConsoleApp(FastAPI):
 
 def create_console(
     store: Callable[[], BucketAdmin],
-    identity: Callable[[], Identity],
+    identity: Callable[[], IdentityAccess],
     data: LocalS3Client,
     authorizer: LocalIamClient,
-    documents: Callable[[], Documents],
+    documents: Callable[[], DocumentStore],
     view: ClusterView,
-    migrations: Callable[[], Migrations],
+    migrations: Callable[[], MigrationControl],
     metrics: RequestMetrics,
     clock: Clock,
     rng: Rng,
@@ -93,7 +95,7 @@ def create_console(
     log: Any = None,
 ) -> ConsoleApp:
     """Returns the application that serves a node's console port."""
-    services = Services(
+    services = RouteServices(
         get_store=store,
         get_identity=identity,
         data=data,
@@ -109,17 +111,17 @@ def create_console(
     return ConsoleApp(services, guard, metrics)
 
 
-def _add_error_handlers(app: FastAPI, pages: Pages) -> None:
+def _add_error_handlers(app: FastAPI, pages: PageRenderer) -> None:
     def respond(request: Request, fault: ErrorInfo) -> Response:
         if is_html_path(request.url.path):
-            return pages.fault(request, fault)
+            return pages.render_error(request, fault)
         headers = {"retry-after": str(fault.retry_after_s)} if fault.retry_after_s else None
         return JSONResponse(fault.json_body, status_code=fault.status, headers=headers)
 
     async def handle_expected(request: Request, error: Exception) -> Response:
         if isinstance(error, NotLoggedIn) and is_html_path(request.url.path):
             return redirect_to_login(request)
-        fault = translate(error)
+        fault = translate_error(error)
         if fault is None:
             raise error
         return respond(request, fault)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from node.admin_api.models import Cluster, ErasureSet, Node
+from node.admin_api.models import ClusterStatus, ErasureSet, Node
 from node.limits import RESOLVE_AFTER_S
 
 STALE_S = 10.0  # older status reports are shown with their age
@@ -34,8 +34,13 @@ class HealthSummary:
     scan_outdated: bool
 
 
-def summarize(status: Cluster) -> HealthSummary:
-    problems = [*_notices(status), *_nodes(status), *_drives(status), *_repair(status)]
+def summarize_health(status: ClusterStatus) -> HealthSummary:
+    problems = [
+        *_list_notices(status),
+        *_list_node_problems(status),
+        *_list_drive_problems(status),
+        *_list_repair_problems(status),
+    ]
     if status.durability == "relaxed":
         problems.append(
             "durability is relaxed: a power failure on several nodes can lose acknowledged writes"
@@ -51,13 +56,13 @@ def summarize(status: Cluster) -> HealthSummary:
     return HealthSummary(
         level=level,
         headline=headline,
-        tolerance=_fault_tolerance(status.sets),
+        tolerance=_describe_tolerance(status.sets),
         problems=tuple(problems),
-        scan_outdated=_scan_outdated(status),
+        scan_outdated=_is_scan_outdated(status),
     )
 
 
-def _scan_outdated(status: Cluster) -> bool:
+def _is_scan_outdated(status: ClusterStatus) -> bool:
     repair = status.repair
     if repair.census is None or not repair.census.whole:
         return False
@@ -65,18 +70,18 @@ def _scan_outdated(status: Cluster) -> bool:
     return short or bool(repair.queue or repair.fills)
 
 
-def _fault_tolerance(sets: tuple[ErasureSet, ...]) -> str:
+def _describe_tolerance(sets: tuple[ErasureSet, ...]) -> str:
     if not sets:
         return "erasure set status is not available yet"
     reads = min(sets, key=lambda found: found.read_tolerance)
     writes = min(sets, key=lambda found: found.write_tolerance)
     return (
-        f"reads {_may_lose(reads.read_tolerance, reads.drives_per_node)}; "
-        f"writes {_may_lose(writes.write_tolerance, writes.drives_per_node)}"
+        f"reads {_format_tolerance(reads.read_tolerance, reads.drives_per_node)}; "
+        f"writes {_format_tolerance(writes.write_tolerance, writes.drives_per_node)}"
     )
 
 
-def _may_lose(drives: int, per_node: int) -> str:
+def _format_tolerance(drives: int, per_node: int) -> str:
     if drives < 0:
         return f"need {format_count(-drives, 'more drive')}"
     if drives == 0:
@@ -87,13 +92,13 @@ def _may_lose(drives: int, per_node: int) -> str:
     return f"tolerate {format_count(nodes, 'node failure')} ({format_count(drives, 'drive')})"
 
 
-def _nodes(status: Cluster) -> list[str]:
+def _list_node_problems(status: ClusterStatus) -> list[str]:
     lines = []
     for node in status.nodes:
         if node.state == "dead":
-            lines.append(_state(node, "offline"))
+            lines.append(_describe_node_state(node, "offline"))
         elif node.state == "suspect":
-            lines.append(_state(node, "unresponsive"))
+            lines.append(_describe_node_state(node, "unresponsive"))
         elif node.state == "unknown":
             lines.append(f"{node.name} has not sent a heartbeat yet")
         else:
@@ -103,23 +108,23 @@ def _nodes(status: Cluster) -> list[str]:
     return lines
 
 
-def _state(node: Node, what: str) -> str:
+def _describe_node_state(node: Node, what: str) -> str:
     if node.since_s is None:
         return f"{node.name} is {what}"
     return f"{node.name} has been {what} for {format_duration(node.since_s)}"
 
 
-def _notices(status: Cluster) -> list[str]:
+def _list_notices(status: ClusterStatus) -> list[str]:
     """Returns the node's notices, except those about unresponsive drives that are already listed."""
-    listed = tuple(f"{drive}: does not respond" for drive in _failed_drives(status))
+    listed = tuple(f"{drive}: does not respond" for drive in _find_failed_drives(status))
     return [notice for notice in status.notices if not notice.startswith(listed)]
 
 
-def _drives(status: Cluster) -> list[str]:
-    return [f"{drive} is {state}" for drive, state in _failed_drives(status).items()]
+def _list_drive_problems(status: ClusterStatus) -> list[str]:
+    return [f"{drive} is {state}" for drive, state in _find_failed_drives(status).items()]
 
 
-def _failed_drives(status: Cluster) -> dict[str, str]:
+def _find_failed_drives(status: ClusterStatus) -> dict[str, str]:
     """Returns the state of each failed drive by name. The drives of offline nodes are not listed separately."""
     return {
         f"{node.name}{drive.path}": drive.state
@@ -130,7 +135,7 @@ def _failed_drives(status: Cluster) -> dict[str, str]:
     }
 
 
-def _repair(status: Cluster) -> list[str]:
+def _list_repair_problems(status: ClusterStatus) -> list[str]:
     repair = status.repair
     lines = []
     if repair.queue:

@@ -6,35 +6,35 @@ from fastapi import APIRouter, Request
 from fastapi.responses import JSONResponse, Response
 
 from node.admin_api import models
-from node.admin_api.access import AccessControl
-from node.admin_api.routes.router import ERROR_RESPONSES, cluster_status
-from node.admin_api.services import Services
-from node.console.objects import add_bucket_routes, add_object_routes
+from node.admin_api.access_control import AccessControl
+from node.admin_api.routes.router import ERROR_RESPONSES, get_cluster_status
+from node.admin_api.services import RouteServices
+from node.console.object_routes import add_bucket_routes, add_object_routes
 from node.console.presigned_urls import add_presign_route
 from node.console.s3_operations import add_s3_operation_route
 
 
-def json_router(services: Services, access: AccessControl) -> APIRouter:
+def build_json_router(services: RouteServices, access: AccessControl) -> APIRouter:
     router = APIRouter(prefix="/api", responses={**ERROR_RESPONSES, 429: ERROR_RESPONSES[400]})
-    _add_sessions(router, access)
+    _add_login_routes(router, access)
     add_bucket_routes(router, services, access)
     add_object_routes(router, services, access)
     add_s3_operation_route(router, services, access)
     add_presign_route(router, services, access)
 
-    @router.get("/cluster", dependencies=access.require("GetCluster"))
-    async def get_cluster() -> models.Cluster:
-        return cluster_status(services)
+    @router.get("/cluster", dependencies=access.require_action("GetCluster"))
+    async def get_cluster() -> models.ClusterStatus:
+        return get_cluster_status(services)
 
     return router
 
 
-def _add_sessions(router: APIRouter, access: AccessControl) -> None:
-    @router.post("/login", response_model=models.Session)
-    async def log_in(request: Request, given: models.Credentials) -> Response:
+def _add_login_routes(router: APIRouter, access: AccessControl) -> None:
+    @router.post("/login", response_model=models.ConsoleSession)
+    async def log_in(request: Request, given: models.LoginRequest) -> Response:
         """Starts a session with an access key and its secret. The cookie is valid on every node."""
         caller, token, csrf, expires_s = await access.log_in(request, given)
-        answer = models.Session(
+        answer = models.ConsoleSession(
             name=caller.name, root=caller.is_root, csrf=csrf, expires_s=expires_s
         )
         response = JSONResponse(answer.model_dump())

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from node.runtime.interfaces import Cpu
+from node.runtime.interfaces import CpuExecutor
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp, Receive, Scope, Send
@@ -19,16 +19,16 @@ if TYPE_CHECKING:
 class LazyConsole:
     """An ASGI application that forwards to the real one, which `make` imports and builds in a thread."""
 
-    def __init__(self, make: Callable[[], ASGIApp], cpu: Cpu) -> None:
+    def __init__(self, make: Callable[[], ASGIApp], cpu: CpuExecutor) -> None:
         self._make = make
         self._cpu = cpu
         self._making: asyncio.Future[ASGIApp] | None = None
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        application = await self.application()
+        application = await self.load_app()
         await application(scope, receive, send)
 
-    async def application(self) -> ASGIApp:
+    async def load_app(self) -> ASGIApp:
         """Returns the application, loading it once. A cancelled caller does not stop it; a failure is retried."""
         making = self._making
         if making is None or (making.done() and making.exception() is not None):

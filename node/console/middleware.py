@@ -12,8 +12,8 @@ import msgspec
 from starlette.types import ASGIApp
 
 from node import limits
-from node.admin_api.errors import ErrorInfo, translate
-from node.admin_api.services import DEADLINE, Services
+from node.admin_api.errors import ErrorInfo, translate_error
+from node.admin_api.services import DEADLINE, RouteServices
 from node.errors import CodedError, Shed
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
@@ -27,7 +27,7 @@ REQUEST_ID = "holdfast.request"  # ASGI scope key
 _SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 
 
-def content_security_policy(s3_url: str = "") -> str:
+def build_csp_header(s3_url: str = "") -> str:
     """Returns the content security policy, which allows only the console itself and the S3 endpoint."""
     s3 = f" {s3_url}" if s3_url else ""
     return (
@@ -38,7 +38,7 @@ def content_security_policy(s3_url: str = "") -> str:
 
 
 _HEADERS: tuple[tuple[bytes, bytes], ...] = (
-    (b"content-security-policy", content_security_policy().encode()),
+    (b"content-security-policy", build_csp_header().encode()),
     (b"x-content-type-options", b"nosniff"),
     (b"x-frame-options", b"DENY"),
     (b"referrer-policy", b"no-referrer"),
@@ -60,7 +60,7 @@ _ARCHIVES = (
 _LONG = ("/operations/CopyObject", "/operations/CompleteMultipartUpload")
 
 
-def guard_policy_name(method: str, path: str) -> str:
+def select_guard_policy(method: str, path: str) -> str:
     """Returns the name of the timeout and concurrency policy in `ADMIN` that applies to a request."""
     if path.startswith("/api/buckets/"):
         if path.endswith("/object") and method != "DELETE":
@@ -97,7 +97,7 @@ class RequestMiddleware:
     """Runs each request under its guard policy and turns every exception into a response."""
 
     def __init__(
-        self, app: ASGIApp, guard: Guard, services: Services, metrics: RequestMetrics
+        self, app: ASGIApp, guard: Guard, services: RouteServices, metrics: RequestMetrics
     ) -> None:
         self._app = app
         self._guard = guard
@@ -107,7 +107,7 @@ class RequestMiddleware:
         self._log = services.log
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        row = guard_policy_name(scope["method"], scope["path"])
+        policy_name = select_guard_policy(scope["method"], scope["path"])
         began = self._clock.monotonic()
         request_id = scope[REQUEST_ID] = self._rng.bytes(8).hex().upper()
         request_ids.set(request_id)  # each request is a task with its own context
@@ -115,16 +115,18 @@ class RequestMiddleware:
 
         async def attempt(until: float) -> None:
             scope[DEADLINE] = until
-            upload = row == "transfer" and scope["method"] == "PUT"
-            await self._app(scope, receive if upload else _limited(scope, receive), reply.send)
+            upload = policy_name == "transfer" and scope["method"] == "PUT"
+            await self._app(
+                scope, receive if upload else _limit_body_size(scope, receive), reply.send
+            )
 
         try:
-            policy = ADMIN[row]
-            await self._guard.run(
-                "console", row, policy, None, attempt, deadline=began + policy.total_s
+            policy = ADMIN[policy_name]
+            await self._guard.run_with_retries(
+                "console", policy_name, policy, None, attempt, deadline=began + policy.total_s
             )
         except asyncio.CancelledError:
-            self._abort(scope, reply)
+            self._abort_connection(scope, reply)
             raise
         except Exception as error:  # no exception may escape
             await self._send_error(scope, reply, error)
@@ -140,9 +142,9 @@ class RequestMiddleware:
                 )
 
     async def _send_error(self, scope: Scope, reply: _ResponseSender, error: Exception) -> None:
-        fault = translate(error)
+        fault = translate_error(error)
         if isinstance(error, Shed):
-            self._metrics.shed("console")
+            self._metrics.count_shed("console")
         if fault is None:
             self._log.error(
                 "console request raised unexpected error", path=scope["path"], exc_info=error
@@ -151,7 +153,7 @@ class RequestMiddleware:
                 status=500, code="InternalError", message="An internal error occurred."
             )
         if reply.status:
-            self._abort(scope, reply)
+            self._abort_connection(scope, reply)
             return
         headers = [(b"content-type", b"application/json")]
         if fault.retry_after_s:
@@ -163,35 +165,35 @@ class RequestMiddleware:
         )
         await reply.send({"type": "http.response.body", "body": body})
 
-    def _abort(self, scope: Scope, reply: _ResponseSender) -> None:
+    def _abort_connection(self, scope: Scope, reply: _ResponseSender) -> None:
         """Aborts the connection, so that the client cannot mistake a partial response for a complete one."""
         abort = scope.get("extensions", {}).get(ABORT)
         if abort is not None and reply.status:
             abort()
 
 
-def _limited(scope: Scope, receive: Receive) -> Receive:
+def _limit_body_size(scope: Scope, receive: Receive) -> Receive:
     """Returns a `receive` that enforces the route's body size limit."""
-    path, most = scope["path"], limits.ADMIN_BODY_BYTES
+    path, max_bytes = scope["path"], limits.ADMIN_BODY_BYTES
     if path in _ARCHIVES:
-        most = limits.ARCHIVE_BYTES
+        max_bytes = limits.ARCHIVE_BYTES
     elif "/operations/" in path:
-        most = limits.MAX_XML_BYTES
+        max_bytes = limits.MAX_XML_BYTES
     announced = next((v for n, v in scope["headers"] if n == b"content-length"), b"0")
-    if not announced.isdigit() or int(announced) > most:
-        raise _too_large(most)
-    taken = 0
+    if not announced.isdigit() or int(announced) > max_bytes:
+        raise _body_too_large_error(max_bytes)
+    received = 0
 
     async def receive_limited() -> Message:
-        nonlocal taken
+        nonlocal received
         message = await receive()
-        taken += len(message.get("body", b""))
-        if taken > most:
-            raise _too_large(most)
+        received += len(message.get("body", b""))
+        if received > max_bytes:
+            raise _body_too_large_error(max_bytes)
         return message
 
     return receive_limited
 
 
-def _too_large(most: int) -> CodedError:
-    return CodedError("RequestTooLarge", f"The request body exceeds {most // limits.KIB} KiB.")
+def _body_too_large_error(max_bytes: int) -> CodedError:
+    return CodedError("RequestTooLarge", f"The request body exceeds {max_bytes // limits.KIB} KiB.")

@@ -12,9 +12,9 @@ from fastapi import APIRouter, Request
 from pydantic import BaseModel, ConfigDict, Field
 
 from iam.sigv4 import presign
-from node.admin_api.access import AccessControl
-from node.admin_api.services import Services, request_deadline
-from node.console.transfer import content_disposition
+from node.admin_api.access_control import AccessControl
+from node.admin_api.services import RouteServices, request_deadline
+from node.console.object_transfer import format_content_disposition
 from node.errors import CodedError
 
 MAX_EXPIRY_S = 7 * 86_400  # maximum lifetime of a presigned URL
@@ -46,7 +46,7 @@ class PresignedUrl(BaseModel):
     expires_s: float  # Unix time
 
 
-def add_presign_route(router: APIRouter, services: Services, access: AccessControl) -> None:
+def add_presign_route(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
     @router.post("/buckets/{bucket}/links")
     async def create_presigned_url(
         request: Request, bucket: str, wanted: PresignRequest
@@ -60,7 +60,7 @@ def add_presign_route(router: APIRouter, services: Services, access: AccessContr
             )
         query = [("versionId", wanted.version)] if wanted.version else []
         if wanted.method == "GET":
-            await services.data.perform(
+            await services.data.run_operation(
                 request.scope,
                 requester.caller,
                 "HeadObject",
@@ -73,7 +73,7 @@ def add_presign_route(router: APIRouter, services: Services, access: AccessContr
             query += [("uploadId", wanted.upload_id), ("partNumber", str(wanted.part))]
         if wanted.save:
             name = wanted.key.rstrip("/").rpartition("/")[2] or "object"
-            query.append(("response-content-disposition", content_disposition(name)))
+            query.append(("response-content-disposition", format_content_disposition(name)))
         if wanted.show_pdf:
             query.append(("response-content-type", "application/pdf"))
         if origin := request.headers.get("origin"):

@@ -11,8 +11,8 @@ from email.header import decode_header, make_header
 from fastapi import APIRouter, Request
 from fastapi.responses import JSONResponse, Response
 
-from node.admin_api.access import AccessControl
-from node.admin_api.services import Services, request_deadline
+from node.admin_api.access_control import AccessControl
+from node.admin_api.services import RouteServices, request_deadline
 
 _HEADERS = frozenset({"content-disposition", "content-language", "cache-control", "expires"})
 # Settings that S3 returns as headers, and resets if the next PUT does not repeat them.
@@ -20,7 +20,9 @@ _RETURNED = ("x-amz-transition-default-minimum-object-size",)
 _SIGNING = frozenset({"x-amz-date", "x-amz-content-sha256", "x-amz-security-token"})
 
 
-def add_s3_operation_route(router: APIRouter, services: Services, access: AccessControl) -> None:
+def add_s3_operation_route(
+    router: APIRouter, services: RouteServices, access: AccessControl
+) -> None:
     @router.post("/buckets/{bucket}/operations/{operation}", response_class=Response)
     async def perform(request: Request, bucket: str, operation: str, key: str = "") -> Response:
         """Runs an S3 operation, such as PutBucketCors, with the request's query, headers and body.
@@ -28,7 +30,7 @@ def add_s3_operation_route(router: APIRouter, services: Services, access: Access
         HEAD operations return their response headers as JSON.
         """
         requester = await access.authenticate(request)
-        reply = await services.data.perform(
+        reply = await services.data.run_operation(
             request.scope,
             requester.caller,
             operation,
@@ -39,7 +41,9 @@ def add_s3_operation_route(router: APIRouter, services: Services, access: Access
             document=await request.body(),
             deadline=request_deadline(request),
         )
-        headers = {name.decode().lower(): _readable(value) for name, value in reply.headers}
+        headers = {
+            name.decode().lower(): _decode_header_value(value) for name, value in reply.headers
+        }
         if operation.startswith("Head"):
             return JSONResponse(headers)
         return Response(
@@ -54,7 +58,7 @@ def _is_forwarded(header: str) -> bool:
     return header in _HEADERS or (header.startswith("x-amz-") and header not in _SIGNING)
 
 
-def _readable(value: bytes) -> str:
+def _decode_header_value(value: bytes) -> str:
     """Decodes a header value, including RFC 2047 encoded words in metadata."""
     text = value.decode("latin-1")
     try:

@@ -11,8 +11,8 @@ from fastapi.responses import Response
 
 from iam.errors import AuthError
 from node import limits
-from node.admin_api.errors import translate
-from node.console.transfer import content_disposition, transfer_timeout_s
+from node.admin_api.errors import translate_error
+from node.console.object_transfer import format_content_disposition, transfer_timeout_s
 from node.errors import ClientError, CodedError, DeadlineExceeded
 from node.http.asgi import Receive, Scope, Send
 from node.model.objects import ObjectReader
@@ -22,7 +22,7 @@ Open = Callable[[str], Awaitable[ObjectReader]]
 _NAMED = 5  # unreadable objects that an error names; the others are counted
 
 
-class _Buffer:
+class _ZipOutputBuffer:
     """Buffers the output of ZipFile until it is sent."""
 
     def __init__(self) -> None:
@@ -37,7 +37,7 @@ class _Buffer:
 
     def close(self) -> None: ...
 
-    def taken(self) -> bytes:
+    def drain(self) -> bytes:
         data = bytes(self._data)
         self._data.clear()
         return data
@@ -55,46 +55,46 @@ class ZipDownload(Response):
         self._open = open_object
         self._head = [
             (b"content-type", b"application/zip"),
-            (b"content-disposition", content_disposition(name).encode("ascii")),
+            (b"content-disposition", format_content_disposition(name).encode("ascii")),
         ]
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:
-            async with asyncio.timeout(limits.OPEN_TIMEOUT_S) as bound:
-                await self._send(send, bound)
+            async with asyncio.timeout(limits.OPEN_TIMEOUT_S) as timeout:
+                await self._stream_archive(send, timeout)
         except TimeoutError:
-            if not bound.expired():
+            if not timeout.expired():
                 raise
             raise DeadlineExceeded("the client read the archive too slowly") from None
 
-    async def _send(self, send: Send, bound: asyncio.Timeout) -> None:
+    async def _stream_archive(self, send: Send, timeout: asyncio.Timeout) -> None:
         started = False
-        async for data in self._chunks(bound):
+        async for data in self._generate_chunks(timeout):
             if not started:
                 await send({"type": "http.response.start", "status": 200, "headers": self._head})
                 started = True
             await send({"type": "http.response.body", "body": data, "more_body": True})
         await send({"type": "http.response.body", "body": b"", "more_body": False})
 
-    async def _chunks(self, bound: asyncio.Timeout) -> AsyncIterator[bytes]:
+    async def _generate_chunks(self, timeout: asyncio.Timeout) -> AsyncIterator[bytes]:
         """Yields the archive's bytes, resetting the timeout for each object according to its size."""
-        out = _Buffer()
+        out = _ZipOutputBuffer()
         with ZipFile(out, "w", ZIP_STORED) as archive:
             for key, name in self._keys.items():
-                reading = await self._open(key)
+                reader = await self._open(key)
                 now = asyncio.get_running_loop().time()
-                bound.reschedule(now + transfer_timeout_s(reading.record.size))
+                timeout.reschedule(now + transfer_timeout_s(reader.record.size))
                 try:
-                    when = time.gmtime(max(reading.record.mtime_ns / 1e9, 315_532_800))
+                    when = time.gmtime(max(reader.record.mtime_ns / 1e9, 315_532_800))
                     info = ZipInfo(name, when[:6])
-                    info.file_size = reading.record.size  # enables ZIP64 for large objects
+                    info.file_size = reader.record.size  # enables ZIP64 for large objects
                     with archive.open(info, "w") as entry:
-                        async for chunk in reading.chunks():
+                        async for chunk in reader.chunks():
                             entry.write(chunk)
-                            yield out.taken()
+                            yield out.drain()
                 finally:
-                    await reading.close()
-        yield out.taken()
+                    await reader.close()
+        yield out.drain()
 
 
 async def check_readable(keys: list[str], open_object: Open) -> None:
@@ -107,7 +107,7 @@ async def check_readable(keys: list[str], open_object: Open) -> None:
         try:
             await (await open_object(key)).close()
         except (AuthError, ClientError) as error:
-            fault = translate(error)
+            fault = translate_error(error)
             assert fault is not None, "both kinds of error have a translation"
             await asyncio.sleep(0)  # a denial awaits nothing, and there may be thousands
             code = code or fault.code
@@ -118,7 +118,7 @@ async def check_readable(keys: list[str], open_object: Open) -> None:
         raise CodedError(code, f"Nothing was downloaded. You cannot read {named}{more}.")
 
 
-def names_in_archive(keys: list[str], prefix: str) -> dict[str, str]:
+def assign_archive_paths(keys: list[str], prefix: str) -> dict[str, str]:
     """Maps each key to a unique path relative to `prefix` that cannot escape the extraction directory."""
     found: dict[str, str] = {}
     taken: set[str] = set()

@@ -14,8 +14,8 @@ from functools import partial
 
 from erasure.geometry import MAX_SET_DRIVES
 from node.config.settings import ConfiguredPool, Settings
-from node.drives.format import (
-    Format,
+from node.drives.format_file import (
+    DriveFormat,
     FormatError,
     Pool,
     PoolState,
@@ -25,7 +25,7 @@ from node.drives.format import (
 from node.errors import DriveFailed, HoldfastError
 from node.protocol.drive_ops import DriveFault
 
-Answer = bytes | HoldfastError
+FormatResponse = bytes | HoldfastError
 """format.json of a drive, b"" when it is empty, or why there is none."""
 
 
@@ -37,7 +37,7 @@ class DriveStartupState(enum.StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DriveProbe:
+class DriveClassification:
     """The classification of one drive. If the drive is not ours, `reason` gives the cause and the remedy."""
 
     node: str
@@ -45,7 +45,7 @@ class DriveProbe:
     path: str
     kind: DriveStartupState
     reason: str = ""
-    format: Format | None = None
+    format: DriveFormat | None = None
 
     @property
     def is_wrong_drive(self) -> bool:
@@ -61,14 +61,14 @@ class DriveProbe:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ProbeSummary:
+class ClassificationResult:
     """The classification of several drives. `cluster` is the merged format of those that are ours, or None."""
 
-    findings: tuple[DriveProbe, ...]
-    cluster: Format | None
+    drives: tuple[DriveClassification, ...]
+    cluster: DriveFormat | None
 
     @property
-    def formed(self) -> bool:
+    def is_bootstrapped(self) -> bool:
         return self.cluster is not None and self.cluster.state is PoolState.FORMED
 
 
@@ -93,45 +93,48 @@ def configured_drives(settings: Settings) -> tuple[ConfiguredDrive, ...]:
 def classify_drives(
     settings: Settings,
     listed: Sequence[ConfiguredDrive],
-    answers: Sequence[Answer],
-    known: Format | None = None,
-) -> ProbeSummary:
+    responses: Sequence[FormatResponse],
+    known: DriveFormat | None = None,
+) -> ClassificationResult:
     """Classifies drives by their format.json. `known` is the cluster's format, if it is already known.
 
     Raises FormatError if this cluster's drives conflict with the configuration.
     """
-    first = [_parse_response(place, answer) for place, answer in zip(listed, answers, strict=True)]
-    cluster_id = known.cluster_id if known else _majority(first)
+    first = [
+        _classify_response(configured, response)
+        for configured, response in zip(listed, responses, strict=True)
+    ]
+    cluster_id = known.cluster_id if known else _majority_cluster_id(first)
     cluster = known
-    for finding in first:
-        if finding.format is None or finding.format.cluster_id != cluster_id:
+    for drive_info in first:
+        if drive_info.format is None or drive_info.format.cluster_id != cluster_id:
             continue
         if cluster is None:
-            cluster = finding.format
-        elif cluster.fits(finding.format):
-            cluster = cluster.merged(finding.format)
+            cluster = drive_info.format
+        elif cluster.is_compatible(drive_info.format):
+            cluster = cluster.merge(drive_info.format)
     if known is None and cluster is not None:
         check_settings_match_format(settings, cluster)
-    findings = tuple(_check_membership(finding, cluster, cluster_id) for finding in first)
-    return ProbeSummary(findings=findings, cluster=cluster)
+    classified = tuple(_check_membership(drive_info, cluster, cluster_id) for drive_info in first)
+    return ClassificationResult(drives=classified, cluster=cluster)
 
 
-def check_settings_match_format(settings: Settings, cluster: Format) -> None:
+def check_settings_match_format(settings: Settings, cluster: DriveFormat) -> None:
     """Raises a FormatError listing every difference between the configuration and the stored cluster format.
 
     Pools that have not been added yet and replacement nodes are not differences: both await an operator's command.
     """
-    awaited = dict(node_replacements(settings, cluster))
+    awaited = dict(find_node_replacements(settings, cluster))
     problems = [
         problem
         for pool in cluster.pools
         if not pool.removed and awaited.keys().isdisjoint(pool.nodes)
-        for problem in _pool_problems(settings, pool)
+        for problem in _find_pool_problems(settings, pool)
     ]
-    if settings.parity is not None and settings.parity != cluster.pool.parity:
+    if settings.parity is not None and settings.parity != cluster.first_pool.parity:
         problems.append(
             f"HOLDFAST_PARITY={settings.parity}, but the cluster was created with parity "
-            f"{cluster.pool.parity}: unset it or set it to {cluster.pool.parity}"
+            f"{cluster.first_pool.parity}: unset it or set it to {cluster.first_pool.parity}"
         )
     if settings.durability is not None and settings.durability != cluster.durability:
         problems.append(
@@ -148,38 +151,38 @@ def check_settings_match_format(settings: Settings, cluster: Format) -> None:
         raise FormatError("; ".join(problems))
 
 
-def node_replacements(settings: Settings, cluster: Format) -> tuple[tuple[str, str], ...]:
+def find_node_replacements(settings: Settings, cluster: DriveFormat) -> tuple[tuple[str, str], ...]:
     """Returns (old, new) for each configured node that replaces a cluster node, at most one per pool."""
     found = []
     for pool in cluster.pools:
         for listed in settings.pools:
-            if pool.removed or not _is_alike(listed, pool):
+            if pool.removed or not _has_same_layout(listed, pool):
                 continue
             gone = [node for node in pool.nodes if node not in listed.nodes]
             new = [node for node in listed.nodes if node not in pool.nodes]
             if len(gone) != 1 or len(new) != 1 or len(pool.nodes) == 1 or new[0] in cluster.nodes:
                 continue
             before = tuple(gone[0] if node == new[0] else node for node in listed.nodes)
-            if _same_nodes(before, pool.nodes):
+            if _has_same_nodes(before, pool.nodes):
                 found.append((gone[0], new[0]))
     return tuple(found)
 
 
-def _same_nodes(listed: tuple[str, ...], stored: tuple[str, ...]) -> bool:
+def _has_same_nodes(listed: tuple[str, ...], stored: tuple[str, ...]) -> bool:
     """Compares node lists. Order matters, except in pools whose nodes were assigned to sets by site (erasure.sites)."""
     if len(stored) > MAX_SET_DRIVES:
         return sorted(listed) == sorted(stored)
     return listed == stored
 
 
-def _is_alike(listed: ConfiguredPool, pool: Pool) -> bool:
+def _has_same_layout(listed: ConfiguredPool, pool: Pool) -> bool:
     return (len(listed.nodes), listed.drives_per_node) == (len(pool.nodes), pool.drives_per_node)
 
 
-def _pool_problems(settings: Settings, pool: Pool) -> list[str]:
+def _find_pool_problems(settings: Settings, pool: Pool) -> list[str]:
     nearest = max(settings.pools, key=lambda listed: len(set(listed.nodes) & set(pool.nodes)))
-    if not _same_nodes(nearest.nodes, pool.nodes):
-        return [_nodes_differ(pool.nodes, nearest.nodes)]
+    if not _has_same_nodes(nearest.nodes, pool.nodes):
+        return [_describe_node_mismatch(pool.nodes, nearest.nodes)]
     if nearest.drives_per_node != pool.drives_per_node:
         return [
             f"HOLDFAST_VOLUMES lists {nearest.drives_per_node} drives per node, but the "
@@ -188,7 +191,7 @@ def _pool_problems(settings: Settings, pool: Pool) -> list[str]:
     return []
 
 
-def _nodes_differ(stored: tuple[str, ...], listed: tuple[str, ...]) -> str:
+def _describe_node_mismatch(stored: tuple[str, ...], listed: tuple[str, ...]) -> str:
     added = [node for node in listed if node not in stored]
     missing = [node for node in stored if node not in listed]
     if len(missing) == len(stored):
@@ -210,33 +213,37 @@ def _nodes_differ(stored: tuple[str, ...], listed: tuple[str, ...]) -> str:
     )
 
 
-def _parse_response(place: ConfiguredDrive, answer: Answer) -> DriveProbe:
-    found = partial(DriveProbe, node=place.node, drive=place.drive, path=place.path)
+def _classify_response(
+    configured: ConfiguredDrive, response: FormatResponse
+) -> DriveClassification:
+    found = partial(
+        DriveClassification, node=configured.node, drive=configured.drive, path=configured.path
+    )
 
-    if isinstance(answer, DriveFailed) and answer.fault == DriveFault.FOREIGN:
+    if isinstance(response, DriveFailed) and response.fault == DriveFault.FOREIGN:
         return found(
             kind=DriveStartupState.FOREIGN,
-            reason=f"contains data that does not belong to Holdfast ({answer.detail}): use an empty directory",
+            reason=f"contains data that does not belong to Holdfast ({response.detail}): use an empty directory",
         )
-    if isinstance(answer, DriveFailed) and answer.fault == DriveFault.NOT_FOUND:
+    if isinstance(response, DriveFailed) and response.fault == DriveFault.NOT_FOUND:
         return found(
             kind=DriveStartupState.SILENT,
             reason="no such directory: mount the drive there, or create the directory",
         )
-    if isinstance(answer, HoldfastError):
-        reason = f"does not respond ({answer or type(answer).__name__})"
+    if isinstance(response, HoldfastError):
+        reason = f"does not respond ({response or type(response).__name__})"
         return found(kind=DriveStartupState.SILENT, reason=reason)
-    if not answer:
+    if not response:
         return found(kind=DriveStartupState.EMPTY, reason="is empty")
     try:
-        return found(kind=DriveStartupState.OURS, format=decode_format(answer))
+        return found(kind=DriveStartupState.OURS, format=decode_format(response))
     except FormatError as error:
         return found(kind=DriveStartupState.FOREIGN, reason=str(error))
 
 
-def _majority(findings: Sequence[DriveProbe]) -> str | None:
+def _majority_cluster_id(classified: Sequence[DriveClassification]) -> str | None:
     """Returns the id of the cluster that most drives belong to. Raises FormatError on a tie."""
-    counts = Counter(f.format.cluster_id for f in findings if f.format is not None).most_common(2)
+    counts = Counter(f.format.cluster_id for f in classified if f.format is not None).most_common(2)
     if len(counts) == 2 and counts[0][1] == counts[1][1]:
         raise FormatError(
             f"as many drives belong to cluster {counts[0][0]} as to cluster {counts[1][0]}: "
@@ -246,35 +253,39 @@ def _majority(findings: Sequence[DriveProbe]) -> str | None:
 
 
 def _check_membership(
-    finding: DriveProbe, cluster: Format | None, cluster_id: str | None
-) -> DriveProbe:
-    value = finding.format
+    drive_info: DriveClassification, cluster: DriveFormat | None, cluster_id: str | None
+) -> DriveClassification:
+    value = drive_info.format
     if value is None or cluster is None:
-        return finding
+        return drive_info
     if value.cluster_id != cluster_id:
-        return _foreign(
-            finding,
+        return _mark_foreign(
+            drive_info,
             f"belongs to cluster {value.cluster_id}, not to {cluster_id}: mount the correct drive here",
         )
-    if not cluster.fits(value):
-        return _foreign(finding, "was formatted for other nodes: mount the correct drive here")
-    if (value.node, value.drive) != (finding.node, finding.drive):
-        return _foreign(
-            finding,
-            f"is drive {value.drive + 1} of {value.node} but is mounted as drive "
-            f"{finding.drive + 1} of {finding.node}: mount it at its original path",
+    if not cluster.is_compatible(value):
+        return _mark_foreign(
+            drive_info, "was formatted for other nodes: mount the correct drive here"
         )
-    if not cluster.has(value.node, value.drive):
+    if (value.node, value.drive) != (drive_info.node, drive_info.drive):
+        return _mark_foreign(
+            drive_info,
+            f"is drive {value.drive + 1} of {value.node} but is mounted as drive "
+            f"{drive_info.drive + 1} of {drive_info.node}: mount it at its original path",
+        )
+    if not cluster.has_active_drive(value.node, value.drive):
         if value.state is PoolState.FORMING:
-            return finding  # belongs to a pool that is joining the cluster
-        return _foreign(finding, "belongs to a pool or node that was removed from the cluster")
-    if cluster.drive_at(value.node, value.drive) != value.drive_id:
-        return _foreign(
-            finding,
+            return drive_info  # belongs to a pool that is joining the cluster
+        return _mark_foreign(
+            drive_info, "belongs to a pool or node that was removed from the cluster"
+        )
+    if cluster.drive_id_at(value.node, value.drive) != value.drive_id:
+        return _mark_foreign(
+            drive_info,
             "was already replaced by another drive: move its contents away to use it as a new drive",
         )
-    return finding
+    return drive_info
 
 
-def _foreign(finding: DriveProbe, reason: str) -> DriveProbe:
-    return replace(finding, kind=DriveStartupState.FOREIGN, reason=reason, format=None)
+def _mark_foreign(drive_info: DriveClassification, reason: str) -> DriveClassification:
+    return replace(drive_info, kind=DriveStartupState.FOREIGN, reason=reason, format=None)

@@ -10,7 +10,7 @@ request has to probe it. It becomes half-open when heartbeats resume.
 Each call carries its admission ticket, so a result that arrives after a state change is ignored. A neutral result,
 such as a cancellation, frees the probe slot without changing the state.
 
-Without traffic a breaker would stay open and misreport a healthy peer, so `is_idle` asks the owner to send a probe.
+Without traffic a breaker would stay open and misreport a healthy peer, so `needs_probe` asks the owner to send a probe.
 The owner may also veto an opening caused by failures, to keep breakers from removing enough targets to lose quorum.
 
 This module does no I/O: time and randomness are arguments.
@@ -39,7 +39,7 @@ CLOSED = BreakerState.CLOSED  # read on every call, and enum lookups are slow
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class BreakerRules:
+class BreakerThresholds:
     """The thresholds of a circuit breaker. It opens when `slow_share` of `slow_window` calls take at least `slow_s`."""
 
     failures: int = 3
@@ -56,7 +56,7 @@ class BreakerRules:
         assert 0 < self.open_s <= self.open_cap_s and self.growth >= 1 and 0 <= self.jitter < 1
 
 
-class Breaker:
+class CircuitBreaker:
     __slots__ = (
         "_calls",
         "_failures",
@@ -70,7 +70,7 @@ class Breaker:
         "state",
     )
 
-    def __init__(self, rules: BreakerRules, permit: Callable[[], bool] = lambda: True) -> None:
+    def __init__(self, rules: BreakerThresholds, permit: Callable[[], bool] = lambda: True) -> None:
         """`permit` is called before failures open the breaker, and keeps it closed by returning False."""
         self.state = BreakerState.CLOSED
         self._rules = rules
@@ -105,13 +105,13 @@ class Breaker:
             return now < self._reopen_at
         return self._probe != 0
 
-    def is_idle(self, now: float) -> bool:
+    def needs_probe(self, now: float) -> bool:
         """Returns whether a probe has been allowed for a while but no call has arrived to be one."""
         waited_s = now - self._reopen_at
         closed = self.state is CLOSED
         return not closed and not self._probe and waited_s >= self._rules.open_cap_s
 
-    def succeeded(self, ticket: int, now: float, seconds: float) -> bool:
+    def record_success(self, ticket: int, now: float, seconds: float) -> bool:
         """Records a response that took `seconds`. Returns whether the state changed."""
         if self.state is CLOSED:
             self._failures = 0
@@ -129,7 +129,7 @@ class Breaker:
             return True
         return False
 
-    def failed(self, ticket: int, now: float, jitter: float) -> None:
+    def record_failure(self, ticket: int, now: float, jitter: float) -> None:
         """Records a failure of the target. `jitter` is in [0, 1)."""
         if self.state is CLOSED:
             self._failures += 1
@@ -138,7 +138,7 @@ class Breaker:
         elif ticket > PASS and ticket == self._probe:
             self._open(now, jitter)
 
-    def neutral(self, ticket: int) -> None:
+    def record_inconclusive(self, ticket: int) -> None:
         """Records a result that reveals nothing about the target."""
         if ticket > PASS and ticket == self._probe:
             self._probe = 0
@@ -149,7 +149,7 @@ class Breaker:
         self._reopen_at = math.inf
         self._probe = 0
 
-    def release(self) -> None:
+    def allow_probe(self) -> None:
         """Allows one probe immediately, because the target is responding again."""
         if self.state is BreakerState.OPEN:
             self.state = BreakerState.HALF_OPEN
@@ -161,7 +161,7 @@ class Breaker:
         if self.state is BreakerState.HALF_OPEN or self._reopen_at != math.inf:
             self._close()
 
-    def reopens_in(self, now: float) -> float:
+    def seconds_until_probe(self, now: float) -> float:
         """Returns the seconds until a probe is allowed: 0 if now, infinity while forced open."""
         if self.state is not BreakerState.OPEN:
             return 0.0

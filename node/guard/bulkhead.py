@@ -32,43 +32,43 @@ class Bulkhead:
     def free(self) -> int:
         return self._max_running - self.running
 
-    def try_enter(self, weight: int = 1) -> bool:
+    def try_acquire(self, weight: int = 1) -> bool:
         """Takes permits without waiting. Returns whether it succeeded."""
         if self.running + weight > self._max_running or self._queue:
             return False
         self.running += weight
         return True
 
-    async def enter(self, weight: int = 1) -> None:
+    async def acquire(self, weight: int = 1) -> None:
         """Waits for permits. Raises Shed if the queue is full. The caller sets the timeout."""
         assert weight <= self._max_running, f"{self.name}: weight {weight} exceeds the limit"
-        if self.try_enter(weight):
+        if self.try_acquire(weight):
             return
         if len(self._queue) >= self._max_waiting:
             raise Shed(f"{self.name}: {self.running} running and {len(self._queue)} waiting")
-        turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        place = (weight, turn)
-        self._queue.append(place)
+        permit: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        waiter = (weight, permit)
+        self._queue.append(waiter)
         try:
-            await turn
+            await permit
         except asyncio.CancelledError:
-            if turn.done() and not turn.cancelled():
-                self.leave(weight)  # granted at the moment of cancellation: pass it on
-            elif place in self._queue:  # otherwise _admit has already skipped it
-                self._queue.remove(place)
-                self._admit()  # a lighter waiter behind it may now fit
+            if permit.done() and not permit.cancelled():
+                self.release(weight)  # granted at the moment of cancellation: pass it on
+            elif waiter in self._queue:  # otherwise _admit has already skipped it
+                self._queue.remove(waiter)
+                self._wake_waiters()  # a lighter waiter behind it may now fit
             raise
 
-    def leave(self, weight: int = 1) -> None:
+    def release(self, weight: int = 1) -> None:
         """Releases permits and admits waiters."""
         self.running -= weight
         assert self.running >= 0
         if self._queue:
-            self._admit()
+            self._wake_waiters()
 
-    def _admit(self) -> None:
+    def _wake_waiters(self) -> None:
         while self._queue and self.running + self._queue[0][0] <= self._max_running:
-            weight, turn = self._queue.popleft()
-            if not turn.done():
+            weight, permit = self._queue.popleft()
+            if not permit.done():
                 self.running += weight
-                turn.set_result(None)
+                permit.set_result(None)

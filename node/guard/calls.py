@@ -14,9 +14,9 @@ from typing import Generic, Protocol, TypeVar
 import msgspec
 
 from node.errors import DeadlineExceeded, HoldfastError
-from node.guard.targets import InFlightCount, Target
+from node.guard.targets import CallTarget, InFlightCount
 from node.guard.timer_wheel import Cancel, TimerWheel
-from node.observe.metrics.guard import GuardMetrics
+from node.observe.metrics.calls_and_peers import CallMetrics
 from node.runtime.interfaces import Clock
 
 T = TypeVar("T")
@@ -24,17 +24,17 @@ Answered = Callable[[bytes | HoldfastError], None]
 Send = Callable[[Answered], None]
 
 
-class Guard(Protocol):
+class CallMonitor(Protocol):
     """The interface through which a call reports its result. It is declared here to avoid an import cycle."""
 
     clock: Clock
-    observer: GuardMetrics
-    bounds: TimerWheel
+    observer: CallMetrics
+    timers: TimerWheel
 
-    def publish(self, target: Target) -> None: ...
-    def classify(
+    def report_breaker_state(self, target: CallTarget) -> None: ...
+    def record_error(
         self,
-        target: Target | None,
+        target: CallTarget | None,
         ticket: int,
         error: BaseException,
         seconds: float,
@@ -44,13 +44,13 @@ class Guard(Protocol):
 
 
 class Call(msgspec.Struct, Generic[T], eq=False):
-    """One call in flight, created by Guard.start."""
+    """One call in flight, created by Guard.start_call."""
 
-    guard: Guard
+    guard: CallMonitor
     path: str
     name: str
     row: InFlightCount
-    target: Target | None
+    target: CallTarget | None
     ticket: int
     began: float
     timeout_s: float
@@ -58,7 +58,7 @@ class Call(msgspec.Struct, Generic[T], eq=False):
     future: asyncio.Future[T]
     cancel_bound: Cancel | None = None
 
-    def expire(self) -> None:
+    def on_timeout(self) -> None:
         text = f"{self.path} {self.name}: no response in {self.timeout_s:.3g} s"
         self.fail(DeadlineExceeded(text))
 
@@ -66,7 +66,7 @@ class Call(msgspec.Struct, Generic[T], eq=False):
         if not self.future.done():
             self.future.set_exception(error)
 
-    def finished(self, future: asyncio.Future[T]) -> None:
+    def on_done(self, future: asyncio.Future[T]) -> None:
         if self.cancel_bound is not None:
             self.cancel_bound()
         self.row.running -= 1
@@ -79,18 +79,18 @@ class Call(msgspec.Struct, Generic[T], eq=False):
         if future.cancelled():
             outcome = "cancelled"
             if target is not None:
-                target.breaker.neutral(self.ticket)
+                target.breaker.record_inconclusive(self.ticket)
         else:
             error = future.exception()
             if error is None:
                 outcome = "ok"
-                if target is not None and target.breaker.succeeded(self.ticket, now, seconds):
-                    guard.publish(target)
+                if target is not None and target.breaker.record_success(self.ticket, now, seconds):
+                    guard.report_breaker_state(target)
             else:
-                outcome = guard.classify(
+                outcome = guard.record_error(
                     target, self.ticket, error, seconds, expired_blames=self.blames
                 )
-        guard.observer.guard_outcome(self.path, self.name, outcome, seconds)
+        guard.observer.record_outcome(self.path, self.name, outcome, seconds)
 
 
 class _PendingResponse:
@@ -102,12 +102,12 @@ Outcome = bytes | HoldfastError | _PendingResponse
 
 
 class CallGroup(msgspec.Struct, Generic[T], eq=False):
-    """Concurrent calls created by Guard.call_group. `future` resolves to `made(answers)`.
+    """Concurrent calls created by Guard.start_call_group. `future` resolves to `made(answers)`.
 
     Each entry is a response, a HoldfastError or PENDING. `stand_in`, if given, converts the last two.
     """
 
-    guard: Guard
+    guard: CallMonitor
     path: str
     name: str
     row: InFlightCount
@@ -119,13 +119,13 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
     late_s: float
     future: asyncio.Future[T]
     answers: list[Outcome]
-    sent: dict[int, tuple[Target, int, Answered]] = {}  # in flight, with breaker tickets
+    sent: dict[int, tuple[CallTarget, int, Answered]] = {}  # in flight, with breaker tickets
     took_s: list[float] = []  # latencies not yet reported to the observer
     good: int = 0
     cancel_bound: Cancel | None = None  # None while the group is being sent
     cancel_late: Cancel | None = None
 
-    def answered(self, index: int, answer: bytes | HoldfastError) -> None:
+    def on_response(self, index: int, answer: bytes | HoldfastError) -> None:
         if index not in self.sent:
             return  # already timed out, or the target was declared offline
         target, ticket, answered = self.sent.pop(index)
@@ -136,32 +136,34 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
         now = guard.clock.monotonic()
         seconds = now - self.began
         if isinstance(answer, BaseException):
-            outcome = guard.classify(target, ticket, answer, seconds, expired_blames=self.blames)
-            guard.observer.guard_outcome(self.path, self.name, outcome, seconds)
+            outcome = guard.record_error(
+                target, ticket, answer, seconds, expired_blames=self.blames
+            )
+            guard.observer.record_outcome(self.path, self.name, outcome, seconds)
         else:
             self.good += 1
             self.took_s.append(seconds)
-            if target.breaker.succeeded(ticket, now, seconds):
-                guard.publish(target)
+            if target.breaker.record_success(ticket, now, seconds):
+                guard.report_breaker_state(target)
         if self.cancel_bound is None:
             return
         if not self.sent:
             self.cancel_bound()
-            self.deliver()
+            self.deliver_responses()
         elif self.cancel_late is None and len(self.sent) <= self.good:
             # Only successes count: a rejection does not show how long a response takes.
-            self.cancel_late = guard.bounds.add(now + self.late_s, self.deliver)
+            self.cancel_late = guard.timers.add(now + self.late_s, self.deliver_responses)
 
-    def expire(self) -> None:
+    def on_timeout(self) -> None:
         text = f"{self.path} {self.name}: no response in {self.timeout_s:.3g} s"
         for index in tuple(self.sent):
-            self.answered(index, DeadlineExceeded(text))
+            self.on_response(index, DeadlineExceeded(text))
 
-    def deliver(self) -> None:
+    def deliver_responses(self) -> None:
         if self.cancel_late is not None:
             self.cancel_late()
         if self.took_s:
-            self.guard.observer.guard_outcome(self.path, self.name, "ok", *self.took_s)
+            self.guard.observer.record_outcome(self.path, self.name, "ok", *self.took_s)
             self.took_s.clear()
         if self.future.done():
             return

@@ -3,10 +3,10 @@
 The order is fixed: deadline, bulkhead (Shed), circuit breaker (TargetDown), the attempt with its timeout, error
 classification, and a retry if the policy, budget and deadline allow. Each call records one outcome and latency.
 
-- `start` watches one attempt that is already a future (peer calls, drive operations), without creating a task.
-- `call_group` makes one attempt at each of several targets, with a single future (node.guard.calls).
-- `within` applies a deadline to an S3 request that has already been admitted, and measures it.
-- `run` applies all steps to a coroutine (jobs, configuration reads, the console).
+- `start_call` watches one attempt that is already a future (peer calls, drive operations), without creating a task.
+- `start_call_group` makes one attempt at each of several targets, with a single future (node.guard.calls).
+- `run_request` applies a deadline to an S3 request that has already been admitted, and measures it.
+- `run_with_retries` applies all steps to a coroutine (jobs, configuration reads, the console).
 
 TargetFailed and timeouts count against the target. A ClientError, or any error that the target itself returned
 (`answered` is set), shows that it is healthy. Cancellations and short caller deadlines are neutral.
@@ -31,15 +31,22 @@ from node.errors import (
     TargetFailed,
     Unavailable,
 )
-from node.guard.breaker import CLOSED, PASS, REFUSED, Breaker, BreakerRules, BreakerState
+from node.guard.breaker import (
+    CLOSED,
+    PASS,
+    REFUSED,
+    BreakerState,
+    BreakerThresholds,
+    CircuitBreaker,
+)
 from node.guard.calls import PENDING, Call, CallGroup, Outcome, Send
 from node.guard.policy import CallPolicy as CallPolicy
-from node.guard.policy import Policy
+from node.guard.policy import RetryPolicy
 from node.guard.retry import backoff_s
-from node.guard.targets import InFlightCount, PolicyState, RequestStats, Target
+from node.guard.targets import CallTarget, InFlightCount, PolicyState, RequestStats
 from node.guard.timer_wheel import TimerWheel
 from node.observe.metrics import Metrics
-from node.observe.metrics.guard import GuardMetrics
+from node.observe.metrics.calls_and_peers import CallMetrics
 from node.runtime.interfaces import Clock, Rng
 
 T = TypeVar("T")
@@ -49,16 +56,16 @@ BLAME_SHARE = 0.5
 
 RETRYABLE: tuple[type[HoldfastError], ...] = (TargetFailed, DeadlineExceeded, QuorumLost)
 
-RULES: dict[str, BreakerRules] = {
-    "heartbeat": BreakerRules(slow_s=1.0),
-    "lock": BreakerRules(slow_s=0.8),
-    "fast": BreakerRules(slow_s=1.5),
-    "control": BreakerRules(slow_s=1.5),
-    "bulk": BreakerRules(slow_s=2.5),
-    "drive": BreakerRules(slow_s=1.5),
-    "remote": BreakerRules(slow_s=math.inf),  # large objects are legitimately slow
+RULES: dict[str, BreakerThresholds] = {
+    "heartbeat": BreakerThresholds(slow_s=1.0),
+    "lock": BreakerThresholds(slow_s=0.8),
+    "fast": BreakerThresholds(slow_s=1.5),
+    "control": BreakerThresholds(slow_s=1.5),
+    "bulk": BreakerThresholds(slow_s=2.5),
+    "drive": BreakerThresholds(slow_s=1.5),
+    "remote": BreakerThresholds(slow_s=math.inf),  # large objects are legitimately slow
 }
-_DEFAULT_RULES = BreakerRules()
+_DEFAULT_RULES = BreakerThresholds()
 
 
 def is_error_response(error: BaseException) -> bool:
@@ -73,70 +80,70 @@ class Guard:
     """
 
     def __init__(
-        self, clock: Clock, rng: Rng, observer: GuardMetrics | None = None, *, enabled: bool = True
+        self, clock: Clock, rng: Rng, observer: CallMetrics | None = None, *, enabled: bool = True
     ) -> None:
         self.clock = clock
         self.observer = observer if observer is not None else Metrics().guard
         self._rng = rng
         self._enabled = enabled
-        self._targets: dict[tuple[str, str, str], Target] = {}
-        self.rows: dict[tuple[str, str], PolicyState] = {}  # for `run`
-        # For `start` and `call_group`.
+        self._targets: dict[tuple[str, str, str], CallTarget] = {}
+        self.rows: dict[tuple[str, str], PolicyState] = {}  # for `run_with_retries`
+        # For `start_call` and `start_call_group`.
         self.calls = defaultdict[tuple[str, str], InFlightCount](InFlightCount)
-        self._may_open: Callable[[Target], bool] | None = None
+        self._may_open: Callable[[CallTarget], bool] | None = None
         self.requests = RequestStats()
-        self.bounds = TimerWheel(clock)
+        self.timers = TimerWheel(clock)
 
     # ---- targets ------------------------------------------------------------------------------------
-    def target(self, kind: str, name: str, klass: str) -> Target:
+    def get_target(self, kind: str, name: str, klass: str) -> CallTarget:
         """Returns the target with this name, creating it on first use. `kind` is peer, drive or remote."""
         key = (kind, name, klass)
         found = self._targets.get(key)
         if found is None:
-            target: Target
+            target: CallTarget
 
             def permit() -> bool:
                 return self._may_open is None or self._may_open(target)
 
             rules = RULES.get(klass, RULES.get(kind, _DEFAULT_RULES))
-            target = found = Target(kind, name, klass, Breaker(rules, permit))
+            target = found = CallTarget(kind, name, klass, CircuitBreaker(rules, permit))
             self._targets[key] = target
-            self.publish(target)
+            self.report_breaker_state(target)
         return found
 
-    def targets(self, kind: str | None = None) -> tuple[Target, ...]:
+    def list_targets(self, kind: str | None = None) -> tuple[CallTarget, ...]:
         return tuple(t for t in self._targets.values() if kind is None or t.kind == kind)
 
-    def set_open_veto(self, may_open: Callable[[Target], bool]) -> None:
+    def set_open_veto(self, may_open: Callable[[CallTarget], bool]) -> None:
         """Lets `may_open` veto opening a breaker because of errors. It cannot veto an offline target."""
         self._may_open = may_open
 
-    def fail_waiting(self, name: str) -> None:
+    def mark_offline(self, name: str) -> None:
         """Fails all calls to a peer that was declared offline, and opens its breakers."""
         error = TargetDown(f"{name} is offline")
         for target in list(self._targets.values()):
             if target.name == name:
                 before = target.breaker.state
                 target.breaker.force_open()
-                self._moved(target, before)
+                self._report_if_changed(target, before)
                 for fail in list(target.waiting.values()):
                     fail(error)
 
-    def allow(self, name: str) -> None:
+    def allow_probes(self, name: str) -> None:
         """Lets the breakers of a peer that is responding again admit one probe immediately."""
         for target in self._targets.values():
             if target.name == name:
                 before = target.breaker.state
-                target.breaker.release()
-                self._moved(target, before)
+                target.breaker.allow_probe()
+                self._report_if_changed(target, before)
 
     # ---- one attempt --------------------------------------------------------------------------------
-    def start(
+    def start_call(
         self,
         path: str,
         name: str,
         policy: CallPolicy,
-        target: Target | None,
+        target: CallTarget | None,
         begin: Callable[[], asyncio.Future[T]],
         *,
         deadline: float,
@@ -151,16 +158,20 @@ class Guard:
         now = self.clock.monotonic()
         bound = min(policy.attempt_s, deadline - now)
         if bound <= 0:
-            return self._refuse(path, name, DeadlineExceeded(f"{path} {name}: deadline exceeded"))
+            return self._reject_call(
+                path, name, DeadlineExceeded(f"{path} {name}: deadline exceeded")
+            )
         row = self.calls[path, name]
         if row.running >= policy.max_running:
-            return self._refuse(path, name, Shed(f"{path} {name}: {row.running} calls in flight"))
+            return self._reject_call(
+                path, name, Shed(f"{path} {name}: {row.running} calls in flight")
+            )
         ticket = PASS
         if target is not None and target.breaker.state is not CLOSED:
             try:
-                ticket = self._admit(target, now)
+                ticket = self._pass_breaker(target, now)
             except TargetDown as down:
-                return self._refuse(path, name, down)
+                return self._reject_call(path, name, down)
         try:
             future = begin()
         except HoldfastError as error:
@@ -173,18 +184,18 @@ class Guard:
             target.waiting[call] = call.fail
         if future.done():
             # Record it now: a caller that retries in a tight loop may never let callbacks run.
-            call.finished(future)
+            call.on_done(future)
         else:
-            call.cancel_bound = self.bounds.add(now + bound, call.expire)
-            future.add_done_callback(call.finished)
+            call.cancel_bound = self.timers.add(now + bound, call.on_timeout)
+            future.add_done_callback(call.on_done)
         return future
 
-    def call_group(
+    def start_call_group(
         self,
         path: str,
         name: str,
         policy: CallPolicy,
-        sends: Sequence[tuple[Target, Send] | HoldfastError],
+        sends: Sequence[tuple[CallTarget, Send] | HoldfastError],
         made: Callable[[tuple[bytes, ...]], T],
         *,
         stand_in: Callable[[Outcome], bytes] | None = None,
@@ -214,34 +225,34 @@ class Guard:
                     raise DeadlineExceeded(f"{path} {name}: deadline exceeded")
                 if row.running >= policy.max_running:
                     raise Shed(f"{path} {name}: {row.running} calls in flight")
-                well = target.breaker.state is CLOSED or not self._enabled
-                ticket = PASS if well else self._admit(target, now)
+                is_closed = target.breaker.state is CLOSED or not self._enabled
+                ticket = PASS if is_closed else self._pass_breaker(target, now)
             except HoldfastError as error:
-                self.observer.guard_outcome(path, name, _outcome(error), 0.0)
+                self.observer.record_outcome(path, name, _outcome_label(error), 0.0)
                 # The traceback would keep the payloads alive.
                 answers[index] = error.with_traceback(None)
                 continue
-            answered = partial(group.answered, index)
+            answered = partial(group.on_response, index)
             group.sent[index] = target, ticket, answered
             target.waiting[answered] = answered
             row.running += 1
             send(answered)  # may call back synchronously
         if not group.sent:
-            group.deliver()
+            group.deliver_responses()
             return future
-        group.cancel_bound = self.bounds.add(now + bound, group.expire)
+        group.cancel_bound = self.timers.add(now + bound, group.on_timeout)
         if len(group.sent) <= group.good:
-            group.cancel_late = self.bounds.add(now + late_s, group.deliver)
+            group.cancel_late = self.timers.add(now + late_s, group.deliver_responses)
         return future
 
-    def _refuse(self, path: str, name: str, error: HoldfastError) -> asyncio.Future[T]:
-        self.observer.guard_outcome(path, name, _outcome(error), 0.0)
+    def _reject_call(self, path: str, name: str, error: HoldfastError) -> asyncio.Future[T]:
+        self.observer.record_outcome(path, name, _outcome_label(error), 0.0)
         refused: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         refused.set_exception(error)
         return refused
 
     # ---- a request -----------------------------------------------------------------------------------
-    async def within(
+    async def run_request(
         self, path: str, name: str, work: Coroutine[object, None, T], *, deadline: float
     ) -> T:
         """Runs a client request once, with a deadline."""
@@ -271,22 +282,22 @@ class Guard:
                 f"{path} {name}: timed out after {deadline - began:.3g} s"
             ) from error
         except HoldfastError as error:
-            outcome = _outcome(error)
+            outcome = _outcome_label(error)
             raise
         finally:
             requests.running -= 1
             seconds = self.clock.monotonic() - began
-            self.observer.guard_outcome(path, name, outcome, seconds)
+            self.observer.record_outcome(path, name, outcome, seconds)
             if outcome == "ok":
-                requests.took(seconds)
+                requests.on_latency(seconds)
 
     # ---- calls with retries ----
-    async def run(
+    async def run_with_retries(
         self,
         path: str,
         name: str,
-        policy: Policy,
-        target: Target | None,
+        policy: RetryPolicy,
+        target: CallTarget | None,
         attempt: Callable[[float], Awaitable[T]],
         *,
         deadline: float,
@@ -302,26 +313,28 @@ class Guard:
         began = clock.monotonic()
         outcome = "error"
         try:
-            await self._enter(row, path, name, deadline)
+            await self._acquire_permit(row, path, name, deadline)
             try:
-                result = await self._attempts(
+                result = await self._retry_attempts(
                     row, path, name, policy, target, attempt, deadline, retry_on
                 )
                 outcome = "ok"
                 return result
             finally:
-                row.bulkhead.leave()
+                row.bulkhead.release()
         except asyncio.CancelledError:
             outcome = "cancelled"
             raise
         except HoldfastError as error:
-            outcome = _outcome(error)
+            outcome = _outcome_label(error)
             raise
         finally:
-            self.observer.guard_outcome(path, name, outcome, clock.monotonic() - began)
+            self.observer.record_outcome(path, name, outcome, clock.monotonic() - began)
 
-    async def _enter(self, row: PolicyState, path: str, name: str, deadline: float) -> None:
-        if row.bulkhead.try_enter():
+    async def _acquire_permit(
+        self, row: PolicyState, path: str, name: str, deadline: float
+    ) -> None:
+        if row.bulkhead.try_acquire():
             return
         left_s = deadline - self.clock.monotonic()
         if left_s <= 0:
@@ -329,44 +342,44 @@ class Guard:
         timeout = asyncio.timeout(left_s)
         try:
             async with timeout:
-                await row.bulkhead.enter()
+                await row.bulkhead.acquire()
         except TimeoutError:
             raise Shed(f"{path} {name}: waited {left_s:.3g} s for a permit") from None
 
-    async def _attempts(
+    async def _retry_attempts(
         self,
         row: PolicyState,
         path: str,
         name: str,
-        policy: Policy,
-        target: Target | None,
+        policy: RetryPolicy,
+        target: CallTarget | None,
         attempt: Callable[[float], Awaitable[T]],
         deadline: float,
         retry_on: tuple[type[HoldfastError], ...],
     ) -> T:
-        row.budget.earn()
+        row.budget.record_call()
         retry = 0
         while True:
             try:
-                return await self._attempt(path, name, policy, target, attempt, deadline)
+                return await self._run_attempt(path, name, policy, target, attempt, deadline)
             except retry_on:
                 if retry >= policy.retries or not policy.idempotent:
                     raise
                 pause_s = backoff_s(policy.backoff_s, retry, self._rng.uniform(0.0, 1.0))
                 if self.clock.monotonic() + pause_s >= deadline:
                     raise
-                if not row.budget.spend():
+                if not row.budget.try_spend_token():
                     raise
-                self.observer.guard_outcome(path, name, "retried", 0.0)
+                self.observer.record_outcome(path, name, "retried", 0.0)
             retry += 1
             await self.clock.sleep(pause_s)
 
-    async def _attempt(
+    async def _run_attempt(
         self,
         path: str,
         name: str,
-        policy: Policy,
-        target: Target | None,
+        policy: RetryPolicy,
+        target: CallTarget | None,
         attempt: Callable[[float], Awaitable[T]],
         deadline: float,
     ) -> T:
@@ -374,7 +387,7 @@ class Guard:
         bound = min(policy.attempt_s, deadline - now)
         if bound <= 0:
             raise DeadlineExceeded(f"{path} {name}: deadline exceeded")
-        ticket = 0 if target is None else self._admit(target, now)
+        ticket = 0 if target is None else self._pass_breaker(target, now)
         timeout = asyncio.timeout(bound)
         failed: list[HoldfastError] = []
 
@@ -391,7 +404,7 @@ class Guard:
         except TimeoutError as error:
             if not timeout.expired():  # raised by an inner timeout
                 if target is not None:
-                    target.breaker.neutral(ticket)
+                    target.breaker.record_inconclusive(ticket)
                 raise
             ended: HoldfastError = (
                 failed[0]
@@ -400,46 +413,48 @@ class Guard:
             )
             seconds = self.clock.monotonic() - now
             blame = bound >= BLAME_SHARE * policy.attempt_s
-            self.classify(target, ticket, ended, seconds, expired_blames=blame)
+            self.record_error(target, ticket, ended, seconds, expired_blames=blame)
             raise ended from error
         except HoldfastError as error:
             # An inner timeout has already been counted against its own target.
-            self.classify(target, ticket, error, self.clock.monotonic() - now, expired_blames=False)
+            self.record_error(
+                target, ticket, error, self.clock.monotonic() - now, expired_blames=False
+            )
             raise
         except BaseException:  # includes cancellation
             if target is not None:
-                target.breaker.neutral(ticket)
+                target.breaker.record_inconclusive(ticket)
             raise
         finally:
             if target is not None:
                 target.waiting.pop(fail, None)
         if target is not None:
-            self.succeeded(target, ticket, self.clock.monotonic() - now)
+            self.record_success(target, ticket, self.clock.monotonic() - now)
         return result
 
     # ---- circuit breakers ----
-    def _admit(self, target: Target, now: float) -> int:
+    def _pass_breaker(self, target: CallTarget, now: float) -> int:
         before = target.breaker.state
         ticket = target.breaker.admit(now)
         if target.breaker.state is not before:
-            self.publish(target)
+            self.report_breaker_state(target)
         if ticket == REFUSED:
             raise TargetDown(
                 f"{target.kind} {target.name} ({target.klass}) is unavailable: circuit breaker open"
             )
         return ticket
 
-    def admit(self, target: Target) -> int:
-        """Returns a ticket to pass to `succeeded` or `classify` later. Raises TargetDown if the breaker refuses."""
-        return self._admit(target, self.clock.monotonic())
+    def admit_call(self, target: CallTarget) -> int:
+        """Returns a ticket for `record_success` or `record_error`. Raises TargetDown if the breaker refuses."""
+        return self._pass_breaker(target, self.clock.monotonic())
 
-    def succeeded(self, target: Target, ticket: int, seconds: float) -> None:
-        if target.breaker.succeeded(ticket, self.clock.monotonic(), seconds):
-            self.publish(target)
+    def record_success(self, target: CallTarget, ticket: int, seconds: float) -> None:
+        if target.breaker.record_success(ticket, self.clock.monotonic(), seconds):
+            self.report_breaker_state(target)
 
-    def classify(
+    def record_error(
         self,
-        target: Target | None,
+        target: CallTarget | None,
         ticket: int,
         error: BaseException,
         seconds: float,
@@ -447,39 +462,39 @@ class Guard:
         expired_blames: bool = True,
     ) -> str:
         """Reports an error to the target's breaker and returns the outcome label for metrics."""
-        outcome = _outcome(error)
+        outcome = _outcome_label(error)
         if target is None:
             return outcome
         breaker = target.breaker
         before = breaker.state
         if is_error_response(error):
-            breaker.succeeded(ticket, self.clock.monotonic(), seconds)
+            breaker.record_success(ticket, self.clock.monotonic(), seconds)
         elif isinstance(error, TargetFailed) or (
             isinstance(error, DeadlineExceeded) and expired_blames
         ):
-            breaker.failed(ticket, self.clock.monotonic(), self._rng.uniform(0.0, 1.0))
+            breaker.record_failure(ticket, self.clock.monotonic(), self._rng.uniform(0.0, 1.0))
         else:
-            breaker.neutral(ticket)
-        self._moved(target, before)
+            breaker.record_inconclusive(ticket)
+        self._report_if_changed(target, before)
         return outcome
 
-    def probe_succeeded(self, target: Target) -> None:
+    def record_probe_success(self, target: CallTarget) -> None:
         """Closes the breaker after evidence other than a call, such as a new connection."""
         before = target.breaker.state
         if before is not BreakerState.CLOSED:
             target.breaker.mark_healthy()
-            self._moved(target, before)
+            self._report_if_changed(target, before)
 
-    def _moved(self, target: Target, before: BreakerState) -> None:
+    def _report_if_changed(self, target: CallTarget, before: BreakerState) -> None:
         if target.breaker.state is not before:
-            self.publish(target)
+            self.report_breaker_state(target)
 
-    def publish(self, target: Target) -> None:
+    def report_breaker_state(self, target: CallTarget) -> None:
         if target.kind == "peer":
-            self.observer.breaker_state(target.name, target.klass, int(target.breaker.state))
+            self.observer.set_breaker_state(target.name, target.klass, int(target.breaker.state))
 
 
-def _outcome(error: BaseException) -> str:
+def _outcome_label(error: BaseException) -> str:
     if isinstance(error, ClientError):
         return "client_error"
     if isinstance(error, Shed):

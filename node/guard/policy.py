@@ -28,8 +28,8 @@ class CallPolicy:
 
 
 @dataclass(frozen=True, slots=True)
-class Policy:
-    """Limits for work that Guard.run may retry. `attempt_s` limits one attempt and `total_s` all of them."""
+class RetryPolicy:
+    """Limits for work that the guard may retry. `attempt_s` limits one attempt and `total_s` all of them."""
 
     attempt_s: float
     total_s: float
@@ -53,7 +53,7 @@ class AdmissionClass:
 
 _QUEUE = limits.PEER_QUEUE_FRAMES
 
-# ---- peer calls, by node.rpc.methods.Method name, and byte streams ----
+# ---- peer calls, by node.rpc.methods.RpcMethod name, and byte streams ----
 PEER_METHODS: dict[str, CallPolicy] = {
     "HELLO": CallPolicy(attempt_s=2.0, max_running=128),
     "HEARTBEAT": CallPolicy(attempt_s=1.0, max_running=64),
@@ -162,72 +162,72 @@ S3_LANES: dict[str, AdmissionClass] = {
 }
 
 # ---- background jobs: seconds per attempt and in total ----
-JOBS: dict[str, Policy] = {
-    "heal": Policy(120.0, 120.0, max_running=4),
-    "upload_sweep": Policy(60.0, 60.0),
-    "lifecycle": Policy(DAY_S, DAY_S),
-    "cold": Policy(DAY_S, DAY_S),
-    "inventory": Policy(600.0, 600.0),
-    "events": Policy(60.0, 60.0),
-    "replication": Policy(60.0, 60.0),
-    "resync": Policy(600.0, 600.0),
-    "replicate": Policy(DAY_S, DAY_S, max_running=8),
-    "migrate": Policy(DAY_S, DAY_S),
-    "read_source": Policy(
+JOBS: dict[str, RetryPolicy] = {
+    "heal": RetryPolicy(120.0, 120.0, max_running=4),
+    "upload_sweep": RetryPolicy(60.0, 60.0),
+    "lifecycle": RetryPolicy(DAY_S, DAY_S),
+    "cold": RetryPolicy(DAY_S, DAY_S),
+    "inventory": RetryPolicy(600.0, 600.0),
+    "events": RetryPolicy(60.0, 60.0),
+    "replication": RetryPolicy(60.0, 60.0),
+    "resync": RetryPolicy(600.0, 600.0),
+    "replicate": RetryPolicy(DAY_S, DAY_S, max_running=8),
+    "migrate": RetryPolicy(DAY_S, DAY_S),
+    "read_source": RetryPolicy(
         30.0, 200.0, retries=5, backoff_s=(0.5, 1.0, 2.0, 4.0, 8.0), max_running=64, max_waiting=256
     ),
-    "ask_source": Policy(15.0, 15.0, max_running=64, max_waiting=256),
-    "fill": Policy(120.0, 120.0),
-    "vouch": Policy(10.0, 10.0),
-    "move": Policy(DAY_S, DAY_S),
-    "pause": Policy(10.0, 10.0),
-    "census": Policy(120.0, 120.0),
-    "settle": Policy(60.0, 60.0),
-    "collect": Policy(60.0, 60.0),
-    "readings": Policy(10.0, 10.0),
-    "scrub": Policy(60.0, 60.0),
-    "identity_refresh": Policy(3.0, 10.0, retries=2, backoff_s=(0.1, 0.2), max_running=4),
-    "key_uses": Policy(10.0, 10.0),
-    "access_log": Policy(60.0, 60.0),
-    "usage": Policy(60.0, 60.0),
-    "vault_token": Policy(30.0, 30.0),
-    "smart": Policy(60.0, 60.0),
-    "drive_review": Policy(10.0, 10.0),
-    "pools": Policy(5.0, 5.0),
-    "peer_facts": Policy(2.0, 2.0),
-    "gauges": Policy(1.0, 1.0),
+    "ask_source": RetryPolicy(15.0, 15.0, max_running=64, max_waiting=256),
+    "fill": RetryPolicy(120.0, 120.0),
+    "vouch": RetryPolicy(10.0, 10.0),
+    "move": RetryPolicy(DAY_S, DAY_S),
+    "pause": RetryPolicy(10.0, 10.0),
+    "census": RetryPolicy(120.0, 120.0),
+    "settle": RetryPolicy(60.0, 60.0),
+    "collect": RetryPolicy(60.0, 60.0),
+    "readings": RetryPolicy(10.0, 10.0),
+    "scrub": RetryPolicy(60.0, 60.0),
+    "identity_refresh": RetryPolicy(3.0, 10.0, retries=2, backoff_s=(0.1, 0.2), max_running=4),
+    "key_uses": RetryPolicy(10.0, 10.0),
+    "access_log": RetryPolicy(60.0, 60.0),
+    "usage": RetryPolicy(60.0, 60.0),
+    "vault_token": RetryPolicy(30.0, 30.0),
+    "smart": RetryPolicy(60.0, 60.0),
+    "drive_review": RetryPolicy(10.0, 10.0),
+    "pools": RetryPolicy(5.0, 5.0),
+    "peer_facts": RetryPolicy(2.0, 2.0),
+    "gauges": RetryPolicy(1.0, 1.0),
 }
 
 # ---- console and admin API requests, and the calls that they make ----
-ADMIN: dict[str, Policy] = {
-    "config_read": Policy(
+ADMIN: dict[str, RetryPolicy] = {
+    "config_read": RetryPolicy(
         3.0, 10.0, retries=2, backoff_s=(0.1, 0.2), max_running=64, max_waiting=256
     ),
-    "change": Policy(10.0, 10.0, max_running=16, max_waiting=64, idempotent=False),
-    "census": Policy(60.0, 60.0, max_running=2, max_waiting=4),
-    "query": Policy(15.0, 15.0, max_running=256, max_waiting=256, idempotent=False),
-    "issuer_keys": Policy(4.0, 4.0, max_running=8, max_waiting=64),
-    "transfer": Policy(DAY_S, DAY_S, max_running=16, max_waiting=16, idempotent=False),
-    "DEFAULT": Policy(5.0, 5.0, max_running=64, max_waiting=64, idempotent=False),
+    "change": RetryPolicy(10.0, 10.0, max_running=16, max_waiting=64, idempotent=False),
+    "census": RetryPolicy(60.0, 60.0, max_running=2, max_waiting=4),
+    "query": RetryPolicy(15.0, 15.0, max_running=256, max_waiting=256, idempotent=False),
+    "issuer_keys": RetryPolicy(4.0, 4.0, max_running=8, max_waiting=64),
+    "transfer": RetryPolicy(DAY_S, DAY_S, max_running=16, max_waiting=16, idempotent=False),
+    "DEFAULT": RetryPolicy(5.0, 5.0, max_running=64, max_waiting=64, idempotent=False),
 }
 
 STREAMS = frozenset({"upload", "download"})
 
 
 def drive_operation_names() -> frozenset[str]:
-    return frozenset(drive_ops.label(op) for op in typing.get_args(drive_ops.DriveOp))
+    return frozenset(drive_ops.metric_label(op) for op in typing.get_args(drive_ops.DriveOp))
 
 
 def validate_policy_tables(peer_methods: Iterable[str]) -> None:
     """Raises an AssertionError naming the row unless every table is complete and consistent.
 
-    `peer_methods` are the names in node.rpc.methods.Method, which is in a higher layer.
+    `peer_methods` are the names in node.rpc.methods.RpcMethod, which is in a higher layer.
     """
-    _assert_keys("PEER_METHODS", PEER_METHODS, frozenset(peer_methods) | STREAMS)
-    _assert_keys("DRIVE_OPERATIONS", DRIVE_OPERATIONS, drive_operation_names())
+    _assert_table_complete("PEER_METHODS", PEER_METHODS, frozenset(peer_methods) | STREAMS)
+    _assert_table_complete("DRIVE_OPERATIONS", DRIVE_OPERATIONS, drive_operation_names())
     for table, rows in {"JOBS": JOBS, "ADMIN": ADMIN}.items():
         for name, row in rows.items():
-            _assert_row(f"{table}[{name}]", row)
+            _assert_policy_consistent(f"{table}[{name}]", row)
     assert sum(lane.share for lane in S3_LANES.values()) <= 1 + 1e-9, "S3_LANES: shares exceed 1"
     shortest_s = min(S3_OPERATIONS.values())
     for table, calls in (("PEER_METHODS", PEER_METHODS), ("DRIVE_OPERATIONS", DRIVE_OPERATIONS)):
@@ -237,14 +237,16 @@ def validate_policy_tables(peer_methods: Iterable[str]) -> None:
     assert limits.SUSPECT_AFTER_S < limits.OFFLINE_AFTER_S < limits.HEARTBEAT_MAX_LAG_S
 
 
-def _assert_keys(table: str, rows: Mapping[str, CallPolicy], wanted: frozenset[str]) -> None:
+def _assert_table_complete(
+    table: str, rows: Mapping[str, CallPolicy], wanted: frozenset[str]
+) -> None:
     missing, unknown = wanted - rows.keys(), rows.keys() - wanted
     assert not missing and not unknown, (
         f"{table}: missing {sorted(missing)}, unknown {sorted(unknown)}"
     )
 
 
-def _assert_row(name: str, row: Policy) -> None:
+def _assert_policy_consistent(name: str, row: RetryPolicy) -> None:
     assert row.attempt_s > 0 and row.max_running > 0 and row.max_waiting >= 0, f"{name}: bounds"
     assert row.retries >= 0 and len(row.backoff_s) == row.retries, f"{name}: one backoff per retry"
     assert row.retries == 0 or row.idempotent, f"{name}: only an idempotent call is retried"

@@ -14,11 +14,11 @@ class RetryBudget:
     def __init__(self) -> None:
         self.tokens = MAX_TOKENS
 
-    def earn(self) -> None:
+    def record_call(self) -> None:
         """Records a first attempt."""
         self.tokens = min(MAX_TOKENS, self.tokens + TOKENS_PER_CALL)
 
-    def spend(self) -> bool:
+    def try_spend_token(self) -> bool:
         """Takes a token for a retry. Returns False if none is available."""
         if self.tokens < 1.0:
             return False

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from node.errors import HoldfastError
-from node.guard.breaker import Breaker
+from node.guard.breaker import CircuitBreaker
 from node.guard.bulkhead import Bulkhead
-from node.guard.policy import Policy
+from node.guard.policy import RetryPolicy
 from node.guard.retry import RetryBudget
 
 
-class Target:
-    """A peer lane, drive or remote endpoint with its own circuit breaker. Created by Guard.target."""
+class CallTarget:
+    """A peer lane, drive or remote endpoint with its own circuit breaker. Created by Guard.get_target."""
 
     __slots__ = ("breaker", "kind", "klass", "name", "waiting")
 
-    def __init__(self, kind: str, name: str, klass: str, breaker: Breaker) -> None:
+    def __init__(self, kind: str, name: str, klass: str, breaker: CircuitBreaker) -> None:
         self.kind = kind
         self.name = name
         self.klass = klass
@@ -38,11 +38,11 @@ class InFlightCount:
 
 
 class PolicyState:
-    """The bulkhead and retry budget of one Guard.run policy."""
+    """The bulkhead and retry budget of one Guard.run_with_retries policy."""
 
     __slots__ = ("budget", "bulkhead")
 
-    def __init__(self, path: str, name: str, policy: Policy) -> None:
+    def __init__(self, path: str, name: str, policy: RetryPolicy) -> None:
         self.bulkhead = Bulkhead(f"{path} {name}", policy.max_running, policy.max_waiting)
         self.budget = RetryBudget()
 
@@ -50,13 +50,13 @@ class PolicyState:
 class RequestStats:
     """Counts of running and started S3 requests, with a callback for their latency."""
 
-    __slots__ = ("begun", "running", "took")
+    __slots__ = ("begun", "on_latency", "running")
 
     def __init__(self) -> None:
         self.running = 0
         self.begun = 0
         # Receives the duration of each successful request.
-        self.took: Callable[[float], None] = lambda _seconds: None
+        self.on_latency: Callable[[float], None] = lambda _seconds: None
 
-    def activity(self) -> tuple[int, int]:
+    def get_counts(self) -> tuple[int, int]:
         return self.running, self.begun

@@ -39,19 +39,21 @@ class TimerWheel:
             slot = self._slots[number] = {}
             heapq.heappush(self._order, number)
             if self._timer is None or number < self._timer_at:
-                self._arm()
+                self._schedule_timer()
         self._count += 1
         slot[self._count] = action
         return partial(slot.pop, self._count, None)
 
-    def _arm(self) -> None:
+    def _schedule_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
         self._timer_at = self._order[0]
         delay_s = self._timer_at * TICK_S - self._clock.monotonic()
-        self._timer = asyncio.get_running_loop().call_later(max(0.0, delay_s), self._due)
+        self._timer = asyncio.get_running_loop().call_later(
+            max(0.0, delay_s), self._fire_due_timeouts
+        )
 
-    def _due(self) -> None:
+    def _fire_due_timeouts(self) -> None:
         self._timer = None
         now = self._clock.monotonic() + TICK_S / 100  # the loop's clock may be rounded
         while self._order and self._order[0] * TICK_S <= now:
@@ -61,4 +63,4 @@ class TimerWheel:
         while self._order and not self._slots[self._order[0]]:
             del self._slots[heapq.heappop(self._order)]
         if self._order and self._timer is None:
-            self._arm()
+            self._schedule_timer()

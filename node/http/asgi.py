@@ -31,7 +31,7 @@ TLS = "holdfast.tls"  # the connection's TLS version
 STALLED = "holdfast.stalled"  # message type: the client sent nothing for BODY_PROGRESS_TIMEOUT_S
 
 # Returns the status, headers and body of the response to an unparsable request.
-Refusal = Callable[[HoldfastError], tuple[int, Headers, bytes]]
+ErrorResponder = Callable[[HoldfastError], tuple[int, Headers, bytes]]
 
 
 def with_receive_timeout(receive: Receive) -> Receive:

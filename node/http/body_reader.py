@@ -39,27 +39,27 @@ class DirectBodyReader(asyncio.BufferedProtocol):
         self._loop = loop
         self._flow = flow
         self._parser = parser
-        self._full = full
+        self._on_full = full
         self._view = _NOTHING
         self._filled = 0
-        self.moved_at = loop.time()  # when data last arrived, or the wait began
+        self.last_progress_at = loop.time()  # when data last arrived, or the wait began
         flow.pause_reading()
         transport.set_protocol(self)
 
     def start_reading(self, view: memoryview) -> None:
         """Reads into the non-empty `view` until it is full or withdrawn."""
         self._view, self._filled = view, 0
-        self.moved_at = self._loop.time()
+        self.last_progress_at = self._loop.time()
         self._flow.resume_reading()
 
-    def withdraw(self) -> int:
+    def stop_reading(self) -> int:
         """Stops writing into the view and returns the number of bytes written."""
         self._flow.pause_reading()
         self._view = _NOTHING
         return self._filled
 
     @property
-    def full(self) -> bool:
+    def is_full(self) -> bool:
         return self._filled == len(self._view)
 
     # ---- called by the transport -----------------------------------------------------------------
@@ -68,10 +68,10 @@ class DirectBodyReader(asyncio.BufferedProtocol):
 
     def buffer_updated(self, nbytes: int) -> None:
         self._filled += nbytes
-        self.moved_at = self._loop.time()
+        self.last_progress_at = self._loop.time()
         if self._filled == len(self._view):
             self._flow.pause_reading()
-            self._full()
+            self._on_full()
 
     def eof_received(self) -> bool | None:
         return self._parser.eof_received()

@@ -35,19 +35,19 @@ from node.http.asgi import (
     REJECTED_EARLY,
     TLS,
     App,
+    ErrorResponder,
     Headers,
-    Refusal,
     Scope,
 )
 from node.http.body_reader import DirectBodyReader
-from node.http.exchange import Exchange
 from node.http.flow_control import FlowControl
+from node.http.request_cycle import RequestResponseCycle
 from node.http.request_head import (
     STATUS_LINES,
-    head_without_upgrade,
     headers_too_large_error,
     parse_body_framing,
     split_target,
+    strip_upgrade_header,
 )
 
 KEEPALIVE_IDLE_S = 75.0
@@ -77,28 +77,28 @@ class HttpConnection(asyncio.Protocol):
     transport: asyncio.Transport
     flow: FlowControl
 
-    def __init__(self, app: App, refusal: Refusal, state: ConnectionRegistry) -> None:
+    def __init__(self, app: App, refusal: ErrorResponder, state: ConnectionRegistry) -> None:
         self.loop = asyncio.get_running_loop()
         self._app = app
         self._rejects_early: Callable[[Scope], bool] | None = getattr(app, "rejects_early", None)
-        self._refusal = refusal
+        self._error_response = refusal
         self._connections = state.connections
         self._tasks = state.tasks
         self._parser = self._new_parser()
         self._timer: asyncio.TimerHandle | None = None
         self._ends_at = math.inf  # when the connection times out
-        self._made_at = self._head_at = 0.0
+        self._opened_at = self._head_at = 0.0
         self._lingering = False
         self._tls = ""  # the TLS version, such as "1.3"; "" without TLS
-        self._peers: Scope = {}  # scope entries shared by all requests of the connection
+        self._base_scope: Scope = {}  # scope entries shared by all requests of the connection
         # The request being received, and the requests that await a response.
         self._in_header = False
         self._header_bytes = 0
         self._target = b""
         self._headers: Headers = []
         self._plain_head = b""  # an upgrade request's head, until it is parsed again
-        self._latest: Exchange | None = None
-        self._pending: deque[tuple[Exchange, Scope]] = deque()
+        self._latest: RequestResponseCycle | None = None
+        self._pending: deque[tuple[RequestResponseCycle, Scope]] = deque()
 
     # ---- connection ------------------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
@@ -110,25 +110,25 @@ class HttpConnection(asyncio.Protocol):
         transport.set_write_buffer_limits(high=1 if encrypted else 0, low=0)
         secured = transport.get_extra_info("ssl_object")
         self._tls = "" if secured is None else (secured.version() or "").removeprefix("TLSv")
-        self._peers = {
+        self._base_scope = {
             "type": "http",
             "asgi": _ASGI,
             "scheme": "https" if encrypted else "http",
-            "server": _address(transport, "sockname"),
-            "client": _address(transport, "peername"),
+            "server": _get_address(transport, "sockname"),
+            "client": _get_address(transport, "peername"),
             "root_path": "",
         }
         connection = transport.get_extra_info("socket")
         if connection is not None and connection.family in (socket.AF_INET, socket.AF_INET6):
             for level, option, value in _KEEPALIVE:
                 connection.setsockopt(level, option, value)
-        self._made_at = self.loop.time()
-        if len(self._connections) > limits.MAX_CONNECTIONS and not self._close_idle():
-            self._refuse(Shed())
+        self._opened_at = self.loop.time()
+        if len(self._connections) > limits.MAX_CONNECTIONS and not self._close_idle_connections():
+            self._reject_request(Shed())
         else:
-            self._end_after(limits.HEADER_TIMEOUT_S)
+            self._set_timeout(limits.HEADER_TIMEOUT_S)
 
-    def _close_idle(self) -> bool:
+    def _close_idle_connections(self) -> bool:
         """Closes the connections that have been idle longest. Returns whether there were any.
 
         It closes a batch, because the search costs more than the clients' reconnections.
@@ -141,7 +141,7 @@ class HttpConnection(asyncio.Protocol):
 
     def _last_active_at(self) -> float:
         """Returns when the last request began, or when the connection opened."""
-        return self._head_at or self._made_at
+        return self._head_at or self._opened_at
 
     @property
     def is_idle(self) -> bool:
@@ -168,7 +168,7 @@ class HttpConnection(asyncio.Protocol):
             self.transport.close()
 
     # ---- timeouts --------------------------------------------------------------------------------
-    def _end_after(self, seconds: float) -> None:
+    def _set_timeout(self, seconds: float) -> None:
         """Sets the connection's timeout, replacing any earlier one."""
         self._ends_at = self.loop.time() + seconds
         if self._timer is not None and self._timer.when() > self._ends_at:
@@ -205,15 +205,15 @@ class HttpConnection(asyncio.Protocol):
                 cause = error.__context__
                 if not isinstance(cause, CodedError):
                     cause = CodedError("InvalidRequest", "The request is not well-formed HTTP/1.1.")
-                self._refuse(cause)
+                self._reject_request(cause)
                 return
         if not self._in_header:
             return
         self._header_bytes += len(data) if all_header else 0
         if self._header_bytes > limits.MAX_HEADER_BYTES:
-            self._refuse(headers_too_large_error())
+            self._reject_request(headers_too_large_error())
         elif not began_before and self._latest is not None and not self._pending:
-            self._end_after(limits.HEADER_TIMEOUT_S)
+            self._set_timeout(limits.HEADER_TIMEOUT_S)
 
     def _decline_upgrade(self, rest: bytes) -> bytes:
         """Returns the bytes to parse next. The connection stays with HTTP/1.1 (RFC 9110, 7.8).
@@ -235,7 +235,7 @@ class HttpConnection(asyncio.Protocol):
         latest, _ = self._pending[-1]
         latest.keep_alive = False
         if latest.more_body:
-            latest.break_body()
+            latest.mark_body_broken()
         return True
 
     def open_body_reader(self, full: Callable[[], None]) -> DirectBodyReader:
@@ -255,13 +255,13 @@ class HttpConnection(asyncio.Protocol):
         parser.set_dangerous_leniencies(lenient_data_after_close=True)
         return parser
 
-    def _refuse(self, error: HoldfastError) -> None:
+    def _reject_request(self, error: HoldfastError) -> None:
         """Sends an error for unparsable input. If a request is in progress, marks its body as broken instead."""
         if self._pending:
-            self._pending[-1][0].break_body()
+            self._pending[-1][0].mark_body_broken()
             self.flow.pause_reading()
             return
-        status, headers, body = self._refusal(error)
+        status, headers, body = self._error_response(error)
         if self._parser.get_method() == b"HEAD":
             body = b""
         self.transport.write(
@@ -270,7 +270,7 @@ class HttpConnection(asyncio.Protocol):
             + b"Connection: close\r\nContent-Length: %d\r\n\r\n" % len(body)
             + body
         )
-        self.linger()
+        self.close_lingering()
 
     # ---- parser callbacks ----------------------------------------------------------------------------------
     def on_message_begin(self) -> None:
@@ -294,12 +294,12 @@ class HttpConnection(asyncio.Protocol):
         method = parser.get_method().decode("ascii")
         version = parser.get_http_version()
         if parser.should_upgrade() and method != "CONNECT":
-            self._plain_head = head_without_upgrade(
+            self._plain_head = strip_upgrade_header(
                 method.encode(), self._target, version, self._headers
             )
             return
         keep_alive = version != "1.0" and parser.should_keep_alive()
-        exchange = self._latest = Exchange(self, method, version, body, keep_alive)
+        exchange = self._latest = RequestResponseCycle(self, method, version, body, keep_alive)
         extensions: dict[str, Any] = {ABORT: exchange.abort, BEGAN: self._head_at}
         if self._tls:
             extensions[TLS] = self._tls
@@ -308,7 +308,7 @@ class HttpConnection(asyncio.Protocol):
         raw_path, query = split_target(self._target)
         path = raw_path.decode("ascii")
         scope = {
-            **self._peers,
+            **self._base_scope,
             "http_version": version,
             "method": method,
             "path": unquote(path) if "%" in path else path,
@@ -321,11 +321,11 @@ class HttpConnection(asyncio.Protocol):
         if len(self._pending) > 1:
             self.flow.pause_reading()
         elif (body.length or 0) <= limits.MIB or not self._reject_early(exchange, scope):
-            self._start(exchange, scope)
+            self._start_request(exchange, scope)
 
     def on_body(self, body: bytes) -> None:
         assert self._latest is not None, "headers precede the body"
-        self._latest.take(body)
+        self._latest.feed_body(body)
 
     def on_message_complete(self) -> None:
         if self._plain_head:
@@ -334,12 +334,12 @@ class HttpConnection(asyncio.Protocol):
         self._latest.end_body()
 
     # ---- running requests ------------------------------------------------------------------------
-    def _start(self, exchange: Exchange, scope: Scope) -> None:
+    def _start_request(self, exchange: RequestResponseCycle, scope: Scope) -> None:
         task = self.loop.create_task(exchange.run(self._app, scope))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    def _reject_early(self, exchange: Exchange, scope: Scope) -> bool:
+    def _reject_early(self, exchange: RequestResponseCycle, scope: Scope) -> bool:
         """Rejects an upload that cannot be admitted. Runs inline, because a new task would wait behind all others."""
         if self._rejects_early is None or self.flow.write_paused or not self._rejects_early(scope):
             return False
@@ -351,17 +351,17 @@ class HttpConnection(asyncio.Protocol):
             return True
         raise AssertionError("an early rejection must not suspend")
 
-    def next_request(self) -> None:
+    def start_next_request(self) -> None:
         self._pending.popleft()
         if self.transport.is_closing():
             return
         self.flow.resume_reading()
         if self._pending:
-            self._start(*self._pending[0])
+            self._start_request(*self._pending[0])
         else:
-            self._end_after(limits.HEADER_TIMEOUT_S if self._in_header else KEEPALIVE_IDLE_S)
+            self._set_timeout(limits.HEADER_TIMEOUT_S if self._in_header else KEEPALIVE_IDLE_S)
 
-    def linger(self) -> None:
+    def close_lingering(self) -> None:
         self._lingering = True
         self._pending.clear()
         self.transport.set_protocol(self)  # a DirectBodyReader may be installed
@@ -370,7 +370,7 @@ class HttpConnection(asyncio.Protocol):
         if self.transport.can_write_eof():  # TLS transports cannot half close
             self.transport.write_eof()
         self.flow.resume_reading()
-        self._end_after(LINGER_S)
+        self._set_timeout(LINGER_S)
 
     # ---- output ----------------------------------------------------------------------------------
     def pause_writing(self) -> None:
@@ -380,7 +380,7 @@ class HttpConnection(asyncio.Protocol):
         self.flow.resume_writing()
 
 
-def _address(transport: asyncio.Transport, which: str) -> tuple[str, int] | None:
+def _get_address(transport: asyncio.Transport, which: str) -> tuple[str, int] | None:
     """Returns the host and port of one end, or None if they are unavailable."""
     found = transport.get_extra_info(which)
     return (str(found[0]), int(found[1])) if isinstance(found, tuple) else None

@@ -34,7 +34,7 @@ class FlowControl:
         self.write_paused = True
         self._writable.clear()
         if self._timer is None:
-            self._watch()
+            self._start_stall_timer()
 
     def resume_writing(self) -> None:
         """Wakes the writer. Also called when the connection is lost."""
@@ -48,14 +48,16 @@ class FlowControl:
         """Waits until the kernel has accepted all data, or the connection is aborted for lack of progress."""
         await self._writable.wait()
 
-    def _watch(self) -> None:
+    def _start_stall_timer(self) -> None:
         self._timer = self._loop.call_later(
-            limits.BODY_PROGRESS_TIMEOUT_S, self._check, self._transport.get_write_buffer_size()
+            limits.BODY_PROGRESS_TIMEOUT_S,
+            self._abort_if_stalled,
+            self._transport.get_write_buffer_size(),
         )
 
-    def _check(self, before: int) -> None:
+    def _abort_if_stalled(self, before: int) -> None:
         self._timer = None
         if self._transport.get_write_buffer_size() >= before:
             self._transport.abort()
         else:
-            self._watch()
+            self._start_stall_timer()

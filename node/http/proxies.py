@@ -15,14 +15,14 @@ class ClientOrigin(NamedTuple):
     scheme: str  # "https" or "http"
 
 
-def client_origin(scope: Mapping[str, Any], trusted: tuple[str, ...]) -> ClientOrigin:
+def resolve_client_origin(scope: Mapping[str, Any], trusted: tuple[str, ...]) -> ClientOrigin:
     """Returns the origin of a request. Each trusted proxy is believed only about its own direct peer."""
     client = scope.get("client")
     address, scheme = str(client[0]) if client else "", scope["scheme"]
     if not trusted or not is_trusted(address, trusted):
         return ClientOrigin(address, scheme)
     hops = 1  # trusted proxies passed
-    for candidate in reversed(_listed(scope, b"x-forwarded-for")):
+    for candidate in reversed(_split_header(scope, b"x-forwarded-for")):
         try:
             ipaddress.ip_address(candidate)
         except ValueError:
@@ -31,7 +31,7 @@ def client_origin(scope: Mapping[str, Any], trusted: tuple[str, ...]) -> ClientO
         if not is_trusted(candidate, trusted):
             break
         hops += 1
-    schemes = _listed(scope, b"x-forwarded-proto")
+    schemes = _split_header(scope, b"x-forwarded-proto")
     if schemes:  # either one entry per proxy, or only the first proxy's
         forwarded = schemes[-min(hops, len(schemes))]
         scheme = "https" if forwarded.lower() == "https" else "http"
@@ -47,7 +47,7 @@ def is_trusted(address: str, trusted: tuple[str, ...]) -> bool:
         return False
 
 
-def _listed(scope: Mapping[str, Any], header: bytes) -> list[str]:
+def _split_header(scope: Mapping[str, Any], header: bytes) -> list[str]:
     return [
         part.strip()
         for name, value in scope["headers"]

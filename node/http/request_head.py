@@ -16,14 +16,14 @@ STATUS_LINES = {
 }
 
 
-class Framing(NamedTuple):
+class BodyFraming(NamedTuple):
     """How a request body is delimited."""
 
     length: int | None  # 0 without a body, None for a chunked one
     waits: bool  # the client expects 100 Continue
 
 
-def parse_body_framing(target: bytes, headers: Headers) -> Framing:
+def parse_body_framing(target: bytes, headers: Headers) -> BodyFraming:
     """Returns the body's framing. Raises CodedError. The parser has already rejected conflicting length headers."""
     length: int | None = 0
     coding = b"chunked"
@@ -46,10 +46,10 @@ def parse_body_framing(target: bytes, headers: Headers) -> Framing:
         raise CodedError("NotImplemented", "Only the chunked Transfer-Encoding is supported.")
     if hosts > 1:
         raise CodedError("InvalidRequest", "A request must not have more than one Host header.")
-    return Framing(length, waits)
+    return BodyFraming(length, waits)
 
 
-def head_without_upgrade(method: bytes, target: bytes, version: str, headers: Headers) -> bytes:
+def strip_upgrade_header(method: bytes, target: bytes, version: str, headers: Headers) -> bytes:
     """Returns the head of a request as the client would have sent it without its offer to switch protocols."""
     lines = [b"%b: %b\r\n" % header for header in headers if header[0] != b"upgrade"]
     return b"%b %b HTTP/%b\r\n%b\r\n" % (method, target, version.encode(), b"".join(lines))

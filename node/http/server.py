@@ -10,7 +10,7 @@ from typing import Any, cast
 from uvicorn import Config, Server
 
 from node.errors import CannotListen
-from node.http.asgi import App, Refusal
+from node.http.asgi import App, ErrorResponder
 from node.http.connection import ConnectionRegistry, HttpConnection
 
 _CANCEL_TIMEOUT_S = 0.5
@@ -18,7 +18,7 @@ _BACKLOG = 1024
 _ACCEPT_BATCH = 4  # per event loop iteration; uvloop accepts only one per descriptor
 
 
-async def listening_socket(
+async def open_listener(
     host: str, port: int, backlog: int | None = _BACKLOG, *, shared: bool = False
 ) -> socket.socket:
     """Returns a listening socket. Raises CannotListen. `shared` sets SO_REUSEPORT.
@@ -61,7 +61,7 @@ class HttpServer:
         host: str,
         port: int,
         *,
-        refusal: Refusal,
+        refusal: ErrorResponder,
         tls: ssl.SSLContext | None = None,
         backlog: int = _BACKLOG,
         listener: socket.socket | None = None,
@@ -100,7 +100,7 @@ class HttpServer:
 
     async def start(self) -> None:
         """Starts listening. Raises CannotListen if the address cannot be bound."""
-        listener = self._listener or await listening_socket(self._host, self._port, self._backlog)
+        listener = self._listener or await open_listener(self._host, self._port, self._backlog)
         listener.listen(self._backlog)
         self._sockets = [listener, *(listener.dup() for _ in range(_ACCEPT_BATCH - 1))]
         await self._server.startup(sockets=self._sockets)

@@ -8,20 +8,20 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from node.iam_api.handlers import (
+    access_keys,
     boundaries,
     groups,
     inline_policies,
-    keys,
     mfa,
+    oidc_providers,
     policies,
-    providers,
     roles,
     sessions,
     simulation,
     tags,
     users,
 )
-from node.iam_api.types import Action, Handler
+from node.iam_api.types import ActionSpec, Handler
 
 VERSIONS = {"iam": "2010-05-08", "sts": "2011-06-15"}
 
@@ -33,7 +33,7 @@ _RESOURCE_PARAMETERS = frozenset(
 )
 
 
-def _row(
+def _action(
     name: str,
     handler: Handler,
     parameters: str = "",
@@ -42,11 +42,11 @@ def _row(
     service: str = "iam",
     signed: bool = True,
     free: bool = False,
-) -> Action:
+) -> ActionSpec:
     """Builds an action. `parameters` and `unsupported` are space-separated names; "!" marks a required parameter."""
     required = {each.rstrip("!"): each.endswith("!") for each in parameters.split()}
     first = next(iter(required), "")
-    return Action(
+    return ActionSpec(
         name=name,
         service=service,
         handler=handler,
@@ -54,39 +54,47 @@ def _row(
         unsupported=frozenset(unsupported.split()),
         resource=first if first in _RESOURCE_PARAMETERS else "",
         signed=signed,
-        free=free,
+        skips_authorization=free,
     )
 
 
-def _policy_actions(kind: str) -> tuple[Action, ...]:
+def _policy_actions(kind: str) -> tuple[ActionSpec, ...]:
     """Returns the actions on the policies of a user, group or role."""
     on = f"{kind}Name"
     return (
-        _row(f"Attach{kind}Policy", policies.attach, f"{on}! PolicyArn!"),
-        _row(f"Detach{kind}Policy", policies.detach, f"{on}! PolicyArn!"),
-        _row(f"ListAttached{kind}Policies", policies.list_attached, f"{on}! PathPrefix" + _PAGE),
-        _row(f"Put{kind}Policy", inline_policies.put, f"{on}! PolicyName! PolicyDocument!"),
-        _row(f"Get{kind}Policy", inline_policies.get, f"{on}! PolicyName!"),
-        _row(f"Delete{kind}Policy", inline_policies.delete, f"{on}! PolicyName!"),
-        _row(f"List{kind}Policies", inline_policies.list_policy_names, f"{on}!" + _PAGE),
+        _action(f"Attach{kind}Policy", policies.attach_policy, f"{on}! PolicyArn!"),
+        _action(f"Detach{kind}Policy", policies.detach_policy, f"{on}! PolicyArn!"),
+        _action(
+            f"ListAttached{kind}Policies",
+            policies.list_attached_policies,
+            f"{on}! PathPrefix" + _PAGE,
+        ),
+        _action(
+            f"Put{kind}Policy",
+            inline_policies.put_inline_policy,
+            f"{on}! PolicyName! PolicyDocument!",
+        ),
+        _action(f"Get{kind}Policy", inline_policies.get_inline_policy, f"{on}! PolicyName!"),
+        _action(f"Delete{kind}Policy", inline_policies.delete_inline_policy, f"{on}! PolicyName!"),
+        _action(f"List{kind}Policies", inline_policies.list_policy_names, f"{on}!" + _PAGE),
     )
 
 
-def _boundary_actions(kind: str) -> tuple[Action, ...]:
+def _boundary_actions(kind: str) -> tuple[ActionSpec, ...]:
     on = f"{kind}Name"
     return (
-        _row(
+        _action(
             f"Put{kind}PermissionsBoundary", boundaries.set_boundary, f"{on}! PermissionsBoundary!"
         ),
-        _row(f"Delete{kind}PermissionsBoundary", boundaries.set_boundary, f"{on}!"),
+        _action(f"Delete{kind}PermissionsBoundary", boundaries.set_boundary, f"{on}!"),
     )
 
 
-def _tag_actions(kind: str, on: str) -> tuple[Action, ...]:
+def _tag_actions(kind: str, on: str) -> tuple[ActionSpec, ...]:
     return (
-        _row(f"Tag{kind}", tags.tag, f"{on}! Tags!"),
-        _row(f"Untag{kind}", tags.untag, f"{on}! TagKeys!"),
-        _row(f"List{kind}Tags", tags.list_tags, f"{on}!" + _PAGE),
+        _action(f"Tag{kind}", tags.add_tags, f"{on}! Tags!"),
+        _action(f"Untag{kind}", tags.remove_tags, f"{on}! TagKeys!"),
+        _action(f"List{kind}Tags", tags.list_tags, f"{on}!" + _PAGE),
     )
 
 
@@ -98,67 +106,73 @@ _SIMULATION = (
 _NOT_SIMULATED = "CallerArn ResourceHandlingOption ResourceOwner"
 
 _IAM = (
-    _row("CreateUser", users.create, "UserName! Path PermissionsBoundary Tags"),
-    _row("GetUser", users.get, "UserName"),
-    _row("ListUsers", users.list_users, "PathPrefix" + _PAGE),
-    _row("UpdateUser", users.update, "UserName! NewPath NewUserName"),
-    _row("DeleteUser", users.delete, "UserName!"),
-    _row("GetLoginProfile", users.login_profile, "UserName"),
-    _row("DeleteLoginProfile", users.login_profile, "UserName"),
-    _row("ListSSHPublicKeys", users.empty_listing("SSHPublicKeys"), "UserName" + _PAGE),
-    _row("ListSigningCertificates", users.empty_listing("Certificates"), "UserName" + _PAGE),
-    _row(
+    _action("CreateUser", users.create_user, "UserName! Path PermissionsBoundary Tags"),
+    _action("GetUser", users.get_user, "UserName"),
+    _action("ListUsers", users.list_users, "PathPrefix" + _PAGE),
+    _action("UpdateUser", users.update_user, "UserName! NewPath NewUserName"),
+    _action("DeleteUser", users.delete_user, "UserName!"),
+    _action("GetLoginProfile", users.reject_login_profile, "UserName"),
+    _action("DeleteLoginProfile", users.reject_login_profile, "UserName"),
+    _action("ListSSHPublicKeys", users.empty_list_handler("SSHPublicKeys"), "UserName" + _PAGE),
+    _action(
+        "ListSigningCertificates", users.empty_list_handler("Certificates"), "UserName" + _PAGE
+    ),
+    _action(
         "ListServiceSpecificCredentials",
-        users.empty_listing("ServiceSpecificCredentials"),
+        users.empty_list_handler("ServiceSpecificCredentials"),
         "UserName ServiceName AllUsers" + _PAGE,
     ),
-    _row("CreateAccessKey", keys.create, "UserName"),
-    _row("ListAccessKeys", keys.list_keys, "UserName" + _PAGE),
-    _row("GetAccessKeyLastUsed", keys.last_used, "AccessKeyId!"),
-    _row("UpdateAccessKey", keys.update, "UserName AccessKeyId! Status!"),
-    _row("DeleteAccessKey", keys.delete, "UserName AccessKeyId!"),
-    _row("CreateGroup", groups.create, "GroupName! Path"),
-    _row("GetGroup", groups.get, "GroupName!" + _PAGE),
-    _row("ListGroups", groups.list_groups, "PathPrefix" + _PAGE),
-    _row("ListGroupsForUser", groups.list_for_user, "UserName!" + _PAGE),
-    _row("AddUserToGroup", groups.add_user, "GroupName! UserName!"),
-    _row("RemoveUserFromGroup", groups.remove_user, "GroupName! UserName!"),
-    _row("UpdateGroup", groups.update, "GroupName! NewPath NewGroupName"),
-    _row("DeleteGroup", groups.delete, "GroupName!"),
-    _row(
+    _action("CreateAccessKey", access_keys.create_key, "UserName"),
+    _action("ListAccessKeys", access_keys.list_keys, "UserName" + _PAGE),
+    _action("GetAccessKeyLastUsed", access_keys.get_last_used, "AccessKeyId!"),
+    _action("UpdateAccessKey", access_keys.update_key, "UserName AccessKeyId! Status!"),
+    _action("DeleteAccessKey", access_keys.delete_key, "UserName AccessKeyId!"),
+    _action("CreateGroup", groups.create_group, "GroupName! Path"),
+    _action("GetGroup", groups.get_group, "GroupName!" + _PAGE),
+    _action("ListGroups", groups.list_groups, "PathPrefix" + _PAGE),
+    _action("ListGroupsForUser", groups.list_groups_for_user, "UserName!" + _PAGE),
+    _action("AddUserToGroup", groups.add_user_to_group, "GroupName! UserName!"),
+    _action("RemoveUserFromGroup", groups.remove_user_from_group, "GroupName! UserName!"),
+    _action("UpdateGroup", groups.update_group, "GroupName! NewPath NewGroupName"),
+    _action("DeleteGroup", groups.delete_group, "GroupName!"),
+    _action(
         "CreateRole",
-        roles.create,
+        roles.create_role,
         "RoleName! AssumeRolePolicyDocument! Path Description MaxSessionDuration "
         "PermissionsBoundary Tags",
         unsupported="MaxSigninSessionDuration",
     ),
-    _row("GetRole", roles.get, "RoleName!"),
-    _row("ListRoles", roles.list_roles, "PathPrefix" + _PAGE),
-    _row(
+    _action("GetRole", roles.get_role, "RoleName!"),
+    _action("ListRoles", roles.list_roles, "PathPrefix" + _PAGE),
+    _action(
         "UpdateRole",
-        roles.update,
+        roles.update_role,
         "RoleName! Description MaxSessionDuration",
         unsupported="MaxSigninSessionDuration ResetMaxSigninSessionDuration",
     ),
-    _row("UpdateRoleDescription", roles.update_description, "RoleName! Description!"),
-    _row("UpdateAssumeRolePolicy", roles.update_trust, "RoleName! PolicyDocument!"),
-    _row("DeleteRole", roles.delete, "RoleName!"),
+    _action("UpdateRoleDescription", roles.update_description, "RoleName! Description!"),
+    _action("UpdateAssumeRolePolicy", roles.update_trust_policy, "RoleName! PolicyDocument!"),
+    _action("DeleteRole", roles.delete_role, "RoleName!"),
     # Clients call this before deleting a role. The list is always empty.
-    _row("ListInstanceProfilesForRole", roles.instance_profiles, "RoleName!" + _PAGE),
-    _row("CreatePolicy", policies.create, "PolicyName! PolicyDocument! Path Description Tags"),
-    _row("GetPolicy", policies.get, "PolicyArn!"),
-    _row(
+    _action("ListInstanceProfilesForRole", roles.list_instance_profiles, "RoleName!" + _PAGE),
+    _action(
+        "CreatePolicy", policies.create_policy, "PolicyName! PolicyDocument! Path Description Tags"
+    ),
+    _action("GetPolicy", policies.get_policy, "PolicyArn!"),
+    _action(
         "ListPolicies",
         policies.list_policies,
         "Scope OnlyAttached PathPrefix PolicyUsageFilter" + _PAGE,
     ),
-    _row("DeletePolicy", policies.delete, "PolicyArn!"),
-    _row("CreatePolicyVersion", policies.create_version, "PolicyArn! PolicyDocument! SetAsDefault"),
-    _row("GetPolicyVersion", policies.get_version, "PolicyArn! VersionId!"),
-    _row("ListPolicyVersions", policies.list_versions, "PolicyArn!" + _PAGE),
-    _row("SetDefaultPolicyVersion", policies.set_default, "PolicyArn! VersionId!"),
-    _row("DeletePolicyVersion", policies.delete_version, "PolicyArn! VersionId!"),
-    _row(
+    _action("DeletePolicy", policies.delete_policy, "PolicyArn!"),
+    _action(
+        "CreatePolicyVersion", policies.create_version, "PolicyArn! PolicyDocument! SetAsDefault"
+    ),
+    _action("GetPolicyVersion", policies.get_version, "PolicyArn! VersionId!"),
+    _action("ListPolicyVersions", policies.list_versions, "PolicyArn!" + _PAGE),
+    _action("SetDefaultPolicyVersion", policies.set_default_version, "PolicyArn! VersionId!"),
+    _action("DeletePolicyVersion", policies.delete_version, "PolicyArn! VersionId!"),
+    _action(
         "ListEntitiesForPolicy",
         policies.list_entities,
         "PolicyArn! EntityFilter PathPrefix PolicyUsageFilter" + _PAGE,
@@ -171,66 +185,68 @@ _IAM = (
     *_tag_actions("User", "UserName"),
     *_tag_actions("Role", "RoleName"),
     *_tag_actions("Policy", "PolicyArn"),
-    _row("CreateVirtualMFADevice", mfa.create, "VirtualMFADeviceName! Path Tags"),
-    _row("ListVirtualMFADevices", mfa.list_devices, "AssignmentStatus" + _PAGE),
-    _row("DeleteVirtualMFADevice", mfa.delete, "SerialNumber!"),
-    _row("EnableMFADevice", mfa.enable, f"UserName! {_TWO_CODES}"),
-    _row("ResyncMFADevice", mfa.resync, f"UserName! {_TWO_CODES}"),
-    _row("DeactivateMFADevice", mfa.deactivate, "UserName SerialNumber!"),
-    _row("ListMFADevices", mfa.list_for_user, "UserName" + _PAGE),
-    _row(
+    _action("CreateVirtualMFADevice", mfa.create_device, "VirtualMFADeviceName! Path Tags"),
+    _action("ListVirtualMFADevices", mfa.list_devices, "AssignmentStatus" + _PAGE),
+    _action("DeleteVirtualMFADevice", mfa.delete_device, "SerialNumber!"),
+    _action("EnableMFADevice", mfa.enable_device, f"UserName! {_TWO_CODES}"),
+    _action("ResyncMFADevice", mfa.resync_device, f"UserName! {_TWO_CODES}"),
+    _action("DeactivateMFADevice", mfa.deactivate_device, "UserName SerialNumber!"),
+    _action("ListMFADevices", mfa.list_user_devices, "UserName" + _PAGE),
+    _action(
         "CreateOpenIDConnectProvider",
-        providers.create,
+        oidc_providers.create_provider,
         "Url! ClientIDList ThumbprintList",
         unsupported="ContextProvider IdentityCenterInstanceArn Tags",
     ),
-    _row("GetOpenIDConnectProvider", providers.get, "OpenIDConnectProviderArn!"),
-    _row("ListOpenIDConnectProviders", providers.list_providers),
-    _row(
+    _action("GetOpenIDConnectProvider", oidc_providers.get_provider, "OpenIDConnectProviderArn!"),
+    _action("ListOpenIDConnectProviders", oidc_providers.list_providers),
+    _action(
         "AddClientIDToOpenIDConnectProvider",
-        providers.add_client,
+        oidc_providers.add_client_id,
         "OpenIDConnectProviderArn! ClientID!",
     ),
-    _row(
+    _action(
         "RemoveClientIDFromOpenIDConnectProvider",
-        providers.remove_client,
+        oidc_providers.remove_client_id,
         "OpenIDConnectProviderArn! ClientID!",
     ),
-    _row(
+    _action(
         "UpdateOpenIDConnectProviderThumbprint",
-        providers.set_thumbprints,
+        oidc_providers.set_thumbprints,
         "OpenIDConnectProviderArn! ThumbprintList!",
     ),
-    _row("DeleteOpenIDConnectProvider", providers.delete, "OpenIDConnectProviderArn!"),
-    _row(
+    _action(
+        "DeleteOpenIDConnectProvider", oidc_providers.delete_provider, "OpenIDConnectProviderArn!"
+    ),
+    _action(
         "SimulatePrincipalPolicy",
         simulation.simulate_principal_policy,
         "PolicySourceArn! PolicyInputList" + _SIMULATION,
         unsupported=f"{_NOT_SIMULATED} PolicyExclusionList",
     ),
-    _row(
+    _action(
         "SimulateCustomPolicy",
         simulation.simulate_custom_policy,
         "PolicyInputList!" + _SIMULATION,
         unsupported=f"{_NOT_SIMULATED} OrderedOrganizationPolicyInputList",
     ),
-    _row("GetAccountSummary", users.summary),
-    _row("CreateAccountAlias", users.create_alias, "AccountAlias!"),
-    _row("DeleteAccountAlias", users.delete_alias, "AccountAlias!"),
-    _row("ListAccountAliases", users.aliases, "Marker MaxItems"),
+    _action("GetAccountSummary", users.get_account_summary),
+    _action("CreateAccountAlias", users.create_alias, "AccountAlias!"),
+    _action("DeleteAccountAlias", users.delete_alias, "AccountAlias!"),
+    _action("ListAccountAliases", users.list_aliases, "Marker MaxItems"),
 )
 
 _STS = (
-    _row("GetCallerIdentity", sessions.caller_identity, service="sts", free=True),
-    _row(
+    _action("GetCallerIdentity", sessions.get_caller_identity, service="sts", free=True),
+    _action(
         "GetSessionToken",
-        sessions.session_token,
+        sessions.get_session_token,
         "DurationSeconds SerialNumber TokenCode",
         unsupported="MinimumSessionTokenSize",
         service="sts",
         free=True,
     ),
-    _row(
+    _action(
         "AssumeRole",
         sessions.assume_role,
         "RoleArn! RoleSessionName! Policy PolicyArns DurationSeconds ExternalId Tags "
@@ -239,7 +255,7 @@ _STS = (
         service="sts",
         free=True,
     ),
-    _row(
+    _action(
         "AssumeRoleWithWebIdentity",
         sessions.assume_role_with_web_identity,
         "RoleArn! RoleSessionName WebIdentityToken! Policy PolicyArns DurationSeconds",
@@ -250,4 +266,4 @@ _STS = (
     ),
 )
 
-ACTIONS: Mapping[str, Action] = {row.name: row for row in (*_IAM, *_STS)}
+ACTIONS: Mapping[str, ActionSpec] = {row.name: row for row in (*_IAM, *_STS)}

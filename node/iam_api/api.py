@@ -24,11 +24,11 @@ from node.http.asgi import STALLED, Receive, Send, with_receive_timeout
 from node.http.asgi import Scope as Connection
 from node.iam_api import authorization, errors, parameters, responses
 from node.iam_api.actions import ACTIONS, VERSIONS
-from node.iam_api.errors import Refused
-from node.iam_api.types import Action, Call
+from node.iam_api.errors import IamApiError
+from node.iam_api.types import ActionSpec, IamRequest
 from node.identity.callers import ANONYMOUS_CALLER, Caller, SigningScope
-from node.identity.openid import TokenVerifier
-from node.identity.service import Identity
+from node.identity.openid import IdTokenVerifier
+from node.identity.service import IdentityService
 from node.observe import audit
 from node.observe.log import Log, get_logger
 from node.observe.log import request_id as request_ids
@@ -56,13 +56,13 @@ class _ActionName:
     service: str = "iam"
 
 
-class QueryApi:
+class IamApi:
     """Serves the requests of the AWS IAM and STS APIs, which arrive on the S3 port."""
 
     def __init__(
         self,
-        identity: Callable[[], Identity],
-        issuers: TokenVerifier,
+        identity: Callable[[], IdentityService],
+        issuers: IdTokenVerifier,
         guard: Guard,
         metrics: RequestMetrics,
         clock: Clock,
@@ -81,7 +81,7 @@ class QueryApi:
         self._log = log if log is not None else get_logger("query")
 
     @staticmethod
-    def takes(scope: Connection) -> bool:
+    def matches_request(scope: Connection) -> bool:
         """Returns whether the request posts a form or an Action to the root path, which no S3 request does."""
         if scope["method"] != "POST" or scope["raw_path"] != b"/":
             return False
@@ -95,19 +95,19 @@ class QueryApi:
         action, code = _ActionName(), ""
         headers = [(b"x-amzn-RequestId", request_id.encode()), *_HEADERS]
         try:
-            result = await self._guard.run(
+            result = await self._guard.run_with_retries(
                 "query",
                 "request",
                 ADMIN["query"],
                 None,
-                lambda until: self._serve(scope, receive, action, until),
+                lambda until: self._handle_request(scope, receive, action, until),
                 deadline=began + ADMIN["query"].total_s,
             )
             status = 200
             text = responses.response_document(action.name, action.service, result, request_id)
         except Exception as error:  # every failure becomes an error document
-            fault = errors.translate(error)
-            self._note(action.name, request_id, error, fault)
+            fault = errors.translate_error(error)
+            self._record_error(action.name, request_id, error, fault)
             headers += retry_headers(fault.retry_after_s)
             status, code = fault.status, fault.code
             text = errors.error_document(fault, service=action.service, request_id=request_id)
@@ -115,25 +115,27 @@ class QueryApi:
         await send({"type": "http.response.start", "status": status, "headers": headers})
         await send({"type": "http.response.body", "body": text})
         audit.set_result(request_id, status, error=code, sent_bytes=len(text))
-        self._metrics.request(action.name, status, self._clock.monotonic() - began)
+        self._metrics.record_request(action.name, status, self._clock.monotonic() - began)
 
-    def _note(self, name: str, request_id: str, error: Exception, fault: ErrorResponse) -> None:
+    def _record_error(
+        self, name: str, request_id: str, error: Exception, fault: ErrorResponse
+    ) -> None:
         if isinstance(error, Shed):
-            self._metrics.shed("query")
+            self._metrics.count_shed("query")
         if fault.internal:
             self._log.error("unexpected error", action=name, request_id=request_id, exc_info=error)
         else:
             self._log.info("request rejected", action=name, code=fault.code, request_id=request_id)
 
     # ---- request handling ------------------------------------------------------------------------
-    async def _form(self, scope: Connection, receive: Receive) -> tuple[dict[str, Any], bytes]:
+    async def _read_form(self, scope: Connection, receive: Receive) -> tuple[dict[str, Any], bytes]:
         """Returns the parameters from the body and the query string, and the raw body for its digest."""
         body = await read_body(receive, limits.QUERY_BODY_BYTES)
         if body is None:
-            raise Refused("IncompleteSignature", "The request body is incomplete.")
+            raise IamApiError("IncompleteSignature", "The request body is incomplete.")
         if len(body) > limits.QUERY_BODY_BYTES:
             message = f"The request body must not exceed {limits.QUERY_BODY_BYTES} bytes."
-            raise Refused("ValidationError", message)
+            raise IamApiError("ValidationError", message)
         query = b"&".join(
             part
             for part in scope["query_string"].split(b"&")
@@ -142,22 +144,22 @@ class QueryApi:
         both = b"&".join(part for part in (body, query) if part)
         return parameters.parse_nested_form(both), body
 
-    async def _serve(
+    async def _handle_request(
         self, scope: Connection, receive: Receive, action: _ActionName, until: float
     ) -> responses.Element | None:
         """Returns the action's result. The body is read here, so that queued requests hold no body in memory."""
-        form, body = await self._form(scope, receive)
-        row = _row(form)
+        form, body = await self._read_form(scope, receive)
+        row = _pop_action(form)
         action.name, action.service = row.name, row.service
         caller = ANONYMOUS_CALLER
         if row.signed:
             caller = await self._authenticate(scope, row, body, until)
-        directory = await self._identity().directory(deadline=until)
-        given = parameters.read(form, row.parameters, row.unsupported)
+        directory = await self._identity().get_directory(deadline=until)
+        given = parameters.parse_parameters(form, row.parameters, row.unsupported)
         audit.set_action(f"{row.service}:{row.name}", given)
-        call = Call(
+        call = IamRequest(
             caller=caller,
-            given=_as_stored(given, directory.identities.get(caller.principal.account)),
+            params=_match_name_case(given, directory.identities.get(caller.principal.account)),
             identity=self._identity(),
             issuers=self._issuers,
             directory=directory,
@@ -167,12 +169,12 @@ class QueryApi:
                 scope, self._trusted_proxies, self._clock.now()
             ),
         )
-        if not row.free:
+        if not row.skips_authorization:
             self._authorize(call, row)
         return await row.handler(call)
 
     async def _authenticate(
-        self, scope: Connection, row: Action, body: bytes, until: float
+        self, scope: Connection, row: ActionSpec, body: bytes, until: float
     ) -> Caller:
         digest = hashlib.sha256(body).hexdigest()
         parts = RequestParts("POST", scope["raw_path"], scope["query_string"], scope["headers"])
@@ -183,7 +185,9 @@ class QueryApi:
             payload_sha256=digest,
         )
         if found.auth.kind is not AuthKind.HEADER:
-            raise Refused("MissingAuthenticationToken", "Request is missing Authentication Token")
+            raise IamApiError(
+                "MissingAuthenticationToken", "Request is missing Authentication Token"
+            )
         if found.auth.payload is PayloadKind.SIGNED:
             if not hmac.compare_digest(found.auth.payload_sha256, digest):
                 raise content_sha256_mismatch(found.auth.payload_sha256, digest)
@@ -192,9 +196,9 @@ class QueryApi:
         audit.set_caller(found.caller.principal.arn, found.caller.access_key)
         return found.caller
 
-    def _authorize(self, call: Call, row: Action) -> None:
-        if denied := authorization.first_denied(call, row):
-            raise Refused(
+    def _authorize(self, call: IamRequest, row: ActionSpec) -> None:
+        if denied := authorization.find_denied_permission(call, row):
+            raise IamApiError(
                 "AccessDenied",
                 f"User: {call.caller.principal.arn} is not authorized to perform: "
                 f"{authorization.describe_denied(row, denied)}",
@@ -214,21 +218,21 @@ async def read_body(receive: Receive, max_bytes: int) -> bytes | None:
             return bytes(body)
 
 
-def _row(form: dict[str, Any]) -> Action:
+def _pop_action(form: dict[str, Any]) -> ActionSpec:
     """Removes Action and Version from the form and returns the action that they name."""
     name, version = form.pop("Action", ""), form.pop("Version", "")
     if not isinstance(name, str) or not name:
-        raise Refused("MissingAction", "The request must contain the parameter Action.")
+        raise IamApiError("MissingAction", "The request must contain the parameter Action.")
     row = ACTIONS.get(name)
     if row is None or version not in ("", VERSIONS[row.service]):
-        raise Refused(
+        raise IamApiError(
             "InvalidAction",
             f"Could not find operation {name[:128]} for version {str(version)[:32]}",
         )
     return row
 
 
-def _as_stored(given: Mapping[str, Any], directory: Directory | None) -> Mapping[str, Any]:
+def _match_name_case(given: Mapping[str, Any], directory: Directory | None) -> Mapping[str, Any]:
     """Replaces user, group and role names with their stored spelling, because IAM names ignore case."""
     if directory is None:
         return given

@@ -8,9 +8,15 @@ from typing import Any, NamedTuple
 from iam.minio.requests import OPERATION
 from iam.model import Group, iam_arn
 from node.http.asgi import Scope
-from node.http.proxies import client_origin
+from node.http.proxies import resolve_client_origin
 from node.iam_api import responses
-from node.iam_api.types import Action, Call, find_holder, request_tags, resource_tags
+from node.iam_api.types import (
+    ActionSpec,
+    IamRequest,
+    find_holder,
+    request_tag_keys,
+    resource_tag_keys,
+)
 
 # Actions that create a resource: its type, and the parameter that names it.
 _CREATED = {
@@ -39,7 +45,7 @@ def request_condition_keys(
     scope: Scope, trusted_proxies: tuple[str, ...], now_s: float
 ) -> dict[str, str]:
     """Returns the condition keys for the request's origin, transport and time."""
-    address, scheme = client_origin(scope, trusted_proxies)
+    address, scheme = resolve_client_origin(scope, trusted_proxies)
     return {
         "aws:SourceIp": address,
         "aws:SecureTransport": "true" if scheme == "https" else "false",
@@ -55,16 +61,18 @@ def request_condition_keys(
     }
 
 
-def first_denied(call: Call, row: Action) -> Permission | None:
+def find_denied_permission(call: IamRequest, row: ActionSpec) -> Permission | None:
     """Returns the first required permission that the caller does not have."""
     context = {**call.context, **action_condition_keys(call, row)}
     for permission in required_permissions(call, row):
-        if not call.identity.allows(call.caller, permission.action, permission.resource, context):
+        if not call.identity.is_allowed(
+            call.caller, permission.action, permission.resource, context
+        ):
             return permission
     return None
 
 
-def required_permissions(call: Call, row: Action) -> Iterator[Permission]:
+def required_permissions(call: IamRequest, row: ActionSpec) -> Iterator[Permission]:
     action, resource = f"{row.service}:{row.name}", target_resource_arn(call, row)
     yield Permission(action, resource)
     if call.tags and row.name in _TAGGING:
@@ -72,27 +80,27 @@ def required_permissions(call: Call, row: Action) -> Iterator[Permission]:
     if "NewPath" in row.parameters:  # policies may grant more to the new name or path
         kind = row.resource.removesuffix("Name")
         name = call.get(f"New{kind}Name") or call[row.resource]
-        path = call.get("NewPath") or _path(resource)
+        path = call.get("NewPath") or _path_from_arn(resource)
         yield Permission(action, iam_arn(call.account, kind.lower(), name, path))
 
 
-def _path(arn: str) -> str:
+def _path_from_arn(arn: str) -> str:
     """Returns the path in the ARN of a user or group."""
     return f"/{arn.partition('/')[2]}".rpartition("/")[0] + "/"
 
 
-def action_condition_keys(call: Call, row: Action) -> dict[str, Any]:
+def action_condition_keys(call: IamRequest, row: ActionSpec) -> dict[str, Any]:
     """Returns the condition keys for the request's parameters and for the user or role that it targets."""
     found: dict[str, Any] = {}
     if call.get("PolicyArn"):
         found["iam:PolicyARN"] = call["PolicyArn"]
-    found |= request_tags(dict(call.tags))
+    found |= request_tag_keys(dict(call.tags))
     if call.get("TagKeys"):
         found["aws:TagKeys"] = call["TagKeys"]
     kind = row.resource.removesuffix("Name").lower()
     entity = find_holder(call.identities, kind, call.get(row.resource))
     if entity is not None and not isinstance(entity, Group):
-        found |= resource_tags(entity.tags)
+        found |= resource_tag_keys(entity.tags)
         if entity.boundary:
             found["iam:PermissionsBoundary"] = responses.boundary_arn(call.identities, entity)
     if call.get("PermissionsBoundary"):
@@ -100,7 +108,7 @@ def action_condition_keys(call: Call, row: Action) -> dict[str, Any]:
     return found
 
 
-def target_resource_arn(call: Call, row: Action) -> str:
+def target_resource_arn(call: IamRequest, row: ActionSpec) -> str:
     on, directory = row.resource, call.identities
     if on == "":
         for kind, name in _CREATED.get(row.name, {}).items():
@@ -112,14 +120,14 @@ def target_resource_arn(call: Call, row: Action) -> str:
         user, _ = directory.key_index.get(call[on], (None, None))
         return "*" if user is None else iam_arn(call.account, "user", user.name, user.path)
     kind = on.removesuffix("Name").lower()
-    if kind == "user" and "UserName" not in call.given and call.caller.principal.arn:
+    if kind == "user" and "UserName" not in call.params and call.caller.principal.arn:
         return call.caller.principal.arn
     name = call[on]
     known = find_holder(directory, kind, name)
     return iam_arn(call.account, kind, name, known.path if known else call.get("Path", "/"))
 
 
-def describe_denied(row: Action, permission: Permission) -> str:
+def describe_denied(row: ActionSpec, permission: Permission) -> str:
     """Describes a denied permission for an error message, without revealing who owns an access key."""
     resource = "*" if row.resource == "AccessKeyId" else permission.resource
     return f"{permission.action} on resource: {resource}"

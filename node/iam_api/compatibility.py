@@ -27,7 +27,7 @@ not generate a QR code. Each code can be used once.
 """
 
 
-def document() -> str:
+def render_page() -> str:
     parts = [_HEAD]
     for service in ("iam", "sts"):
         lines = [
@@ -48,4 +48,4 @@ def document() -> str:
 
 
 if __name__ == "__main__":
-    print(document(), end="")
+    print(render_page(), end="")

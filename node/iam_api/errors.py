@@ -70,33 +70,33 @@ _AUTHENTICATION = {
 }
 
 
-class Refused(node_errors.CodedError):
+class IamApiError(node_errors.CodedError):
     """A rejected request. `code` is an IAM or STS error code."""
 
 
-def _response(code: str, message: str, retry_after_s: int = 0) -> ErrorResponse:
+def _error_response(code: str, message: str, retry_after_s: int = 0) -> ErrorResponse:
     status = _STATUS.get(code, 400)
     return ErrorResponse(code=code, status=status, message=message, retry_after_s=retry_after_s)
 
 
-def translate(error: BaseException) -> ErrorResponse:
+def translate_error(error: BaseException) -> ErrorResponse:
     if isinstance(error, node_errors.ClientError):
         if error.code == "InvalidArgument":  # raised by the marker parser shared with S3
-            return _response("ValidationError", str(error))
-        return _response(error.code, str(error))
+            return _error_response("ValidationError", str(error))
+        return _error_response(error.code, str(error))
     if isinstance(error, iam_errors.AuthError):
         # Omit the details, which contain the string to sign and are of no use here.
         code = _AUTHENTICATION.get(error.code, "IncompleteSignature")
-        return _response(code, error.message)
+        return _error_response(code, error.message)
     if isinstance(error, iam_errors.MalformedPolicy):
-        return _response("MalformedPolicyDocument", str(error))
+        return _error_response("MalformedPolicyDocument", str(error))
     if isinstance(error, iam_errors.DirectoryError):
-        return _response(_DIRECTORY.get(type(error), "InvalidInput"), str(error))
+        return _error_response(_DIRECTORY.get(type(error), "InvalidInput"), str(error))
     if isinstance(error, node_errors.Unavailable):
         what = "The service is temporarily unavailable. Please retry."
         if isinstance(error, node_errors.OutcomeUnknown):
             what = "The change timed out and may or may not have been applied. Check its result before you retry."
-        return _response("ServiceUnavailable", what, max(1, error.retry_after_s))
+        return _error_response("ServiceUnavailable", what, max(1, error.retry_after_s))
     return ErrorResponse(
         code="InternalFailure",
         status=500,

@@ -15,23 +15,23 @@ from node.http.asgi import Scope
 from node.iam_api import authorization, responses
 from node.iam_api.actions import ACTIONS
 from node.iam_api.handlers import users
-from node.iam_api.types import Action, Call, find_holder
+from node.iam_api.types import ActionSpec, IamRequest, find_holder
 from node.identity.callers import ANONYMOUS_CALLER, Caller, Credential
-from node.identity.openid import TokenVerifier
-from node.identity.openid_login import CodeFlow
-from node.identity.service import Identity
+from node.identity.openid import IdTokenVerifier
+from node.identity.openid_login import OpenIdLoginFlow
+from node.identity.service import IdentityService
 from node.runtime.interfaces import Clock
 
 # An action of the admin API that has no IAM equivalent.
-_SET_USER_ENABLED = Action(
-    name="SetUserEnabled", service="iam", handler=users.get, parameters={}, resource="UserName"
+_SET_USER_ENABLED = ActionSpec(
+    name="SetUserEnabled", service="iam", handler=users.get_user, parameters={}, resource="UserName"
 )
 
 
 class AuthorizedDirectory:
     """The identities of the caller's account, available once the caller has been authorized for `action`."""
 
-    def __init__(self, call: Call, action: str) -> None:
+    def __init__(self, call: IamRequest, action: str) -> None:
         self._call = call
         self.action = action
         self.now_s = call.now_s
@@ -41,20 +41,20 @@ class AuthorizedDirectory:
     def directory(self) -> Directory:
         return self._call.identities
 
-    def may(self, action: str, **given: str) -> bool:
+    def is_allowed(self, action: str, **given: str) -> bool:
         """Returns whether the caller is also allowed another action."""
-        return _allows(self._call, action, given)
+        return _is_action_allowed(self._call, action, given)
 
-    def require(self, action: str, **given: str) -> None:
-        if not self.may(action, **given):
+    def require_allowed(self, action: str, **given: str) -> None:
+        if not self.is_allowed(action, **given):
             raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
 
-    def new_key(self, access_key: str, secret: str) -> AccessKey:
+    def new_access_key(self, access_key: str, secret: str) -> AccessKey:
         """Returns a new, unassigned access key. An empty id or secret is generated randomly."""
-        return self._call.identity.changes.new_key(access_key, secret)
+        return self._call.identity.changes.new_access_key(access_key, secret)
 
-    async def change(self, modify: Callable[[Directory], Directory]) -> Directory:
-        return await self._call.change(modify)
+    async def update(self, modify: Callable[[Directory], Directory]) -> Directory:
+        return await self._call.update_directory(modify)
 
 
 class LocalIamClient:
@@ -62,11 +62,11 @@ class LocalIamClient:
 
     def __init__(
         self,
-        identity: Callable[[], Identity],
-        issuers: TokenVerifier,
+        identity: Callable[[], IdentityService],
+        issuers: IdTokenVerifier,
         clock: Clock,
         trusted_proxies: tuple[str, ...],
-        logins: CodeFlow | None = None,
+        logins: OpenIdLoginFlow | None = None,
     ) -> None:
         """`logins` handles OpenID Connect sign-in from browsers."""
         self.logins = logins
@@ -75,11 +75,11 @@ class LocalIamClient:
         self._clock = clock
         self._trusted_proxies = trusted_proxies
 
-    def may(self, scope: Scope, caller: Caller, action: str) -> bool:
+    def is_allowed(self, scope: Scope, caller: Caller, action: str) -> bool:
         """Returns whether the caller may perform a cluster-wide action. Does no I/O: root needs no directory."""
-        return self._identity().allows(caller, action, "*", self._context(scope))
+        return self._identity().is_allowed(caller, action, "*", self._condition_keys(scope))
 
-    async def identities(
+    async def authorize(
         self,
         scope: Scope,
         caller: Caller,
@@ -91,13 +91,13 @@ class LocalIamClient:
         """Authorizes `action`, which may depend on the directory, and returns the identities. Raises AuthError.
         `given` contains the action's parameters, with PolicyName instead of PolicyArn.
         """
-        call = await self._call(scope, caller, deadline)
+        call = await self._build_request(scope, caller, deadline)
         wanted = action if isinstance(action, str) else action(call.identities)
-        if not _allows(call, wanted, given):
+        if not _is_action_allowed(call, wanted, given):
             raise AuthError("AccessDenied", "Access Denied")
         return AuthorizedDirectory(call, wanted)
 
-    async def perform(
+    async def run_action(
         self,
         scope: Scope,
         caller: Caller,
@@ -107,67 +107,67 @@ class LocalIamClient:
         deadline: float,
     ) -> Mapping[str, Any]:
         """Authorizes and runs an IAM action and returns its result. A (kind, name) value is replaced by its ARN."""
-        call = await self._call(scope, caller, deadline)
+        call = await self._build_request(scope, caller, deadline)
         row = ACTIONS[action.removeprefix("iam:")]
         given = {
-            name: _arn(call.identities, *value) if isinstance(value, tuple) else value
+            name: _holder_arn(call.identities, *value) if isinstance(value, tuple) else value
             for name, value in given.items()
         }
-        if not _allows(call, action, given):
+        if not _is_action_allowed(call, action, given):
             raise AuthError("AccessDenied", "Access Denied")
-        return await row.handler(replace(call, given=given)) or {}
+        return await row.handler(replace(call, params=given)) or {}
 
     async def assume_role(
         self, scope: Scope, token: str, role: str, session: str, *, deadline: float
     ) -> tuple[Credential, str]:
         """Assumes a role with an OpenID Connect token for as long as allowed. Returns the credential and its token."""
-        call = await self._call(scope, ANONYMOUS_CALLER, deadline)
+        call = await self._build_request(scope, ANONYMOUS_CALLER, deadline)
         found = call.identities.role_index.get(role)
         given = {
-            "RoleArn": _arn(call.identities, "role", role),
+            "RoleArn": _holder_arn(call.identities, "role", role),
             "WebIdentityToken": token,
             "RoleSessionName": session,
             **({} if found is None else {"DurationSeconds": found.max_session_s}),
         }
-        result = await ACTIONS["AssumeRoleWithWebIdentity"].handler(replace(call, given=given))
+        result = await ACTIONS["AssumeRoleWithWebIdentity"].handler(replace(call, params=given))
         assert result is not None
         made = result["Credentials"]
-        credential = await self._identity().sessions.credential(
+        credential = await self._identity().sessions.verify_token(
             made["AccessKeyId"], made["SessionToken"], deadline=deadline
         )
         return credential, made["SessionToken"]
 
-    async def _call(self, scope: Scope, caller: Caller, deadline: float) -> Call:
-        return Call(
+    async def _build_request(self, scope: Scope, caller: Caller, deadline: float) -> IamRequest:
+        return IamRequest(
             caller=caller,
-            given={},
+            params={},
             identity=self._identity(),
             issuers=self._issuers,
-            directory=await self._identity().directory(deadline=deadline),
+            directory=await self._identity().get_directory(deadline=deadline),
             deadline=deadline,
             now_s=self._clock.now(),
-            context=self._context(scope),
+            context=self._condition_keys(scope),
         )
 
-    def _context(self, scope: Scope) -> dict[str, str]:
+    def _condition_keys(self, scope: Scope) -> dict[str, str]:
         return authorization.request_condition_keys(scope, self._trusted_proxies, self._clock.now())
 
 
-def _allows(call: Call, action: str, given: Mapping[str, str]) -> bool:
+def _is_action_allowed(call: IamRequest, action: str, given: Mapping[str, str]) -> bool:
     name = action.removeprefix("iam:")
     row = _SET_USER_ENABLED if name == _SET_USER_ENABLED.name else ACTIONS[name]
     if "PolicyArn" in row.parameters and "PolicyName" in given:
-        given = {**given, "PolicyArn": _arn_of(call.identities, given["PolicyName"])}
-    return authorization.first_denied(replace(call, given=given), row) is None
+        given = {**given, "PolicyArn": _policy_arn(call.identities, given["PolicyName"])}
+    return authorization.find_denied_permission(replace(call, params=given), row) is None
 
 
-def _arn(directory: Directory, kind: str, name: str) -> str:
+def _holder_arn(directory: Directory, kind: str, name: str) -> str:
     """Returns the ARN of a user, group or role, whether or not it exists."""
     found = find_holder(directory, kind, name)
     return iam_arn(directory.account, kind, name, found.path if found else "/")
 
 
-def _arn_of(directory: Directory, policy: str) -> str:
+def _policy_arn(directory: Directory, policy: str) -> str:
     found = directory.policy_index.get(policy)
     if found is None:
         return iam_arn(directory.account, "policy", policy)

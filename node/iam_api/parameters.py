@@ -12,11 +12,11 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 from iam.condition_keys import is_known_key
-from node.iam_api.errors import Refused
+from node.iam_api.errors import IamApiError
 
 QUERY_PARAMETERS = 2000
 
-Reader = Callable[[str, Any], Any]
+Parser = Callable[[str, Any], Any]
 
 _PART = re.compile(r"[A-Za-z0-9\-_]{1,128}")
 _MAX_DEPTH = 6
@@ -32,31 +32,33 @@ def parse_nested_form(encoded: bytes) -> dict[str, Any]:
             max_num_fields=QUERY_PARAMETERS,
         )
     except (ValueError, UnicodeDecodeError):
-        raise Refused("MalformedQueryString", "The query string contains a syntax error.") from None
+        raise IamApiError(
+            "MalformedQueryString", "The query string contains a syntax error."
+        ) from None
     found: dict[str, Any] = {}
     for name, value in pairs:
         parts = name.split(".")
         if len(parts) > _MAX_DEPTH or not all(_PART.fullmatch(part) for part in parts):
             raise invalid_parameter(name, "there is no such parameter")
-        place = found
+        parent = found
         for part in parts[:-1]:
-            place = place.setdefault(part, {})
-            if not isinstance(place, dict):
+            parent = parent.setdefault(part, {})
+            if not isinstance(parent, dict):
                 raise invalid_parameter(name, "it is specified both as a value and as a structure")
-        if parts[-1] in place:
+        if parts[-1] in parent:
             raise invalid_parameter(name, "it is specified more than once")
-        place[parts[-1]] = value
+        parent[parts[-1]] = value
     return found
 
 
-def invalid_parameter(name: str, why: str) -> Refused:
-    return Refused("ValidationError", f"The parameter {name[:128]} is not valid: {why}")
+def invalid_parameter(name: str, why: str) -> IamApiError:
+    return IamApiError("ValidationError", f"The parameter {name[:128]} is not valid: {why}")
 
 
 # ---- readers ----------------------------------------------------------------------------------------
 
 
-def _text(low: int, high: int, pattern: str = "") -> Reader:
+def _string_parser(low: int, high: int, pattern: str = "") -> Parser:
     compiled = re.compile(pattern) if pattern else None
 
     def read(name: str, value: Any) -> str:
@@ -71,9 +73,9 @@ def _text(low: int, high: int, pattern: str = "") -> Reader:
     return read
 
 
-def _integer(low: int, high: int) -> Reader:
+def _integer_parser(low: int, high: int) -> Parser:
     def read(name: str, value: Any) -> int:
-        text = _text(1, 12, "-?[0-9]+")(name, value)
+        text = _string_parser(1, 12, "-?[0-9]+")(name, value)
         if not low <= int(text) <= high:
             raise invalid_parameter(name, f"it must be between {low} and {high}")
         return int(text)
@@ -81,13 +83,13 @@ def _integer(low: int, high: int) -> Reader:
     return read
 
 
-def _flag(name: str, value: Any) -> bool:
+def _parse_boolean(name: str, value: Any) -> bool:
     if value not in ("true", "false"):
         raise invalid_parameter(name, "it must be true or false")
     return bool(value == "true")
 
 
-def _choice(*allowed: str) -> Reader:
+def _enum_parser(*allowed: str) -> Parser:
     def read(name: str, value: Any) -> str:
         if value not in allowed:
             raise invalid_parameter(name, f"it must be one of {', '.join(allowed)}")
@@ -96,7 +98,7 @@ def _choice(*allowed: str) -> Reader:
     return read
 
 
-def _list(item: Reader, high: int) -> Reader:
+def _list_parser(item: Parser, high: int) -> Parser:
     def read(name: str, value: Any) -> tuple[Any, ...]:
         if value == "":
             return ()
@@ -113,7 +115,7 @@ def _list(item: Reader, high: int) -> Reader:
     return read
 
 
-def _structure(fields: Mapping[str, Reader]) -> Reader:
+def _structure_parser(fields: Mapping[str, Parser]) -> Parser:
     def read(name: str, value: Any) -> dict[str, Any]:
         if not isinstance(value, Mapping) or set(value) - set(fields):
             raise invalid_parameter(
@@ -124,8 +126,8 @@ def _structure(fields: Mapping[str, Reader]) -> Reader:
     return read
 
 
-def _condition_key(name: str, value: Any) -> str:
-    key: str = _text(5, 256)(name, value)
+def _parse_condition_key(name: str, value: Any) -> str:
+    key: str = _string_parser(5, 256)(name, value)
     if not is_known_key(key):
         raise invalid_parameter(name, f"there is no condition key {key!r}")
     return key
@@ -134,82 +136,84 @@ def _condition_key(name: str, value: Any) -> str:
 # ---- readers by parameter name -------------------------------------------------------------------
 
 _NAME = r"[\w+=,.@-]+"
-_document = _text(1, 131072)
-_arn = _text(20, 2048, "arn:.*")
-_code = _text(6, 6, "[0-9]+")
-_thumbprint = _text(40, 40, "[0-9A-Fa-f]+")
+_document = _string_parser(1, 131072)
+_arn = _string_parser(20, 2048, "arn:.*")
+_code = _string_parser(6, 6, "[0-9]+")
+_thumbprint = _string_parser(40, 40, "[0-9A-Fa-f]+")
 
-READERS: Mapping[str, Reader] = {
-    "UserName": _text(1, 128, _NAME),
-    "NewUserName": _text(1, 128, _NAME),
-    "NewGroupName": _text(1, 128, _NAME),
-    "AccountAlias": _text(3, 63, "[a-z0-9](-?[a-z0-9])+"),
-    "ServiceName": _text(1, 128),
-    "AllUsers": _flag,
-    "GroupName": _text(1, 128, _NAME),
-    "RoleName": _text(1, 64, _NAME),
-    "PolicyName": _text(1, 128, _NAME),
-    "Path": _text(1, 512, "/|/[!-~]+/"),
-    "NewPath": _text(1, 512, "/|/[!-~]+/"),
-    "PathPrefix": _text(1, 512, "/[!-\x7f]*"),
-    "Marker": _text(1, 320),
-    "MaxItems": _integer(1, 1000),
-    "AccessKeyId": _text(1, 128),
-    "Status": _choice("Active", "Inactive"),
+PARSERS: Mapping[str, Parser] = {
+    "UserName": _string_parser(1, 128, _NAME),
+    "NewUserName": _string_parser(1, 128, _NAME),
+    "NewGroupName": _string_parser(1, 128, _NAME),
+    "AccountAlias": _string_parser(3, 63, "[a-z0-9](-?[a-z0-9])+"),
+    "ServiceName": _string_parser(1, 128),
+    "AllUsers": _parse_boolean,
+    "GroupName": _string_parser(1, 128, _NAME),
+    "RoleName": _string_parser(1, 64, _NAME),
+    "PolicyName": _string_parser(1, 128, _NAME),
+    "Path": _string_parser(1, 512, "/|/[!-~]+/"),
+    "NewPath": _string_parser(1, 512, "/|/[!-~]+/"),
+    "PathPrefix": _string_parser(1, 512, "/[!-\x7f]*"),
+    "Marker": _string_parser(1, 320),
+    "MaxItems": _integer_parser(1, 1000),
+    "AccessKeyId": _string_parser(1, 128),
+    "Status": _enum_parser("Active", "Inactive"),
     "PolicyArn": _arn,
     "PermissionsBoundary": _arn,
-    "PermissionsBoundaryPolicyInputList": _list(_document, 1),
+    "PermissionsBoundaryPolicyInputList": _list_parser(_document, 1),
     "PolicyDocument": _document,
-    "Description": _text(0, 1000),
-    "Scope": _choice("All", "AWS", "Local"),
-    "OnlyAttached": _flag,
-    "PolicyUsageFilter": _choice("PermissionsPolicy", "PermissionsBoundary"),
-    "EntityFilter": _choice("User", "Role", "Group", "LocalManagedPolicy", "AWSManagedPolicy"),
-    "SetAsDefault": _flag,
-    "VersionId": _text(2, 12, "v[1-9][0-9]*"),
+    "Description": _string_parser(0, 1000),
+    "Scope": _enum_parser("All", "AWS", "Local"),
+    "OnlyAttached": _parse_boolean,
+    "PolicyUsageFilter": _enum_parser("PermissionsPolicy", "PermissionsBoundary"),
+    "EntityFilter": _enum_parser("User", "Role", "Group", "LocalManagedPolicy", "AWSManagedPolicy"),
+    "SetAsDefault": _parse_boolean,
+    "VersionId": _string_parser(2, 12, "v[1-9][0-9]*"),
     "AssumeRolePolicyDocument": _document,
-    "MaxSessionDuration": _integer(3600, 43200),
-    "Url": _text(1, 255),
-    "ClientIDList": _list(_text(1, 255), 100),
-    "ClientID": _text(1, 255),
-    "ThumbprintList": _list(_thumbprint, 5),
+    "MaxSessionDuration": _integer_parser(3600, 43200),
+    "Url": _string_parser(1, 255),
+    "ClientIDList": _list_parser(_string_parser(1, 255), 100),
+    "ClientID": _string_parser(1, 255),
+    "ThumbprintList": _list_parser(_thumbprint, 5),
     "OpenIDConnectProviderArn": _arn,
     "PolicySourceArn": _arn,
-    "PolicyInputList": _list(_document, 20),
-    "ActionNames": _list(_text(3, 128), 500),
-    "ResourceArns": _list(_text(1, 2048), 500),
+    "PolicyInputList": _list_parser(_document, 20),
+    "ActionNames": _list_parser(_string_parser(3, 128), 500),
+    "ResourceArns": _list_parser(_string_parser(1, 2048), 500),
     "ResourcePolicy": _document,
-    "ContextEntries": _list(
-        _structure(
+    "ContextEntries": _list_parser(
+        _structure_parser(
             {
-                "ContextKeyName": _condition_key,
-                "ContextKeyValues": _list(_text(0, 2048), 100),
-                "ContextKeyType": _text(1, 32, "[A-Za-z]+"),
+                "ContextKeyName": _parse_condition_key,
+                "ContextKeyValues": _list_parser(_string_parser(0, 2048), 100),
+                "ContextKeyType": _string_parser(1, 32, "[A-Za-z]+"),
             }
         ),
         100,
     ),
-    "Tags": _list(_structure({"Key": _text(1, 128), "Value": _text(0, 256)}), 50),
-    "TagKeys": _list(_text(1, 128), 50),
-    "VirtualMFADeviceName": _text(1, 128, _NAME),
-    "SerialNumber": _text(9, 256, r"[\w+=/:,.@-]+"),
+    "Tags": _list_parser(
+        _structure_parser({"Key": _string_parser(1, 128), "Value": _string_parser(0, 256)}), 50
+    ),
+    "TagKeys": _list_parser(_string_parser(1, 128), 50),
+    "VirtualMFADeviceName": _string_parser(1, 128, _NAME),
+    "SerialNumber": _string_parser(9, 256, r"[\w+=/:,.@-]+"),
     "AuthenticationCode1": _code,
     "AuthenticationCode2": _code,
-    "AssignmentStatus": _choice("Assigned", "Unassigned", "Any"),
+    "AssignmentStatus": _enum_parser("Assigned", "Unassigned", "Any"),
     # STS
     "TokenCode": _code,
     "RoleArn": _arn,
-    "RoleSessionName": _text(2, 64, _NAME),
-    "Policy": _text(1, 2048),
-    "PolicyArns": _list(_structure({"arn": _arn}), 10),
-    "DurationSeconds": _integer(900, 129600),
-    "TransitiveTagKeys": _list(_text(1, 128), 50),
-    "ExternalId": _text(2, 1224, r"[\w+=,.@:\/-]*"),
-    "WebIdentityToken": _text(4, 20000),
+    "RoleSessionName": _string_parser(2, 64, _NAME),
+    "Policy": _string_parser(1, 2048),
+    "PolicyArns": _list_parser(_structure_parser({"arn": _arn}), 10),
+    "DurationSeconds": _integer_parser(900, 129600),
+    "TransitiveTagKeys": _list_parser(_string_parser(1, 128), 50),
+    "ExternalId": _string_parser(2, 1224, r"[\w+=,.@:\/-]*"),
+    "WebIdentityToken": _string_parser(4, 20000),
 }
 
 
-def read(
+def parse_parameters(
     form: Mapping[str, Any], names: Mapping[str, bool], unsupported: Collection[str] = ()
 ) -> dict[str, Any]:
     """Returns the validated parameters of an action. `names` maps each parameter to whether it is required.
@@ -218,10 +222,10 @@ def read(
     """
     for name, value in form.items():
         if name in unsupported:
-            raise Refused("NotImplemented", f"The parameter {name} is not implemented.")
+            raise IamApiError("NotImplemented", f"The parameter {name} is not implemented.")
         if name not in names and value != "":
             raise invalid_parameter(name, "this action does not accept it")
     for name, required in names.items():
         if required and name not in form:
-            raise Refused("ValidationError", f"The request must contain the parameter {name}.")
-    return {name: READERS[name](name, form[name]) for name in names if name in form}
+            raise IamApiError("ValidationError", f"The request must contain the parameter {name}.")
+    return {name: PARSERS[name](name, form[name]) for name in names if name in form}

@@ -36,21 +36,23 @@ class MapEntries(dict[str, int]):
 
 def response_document(action: str, service: str, result: Element | None, request_id: str) -> bytes:
     """Returns the response document. It has no result element if `result` is None."""
-    outcome = None if result is None else element(f"{action}Result", _content(result))
+    outcome = None if result is None else element(f"{action}Result", _to_xml_content(result))
     metadata = fields(ResponseMetadata=fields(RequestId=request_id))
     attributes = {"xmlns": NAMESPACES[service]}
     return element(f"{action}Response", outcome, metadata, attributes=attributes).encode("")
 
 
-def _content(value: Any) -> Content:
+def _to_xml_content(value: Any) -> Content:
     if isinstance(value, MapEntries):
         return [element("entry", fields(key=name, value=count)) for name, count in value.items()]
     if isinstance(value, Mapping):
-        return [element(name, _content(each)) for name, each in value.items() if each is not None]
+        return [
+            element(name, _to_xml_content(each)) for name, each in value.items() if each is not None
+        ]
     if isinstance(value, str):
         return replace_illegal_characters(value)
     if isinstance(value, Sequence):
-        return [element("member", _content(each)) for each in value]
+        return [element("member", _to_xml_content(each)) for each in value]
     return value if isinstance(value, bool) else str(value)
 
 
@@ -58,7 +60,7 @@ def format_timestamp(seconds: float) -> str:
     return datetime.fromtimestamp(int(seconds), UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def policy_text(text: str) -> str:
+def encode_policy(text: str) -> str:
     """Percent-encodes a policy document, as IAM responses require."""
     return quote(text, safe="")
 
@@ -66,36 +68,36 @@ def policy_text(text: str) -> str:
 # ---- identities ----------------------------------------------------------------------------------
 
 
-def tags(found: Tags) -> list[Element]:
+def render_tags(found: Tags) -> list[Element]:
     return [{"Key": name, "Value": value} for name, value in found]
 
 
-def user(directory: Directory, found: User) -> Element:
+def render_user(directory: Directory, found: User) -> Element:
     return {
-        **_holder("User", directory, found),
-        "PermissionsBoundary": _boundary(directory, found),
-        "Tags": tags(found.tags) or None,
+        **_render_common_fields("User", directory, found),
+        "PermissionsBoundary": _render_boundary(directory, found),
+        "Tags": render_tags(found.tags) or None,
     }
 
 
-def group(directory: Directory, found: Group) -> Element:
-    return _holder("Group", directory, found)
+def render_group(directory: Directory, found: Group) -> Element:
+    return _render_common_fields("Group", directory, found)
 
 
-def role(directory: Directory, found: Role, cluster: Directory) -> Element:
+def render_role(directory: Directory, found: Role, cluster: Directory) -> Element:
     """Describes a role. `cluster` is the directory of all accounts, in which trusted principals are looked up."""
     trust = ids.refresh_principal_names(cluster, found.trust, found.principals or ())
     return {
-        **_holder("Role", directory, found),
-        "AssumeRolePolicyDocument": policy_text(trust),
+        **_render_common_fields("Role", directory, found),
+        "AssumeRolePolicyDocument": encode_policy(trust),
         "Description": found.description or None,
         "MaxSessionDuration": found.max_session_s,
-        "PermissionsBoundary": _boundary(directory, found),
-        "Tags": tags(found.tags) or None,
+        "PermissionsBoundary": _render_boundary(directory, found),
+        "Tags": render_tags(found.tags) or None,
     }
 
 
-def _boundary(directory: Directory, found: User | Role) -> Element | None:
+def _render_boundary(directory: Directory, found: User | Role) -> Element | None:
     if not found.boundary:
         return None
     return {
@@ -108,7 +110,7 @@ def boundary_arn(directory: Directory, found: User | Role) -> str:
     return policy_arn(directory, directory.policy_index[found.boundary])
 
 
-def _holder(kind: str, directory: Directory, found: Holder) -> Element:
+def _render_common_fields(kind: str, directory: Directory, found: Holder) -> Element:
     return {
         "Path": found.path,
         f"{kind}Name": found.name,
@@ -123,7 +125,7 @@ def policy_arn(directory: Directory, found: Policy) -> str:
     return iam_arn(account, "policy", found.name, found.path)
 
 
-def policy(directory: Directory, found: Policy) -> Element:
+def render_policy(directory: Directory, found: Policy) -> Element:
     return {
         "PolicyName": found.name,
         "PolicyId": unique_id("ANPA", directory.account, found.name, found.created_s),
@@ -139,5 +141,5 @@ def policy(directory: Directory, found: Policy) -> Element:
         "Description": found.description or None,
         "CreateDate": format_timestamp(found.created_s),
         "UpdateDate": format_timestamp(found.changed_s or found.created_s),
-        "Tags": tags(found.tags) or None,
+        "Tags": render_tags(found.tags) or None,
     }

@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from iam.model import Directory, Holder, Policy, PrincipalKind, Tags
-from node.iam_api.errors import Refused
+from node.iam_api.errors import IamApiError
 from node.iam_api.responses import Element
 from node.identity.callers import Caller
-from node.identity.openid import TokenVerifier
-from node.identity.service import Identity
+from node.identity.openid import IdTokenVerifier
+from node.identity.service import IdentityService
 from node.s3.messages import codec
 
 T = TypeVar("T")
@@ -19,23 +19,23 @@ Named = TypeVar("Named", bound=Holder | Policy)
 
 
 @dataclass(slots=True, kw_only=True)
-class Call:
+class IamRequest:
     """An authenticated IAM or STS request with its validated parameters."""
 
     caller: Caller
-    given: Mapping[str, Any]
-    identity: Identity
-    issuers: TokenVerifier
+    params: Mapping[str, Any]
+    identity: IdentityService
+    issuers: IdTokenVerifier
     directory: Directory  # all accounts
     deadline: float
     now_s: float
     context: Mapping[str, str] = field(default_factory=dict)  # condition keys
 
     def __getitem__(self, name: str) -> Any:
-        return self.given[name]
+        return self.params[name]
 
     def get(self, name: str, default: Any = "") -> Any:
-        return self.given.get(name, default)
+        return self.params.get(name, default)
 
     @property
     def account(self) -> str:
@@ -53,11 +53,11 @@ class Call:
         for tag in self.get("Tags") or ():
             name = tag.get("Key", "")
             if not name or name in found:
-                raise Refused("InvalidInput", "Each tag must have a unique Key and a Value.")
+                raise IamApiError("InvalidInput", "Each tag must have a unique Key and a Value.")
             found[name] = tag.get("Value", "")
         return tuple(found.items())
 
-    def page(self, items: Iterable[T], name: Callable[[T], str]) -> tuple[list[T], Element]:
+    def paginate(self, items: Iterable[T], name: Callable[[T], str]) -> tuple[list[T], Element]:
         """Returns the requested page of `items`, sorted by name ignoring case, and the pagination elements."""
         marker, limit = self.get("Marker"), self.get("MaxItems", 100)
         after = _sort_key(codec.parse_list_token(marker) if marker else "")
@@ -65,29 +65,29 @@ class Call:
         found.sort(key=lambda item: _sort_key(name(item)))
         if len(found) <= limit:
             return found, {"IsTruncated": False}
-        marker = codec.list_token(name(found[limit - 1]))
+        marker = codec.encode_list_token(name(found[limit - 1]))
         return found[:limit], {"IsTruncated": True, "Marker": marker}
 
     def paginate_by_path(self, items: Iterable[Named]) -> tuple[list[Named], Element]:
         """Returns the requested page of the items whose path begins with PathPrefix."""
         prefix = self.get("PathPrefix")
         matching = (item for item in items if item.path.startswith(prefix))
-        return self.page(matching, lambda item: item.name)
+        return self.paginate(matching, lambda item: item.name)
 
-    async def change(self, modify: Callable[[Directory], Directory]) -> Directory:
+    async def update_directory(self, modify: Callable[[Directory], Directory]) -> Directory:
         """Modifies the identities of the caller's account and returns the new state."""
-        return await self.identity.changes.change_within(
+        return await self.identity.changes.modify_account(
             self.account, modify, deadline=self.deadline
         )
 
     @property
     def user_name(self) -> str:
         """The UserName parameter, or by default the caller's name."""
-        name = self.given.get("UserName")
+        name = self.params.get("UserName")
         if name:
             return str(name)
         if self.caller.principal.kind is not PrincipalKind.USER:
-            raise Refused(
+            raise IamApiError(
                 "ValidationError", "Must specify userName when calling with non-User credentials"
             )
         return self.caller.principal.name
@@ -107,24 +107,26 @@ def find_holder(directory: Directory, kind: str, name: str) -> Holder | None:
     return indexes.get(kind, {}).get(name)
 
 
-def request_tags(tags: Mapping[str, str | tuple[str, ...]]) -> Mapping[str, str | tuple[str, ...]]:
+def request_tag_keys(
+    tags: Mapping[str, str | tuple[str, ...]],
+) -> Mapping[str, str | tuple[str, ...]]:
     """Returns the condition keys for the tags that a request sets."""
     named = {f"aws:RequestTag/{name}": value for name, value in tags.items()}
     return {**named, "aws:TagKeys": tuple(tags)} if tags else {}
 
 
-def resource_tags(tags: Tags) -> Mapping[str, str]:
+def resource_tag_keys(tags: Tags) -> Mapping[str, str]:
     """Returns the condition keys for the tags of the user or role that a request targets."""
     return {
         f"{service}:ResourceTag/{name}": value for name, value in tags for service in ("aws", "iam")
     }
 
 
-Handler = Callable[[Call], Awaitable[Element | None]]
+Handler = Callable[[IamRequest], Awaitable[Element | None]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Action:
+class ActionSpec:
     """The definition of one IAM or STS action.
 
     `parameters` maps each name to whether it is required; `unsupported` lists AWS's other parameters. `resource` is
@@ -139,4 +141,4 @@ class Action:
     unsupported: frozenset[str] = frozenset()
     resource: str = ""
     signed: bool = True
-    free: bool = False
+    skips_authorization: bool = False

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
-from iam.corrections import correction
 from iam.errors import AuthError
-from iam.imports import ImportPlan, ImportStep, Outdated, plan_import
+from iam.import_corrections import plan_corrections
+from iam.imports import ImportPlan, ImportStep, OutdatedPolicy, plan_import
 from iam.model import Directory
 from node.errors import CodedError
 from node.identity import minio_archive
@@ -24,8 +24,8 @@ class AuthorizedDirectory(Protocol):
 
     @property
     def directory(self) -> Directory: ...
-    def may(self, action: str, **given: str) -> bool: ...
-    async def change(self, modify: Callable[[Directory], Directory]) -> Directory: ...
+    def is_allowed(self, action: str, **given: str) -> bool: ...
+    async def update(self, modify: Callable[[Directory], Directory]) -> Directory: ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,21 +45,21 @@ async def import_archive(
 
     `root` is the source server's root user. `partial` skips items that cannot be imported instead of failing.
     """
-    export, problems = minio_archive.read(archive)
+    export, problems = minio_archive.read_archive(archive)
 
     def planned(directory: Directory) -> ImportPlan:
         return plan_import(
             directory, export, root=root, root_key=identities.root_key, now_s=identities.now_s
         )
 
-    found = _permitted(identities, planned(identities.directory))
+    found = _authorize_plan(identities, planned(identities.directory))
     lost = (*problems, *found.lost)
-    conflicts = (*found.conflicts, *map(_outdated, found.outdated))
+    conflicts = (*found.conflicts, *map(_describe_outdated, found.outdated))
     if not dry_run:
-        _refuse("these items conflict with existing identities", conflicts)
+        _raise_if_problems("these items conflict with existing identities", conflicts)
         if not partial:
-            _refuse("these items cannot be imported and would be left out", lost)
-        await _apply(identities, found, planned)
+            _raise_if_problems("these items cannot be imported and would be left out", lost)
+        await _apply_plan(identities, found, planned)
     differences = (*found.surplus, *found.differences)
     return ImportResult(steps=found.deeds, lost=lost, conflicts=conflicts, differences=differences)
 
@@ -68,29 +68,29 @@ async def correct_imported_policies(
     identities: AuthorizedDirectory, archive: bytes, *, root: str, dry_run: bool
 ) -> ImportResult:
     """Replaces the policies of the archive that are stored as an earlier version translated them, in one change."""
-    export, _ = minio_archive.read(archive)
+    export, _ = minio_archive.read_archive(archive)
 
     def planned(directory: Directory) -> ImportPlan:
-        return correction(directory, export, root=root, now_s=identities.now_s)
+        return plan_corrections(directory, export, root=root, now_s=identities.now_s)
 
-    found = _permitted(identities, planned(identities.directory))
+    found = _authorize_plan(identities, planned(identities.directory))
     if not dry_run:
-        await _apply(identities, found, planned)
+        await _apply_plan(identities, found, planned)
     return ImportResult(
         steps=found.deeds, lost=(), conflicts=found.conflicts, differences=found.differences
     )
 
 
-def _permitted(identities: AuthorizedDirectory, found: ImportPlan) -> ImportPlan:
+def _authorize_plan(identities: AuthorizedDirectory, found: ImportPlan) -> ImportPlan:
     for step in found.deeds:
-        if not identities.may(step.action, **step.given):
+        if not identities.is_allowed(step.action, **step.given):
             raise AuthError(
                 "AccessDenied", f"not authorized to create the {step.said} ({step.action})"
             )
     return found
 
 
-async def _apply(
+async def _apply_plan(
     identities: AuthorizedDirectory, found: ImportPlan, planned: Callable[[Directory], ImportPlan]
 ) -> None:
     def modify(directory: Directory) -> Directory:
@@ -102,10 +102,10 @@ async def _apply(
         return again.directory
 
     if found.deeds:
-        await identities.change(modify)
+        await identities.update(modify)
 
 
-def _outdated(found: Outdated) -> str:
+def _describe_outdated(found: OutdatedPolicy) -> str:
     what = "the policy of the access key" if found.owner else "the policy"
     return (
         f"{what} {found.name!r} was imported by an earlier version and grants different "
@@ -113,7 +113,7 @@ def _outdated(found: Outdated) -> str:
     )
 
 
-def _refuse(why: str, found: tuple[str, ...]) -> None:
+def _raise_if_problems(why: str, found: tuple[str, ...]) -> None:
     if found:
         more = f"; and {len(found) - _MAX_LISTED} more" if len(found) > _MAX_LISTED else ""
         listed = "; ".join(found[:_MAX_LISTED])

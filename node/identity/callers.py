@@ -34,7 +34,7 @@ class Caller:
 ANONYMOUS_CALLER = Caller(access_key="", name="", anonymous=True)
 
 
-class Authenticated(msgspec.Struct, frozen=True, kw_only=True):
+class AuthenticatedRequest(msgspec.Struct, frozen=True, kw_only=True):
     """An authenticated request. `verification` seeds the check of an aws-chunked body and is None if anonymous."""
 
     caller: Caller

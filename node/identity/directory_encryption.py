@@ -30,7 +30,7 @@ from iam.model import Directory
 from iam.secrets import KEY_BYTES, NONCE_BYTES, derive_kek, open_sealed, seal, unwrap_key, wrap_key
 from iam.stored import decode as decode_directory
 from iam.stored import encode as encode_directory
-from node.runtime.interfaces import Cpu, Rng
+from node.runtime.interfaces import CpuExecutor, Rng
 
 DOCUMENT = "config/iam/directory"
 FORMAT = 1
@@ -85,7 +85,7 @@ async def derive_keks(
     previous_secret: str | None,
     root_password: str,
     cluster_id: bytes,
-    cpu: Cpu,
+    cpu: CpuExecutor,
     known: tuple[bytes, ...] = (),
 ) -> KeyEncryptionKeys:
     """Derives the KEKs from the node's secrets, which takes about 0.2 s each, off the event loop.
@@ -122,25 +122,25 @@ class DirectoryCipher:
         self._rng = rng
         self._aad = DOCUMENT.encode() + b"\0" + cluster_id
 
-    async def prepare(self, data: bytes) -> None:
+    async def derive_key_for(self, data: bytes) -> None:
         """Derives the root password's KEK if the document needs it. Call this before decrypting."""
         if self._first is None:
             return
         with contextlib.suppress(CorruptDirectory):  # decryption reports the error
-            if not any(wrap.kek_id in self._all for wrap in _decode(data).wraps):
+            if not any(wrap.kek_id in self._all for wrap in _decode_directory(data).wraps):
                 kek = await self._first()
                 self._all[kek_id(kek)] = kek
                 self._first = None
 
-    async def prepare_copy(self, data: bytes) -> None:
+    async def derive_key_for_copy(self, data: bytes) -> None:
         """Derives the root password's KEK if the local copy needs it."""
         with contextlib.suppress(CorruptDirectory):
-            await self.prepare(_decode_copy(data).document)
+            await self.derive_key_for(_decode_copy(data).document)
 
-    def open(self, data: bytes, remembered: bytes | None) -> DecryptedDirectory:
+    def decrypt(self, data: bytes, remembered: bytes | None) -> DecryptedDirectory:
         """Decrypts a document. Raises WrongSecret, SealBroken or CorruptDirectory."""
-        stored = _decode(data)
-        data_key = self._unwrap(stored)
+        stored = _decode_directory(data)
+        data_key = self._unwrap_data_key(stored)
         mine = data_key is not None
         if data_key is None:
             data_key = remembered
@@ -152,14 +152,14 @@ class DirectoryCipher:
             bind_trust_policies(decode_directory(plain)), data_key, mine and not current
         )
 
-    def _unwrap(self, stored: _StoredDirectory) -> bytes | None:
+    def _unwrap_data_key(self, stored: _StoredDirectory) -> bytes | None:
         for wrap in stored.wraps:
             kek = self._all.get(wrap.kek_id)
             if kek is not None:
                 return unwrap_key(kek, wrap.wrapped, cluster_id=self._cluster_id)
         return None
 
-    def seal(self, directory: Directory, data_key: bytes) -> bytes:
+    def encrypt(self, directory: Directory, data_key: bytes) -> bytes:
         nonce = self._rng.bytes
         wraps = tuple(
             _WrappedKey(
@@ -172,23 +172,23 @@ class DirectoryCipher:
         sealed = seal(data_key, plain, nonce(NONCE_BYTES), self._aad)
         return msgspec.msgpack.encode(_StoredDirectory(format=FORMAT, wraps=wraps, sealed=sealed))
 
-    def seal_copy(self, document: bytes, version: int, data_key: bytes) -> bytes:
+    def encode_local_copy(self, document: bytes, version: int, data_key: bytes) -> bytes:
         """Returns the local copy of an encrypted document, with its authenticated version."""
-        mac = self._copy_mac(document, version, data_key)
+        mac = self._compute_copy_mac(document, version, data_key)
         return msgspec.msgpack.encode(
             _StoredDriveCopy(format=FORMAT, version=version, document=document, mac=mac)
         )
 
-    def open_copy(self, data: bytes) -> tuple[int, DecryptedDirectory]:
+    def decrypt_local_copy(self, data: bytes) -> tuple[int, DecryptedDirectory]:
         """Returns a local copy's version and contents. Raises WrongSecret, SealBroken or CorruptDirectory."""
         copy = _decode_copy(data)
-        opened = self.open(copy.document, None)
-        wanted = self._copy_mac(copy.document, copy.version, opened.data_key)
+        opened = self.decrypt(copy.document, None)
+        wanted = self._compute_copy_mac(copy.document, copy.version, opened.data_key)
         if not hmac.compare_digest(wanted, copy.mac):
             raise SealBroken
         return copy.version, opened
 
-    def _copy_mac(self, document: bytes, version: int, data_key: bytes) -> bytes:
+    def _compute_copy_mac(self, document: bytes, version: int, data_key: bytes) -> bytes:
         digest = hashlib.sha256(document).digest()
         prefix = b"holdfast identity copy 1" + version.to_bytes(8, "big") + self._cluster_id
         return hmac.digest(data_key, prefix + digest, "sha256")
@@ -207,7 +207,7 @@ def _decode_stored(data: bytes, kind: type[_Stored], what: str) -> _Stored:
     return stored
 
 
-def _decode(data: bytes) -> _StoredDirectory:
+def _decode_directory(data: bytes) -> _StoredDirectory:
     stored = _decode_stored(data, _StoredDirectory, "the identity document")
     if not 0 < len(stored.wraps) <= _MAX_WRAPS:
         raise CorruptDirectory(f"the identity document has {len(stored.wraps)} wrapped keys")

@@ -12,14 +12,14 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
-from node.buckets.system_documents import DocumentConflict, Documents
+from node.buckets.system_documents import DocumentConflict, DocumentStore
 from node.limits import KEY_USE_RECORD_INTERVAL_S, KEY_USE_RESOLUTION_S
 from node.runtime.interfaces import Clock
 
 _NAME = "config/iam/uses"
 
 
-class KeyUse(msgspec.Struct, array_like=True, frozen=True):
+class KeyLastUsed(msgspec.Struct, array_like=True, frozen=True):
     """The last use of an access key. `at_s` is Unix time and may be up to KEY_USE_RESOLUTION_S too early."""
 
     at_s: int
@@ -27,40 +27,40 @@ class KeyUse(msgspec.Struct, array_like=True, frozen=True):
     region: str
 
 
-_stored = msgspec.msgpack.Decoder(dict[str, KeyUse])
+_stored = msgspec.msgpack.Decoder(dict[str, KeyLastUsed])
 
 
 class KeyUsageTracker:
     """Records the last use of each access key in the directory, with at most one entry per key in memory."""
 
-    def __init__(self, documents: Documents, clock: Clock) -> None:
+    def __init__(self, documents: DocumentStore, clock: Clock) -> None:
         self._documents = documents
         self._clock = clock
-        self._local: dict[str, KeyUse] = {}
-        self._persisted: dict[str, KeyUse] = {}  # the document as this node last read it
+        self._local: dict[str, KeyLastUsed] = {}
+        self._persisted: dict[str, KeyLastUsed] = {}  # the document as this node last read it
 
-    def note(self, access_key: str, service: str, region: str) -> None:
+    def record_use(self, access_key: str, service: str, region: str) -> None:
         now_s = int(self._clock.now())
         last = self._local.get(access_key)
         if last is None or abs(now_s - last.at_s) >= KEY_USE_RECORD_INTERVAL_S:
-            self._local[access_key] = KeyUse(now_s, service, region)
+            self._local[access_key] = KeyLastUsed(now_s, service, region)
 
-    async def known(self, *, deadline: float) -> Mapping[str, KeyUse]:
+    async def read_last_used(self, *, deadline: float) -> Mapping[str, KeyLastUsed]:
         """Returns the last use of each key that was ever used. Raises Unavailable without a quorum."""
-        await self._read(deadline)
-        return self._persisted | self._unstored(1)
+        await self._load_stored(deadline)
+        return self._persisted | self._find_unsaved(1)
 
-    def is_due(self) -> bool:
+    def needs_flush(self) -> bool:
         """Returns whether this node has seen uses that are missing from its copy of the document."""
-        return bool(self._unstored(KEY_USE_RESOLUTION_S))
+        return bool(self._find_unsaved(KEY_USE_RESOLUTION_S))
 
-    async def store(self, keys: Collection[str], *, deadline: float) -> None:
+    async def flush(self, keys: Collection[str], *, deadline: float) -> None:
         """Writes new uses to the document, and drops the entries of keys that are not in `keys`."""
         self._local = {key: use for key, use in self._local.items() if key in keys}
-        version = await self._read(deadline)
-        if not self.is_due():
+        version = await self._load_stored(deadline)
+        if not self.needs_flush():
             return  # another node has already stored them
-        every = self._persisted | self._unstored(1)
+        every = self._persisted | self._find_unsaved(1)
         merged = {key: use for key, use in every.items() if key in keys}
         # Another node wrote first; retry on the next run.
         with contextlib.suppress(DocumentConflict):
@@ -69,13 +69,13 @@ class KeyUsageTracker:
             )
             self._persisted = merged
 
-    async def _read(self, deadline: float) -> int:
+    async def _load_stored(self, deadline: float) -> int:
         """Reads the document and returns its version, or 0 if it does not exist."""
         document = await self._documents.read(_NAME, deadline=deadline)
         self._persisted = {} if document is None else _stored.decode(document.data)
         return 0 if document is None else document.version
 
-    def _unstored(self, older_s: int) -> dict[str, KeyUse]:
+    def _find_unsaved(self, older_s: int) -> dict[str, KeyLastUsed]:
         """Returns the uses whose stored entry is missing, at least `older_s` older, or dated in the future."""
         ahead_s = self._clock.now() + KEY_USE_RESOLUTION_S
         return {

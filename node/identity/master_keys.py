@@ -14,7 +14,7 @@ from iam.model import MasterKey
 from iam.secrets import NONCE_BYTES, unwrap_key, wrap_key
 from node.errors import CodedError, DataCorrupt
 from node.guard.policy import ADMIN
-from node.identity.service import Identity
+from node.identity.service import IdentityService
 from node.model.encryption import VAULT_PREFIX
 from node.runtime.interfaces import Clock, Rng
 
@@ -22,22 +22,22 @@ from node.runtime.interfaces import Clock, Rng
 DEFAULT_KEY_NAME = "holdfast"
 
 
-class MasterKeys:
+class MasterKeyRing:
     """Wraps and unwraps object keys with the master keys in the IAM directory."""
 
-    def __init__(self, identity: Callable[[], Identity], clock: Clock, rng: Rng) -> None:
+    def __init__(self, identity: Callable[[], IdentityService], clock: Clock, rng: Rng) -> None:
         self._identity = identity
         self._clock = clock
         self._rng = rng
 
     async def wrap(self, key_id: str, key: bytes, context: str) -> tuple[str, bytes]:
         name = key_id or DEFAULT_KEY_NAME
-        master = await self._find(name)
+        master = await self._find_master_key(name)
         if master is None:
             if key_id:
-                raise _unknown(key_id)
+                raise _key_not_found_error(key_id)
             master = await self._identity().changes.create_master_key(
-                DEFAULT_KEY_NAME, deadline=self._deadline()
+                DEFAULT_KEY_NAME, deadline=self._new_deadline()
             )
         version = len(master.versions) - 1
         nonce = self._rng.bytes(NONCE_BYTES)
@@ -45,10 +45,10 @@ class MasterKeys:
         return name, version.to_bytes(2, "big") + wrapped
 
     async def unwrap(self, key_id: str, wrapped: bytes, context: str) -> bytes:
-        master = await self._find(key_id)
+        master = await self._find_master_key(key_id)
         version = int.from_bytes(wrapped[:2], "big")
         if master is None:
-            raise _unknown(key_id)
+            raise _key_not_found_error(key_id)
         if version >= len(master.versions):
             raise DataCorrupt(
                 f"The stored encryption key of the object names a version that the master key '{key_id}' "
@@ -59,23 +59,25 @@ class MasterKeys:
         except (SealBroken, WrongSecret) as error:
             raise DataCorrupt("The stored encryption key of the object is corrupt.") from error
 
-    async def renew(self, key_id: str, wrapped: bytes, context: str) -> bytes:
+    async def rewrap(self, key_id: str, wrapped: bytes, context: str) -> bytes:
         """Returns `wrapped` unchanged, because the cluster never withdraws a version of its own keys."""
-        await self.verify(key_id, wrapped)
+        await self.check_can_unwrap(key_id, wrapped)
         return wrapped
 
-    async def verify(self, key_id: str, wrapped: bytes) -> None:
-        if key_id.startswith(VAULT_PREFIX) and await self._find(key_id) is None:
-            raise _unknown(key_id)  # another node, which has HOLDFAST_VAULT, began this upload
+    async def check_can_unwrap(self, key_id: str, wrapped: bytes) -> None:
+        if key_id.startswith(VAULT_PREFIX) and await self._find_master_key(key_id) is None:
+            raise _key_not_found_error(
+                key_id
+            )  # another node, which has HOLDFAST_VAULT, began this upload
 
-    async def _find(self, name: str) -> MasterKey | None:
-        directory = await self._identity().directory(deadline=self._deadline())
+    async def _find_master_key(self, name: str) -> MasterKey | None:
+        directory = await self._identity().get_directory(deadline=self._new_deadline())
         return find(directory, name)
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + ADMIN["change"].total_s
 
 
-def _unknown(key_id: str) -> CodedError:
+def _key_not_found_error(key_id: str) -> CodedError:
     hint = ", and this node has no HOLDFAST_VAULT" if key_id.startswith(VAULT_PREFIX) else ""
     return CodedError("KMS.NotFoundException", f"Key '{key_id[:100]}' does not exist{hint}")

@@ -31,7 +31,7 @@ class MfaVerifier:
         """
         now_s = self._clock.now()
         key = account, device
-        known = (await self._replica.current(deadline=deadline)).directory.identities[account]
+        known = (await self._replica.get_current(deadline=deadline)).directory.identities[account]
         stored = mfa.get_device(known, device, user)
         count, last_s = self._failures.get(key, (0, 0.0))
         if count >= limits.MAX_MFA_FAILURES and self._clock.monotonic() < last_s + MFA_BACKOFF_S:
@@ -44,7 +44,7 @@ class MfaVerifier:
             self._failures[key] = count + 1, self._clock.monotonic()
             raise
         use_code = partial(mfa.use_code, name=device, user=user, code=code, now_s=now_s)
-        await self._replica.change(
+        await self._replica.update(
             lambda directory: accounts.modify_account(directory, account, use_code),
             deadline=deadline,
         )

@@ -17,10 +17,10 @@ import msgspec
 
 from iam.canonical import format_iso_date
 from iam.errors import DirectoryError
-from iam.foreign_policies import built_in_shown, inherits
+from iam.foreign_policies import inherits_user_policy, render_built_in
 from iam.imports import SAME, ForeignGroup, ForeignKey, ForeignUser, IamExport
 from iam.model import BUILT_IN_POLICIES, AccessKey, Directory, Holder, InlinePolicy, KeyStatus, User
-from node.model.archives import InvalidArchive, pack, unpack
+from node.model.archives import InvalidArchive, pack_archive, unpack_archive
 
 FOLDER = "iam-assets"
 _POLICIES, _USERS, _GROUPS, _KEYS = "policies.json", "users.json", "groups.json", "svcaccts.json"
@@ -36,24 +36,24 @@ _IS_ON = {"": True, "enabled": True, "on": True, "disabled": False, "off": False
 _Name = Annotated[str, msgspec.Meta(min_length=1)]
 
 
-class _User(msgspec.Struct, rename="camel"):
+class _ArchivedUser(msgspec.Struct, rename="camel"):
     secret_key: str = ""
     status: str = ""
 
 
-class _Group(msgspec.Struct):
+class _ArchivedGroup(msgspec.Struct):
     members: list[_Name] | None = None
     status: str = ""
 
 
-class _Mapping(msgspec.Struct):
+class _PolicyMapping(msgspec.Struct):
     """The policies attached to a user or group, as comma-separated names."""
 
     policy: str = ""
     policies: str = ""  # the field's name in early versions of RustFS
 
 
-class _Key(msgspec.Struct, rename="camel"):
+class _ArchivedKey(msgspec.Struct, rename="camel"):
     parent: _Name
     secret_key: str
     status: str = ""
@@ -63,11 +63,11 @@ class _Key(msgspec.Struct, rename="camel"):
     description: str = ""
 
 
-def read(raw: bytes) -> tuple[IamExport, tuple[str, ...]]:
+def read_archive(raw: bytes) -> tuple[IamExport, tuple[str, ...]]:
     """Returns the archive's identities and a list of unknown or missing files. Raises InvalidArchive."""
     files: dict[str, str] = {}
     problems = []
-    for path, text in unpack(raw).items():
+    for path, text in unpack_archive(raw).items():
         folder, _, name = path.rpartition("/")
         if name in files:
             raise InvalidArchive(f"the archive contains {name} in two folders")
@@ -83,33 +83,43 @@ def read(raw: bytes) -> tuple[IamExport, tuple[str, ...]]:
             "`mc admin cluster iam export`"
         )
     problems += [f"{name} (missing from the archive)" for name in _FILES[:-1] if name not in files]
-    users = _read(files, _USERS, _User)
-    of_users, of_groups = _read(files, _OF_USERS, _Mapping), _read(files, _OF_GROUPS, _Mapping)
-    groups = _read(files, _GROUPS, _Group)
-    others = {**_read(files, _OF_OTHERS, _Mapping), **of_users}.keys() - users.keys()
+    users = _decode_file(files, _USERS, _ArchivedUser)
+    of_users, of_groups = (
+        _decode_file(files, _OF_USERS, _PolicyMapping),
+        _decode_file(files, _OF_GROUPS, _PolicyMapping),
+    )
+    groups = _decode_file(files, _GROUPS, _ArchivedGroup)
+    others = {**_decode_file(files, _OF_OTHERS, _PolicyMapping), **of_users}.keys() - users.keys()
     found = IamExport(
-        policies=_read(files, _POLICIES, dict[str, Any]),
+        policies=_decode_file(files, _POLICIES, dict[str, Any]),
         users={
-            name: ForeignUser(secret=user.secret_key, enabled=_is_on(name, user.status))
+            name: ForeignUser(secret=user.secret_key, enabled=_is_enabled(name, user.status))
             for name, user in users.items()
         },
         groups={
             name: ForeignGroup(
                 members=tuple(dict.fromkeys(each.members or ())),
-                enabled=_is_on(name, each.status),
+                enabled=_is_enabled(name, each.status),
             )
             for name, each in groups.items()
         },
-        keys={name: _key(name, key) for name, key in _read(files, _KEYS, _Key).items()},
-        attached={name: _names(of_users[name]) for name in of_users.keys() & users.keys()},
-        groups_have={name: _names(of_groups[name]) for name in of_groups.keys() & groups.keys()},
+        keys={
+            name: _parse_key(name, key)
+            for name, key in _decode_file(files, _KEYS, _ArchivedKey).items()
+        },
+        attached={
+            name: _parse_policy_names(of_users[name]) for name in of_users.keys() & users.keys()
+        },
+        groups_have={
+            name: _parse_policy_names(of_groups[name]) for name in of_groups.keys() & groups.keys()
+        },
         others=tuple(sorted(others | (of_groups.keys() - groups.keys()))),
         ours=_HOLDFAST_MARKER in files,
     )
     return found, tuple(problems)
 
 
-def _read(files: Mapping[str, str], name: str, kind: type[T]) -> dict[str, T]:
+def _decode_file(files: Mapping[str, str], name: str, kind: type[T]) -> dict[str, T]:
     text = files.get(name, "null")
     try:
         return msgspec.json.decode(text, type=dict[str, kind] | None) or {}  # type: ignore[valid-type]
@@ -119,7 +129,7 @@ def _read(files: Mapping[str, str], name: str, kind: type[T]) -> dict[str, T]:
         ) from None
 
 
-def _is_on(name: str, status: str) -> bool:
+def _is_enabled(name: str, status: str) -> bool:
     found = _IS_ON.get(status.strip().lower())
     if found is None:
         raise InvalidArchive(
@@ -128,12 +138,12 @@ def _is_on(name: str, status: str) -> bool:
     return found
 
 
-def _names(mapping: _Mapping) -> tuple[str, ...]:
+def _parse_policy_names(mapping: _PolicyMapping) -> tuple[str, ...]:
     listed = (mapping.policy or mapping.policies).split(",")
     return tuple(dict.fromkeys(name for each in listed if (name := each.strip())))
 
 
-def _key(name: str, key: _Key) -> ForeignKey:
+def _parse_key(name: str, key: _ArchivedKey) -> ForeignKey:
     policy = key.session_policy
     if isinstance(policy, str) and policy:
         try:
@@ -143,15 +153,15 @@ def _key(name: str, key: _Key) -> ForeignKey:
     return ForeignKey(
         owner=key.parent,
         secret=key.secret_key,
-        enabled=_is_on(name, key.status),
-        policy=None if inherits(policy) else policy,
-        expires_s=max(0.0, _seconds(name, key.expiration)),
+        enabled=_is_enabled(name, key.status),
+        policy=None if inherits_user_policy(policy) else policy,
+        expires_s=max(0.0, _parse_expiration(name, key.expiration)),
         title=key.name,
         description=key.description,
     )
 
 
-def _seconds(name: str, when: str | list[int] | None) -> float:
+def _parse_expiration(name: str, when: str | list[int] | None) -> float:
     """Returns an expiry in Unix time. The years 1 and 1970 both mean that the key never expires."""
     if not when:
         return 0.0
@@ -171,7 +181,7 @@ def _seconds(name: str, when: str | list[int] | None) -> float:
     return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp()
 
 
-def write(directory: Directory) -> bytes:
+def write_archive(directory: Directory) -> bytes:
     """Returns an archive of all users, groups, access keys and policies.
 
     Raises DirectoryError if the format cannot express a restriction, such as a permissions boundary.
@@ -184,21 +194,24 @@ def write(directory: Directory) -> bytes:
             attached = dict.fromkeys(
                 _MINIO_POLICY_NAMES.get(each, each) for each in holder.policies
             )
-            names = [*attached, *(_add_inline(policies, holder, each) for each in holder.inline)]
+            names = [
+                *attached,
+                *(_export_inline_policy(policies, holder, each) for each in holder.inline),
+            ]
             if names:
                 mapping[holder.name] = {"version": 1, "policy": ",".join(names)}
             for name in attached.keys() - policies.keys():
                 found = BUILT_IN_POLICIES[SAME.get(name, name)]
-                policies[name] = json.loads(built_in_shown(found.document))
+                policies[name] = json.loads(render_built_in(found.document))
     texts = {
         _POLICIES: policies,
-        _USERS: {user.name: _user_out(user) for user in directory.users},
+        _USERS: {user.name: _export_user(user) for user in directory.users},
         _GROUPS: {
             group.name: {"version": 1, "status": "enabled", "members": group.members}
             for group in directory.groups
         },
         _KEYS: {
-            key.id: _key_out(user, key)
+            key.id: _export_key(user, key)
             for user in directory.users
             for key in user.access_keys
             if key.id != user.name
@@ -208,13 +221,13 @@ def write(directory: Directory) -> bytes:
         _OF_OTHERS: {},
         _HOLDFAST_MARKER: {"version": 1},
     }
-    return pack({f"{FOLDER}/{name}": json.dumps(value) for name, value in texts.items()})
+    return pack_archive({f"{FOLDER}/{name}": json.dumps(value) for name, value in texts.items()})
 
 
 _MINIO_POLICY_NAMES = {"admin": "consoleAdmin", "AdministratorAccess": "consoleAdmin"}
 
 
-def _add_inline(policies: dict[str, Any], holder: Holder, inline: InlinePolicy) -> str:
+def _export_inline_policy(policies: dict[str, Any], holder: Holder, inline: InlinePolicy) -> str:
     """Adds an inline policy under a name that no other policy has, and returns that name."""
     name = f"{holder.name}-{inline.name}"
     while name in policies or name in BUILT_IN_POLICIES:
@@ -223,7 +236,7 @@ def _add_inline(policies: dict[str, Any], holder: Holder, inline: InlinePolicy) 
     return name
 
 
-def _user_out(user: User) -> dict[str, str]:
+def _export_user(user: User) -> dict[str, str]:
     if user.boundary:
         raise DirectoryError(
             "user",
@@ -234,7 +247,7 @@ def _user_out(user: User) -> dict[str, str]:
     return {"secretKey": secret, "status": "enabled" if user.enabled else "disabled"}
 
 
-def _key_out(user: User, key: AccessKey) -> dict[str, Any]:
+def _export_key(user: User, key: AccessKey) -> dict[str, Any]:
     own = "embedded-policy" if key.policy else "inherited-policy"
     return {
         "parent": user.name,

@@ -57,7 +57,7 @@ _SURROGATE = re.compile("[\ud800-\udfff]")  # JSON can carry one, UTF-8 cannot
 
 
 class UrlFetcher(Protocol):
-    """Downloads a URL; implemented by `node.runtime.http_client.fetch`."""
+    """Downloads a URL; implemented by `node.runtime.http_client.http_get`."""
 
     def __call__(self, url: str, *, max_bytes: int) -> Awaitable[bytes]: ...
 
@@ -82,7 +82,7 @@ class _IssuerKeys:
     reading: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
-class TokenVerifier:
+class IdTokenVerifier:
     def __init__(self, fetch: UrlFetcher, guard: Guard, clock: Clock) -> None:
         self._fetch = fetch
         self._guard = guard
@@ -97,55 +97,55 @@ class TokenVerifier:
             header = jwt.get_unverified_header(token)
             claimed = jwt.decode(token, options=_NO_VERIFICATION)
         except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
-            raise _invalid("it is not a JSON Web Token") from None
+            raise _invalid_token_error("it is not a JSON Web Token") from None
         issuer = claimed.get("iss")
         name = issuer.rstrip("/").partition("://")[2] if isinstance(issuer, str) else ""
         provider = providers.get(name)
         if provider is None or provider.url != str(issuer).rstrip("/"):
-            raise _invalid("its issuer is not an identity provider of this account")
+            raise _invalid_token_error("its issuer is not an identity provider of this account")
         algorithm, key_id = header.get("alg"), header.get("kid", "")
         if algorithm not in _ALGORITHMS or not isinstance(key_id, str):
-            raise _invalid("its signature algorithm is not supported")
-        key = await self._key(provider.url, key_id, deadline)
+            raise _invalid_token_error("its signature algorithm is not supported")
+        key = await self._get_signing_key(provider.url, key_id, deadline)
         try:
             claims = jwt.decode(token, key, algorithms=[algorithm], options=_UNCHECKED)
         except (jwt.PyJWTError, ValueError, TypeError):
-            raise _invalid("its signature is invalid") from None
-        self._check_time(claims)
-        return _identity(provider, claims)
+            raise _invalid_token_error("its signature is invalid") from None
+        self._check_validity_period(claims)
+        return _parse_identity(provider, claims)
 
-    def _check_time(self, claims: Mapping[str, Any]) -> None:
+    def _check_validity_period(self, claims: Mapping[str, Any]) -> None:
         now_s = self._clock.now()
         for name in ("exp", "nbf", "iat"):
             if not isinstance(claims.get(name, 0), int | float):
-                raise _invalid(f"its claim {name} is not a number")
+                raise _invalid_token_error(f"its claim {name} is not a number")
         if "exp" not in claims:
-            raise _invalid("it has no expiration time")
+            raise _invalid_token_error("it has no expiration time")
         if now_s >= claims["exp"]:
             raise AuthError("ExpiredTokenException", "The web identity token has expired.")
         if max(claims.get("nbf", 0), claims.get("iat", 0)) > now_s + OPENID_SKEW_S:
-            raise _invalid("it is not valid yet")
+            raise _invalid_token_error("it is not valid yet")
 
-    async def _key(self, issuer: str, key_id: str, deadline: float) -> jwt.PyJWK:
+    async def _get_signing_key(self, issuer: str, key_id: str, deadline: float) -> jwt.PyJWK:
         if len(self._keys) >= MAX_CACHED_ISSUERS:
             self._keys.clear()
         keys = self._keys.setdefault(issuer, _IssuerKeys())
         now = self._clock.monotonic()
-        if now - keys.read_at > limits.OPENID_KEYS_TTL_S or _find(keys, key_id) is None:
+        if now - keys.read_at > limits.OPENID_KEYS_TTL_S or _find_key(keys, key_id) is None:
             async with keys.reading:
                 if self._clock.monotonic() - keys.tried_at > limits.OPENID_KEYS_MIN_INTERVAL_S:
-                    await self._read(issuer, keys, deadline)
-        found = _find(keys, key_id)
+                    await self._refresh_keys(issuer, keys, deadline)
+        found = _find_key(keys, key_id)
         if found is None:
-            raise _invalid("its signing key is not published by its issuer")
+            raise _invalid_token_error("its signing key is not published by its issuer")
         return found
 
-    async def _read(self, issuer: str, keys: _IssuerKeys, deadline: float) -> None:
+    async def _refresh_keys(self, issuer: str, keys: _IssuerKeys, deadline: float) -> None:
         keys.tried_at = self._clock.monotonic()
         try:
-            published = await self._guard.run(
+            published = await self._guard.run_with_retries(
                 "admin", "issuer_keys", ADMIN["issuer_keys"], None,
-                lambda until: self._published(issuer), deadline=deadline,
+                lambda until: self._fetch_jwks(issuer), deadline=deadline,
             )  # fmt: skip
         except HoldfastError as error:
             if keys.by_id:
@@ -157,22 +157,22 @@ class TokenVerifier:
             ) from None
         keys.by_id, keys.read_at = published, self._clock.monotonic()
 
-    async def _published(self, issuer: str) -> dict[str, jwt.PyJWK]:
-        url = discovery_endpoint(await self.configuration(issuer), issuer, "jwks_uri")
+    async def _fetch_jwks(self, issuer: str) -> dict[str, jwt.PyJWK]:
+        url = discovery_endpoint(await self.fetch_configuration(issuer), issuer, "jwks_uri")
         try:
-            found = jwt.PyJWKSet.from_dict(await self._json(url)).keys
+            found = jwt.PyJWKSet.from_dict(await self._fetch_json(url)).keys
         except (jwt.PyJWTError, ValueError, TypeError, KeyError, AttributeError) as error:
             raise HoldfastError(f"{url} has no usable keys: {error}") from None
         return {str(key.key_id or ""): key for key in found}
 
-    async def configuration(self, issuer: str) -> dict[str, Any]:
+    async def fetch_configuration(self, issuer: str) -> dict[str, Any]:
         """Returns the issuer's discovery document. Raises HoldfastError if it is missing or names another issuer."""
-        found = await self._json(f"{issuer}/.well-known/openid-configuration")
+        found = await self._fetch_json(f"{issuer}/.well-known/openid-configuration")
         if str(found.get("issuer")).rstrip("/") != issuer:
             raise HoldfastError(f"{issuer} publishes the configuration of another issuer")
         return found
 
-    async def _json(self, url: str) -> dict[str, Any]:
+    async def _fetch_json(self, url: str) -> dict[str, Any]:
         try:
             data = await self._fetch(url, max_bytes=limits.OPENID_DOCUMENT_BYTES)
         except Unavailable as error:
@@ -198,7 +198,7 @@ def discovery_endpoint(configuration: Mapping[str, Any], issuer: str, name: str)
     return url
 
 
-def _find(keys: _IssuerKeys, key_id: str) -> jwt.PyJWK | None:
+def _find_key(keys: _IssuerKeys, key_id: str) -> jwt.PyJWK | None:
     if not key_id and len(keys.by_id) == 1:
         return next(iter(keys.by_id.values()))
     return keys.by_id.get(key_id)
@@ -213,100 +213,104 @@ def email_is_unverified(claims: Mapping[str, Any]) -> bool:
     return any(claims.get(name, True) not in (True, "true") for name in _EMAIL_VERIFIED)
 
 
-def _identity(provider: Provider, claims: Mapping[str, Any]) -> WebIdentity:
-    _check_complete(claims)
-    values = {name: _values(f"claim {name}", claims.get(name)) for name in CLAIMS}
+def _parse_identity(provider: Provider, claims: Mapping[str, Any]) -> WebIdentity:
+    _reject_omitted_claims(claims)
+    values = {name: _parse_claim_values(f"claim {name}", claims.get(name)) for name in CLAIMS}
     if not values["aud"]:
-        raise _invalid("it has no audience")
+        raise _invalid_token_error("it has no audience")
     meant = [client for client in values["aud"] if client in provider.clients]
     subject = claims.get("sub")
     if not meant:
-        raise _invalid("its audience is not a client ID of the identity provider")
+        raise _invalid_token_error("its audience is not a client ID of the identity provider")
     if not isinstance(subject, str) or not subject:
-        raise _invalid("it has no subject")
+        raise _invalid_token_error("it has no subject")
     conditions: Claims = {
-        f"{provider.name}:{name}": _packed(texts) for name, texts in values.items() if texts
+        f"{provider.name}:{name}": _unwrap_single_value(texts)
+        for name, texts in values.items()
+        if texts
     }
     if values["email"] and email_is_unverified(claims):
         conditions[UNVERIFIED] = normalize_key(f"{provider.name}:email")
-    tags = _tags(claims.get(_TAGS))
+    tags = _parse_session_tags(claims.get(_TAGS))
     return WebIdentity(
         provider=provider,
         subject=subject,
         audience=meant[0],
         conditions=conditions,
         tags=tags,
-        transitive=_transitive(claims.get(_TAGS), tags),
+        transitive=_parse_transitive_keys(claims.get(_TAGS), tags),
     )
 
 
-def _check_complete(claims: Mapping[str, Any]) -> None:
+def _reject_omitted_claims(claims: Mapping[str, Any]) -> None:
     """Refuses a token that only refers to a claim, because a Deny on that claim would not apply.
 
     Entra ID sends such a reference, or `hasgroups`, for a user with too many groups.
     """
     elsewhere = claims.get("_claim_names") or {}
     if not isinstance(elsewhere, dict):
-        raise _invalid("its claim _claim_names is not an object")
+        raise _invalid_token_error("its claim _claim_names is not an object")
     missing = [name for name in (*CLAIMS, *_EMAIL_VERIFIED, _TAGS) if name in elsewhere]
     if claims.get("hasgroups") in (True, "true") and not claims.get("groups"):
         missing.append("groups")
     if missing:
-        raise _invalid(
+        raise _invalid_token_error(
             f"its issuer left out the claim {missing[0]}, as Entra ID does for a user with more than "
             "200 groups; have the issuer send only the groups that are assigned to the application"
         )
 
 
-def _values(what: str, claim: object) -> tuple[str, ...]:
+def _parse_claim_values(what: str, claim: object) -> tuple[str, ...]:
     """Returns every value of a claim. Refuses the token rather than drop one: a Deny may name it."""
     if claim is None:
         return ()
     values: list[Any] = claim if isinstance(claim, list) else [claim]
     if len(values) > limits.OPENID_CLAIM_VALUES:
-        raise _invalid(
+        raise _invalid_token_error(
             f"its {what} has {len(values)} values, and the limit is {limits.OPENID_CLAIM_VALUES}"
         )
     for value in values:
         if not isinstance(value, str) or _SURROGATE.search(value):
-            raise _invalid(f"its {what} has a value that is not a string")
+            raise _invalid_token_error(f"its {what} has a value that is not a string")
         if len(value) > limits.OPENID_CLAIM_CHARS:
-            raise _invalid(
+            raise _invalid_token_error(
                 f"its {what} has a value of {len(value)} characters, and the limit is "
                 f"{limits.OPENID_CLAIM_CHARS}"
             )
     return tuple(values)
 
 
-def _packed(texts: tuple[str, ...]) -> str | tuple[str, ...]:
+def _unwrap_single_value(texts: tuple[str, ...]) -> str | tuple[str, ...]:
     return texts[0] if len(texts) == 1 else texts
 
 
-def _tags(claim: object) -> Claims:
+def _parse_session_tags(claim: object) -> Claims:
     if claim is None:
         return {}
     tags = claim.get("principal_tags", {}) if isinstance(claim, dict) else None
     if not isinstance(tags, dict):
-        raise _invalid("its session tags are not an object with principal_tags")
+        raise _invalid_token_error("its session tags are not an object with principal_tags")
     if len(tags) > limits.OPENID_TAGS:
-        raise _invalid(f"it has {len(tags)} session tags, and the limit is {limits.OPENID_TAGS}")
+        raise _invalid_token_error(
+            f"it has {len(tags)} session tags, and the limit is {limits.OPENID_TAGS}"
+        )
     found: Claims = {}
-    for name in _values("list of session tags", list(tags)):
-        texts = _values(f"session tag {name}", tags[name])
+    for name in _parse_claim_values("list of session tags", list(tags)):
+        texts = _parse_claim_values(f"session tag {name}", tags[name])
         if not texts:
-            raise _invalid(f"its session tag {name} has no value")
-        found[name] = _packed(texts)
+            raise _invalid_token_error(f"its session tag {name} has no value")
+        found[name] = _unwrap_single_value(texts)
     return found
 
 
-def _transitive(value: object, tags: Claims) -> tuple[str, ...]:
+def _parse_transitive_keys(value: object, tags: Claims) -> tuple[str, ...]:
     names = value.get("transitive_tag_keys", []) if isinstance(value, dict) else []
     if not isinstance(names, list) or not all(
         isinstance(name, str) and name in tags for name in names
     ):
-        raise _invalid("its transitive tags are not among its tags")
+        raise _invalid_token_error("its transitive tags are not among its tags")
     return tuple(dict.fromkeys(names))
 
 
-def _invalid(why: str) -> AuthError:
+def _invalid_token_error(why: str) -> AuthError:
     return AuthError("InvalidIdentityToken", f"The web identity token is not accepted: {why}.")

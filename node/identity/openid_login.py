@@ -27,7 +27,7 @@ from node.config.options import OpenIdLogin
 from node.errors import CodedError, HoldfastError, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
-from node.identity.openid import TokenVerifier, discovery_endpoint, email_is_unverified
+from node.identity.openid import IdTokenVerifier, discovery_endpoint, email_is_unverified
 from node.runtime.http_client import HttpResponse
 from node.runtime.interfaces import Clock, Rng
 
@@ -72,11 +72,11 @@ class LoginResult:
     then: str
 
 
-class CodeFlow:
+class OpenIdLoginFlow:
     def __init__(
         self,
         logins: Mapping[str, OpenIdLogin],
-        issuers: TokenVerifier,
+        issuers: IdTokenVerifier,
         send: HttpSender,
         guard: Guard,
         clock: Clock,
@@ -95,97 +95,114 @@ class CodeFlow:
     def names(self) -> tuple[str, ...]:
         return tuple(self._logins)
 
-    async def begin(
-        self, name: str, back: str, then: str, keys: Sequence[bytes], *, deadline: float
+    async def start_login(
+        self, name: str, redirect_uri: str, then: str, keys: Sequence[bytes], *, deadline: float
     ) -> LoginRedirect:
         """Starts a login. `then` is the page to open afterwards."""
-        login = self._login(name)
-        discovery = await self._configuration(login.issuer, deadline)
+        login = self._get_login_settings(name)
+        discovery = await self._get_configuration(login.issuer, deadline)
         expires_s = int(self._clock.now() + limits.OPENID_LOGIN_TIMEOUT_S)
         ticket = msgspec.msgpack.encode(_LoginState(name, expires_s, self._rng.bytes(16), then))
-        challenge = hashlib.sha256(_mac(keys[0], b"verifier", ticket).encode()).digest()
+        challenge = hashlib.sha256(_compute_mac(keys[0], b"verifier", ticket).encode()).digest()
         request = {
             "response_type": "code",
             "client_id": login.client,
-            "redirect_uri": back,
-            "scope": " ".join(_scopes(login, discovery)),
-            "state": _mac(keys[0], b"state", ticket),
-            "nonce": _mac(keys[0], b"nonce", ticket),
-            "code_challenge": _base64(challenge),
+            "redirect_uri": redirect_uri,
+            "scope": " ".join(_choose_scopes(login, discovery)),
+            "state": _compute_mac(keys[0], b"state", ticket),
+            "nonce": _compute_mac(keys[0], b"nonce", ticket),
+            "code_challenge": _encode_base64url(challenge),
             "code_challenge_method": "S256",
         }
         address = discovery_endpoint(discovery, login.issuer, "authorization_endpoint")
         joined = "&" if "?" in address else "?"
-        return LoginRedirect(f"{address}{joined}{urlencode(request)}", _base64(ticket))
+        return LoginRedirect(f"{address}{joined}{urlencode(request)}", _encode_base64url(ticket))
 
-    async def end(
+    async def finish_login(
         self,
         name: str,
         ticket: str,
-        back: str,
+        redirect_uri: str,
         given: Mapping[str, str],
         keys: Sequence[bytes],
         *,
         deadline: float,
     ) -> LoginResult:
         """Finishes a login from the callback's query parameters (`given`). Raises CodedError if it is invalid."""
-        login, (raw_ticket, started) = self._login(name), _read(ticket)
+        login, (raw_ticket, started) = self._get_login_settings(name), _decode_ticket(ticket)
         state = given.get("state", "").encode()
-        key = next((k for k in keys if _equal(state, _mac(k, b"state", raw_ticket))), None)
+        key = next(
+            (k for k in keys if _constant_time_equal(state, _compute_mac(k, b"state", raw_ticket))),
+            None,
+        )
         if key is None or started.login != name:
-            raise _refused("it was not started in this browser")
+            raise _login_error("it was not started in this browser")
         if self._clock.now() >= started.expires_s:
-            raise _refused("it timed out")
+            raise _login_error("it timed out")
         if given.get("iss", login.issuer).rstrip("/") != login.issuer:
-            raise _refused("the response came from another issuer")
+            raise _login_error("the response came from another issuer")
         if "code" not in given:
             reason = given.get("error_description") or given.get("error") or "nothing"
-            raise _refused(f"{name} returned an error: {reason[:300]}")
-        token = await self._redeem(login, given["code"], back, key, raw_ticket, deadline)
-        claims = _claims(token)
-        if not _equal(str(claims.get("nonce", "")).encode(), _mac(key, b"nonce", raw_ticket)):
-            raise _refused("the token belongs to another login")
+            raise _login_error(f"{name} returned an error: {reason[:300]}")
+        token = await self._exchange_code(
+            login, given["code"], redirect_uri, key, raw_ticket, deadline
+        )
+        claims = _decode_claims(token)
+        if not _constant_time_equal(
+            str(claims.get("nonce", "")).encode(), _compute_mac(key, b"nonce", raw_ticket)
+        ):
+            raise _login_error("the token belongs to another login")
         audience = claims.get("aud")
         if login.client not in (audience if isinstance(audience, list) else [audience]):
-            raise _refused("the token's audience is another client")
+            raise _login_error("the token's audience is another client")
         if claims.get("azp", login.client) != login.client:
-            raise _refused("the token was issued to another client")
+            raise _login_error("the token was issued to another client")
         if str(claims.get("iss")).rstrip("/") != login.issuer:
-            raise _refused("the token comes from another issuer")
+            raise _login_error("the token comes from another issuer")
         email = None if email_is_unverified(claims) else claims.get("email")
         who = email or claims.get("preferred_username") or claims.get("sub")
         return LoginResult(token, str(who), login.roles, started.then)
 
-    def _login(self, name: str) -> OpenIdLogin:
+    def _get_login_settings(self, name: str) -> OpenIdLogin:
         login = self._logins.get(name)
         if login is None:
             raise CodedError("NoSuchPage", f"login provider {name} does not exist")
         return login
 
-    async def _configuration(self, issuer: str, deadline: float) -> dict[str, Any]:
+    async def _get_configuration(self, issuer: str, deadline: float) -> dict[str, Any]:
         read_at, found = self._configurations.get(issuer, (float("-inf"), {}))
         if self._clock.monotonic() - read_at > limits.OPENID_KEYS_TTL_S:
-            found = await self._call_issuer(lambda: self._issuers.configuration(issuer), deadline)
+            found = await self._call_issuer(
+                lambda: self._issuers.fetch_configuration(issuer), deadline
+            )
             self._configurations[issuer] = self._clock.monotonic(), found
         return found
 
-    async def _redeem(
-        self, login: OpenIdLogin, code: str, back: str, key: bytes, ticket: bytes, deadline: float
+    async def _exchange_code(
+        self,
+        login: OpenIdLogin,
+        code: str,
+        redirect_uri: str,
+        key: bytes,
+        ticket: bytes,
+        deadline: float,
     ) -> str:
         """Exchanges the single-use authorization code for an ID token."""
-        discovery = await self._configuration(login.issuer, deadline)
+        discovery = await self._get_configuration(login.issuer, deadline)
         form = {
             "grant_type": "authorization_code",
             "code": code,
-            "redirect_uri": back,
-            "code_verifier": _mac(key, b"verifier", ticket),
+            "redirect_uri": redirect_uri,
+            "code_verifier": _compute_mac(key, b"verifier", ticket),
         }
         headers = {
             "content-type": "application/x-www-form-urlencoded",
             "accept": "application/json",
         }
-        ways = discovery.get("token_endpoint_auth_methods_supported") or ["client_secret_basic"]
-        if login.secret is not None and "client_secret_basic" in ways:
+        auth_methods = discovery.get("token_endpoint_auth_methods_supported") or [
+            "client_secret_basic"
+        ]
+        if login.secret is not None and "client_secret_basic" in auth_methods:
             pair = f"{quote(login.client, safe='')}:{quote(login.secret.value, safe='')}"
             headers["authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
         else:
@@ -208,12 +225,12 @@ class CodeFlow:
             reason = (
                 body.get("error_description") or body.get("error") or f"status {response.status}"
             )
-            raise _refused(f"the issuer returned no token: {str(reason)[:300]}")
+            raise _login_error(f"the issuer returned no token: {str(reason)[:300]}")
         return token
 
     async def _call_issuer(self, request: Callable[[], Awaitable[T]], deadline: float) -> T:
         try:
-            return await self._guard.run(
+            return await self._guard.run_with_retries(
                 "admin", "issuer_keys", ADMIN["issuer_keys"], None,
                 lambda until: request(), deadline=deadline,
             )  # fmt: skip
@@ -221,7 +238,7 @@ class CodeFlow:
             raise Unavailable(f"the identity provider is not responding: {error}") from error
 
 
-def _scopes(login: OpenIdLogin, configuration: Mapping[str, Any]) -> tuple[str, ...]:
+def _choose_scopes(login: OpenIdLogin, configuration: Mapping[str, Any]) -> tuple[str, ...]:
     """Returns the configured scopes, or the defaults. `groups` is not a standard scope, and some
     issuers refuse a login that requests it, so it is a default only where the issuer offers it."""
     if login.scopes:
@@ -232,34 +249,34 @@ def _scopes(login: OpenIdLogin, configuration: Mapping[str, Any]) -> tuple[str, 
     return _DEFAULT_SCOPES
 
 
-def _mac(key: bytes, purpose: bytes, ticket: bytes) -> str:
-    return _base64(hmac.digest(key, purpose + b"\0" + ticket, "sha256"))
+def _compute_mac(key: bytes, purpose: bytes, ticket: bytes) -> str:
+    return _encode_base64url(hmac.digest(key, purpose + b"\0" + ticket, "sha256"))
 
 
-def _equal(given: bytes, expected: str) -> bool:
+def _constant_time_equal(given: bytes, expected: str) -> bool:
     return hmac.compare_digest(given, expected.encode())
 
 
-def _base64(data: bytes) -> str:
+def _encode_base64url(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
-def _read(ticket: str) -> tuple[bytes, _LoginState]:
+def _decode_ticket(ticket: str) -> tuple[bytes, _LoginState]:
     try:
         data = base64.b64decode(ticket + "=" * (-len(ticket) % 4), altchars=b"-_", validate=True)
         return data, msgspec.msgpack.decode(data, type=_LoginState)
     except (ValueError, msgspec.MsgspecError):
-        raise _refused("it was not started in this browser") from None
+        raise _login_error("it was not started in this browser") from None
 
 
-def _claims(token: str) -> dict[str, Any]:
+def _decode_claims(token: str) -> dict[str, Any]:
     """Returns the token's claims without checking its signature, which STS does before it grants a role."""
     try:
         found: dict[str, Any] = jwt.decode(token, options={"verify_signature": False})
     except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
-        raise _refused("the issuer's token is malformed") from None
+        raise _login_error("the issuer's token is malformed") from None
     return found
 
 
-def _refused(why: str) -> CodedError:
+def _login_error(why: str) -> CodedError:
     return CodedError("LoginRefused", f"The login was not completed: {why}.")

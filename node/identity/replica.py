@@ -32,13 +32,13 @@ from iam.ids import assign_owner_names
 from iam.model import Directory
 from iam.stored import required_format
 from node import limits
-from node.buckets.system_documents import Document, DocumentConflict, Documents
+from node.buckets.system_documents import DocumentConflict, DocumentStore, SystemDocument
 from node.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES
 from node.errors import DeadlineExceeded, HoldfastError, OutcomeUnknown, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN, JOBS
 from node.identity.directory_encryption import DOCUMENT, DecryptedDirectory, DirectoryCipher
-from node.identity.interfaces import Broadcaster, LocalCopies
+from node.identity.interfaces import DirectoryCopyStore, VersionBroadcaster
 from node.observe.metrics.identity import IdentityMetrics
 from node.runtime.interfaces import Clock, Rng
 from node.runtime.scheduling import aligned_delay
@@ -66,9 +66,9 @@ class DirectoryReplica:
     def __init__(
         self,
         nodes: int,
-        documents: Documents,
-        copies: LocalCopies,
-        spread: Broadcaster,
+        documents: DocumentStore,
+        copies: DirectoryCopyStore,
+        spread: VersionBroadcaster,
         cipher: DirectoryCipher,
         guard: Guard,
         clock: Clock,
@@ -90,35 +90,35 @@ class DirectoryReplica:
         self._metrics = metrics
         self._publish = publish
         self._highest_seen = highest_seen
-        self._below = below
+        self._nodes_below_level = below
         self._log = structlog.get_logger("holdfast.identity")
-        self.known: DirectorySnapshot | None = None  # the current snapshot, however old
+        self.snapshot: DirectorySnapshot | None = None  # the current snapshot, however old
         self._verified = False  # whether the snapshot came from a quorum read
         self._local_copy: tuple[int, DecryptedDirectory] | None = None  # as found at start-up
-        self._to_keep: tuple[int, bytes] | None = None  # the copy to write to the local drives
+        self._pending_copy: tuple[int, bytes] | None = None  # the copy to write to the local drives
         self._rewrap = False
         self.problem = ""  # why the stored directory cannot be opened
         self._begun = float("-inf")  # when the last read began
         self._fresh_at = float("-inf")  # when the last successful read began
         self._behind_since: float | None = None
         self._reading: asyncio.Task[Unavailable | None] | None = None
-        self._ticking: asyncio.Task[None] | None = None
+        self._refresh_task: asyncio.Task[None] | None = None
         self._startup: asyncio.Task[None] | None = None
-        self._keeping: asyncio.Task[None] | None = None
+        self._copy_task: asyncio.Task[None] | None = None
         self._changing = asyncio.Lock()
 
     # ---- lifecycle ------------------------------------------------------------------------------------
     def start(self) -> None:
         """Starts refreshing in the background. Callers that need the directory wait for the first read."""
-        if self._ticking is None:
+        if self._refresh_task is None:
             loop = asyncio.get_running_loop()
-            self._ticking = loop.create_task(self._tick(), name="identity")
+            self._refresh_task = loop.create_task(self._refresh_loop(), name="identity")
             self._startup = loop.create_task(self._load_local_copy(), name="identity copy")
 
     async def close(self) -> None:
-        every = (self._ticking, self._startup, self._reading, self._keeping)
+        every = (self._refresh_task, self._startup, self._reading, self._copy_task)
         tasks = [task for task in every if task is not None]
-        self._ticking = self._startup = None
+        self._refresh_task = self._startup = None
         for task in tasks:
             task.cancel()
         for task in tasks:
@@ -130,7 +130,7 @@ class DirectoryReplica:
     @property
     def lag_s(self) -> float:
         """How long this node has known that its replica is stale."""
-        known = self.known
+        known = self.snapshot
         if known is not None and known.version >= self._highest_seen():
             self._behind_since = None
             return 0.0
@@ -139,75 +139,75 @@ class DirectoryReplica:
             self._behind_since = now
         return now - self._behind_since
 
-    async def current(self, *, deadline: float) -> DirectorySnapshot:
+    async def get_current(self, *, deadline: float) -> DirectorySnapshot:
         """Returns a snapshot at least as new as any peer has announced. Raises Unavailable otherwise."""
         wanted = self._highest_seen()
         try:
-            return await self.at_least(wanted, deadline=deadline)
+            return await self.wait_for_version(wanted, deadline=deadline)
         except Unavailable:
-            known = self.known  # the local copy may have been loaded in the meantime
+            known = self.snapshot  # the local copy may have been loaded in the meantime
             if known is None or known.version < wanted:
                 raise
             return known
 
-    async def at_least(self, version: int, *, deadline: float) -> DirectorySnapshot:
-        known = self.known
+    async def wait_for_version(self, version: int, *, deadline: float) -> DirectorySnapshot:
+        known = self.snapshot
         if known is not None and known.version >= version:
             return known
-        found = await self.newest(deadline=deadline)
+        found = await self.read_latest(deadline=deadline)
         if found.version < version:
             raise Unavailable(f"identities are at version {found.version}, {version} was announced")
         return found
 
-    async def newest(self, *, deadline: float) -> DirectorySnapshot:
+    async def read_latest(self, *, deadline: float) -> DirectorySnapshot:
         """Returns a snapshot from a read that began after this call."""
         since = self._clock.monotonic()
         while self._fresh_at < since:
             left_s = deadline - self._clock.monotonic()
             if left_s <= 0:
-                raise self._timed_out()
+                raise self._timeout_error()
             bound = asyncio.timeout(left_s)
             try:
                 async with bound:
-                    failure = await asyncio.shield(self._read_soon())
+                    failure = await asyncio.shield(self._start_or_join_read())
             except TimeoutError:
                 if not bound.expired():
                     raise
-                raise self._timed_out() from None
+                raise self._timeout_error() from None
             if failure is not None:
                 raise failure
-        assert self.known is not None
-        return self.known
+        assert self.snapshot is not None
+        return self.snapshot
 
-    def _timed_out(self) -> DeadlineExceeded:
-        self._metrics.config_read_timeout("iam")
+    def _timeout_error(self) -> DeadlineExceeded:
+        self._metrics.count_config_timeout("iam")
         return DeadlineExceeded("reading the IAM directory timed out")
 
-    def _read_soon(self) -> asyncio.Task[Unavailable | None]:
+    def _start_or_join_read(self) -> asyncio.Task[Unavailable | None]:
         # A read that has just ended must not be joined: awaiting it again would never yield.
         if self._reading is None or self._reading.done():
-            self._reading = asyncio.get_running_loop().create_task(self._read())
-            self._reading.add_done_callback(self._read_ended)
+            self._reading = asyncio.get_running_loop().create_task(self._read_from_quorum())
+            self._reading.add_done_callback(self._on_read_done)
         return self._reading
 
-    def _read_ended(self, task: asyncio.Task[Unavailable | None]) -> None:
+    def _on_read_done(self, task: asyncio.Task[Unavailable | None]) -> None:
         if self._reading is task:
             self._reading = None
         if not task.cancelled() and (error := task.exception()) is not None:
             self._log.error("IAM directory read failed", exc_info=error)
 
-    async def _read(self) -> Unavailable | None:
+    async def _read_from_quorum(self) -> Unavailable | None:
         """Performs one shared read. Returns its error, or None on success."""
         pause_s = self._begun + limits.IDENTITY_READ_MIN_INTERVAL_S - self._clock.monotonic()
         if pause_s > 0:
             await self._clock.sleep(pause_s)
         begun = self._begun = self._clock.monotonic()
 
-        async def attempt(until: float) -> Document | None:
+        async def attempt(until: float) -> SystemDocument | None:
             return await self._documents.read(DOCUMENT, deadline=until)
 
         try:
-            document = await self._guard.run(
+            document = await self._guard.run_with_retries(
                 "job",
                 "identity_refresh",
                 _READ,
@@ -217,31 +217,31 @@ class DirectoryReplica:
                 retry_on=(Unavailable,),
             )
             if document is not None and self._is_newer(document):
-                await self._cipher.prepare(document.data)
-            self._install(document)
+                await self._cipher.derive_key_for(document.data)
+            self._install_document(document)
             self._fresh_at = begun
         except Unavailable as error:
-            self._fall_back()
+            self._use_local_copy()
             return error
         finally:
-            self._metrics.config_read("iam", self._clock.monotonic() - begun)
+            self._metrics.record_config_read("iam", self._clock.monotonic() - begun)
         return None
 
-    def _is_newer(self, document: Document) -> bool:
-        return not self._verified or document.version > self._version()
+    def _is_newer(self, document: SystemDocument) -> bool:
+        return not self._verified or document.version > self._current_version()
 
-    def _install(self, document: Document | None) -> None:
+    def _install_document(self, document: SystemDocument | None) -> None:
         """Installs the document unless it is older than the replica. Raises IdentityUnreadable."""
         if document is None:
             if not self._verified:
                 self._verified = True
-                self._apply(DirectorySnapshot(Directory(), 0, None))
+                self._set_snapshot(DirectorySnapshot(Directory(), 0, None))
             return
         if not self._is_newer(document):
             return
         try:
-            remembered = self.known.data_key if self.known else None
-            opened = self._cipher.open(document.data, remembered)
+            remembered = self.snapshot.data_key if self.snapshot else None
+            opened = self._cipher.decrypt(document.data, remembered)
         except IamError as error:
             if self.problem != str(error):
                 self.problem = str(error)
@@ -250,63 +250,65 @@ class DirectoryReplica:
         self.problem = ""
         self._rewrap = opened.rewrap
         self._verified = True
-        self._apply(DirectorySnapshot(opened.directory, document.version, opened.data_key))
-        self._keep(document.version, document.data, opened.data_key)
+        self._set_snapshot(DirectorySnapshot(opened.directory, document.version, opened.data_key))
+        self._save_local_copy(document.version, document.data, opened.data_key)
 
-    def _apply(self, known: DirectorySnapshot) -> None:
-        self.known = known
+    def _set_snapshot(self, known: DirectorySnapshot) -> None:
+        self.snapshot = known
         self._publish(VERSION_NAME, known.version)
-        self._metrics.identity_version(known.version)
+        self._metrics.set_identity_version(known.version)
 
     # ---- the copy on the local drives ------------------------------------------------------------------
     async def _load_local_copy(self) -> None:
         """Loads the copy from the local drives, and falls back to it if no quorum responds soon."""
-        first = self._read_soon()
+        first = self._start_or_join_read()
         for data in await self._copies.read():
-            await self._cipher.prepare_copy(data)
+            await self._cipher.derive_key_for_copy(data)
             try:
-                version, opened = self._cipher.open_copy(data)
+                version, opened = self._cipher.decrypt_local_copy(data)
             except IamError as error:
                 self._log.warning("local copy of IAM directory unusable", problem=str(error))
                 continue
             if self._local_copy is None or version > self._local_copy[0]:
                 self._local_copy = version, opened
         await asyncio.wait({first}, timeout=limits.IDENTITY_STARTUP_QUORUM_TIMEOUT_S)
-        self._fall_back()
+        self._use_local_copy()
 
-    def _fall_back(self) -> None:
-        if self.known is not None or self._local_copy is None:
+    def _use_local_copy(self) -> None:
+        if self.snapshot is not None or self._local_copy is None:
             return
         version, opened = self._local_copy
         self._rewrap = opened.rewrap
-        self._apply(DirectorySnapshot(opened.directory, version, opened.data_key))
+        self._set_snapshot(DirectorySnapshot(opened.directory, version, opened.data_key))
         self._log.warning("no quorum for IAM directory; using local copy", version=version)
 
-    def _keep(self, version: int, document: bytes, data_key: bytes) -> None:
+    def _save_local_copy(self, version: int, document: bytes, data_key: bytes) -> None:
         self._local_copy = None
-        self._to_keep = version, self._cipher.seal_copy(document, version, data_key)
-        self._keep_soon()
+        self._pending_copy = version, self._cipher.encode_local_copy(document, version, data_key)
+        self._schedule_copy_write()
 
-    def _keep_soon(self) -> None:
+    def _schedule_copy_write(self) -> None:
         """Writes the current copy to the drives that lack it. Every refresh calls this again."""
-        if self._to_keep is None or (self._keeping is not None and not self._keeping.done()):
+        if self._pending_copy is None or (
+            self._copy_task is not None and not self._copy_task.done()
+        ):
             return
-        self._keeping = asyncio.get_running_loop().create_task(
-            self._copies.keep(*self._to_keep), name="identity copy"
+        self._copy_task = asyncio.get_running_loop().create_task(
+            self._copies.write(*self._pending_copy), name="identity copy"
         )
 
     # ---- the refresh ----------------------------------------------------------------------------------
-    async def _tick(self) -> None:
-        answered_at = self._clock.monotonic()
+    async def _refresh_loop(self) -> None:
+        succeeded_at = self._clock.monotonic()
         while True:
-            self._read_soon()
+            self._start_or_join_read()
             pause_s = limits.IDENTITY_REFRESH_INTERVAL_S * self._rng.uniform(0.9, 1.1)
             await self._clock.sleep(aligned_delay(self._clock.monotonic(), pause_s))
-            answered_at = max(answered_at, self._fresh_at)
-            if self._clock.monotonic() - answered_at >= _READ.attempt_s:
-                self._metrics.config_read_timeout("iam")
-            self._metrics.identity_lag(self.lag_s)
-            self._keep_soon()
+            succeeded_at = max(succeeded_at, self._fresh_at)
+            if self._clock.monotonic() - succeeded_at >= _READ.attempt_s:
+                self._metrics.count_config_timeout("iam")
+            self._metrics.set_identity_lag(self.lag_s)
+            self._schedule_copy_write()
             if self._rewrap:
                 with contextlib.suppress(HoldfastError, IamError):  # the next tick tries again
                     await self._rewrap_document()
@@ -314,11 +316,11 @@ class DirectoryReplica:
     async def _rewrap_document(self) -> None:
         """Rewrites the document after a change of the cluster secret, wrapping the data key with the new secret."""
         deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
-        await self._replace(lambda directory: directory, deadline, rewrap=True)
+        await self._compare_and_swap(lambda directory: directory, deadline, rewrap=True)
         self._log.info("IAM directory rewrapped with current cluster secret")
 
     # ---- changing -------------------------------------------------------------------------------------
-    async def change(
+    async def update(
         self, modify: Callable[[Directory], Directory], *, deadline: float
     ) -> Directory:
         """Applies `modify` to the newest directory, and again after each concurrent change.
@@ -328,13 +330,13 @@ class DirectoryReplica:
         """
 
         async def attempt(until: float) -> Directory:
-            return await self._replace(modify, until)
+            return await self._compare_and_swap(modify, until)
 
-        return await self._guard.run(
+        return await self._guard.run_with_retries(
             "admin", "change", ADMIN["change"], None, attempt, deadline=deadline
         )
 
-    async def _replace(
+    async def _compare_and_swap(
         self,
         modify: Callable[[Directory], Directory],
         deadline: float,
@@ -343,15 +345,17 @@ class DirectoryReplica:
     ) -> Directory:
         async with self._changing:
             while self._clock.monotonic() < deadline:
-                base = await self.newest(deadline=deadline)
+                base = await self.read_latest(deadline=deadline)
                 directory = modify(base.directory)
                 if directory is base.directory and not (rewrap and self._rewrap):
                     return directory
-                if not self._below(IDENTITIES):  # older nodes identify owners by user name only
+                if not self._nodes_below_level(
+                    IDENTITIES
+                ):  # older nodes identify owners by user name only
                     directory = assign_owner_names(base.directory, directory)
-                self._check_level(base.directory, directory)
+                self._check_feature_level(base.directory, directory)
                 data_key = base.data_key or self._cipher.new_data_key()
-                data = self._cipher.seal(directory, data_key)
+                data = self._cipher.encrypt(directory, data_key)
                 if len(data) > limits.IDENTITY_DOCUMENT_BYTES:
                     raise LimitExceeded("bytes", "directory", limits.IDENTITY_DOCUMENT_BYTES)
                 try:
@@ -361,9 +365,9 @@ class DirectoryReplica:
                 except DocumentConflict:
                     continue
                 self._rewrap = False
-                if written.version > self._version():
-                    self._apply(DirectorySnapshot(directory, written.version, data_key))
-                    self._keep(written.version, data, data_key)
+                if written.version > self._current_version():
+                    self._set_snapshot(DirectorySnapshot(directory, written.version, data_key))
+                    self._save_local_copy(written.version, data, data_key)
                 break
             else:
                 raise Unavailable("the IAM directory kept changing concurrently; try again")
@@ -372,14 +376,14 @@ class DirectoryReplica:
         await self._notify_quorum(written.version, deadline)
         return directory
 
-    def _check_level(self, old: Directory, new: Directory) -> None:
+    def _check_feature_level(self, old: Directory, new: Directory) -> None:
         """Rejects a format that some nodes cannot read, because they could then authenticate only root."""
         if (needed := required_format(new)) > required_format(old):
-            self.require_level({2: IDENTITIES, 3: KEYS, 4: MINIO_POLICIES}[needed])
+            self.require_feature_level({2: IDENTITIES, 3: KEYS, 4: MINIO_POLICIES}[needed])
 
-    def require_level(self, level: int) -> None:
+    def require_feature_level(self, level: int) -> None:
         """Raises NodesTooOld unless every node supports the feature level."""
-        if nodes := self._below(level):
+        if nodes := self._nodes_below_level(level):
             raise NodesTooOld(level, nodes)
 
     async def _notify_quorum(self, version: int, deadline: float) -> None:
@@ -392,15 +396,15 @@ class DirectoryReplica:
                 "the others will when they are reachable"
             )
 
-    def _version(self) -> int:
-        return -1 if self.known is None else self.known.version
+    def _current_version(self) -> int:
+        return -1 if self.snapshot is None else self.snapshot.version
 
     # ---- notifications from peers ---------------------------------------------------------------------
     async def handle_announcement(self, payload: bytes) -> bytes:
         """Applies a change that a peer announced, and responds with this node's version."""
         version = decode_announcement(payload)
         deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
-        found = await self.at_least(version, deadline=deadline)
+        found = await self.wait_for_version(version, deadline=deadline)
         return encode_announcement(found.version)
 
 
@@ -409,8 +413,8 @@ def encode_announcement(version: int) -> bytes:
     return msgspec.msgpack.encode(version)
 
 
-def confirms_version(answer: bytes, version: int) -> bool:
-    return decode_announcement(answer) >= version
+def confirms_version(response: bytes, version: int) -> bool:
+    return decode_announcement(response) >= version
 
 
 def decode_announcement(payload: bytes) -> int:

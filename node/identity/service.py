@@ -18,31 +18,31 @@ from iam.minio.requests import SERVICE_ACCOUNT
 from iam.model import ROOT, Directory, Ids
 from iam.patterns import ContextValue
 from iam.sigv4 import Authentication, PostPolicy, RequestParts
-from node.buckets.system_documents import Documents
+from node.buckets.system_documents import DocumentStore
 from node.config.feature_levels import MINIO_POLICIES
 from node.config.settings import Settings
 from node.guard.guard import Guard
 from node.identity.callers import (
     ANONYMOUS_CALLER,
     S3,
-    Authenticated,
+    AuthenticatedRequest,
     Caller,
     Credential,
     SigningScope,
 )
-from node.identity.directory_changes import DirectoryChanges
 from node.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys, derive_keks
-from node.identity.interfaces import Broadcaster, LocalCopies
+from node.identity.directory_writer import DirectoryWriter
+from node.identity.interfaces import DirectoryCopyStore, VersionBroadcaster
 from node.identity.key_usage import KeyUsageTracker
 from node.identity.mfa_verifier import MfaVerifier
 from node.identity.replica import DirectoryReplica, DirectorySnapshot
 from node.identity.service_roles import ServiceRoles
-from node.identity.sessions import Sessions
+from node.identity.sessions import SessionTokenService
 from node.observe.metrics.identity import IdentityMetrics
-from node.runtime.interfaces import Clock, Cpu, Rng
+from node.runtime.interfaces import Clock, CpuExecutor, Rng
 
 
-class Identity:
+class IdentityService:
     """A node's authentication and authorization service. `changes` modifies the directory."""
 
     def __init__(
@@ -62,14 +62,18 @@ class Identity:
         self.replica = replica
         self._keks = keks
         self._clock = clock
-        self.uses = uses
+        self.key_usage = uses
         self._callers: dict[str, Credential] = {}
         self._callers_of: DirectorySnapshot | None = None
-        self.changes = DirectoryChanges(root_user, replica, clock, rng)
-        self.second_factors = MfaVerifier(replica, clock)
+        self.changes = DirectoryWriter(root_user, replica, clock, rng)
+        self.mfa_verifier = MfaVerifier(replica, clock)
         self.service_roles = ServiceRoles(replica)
-        self.sessions = Sessions(
-            self.session_keys("temporary credentials"), self.credential, replica, clock, rng
+        self.sessions = SessionTokenService(
+            self.derive_session_keys("temporary credentials"),
+            self.get_credential,
+            replica,
+            clock,
+            rng,
         )
 
     # ---- lifecycle ------------------------------------------------------------------------------------
@@ -79,7 +83,7 @@ class Identity:
     async def close(self) -> None:
         await self.replica.close()
 
-    def resize(self, nodes: int) -> None:
+    def set_node_count(self, nodes: int) -> None:
         """Sets the cluster's node count, a majority of which must apply each change."""
         self.replica.nodes = nodes
 
@@ -95,7 +99,7 @@ class Identity:
         deadline: float,
         scope: SigningScope = S3,
         payload_sha256: str = "",
-    ) -> Authenticated:
+    ) -> AuthenticatedRequest:
         """Verifies a request's signature. Raises AuthError, or Unavailable if the directory cannot be read.
 
         `payload_sha256` is for services whose requests do not state it (PayloadKind.UNSTATED).
@@ -103,8 +107,8 @@ class Identity:
         auth = sigv4.parse(parts)
         if not auth.signed:
             # A POST form also counts as anonymous until its handler has read the policy in the body.
-            return Authenticated(caller=ANONYMOUS_CALLER, verification=None, auth=auth)
-        credential = await self._credential_for(auth, deadline)
+            return AuthenticatedRequest(caller=ANONYMOUS_CALLER, verification=None, auth=auth)
+        credential = await self._get_signer_credential(auth, deadline)
         region = auth.region if auth.region in scope.regions else self._region
         service = auth.service if auth.service in scope.services else scope.services[0]
         verified = sigv4.verify(
@@ -116,46 +120,48 @@ class Identity:
             service=service,
             payload_sha256=payload_sha256,
         )
-        self._used(credential, service, region)
-        return Authenticated(caller=credential.caller, verification=verified, auth=auth)
+        self._record_key_use(credential, service, region)
+        return AuthenticatedRequest(caller=credential.caller, verification=verified, auth=auth)
 
     async def authenticate_form(
         self, fields: Mapping[str, str], *, deadline: float
-    ) -> tuple[Authenticated, PostPolicy | None]:
+    ) -> tuple[AuthenticatedRequest, PostPolicy | None]:
         """Authenticates a POST form upload. Returns the caller and the form's policy, or None if it has none."""
         auth = sigv4.parse_post_form(fields)
         if not auth.access_key:
-            return Authenticated(caller=ANONYMOUS_CALLER, verification=None, auth=auth), None
-        credential = await self._credential_for(auth, deadline)
+            return AuthenticatedRequest(caller=ANONYMOUS_CALLER, verification=None, auth=auth), None
+        credential = await self._get_signer_credential(auth, deadline)
         policy = sigv4.verify_post_policy(
             fields, credential.secret, self._clock.now(), region=self._region
         )
-        self._used(credential, S3.services[0], self._region)
-        return Authenticated(caller=credential.caller, verification=None, auth=auth), policy
+        self._record_key_use(credential, S3.services[0], self._region)
+        return AuthenticatedRequest(caller=credential.caller, verification=None, auth=auth), policy
 
-    async def secret_of(self, auth: Authentication, *, deadline: float) -> str:
+    async def get_secret_key(self, auth: Authentication, *, deadline: float) -> str:
         """Returns the signer's secret key, for protocols that also encrypt with it. Raises like `authenticate`."""
-        return (await self._credential_for(auth, deadline)).secret
+        return (await self._get_signer_credential(auth, deadline)).secret
 
-    async def _credential_for(self, auth: Authentication, deadline: float) -> Credential:
+    async def _get_signer_credential(self, auth: Authentication, deadline: float) -> Credential:
         if auth.session_token:
-            return await self.sessions.credential(
+            return await self.sessions.verify_token(
                 auth.access_key, auth.session_token, deadline=deadline
             )
-        return await self.credential(auth.access_key, deadline=deadline)
+        return await self.get_credential(auth.access_key, deadline=deadline)
 
-    async def credential(self, access_key: str, *, deadline: float) -> Credential:
+    async def get_credential(self, access_key: str, *, deadline: float) -> Credential:
         """Returns the credential of an active access key.
         Raises AuthError (InvalidAccessKeyId) if it is unknown or disabled, or Unavailable if the directory is
         unreadable.
         """
         if access_key == self._root.caller.access_key:
             return self._root
-        known = await self.replica.current(deadline=deadline)
-        found = self._find(known, access_key)
+        snapshot = await self.replica.get_current(deadline=deadline)
+        found = self._find_credential(snapshot, access_key)
         if found is None or self._is_expired(found):
             # Another node may have just created the key, so only a fresh read can reject it.
-            found = self._find(await self.replica.newest(deadline=deadline), access_key)
+            found = self._find_credential(
+                await self.replica.read_latest(deadline=deadline), access_key
+            )
         if found is None or self._is_expired(found):
             raise AuthError(
                 "InvalidAccessKeyId",
@@ -169,29 +175,29 @@ class Identity:
 
     async def log_in(self, access_key: str, secret: str, *, deadline: float) -> Caller:
         """Authenticates with the secret key itself, as the console does. Raises like `authenticate`."""
-        credential = await self.credential(access_key, deadline=deadline)
+        credential = await self.get_credential(access_key, deadline=deadline)
         if not hmac.compare_digest(credential.secret.encode(), secret.encode()):
             raise AuthError("SignatureDoesNotMatch", "The secret key is wrong.")
-        self._used(credential, S3.services[0], self._region)
+        self._record_key_use(credential, S3.services[0], self._region)
         return credential.caller
 
-    def _used(self, credential: Credential, service: str, region: str) -> None:
+    def _record_key_use(self, credential: Credential, service: str, region: str) -> None:
         """Records the use of an access key, except root's and temporary ones, which are not in the directory."""
         caller = credential.caller
         if not caller.is_root and caller.principal.session is None:
-            self.uses.note(caller.access_key, service, region)
+            self.key_usage.record_use(caller.access_key, service, region)
 
-    async def store_uses(self, *, deadline: float) -> None:
+    async def flush_key_usage(self, *, deadline: float) -> None:
         """Stores the times at which keys were last used on this node. Runs as a background job."""
-        directory = await self.directory(deadline=deadline)
-        await self.uses.store(directory.all_key_ids, deadline=deadline)
+        directory = await self.get_directory(deadline=deadline)
+        await self.key_usage.flush(directory.all_key_ids, deadline=deadline)
 
-    def _find(self, known: DirectorySnapshot, access_key: str) -> Credential | None:
-        if self._callers_of is not known:
-            self._callers, self._callers_of = {}, known
+    def _find_credential(self, snapshot: DirectorySnapshot, access_key: str) -> Credential | None:
+        if self._callers_of is not snapshot:
+            self._callers, self._callers_of = {}, snapshot
         found = self._callers.get(access_key)
         if found is None:
-            credential = decide.find_credential(known.directory, access_key)
+            credential = decide.find_credential(snapshot.directory, access_key)
             if credential is None:
                 return None
             principal = credential.principal
@@ -230,47 +236,47 @@ class Identity:
     def has_minio_policy(self, caller: Caller) -> bool:
         return decide.has_minio_policy(self._directory, caller.principal)
 
-    def check_dialect_level(self) -> None:
+    def require_minio_policy_support(self) -> None:
         """Raises NodesTooOld unless every node can read policies in MinIO's dialect."""
-        self.replica.require_level(MINIO_POLICIES)
+        self.replica.require_feature_level(MINIO_POLICIES)
 
-    def account_of(self, owner: str) -> str:
+    def get_account_id(self, owner: str) -> str:
         return self._directory.account_of(owner)
 
     @property
     def _directory(self) -> Directory:
-        known = self.replica.known
-        return known.directory if known is not None else _EMPTY
+        snapshot = self.replica.snapshot
+        return snapshot.directory if snapshot is not None else _EMPTY
 
-    def allows(
+    def is_allowed(
         self, caller: Caller, action: str, resource_arn: str, context: Mapping[str, ContextValue]
     ) -> bool:
         return self.decide(caller, action, resource_arn, context) is Decision.ALLOW
 
-    async def principals_of(
+    async def resolve_principals(
         self, document: PolicyDocument, *, deadline: float
     ) -> ids.ResolvedPrincipals:
         """Resolves a policy's principals to ids. Raises Unavailable if the directory cannot be read."""
-        known = await self.replica.current(deadline=deadline)
-        found = ids.resolve_principals(known.directory, document)
+        snapshot = await self.replica.get_current(deadline=deadline)
+        found = ids.resolve_principals(snapshot.directory, document)
         if found.missing:  # another node may have just created them
-            known = await self.replica.newest(deadline=deadline)
-            found = ids.resolve_principals(known.directory, document)
+            snapshot = await self.replica.read_latest(deadline=deadline)
+            found = ids.resolve_principals(snapshot.directory, document)
         return found
 
-    def policy_shown(self, text: str, principals: Ids) -> str:
+    def render_policy(self, text: str, principals: Ids) -> str:
         """Returns the policy with the current names of its principals."""
         return ids.refresh_principal_names(self._directory, text, principals)
 
-    async def name_of(self, canonical_id: str, *, deadline: float) -> str:
+    async def get_owner_name(self, canonical_id: str, *, deadline: float) -> str:
         """Returns the name for a canonical id, or "". Raises Unavailable if the directory cannot be read."""
-        known = await self.replica.current(deadline=deadline)
-        if canonical_id not in known.directory.canonical_index:
-            known = await self.replica.newest(deadline=deadline)
-        return known.directory.canonical_index.get(canonical_id, "")
+        snapshot = await self.replica.get_current(deadline=deadline)
+        if canonical_id not in snapshot.directory.canonical_index:
+            snapshot = await self.replica.read_latest(deadline=deadline)
+        return snapshot.directory.canonical_index.get(canonical_id, "")
 
     # ---- sessions -------------------------------------------------------------------------------------
-    def session_keys(self, purpose: str) -> tuple[bytes, ...]:
+    def derive_session_keys(self, purpose: str) -> tuple[bytes, ...]:
         """Returns 32-byte keys that are the same on every node. The first signs; any of them may verify."""
         label = b"holdfast session 1\0" + purpose.encode()
         return tuple(hmac.digest(kek, label, "sha256") for kek in self._keks.own)
@@ -285,7 +291,7 @@ class Identity:
     @property
     def ready(self) -> bool:
         """Whether this node has a directory to authenticate with, even if only its local copy from an earlier run."""
-        return self.replica.known is not None
+        return self.replica.snapshot is not None
 
     @property
     def lag_s(self) -> float:
@@ -296,21 +302,21 @@ class Identity:
         """Why this node cannot open the stored directory, or "" if it can."""
         return self.replica.problem
 
-    async def directory(self, *, deadline: float) -> Directory:
-        return (await self.replica.current(deadline=deadline)).directory
+    async def get_directory(self, *, deadline: float) -> Directory:
+        return (await self.replica.get_current(deadline=deadline)).directory
 
 
 _EMPTY = Directory()
 
 
 async def derive_node_keks(
-    settings: Settings, cluster_id: bytes, cpu: Cpu, known: tuple[bytes, ...] = ()
+    settings: Settings, cluster_id: bytes, cpu: CpuExecutor, snapshot: tuple[bytes, ...] = ()
 ) -> KeyEncryptionKeys:
-    """Derives the keys that `create_identity` needs. `known` come from another process of this node."""
+    """Derives the keys that `create_identity` needs. `snapshot` come from another process of this node."""
     secrets = settings.cluster_secret, settings.previous_cluster_secret
     current, previous = (secret.value if secret else None for secret in secrets)
     return await derive_keks(
-        current, previous, settings.root_password.value, cluster_id, cpu, known
+        current, previous, settings.root_password.value, cluster_id, cpu, snapshot
     )
 
 
@@ -319,9 +325,9 @@ def create_identity(
     cluster_id: bytes,
     nodes: int,
     *,
-    documents: Documents,
-    copies: LocalCopies,
-    spread: Broadcaster,
+    documents: DocumentStore,
+    copies: DirectoryCopyStore,
+    spread: VersionBroadcaster,
     guard: Guard,
     clock: Clock,
     rng: Rng,
@@ -330,7 +336,7 @@ def create_identity(
     highest_seen: Callable[[], int],
     below: Callable[[int], tuple[str, ...]],
     keks: KeyEncryptionKeys,
-) -> Identity:
+) -> IdentityService:
     """Builds a node's identity service. The caller must `start` it.
 
     `publish(name, version)` adds a version to the heartbeats, and `highest_seen()` returns the highest in the
@@ -351,7 +357,7 @@ def create_identity(
         below,
     )
     uses = KeyUsageTracker(documents, clock)
-    return Identity(
+    return IdentityService(
         settings.root_user,
         settings.root_password.value,
         settings.region,

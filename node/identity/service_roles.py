@@ -18,35 +18,35 @@ class ServiceRoles:
     def __init__(self, replica: DirectoryReplica) -> None:
         self._replica = replica
 
-    async def find(self, arn: str, *, deadline: float) -> str:
+    async def find_role_id(self, arn: str, *, deadline: float) -> str:
         """Returns the id of the role with this ARN, or "". Raises AccessDenied if the role does not trust S3."""
-        known = await self._replica.current(deadline=deadline)
-        identifier = ids.role_id(known.directory, arn)
+        snapshot = await self._replica.get_current(deadline=deadline)
+        identifier = ids.role_id(snapshot.directory, arn)
         if not identifier:  # another node may have just created it
-            known = await self._replica.newest(deadline=deadline)
-            identifier = ids.role_id(known.directory, arn)
-        if identifier and _service_principal(known.directory, identifier) is None:
+            snapshot = await self._replica.read_latest(deadline=deadline)
+            identifier = ids.role_id(snapshot.directory, arn)
+        if identifier and _build_role_principal(snapshot.directory, identifier) is None:
             raise AuthError("AccessDenied", f"The role {arn} does not trust {S3}")
         return identifier
 
-    async def assume(self, identifier: str, *, deadline: float) -> Caller | None:
+    async def assume_role(self, identifier: str, *, deadline: float) -> Caller | None:
         """Returns a caller for S3 in the role, or None if the role was deleted or no longer trusts S3."""
-        known = await self._replica.current(deadline=deadline)
-        principal = _service_principal(known.directory, identifier)
+        snapshot = await self._replica.get_current(deadline=deadline)
+        principal = _build_role_principal(snapshot.directory, identifier)
         if principal is None:
             return None
         return Caller(access_key="", name=principal.name, principal=principal)
 
 
-def _service_principal(directory: Directory, identifier: str) -> Principal | None:
+def _build_role_principal(directory: Directory, identifier: str) -> Principal | None:
     found = ids.role_by_id(directory, identifier)
     if found is None:
         return None
     account, role = found
     arn = directory.principal_index[identifier]
-    asked = Request("sts:AssumeRole", arn, principal=S3, principal_type="Service")
+    request = Request("sts:AssumeRole", arn, principal=S3, principal_type="Service")
     trust = ids.load_trust(role.trust, role.principals or ())
-    if evaluate([trust], asked) is not Decision.ALLOW:
+    if evaluate([trust], request) is not Decision.ALLOW:
         return None
     session = Session(
         access_key_id=f"{S3} {identifier}",

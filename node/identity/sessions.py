@@ -35,7 +35,7 @@ class CredentialLookup(Protocol):
     def __call__(self, access_key: str, /, *, deadline: float) -> Awaitable[Credential]: ...
 
 
-class Sessions:
+class SessionTokenService:
     """Issues and verifies session tokens. Encrypts with the first of `keys` and decrypts with any of them."""
 
     def __init__(
@@ -53,16 +53,16 @@ class Sessions:
         self._rng = rng
         self._opened: dict[str, Session] = {}
 
-    async def of_caller(
+    async def issue_for_caller(
         self, caller: Caller, duration_s: int, *, mfa_s: float = 0.0, deadline: float
     ) -> tuple[Session, str]:
         """Issues a session with the caller's own permissions, and returns it with its token."""
         parent = await self._find(caller.access_key, deadline=deadline)
-        session = self._new(duration_s)
+        session = self._new_session(duration_s)
         proof = compute_parent_mac(parent.secret, session.access_key_id)
-        return self._sealed(session, mfa_s=mfa_s, parent=caller.access_key, proof=proof)
+        return self._issue_token(session, mfa_s=mfa_s, parent=caller.access_key, proof=proof)
 
-    def of_role(
+    def issue_for_role(
         self,
         account: str,
         role: Role,
@@ -76,8 +76,8 @@ class Sessions:
         transitive: tuple[str, ...] = (),
     ) -> tuple[Session, str]:
         """Issues a session for a role, optionally restricted by inline and managed session policies."""
-        return self._sealed(
-            self._new(duration_s),
+        return self._issue_token(
+            self._new_session(duration_s),
             account=account,
             role=role.name,
             role_created_s=role.created_s,
@@ -89,7 +89,7 @@ class Sessions:
             transitive=transitive,
         )
 
-    def _new(self, duration_s: int) -> Session:
+    def _new_session(self, duration_s: int) -> Session:
         now_s = self._clock.now()
         return Session(
             access_key_id="HT" + access_key_id(self._rng.bytes(ACCESS_KEY_ID_RANDOM_BYTES))[2:],
@@ -98,32 +98,32 @@ class Sessions:
             expires_s=now_s + duration_s,
         )
 
-    def _sealed(self, session: Session, **fields: object) -> tuple[Session, str]:
+    def _issue_token(self, session: Session, **fields: object) -> tuple[Session, str]:
         session = msgspec.structs.replace(session, **fields)
         return session, seal_session(session, self._keys[0], self._rng.bytes(NONCE_BYTES))
 
-    async def credential(self, access_key: str, token: str, *, deadline: float) -> Credential:
+    async def verify_token(self, access_key: str, token: str, *, deadline: float) -> Credential:
         """Returns the token's credential. Raises AuthError (ExpiredToken, InvalidToken) or Unavailable."""
-        session = self._open(token)
+        session = self._decrypt_token(token)
         if session is None or not hmac.compare_digest(
             session.access_key_id.encode(), access_key.encode("utf-8", "replace")
         ):
-            raise _invalid()
+            raise _invalid_token_error()
         if self._clock.now() >= session.expires_s:
             raise AuthError("ExpiredToken", "The provided token has expired.")
         if session.parent:
-            return await self._of_parent(session, deadline)
-        known = await self._replica.current(deadline=deadline)
-        principal = _assumed(known.directory, session)
+            return await self._resolve_parent_key(session, deadline)
+        snapshot = await self._replica.get_current(deadline=deadline)
+        principal = _find_role_principal(snapshot.directory, session)
         if principal is None:  # another node may have just created the role
-            known = await self._replica.newest(deadline=deadline)
-            principal = _assumed(known.directory, session)
+            snapshot = await self._replica.read_latest(deadline=deadline)
+            principal = _find_role_principal(snapshot.directory, session)
         if principal is None:
-            raise _invalid()
+            raise _invalid_token_error()
         caller = Caller(access_key=access_key, name=principal.name, principal=principal)
         return Credential(caller, session.secret)
 
-    def _open(self, token: str) -> Session | None:
+    def _decrypt_token(self, token: str) -> Session | None:
         session = self._opened.get(token)
         if session is None:
             session = open_session(token, self._keys)
@@ -133,15 +133,15 @@ class Sessions:
                 self._opened[token] = session
         return session
 
-    async def _of_parent(self, session: Session, deadline: float) -> Credential:
+    async def _resolve_parent_key(self, session: Session, deadline: float) -> Credential:
         try:
             parent = await self._find(session.parent, deadline=deadline)
         except AuthError:
-            raise _invalid() from None
+            raise _invalid_token_error() from None
         if not hmac.compare_digest(
             session.proof, compute_parent_mac(parent.secret, session.access_key_id)
         ):
-            raise _invalid()
+            raise _invalid_token_error()
         principal = msgspec.structs.replace(
             parent.caller.principal, session=session, mfa_s=session.mfa_s
         )
@@ -149,11 +149,11 @@ class Sessions:
         return Credential(caller, session.secret)
 
 
-def _invalid() -> AuthError:
+def _invalid_token_error() -> AuthError:
     return AuthError("InvalidToken", "The provided token is malformed or otherwise invalid.")
 
 
-def _assumed(directory: Directory, session: Session) -> Principal | None:
+def _find_role_principal(directory: Directory, session: Session) -> Principal | None:
     """Returns the principal of a role session, or None if the role no longer exists."""
     identities = directory.identities.get(session.account)
     role = identities.role_index.get(session.role) if identities is not None else None

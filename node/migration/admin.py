@@ -10,7 +10,11 @@ import msgspec
 
 from iam.errors import AuthError, NodesTooOld
 from node.admin_api import models
-from node.admin_api.models.migrations import MigrationLoss, MigrationTask, MigrationTotals
+from node.admin_api.models.migrations import (
+    MigrationTaskOptions,
+    MigrationTotals,
+    UnmigratedSetting,
+)
 from node.buckets.system_documents import DocumentConflict
 from node.config.feature_levels import MIGRATIONS, RECHECKS
 from node.errors import (
@@ -27,24 +31,24 @@ from node.identity.callers import Caller
 from node.limits import MIB
 from node.migration import job as jobs
 from node.migration.bucket_settings import (
-    SettingsDraft,
-    draft_settings,
+    PlannedSettings,
+    diff_settings,
     is_minio,
     is_versioned,
-    settings_differences,
+    plan_settings,
 )
 from node.migration.copier import CreateKey
-from node.migration.job import ATTRIBUTES, COMPARISONS, MIGRATION, Job, Report, Task
+from node.migration.job import ATTRIBUTES, COMPARISONS, MIGRATION, Job, TaskKind, TaskReport
 from node.migration.job_store import JobStore
+from node.migration.listing_parser import parse_xml
 from node.migration.source import SourceBucket, SourceBucketFactory
-from node.migration.source_listing import parse_xml
 from node.model.names import check_bucket_name
 from node.model.versions import VERSIONING
 from node.objects.store import ObjectStore
-from node.remote_s3.client import response_error
+from node.remote_s3.client import error_from_response
 from node.runtime.interfaces import Clock
 from node.s3.imported_settings import CRITICAL, LOSS_NAMES, UnsupportedSetting
-from node.s3.types import Services
+from node.s3.types import S3Services
 
 MIGRATION_SOURCE_BUCKETS = 1_000_000  # that `migrate plan` lists at a source
 
@@ -52,13 +56,13 @@ _with = msgspec.structs.replace
 
 
 @dataclass(frozen=True, slots=True)
-class _Plan:
+class _MigrationPlan:
     source: SourceBucket
-    drafted: SettingsDraft
+    drafted: PlannedSettings
     of_minio: bool
 
 
-class Migrations:
+class MigrationAdmin:
     """Handles the admin API's requests about bucket migrations, on any node."""
 
     def __init__(
@@ -66,7 +70,7 @@ class Migrations:
         objects: ObjectStore,
         job_store: JobStore,
         sources: SourceBucketFactory,
-        services: Services,
+        services: S3Services,
         below: Callable[[int], tuple[str, ...]],
         clock: Clock,
         *,
@@ -80,19 +84,19 @@ class Migrations:
         self._job_store = job_store
         self._sources = sources
         self._services = services
-        self._below = below
+        self._nodes_below_level = below
         self._clock = clock
 
-    async def source_buckets(self, target: str) -> tuple[str, ...]:
-        source = self._sources.named(target)
+    async def list_source_buckets(self, target: str) -> tuple[str, ...]:
+        source = self._sources.for_target(target)
         names: list[str] = []
         token = ""
         while True:
             query = (("continuation-token", token),) if token else ()
-            answer = await source.bucket.request("GET", "", query, max_bytes=16 * MIB)
-            if answer.status != 200:
-                raise CodedError("SourceRefuses", f"{target} {response_error(answer)}")
-            root = parse_xml(answer.body)
+            response = await source.bucket.request("GET", "", query, max_bytes=16 * MIB)
+            if response.status != 200:
+                raise CodedError("SourceRefuses", f"{target} {error_from_response(response)}")
+            root = parse_xml(response.body)
             page = [name.text or "" for name in root.iterfind("{*}Buckets/{*}Bucket/{*}Name")]
             names += page
             token = root.findtext("{*}ContinuationToken", "")
@@ -108,7 +112,7 @@ class Migrations:
     async def plan(
         self, scope: Scope, caller: Caller, wanted: models.NewMigration, *, deadline: float
     ) -> models.MigrationPlan:
-        plan = await self._plan(scope, caller, wanted, deadline)
+        plan = await self._build_plan(scope, caller, wanted, deadline)
         return models.MigrationPlan(
             bucket=wanted.into or wanted.bucket,
             source=plan.source.name,
@@ -116,50 +120,54 @@ class Migrations:
             carried=plan.drafted.carried,
             lost=tuple(map(str, plan.drafted.losses)),
             losses=tuple(
-                MigrationLoss(name=loss.name, text=str(loss), critical=loss.name in CRITICAL)
+                UnmigratedSetting(name=loss.name, text=str(loss), critical=loss.name in CRITICAL)
                 for loss in plan.drafted.losses
             ),
         )
 
-    async def _plan(
+    async def _build_plan(
         self, scope: Scope, caller: Caller, wanted: models.NewMigration, deadline: float
-    ) -> _Plan:
-        self._require(MIGRATIONS)  # an older node would return 404 for uncopied keys
+    ) -> _MigrationPlan:
+        self._require_feature_level(MIGRATIONS)  # an older node would return 404 for uncopied keys
         into = wanted.into or wanted.bucket
         check_bucket_name(into)
-        await self._check_free(into, f"{wanted.target}/{wanted.bucket}", caller, deadline)
-        plan = await self._read(scope, caller, wanted.target, (wanted.bucket, into), deadline)
-        await _check_rights(plan.source)
+        await self._check_name_available(into, f"{wanted.target}/{wanted.bucket}", caller, deadline)
+        plan = await self._inspect_source(
+            scope, caller, wanted.target, (wanted.bucket, into), deadline
+        )
+        await _check_source_access(plan.source)
         return plan
 
-    async def _read(
+    async def _inspect_source(
         self, scope: Scope, caller: Caller, target: str, names: tuple[str, str], deadline: float
-    ) -> _Plan:
+    ) -> _MigrationPlan:
         """Reads the source's settings. `names` are those of the bucket at the source and here."""
-        versioned = await is_versioned(self._sources.named(target, names[0]))
-        source = self._sources.named(target, names[0], versioned=versioned)
+        versioned = await is_versioned(self._sources.for_target(target, names[0]))
+        source = self._sources.for_target(target, names[0], versioned=versioned)
         of_minio = await is_minio(source)
-        found = await draft_settings(
+        found = await plan_settings(
             source, self._services, scope, caller, names, of_minio=of_minio, deadline=deadline
         )
-        return _Plan(source, found, of_minio)
+        return _MigrationPlan(source, found, of_minio)
 
-    async def _check_free(self, into: str, place: str, caller: Caller, deadline: float) -> None:
+    async def _check_name_available(
+        self, into: str, source_path: str, caller: Caller, deadline: float
+    ) -> None:
         """Checks that the bucket name is unused, or was created by an interrupted start of this migration."""
         try:
             info = await self._objects.head_bucket(into, deadline=deadline)
         except NoSuchBucket:
             return
-        if info.settings.get(MIGRATION) != place or info.owner != caller.owner:
-            raise _taken(into)
+        if info.settings.get(MIGRATION) != source_path or info.owner != caller.owner:
+            raise _bucket_exists_error(into)
 
-    async def begin(
+    async def start(
         self, scope: Scope, caller: Caller, wanted: models.NewMigration, *, deadline: float
     ) -> models.Migration:
         """Starts a migration. All validation happens before anything is created."""
         into = wanted.into or wanted.bucket
-        plan = await self._plan(scope, caller, wanted, deadline)
-        accepted = _accepted(plan, wanted)
+        plan = await self._build_plan(scope, caller, wanted, deadline)
+        accepted = _check_losses_accepted(plan, wanted)
         if plan.drafted.master_key:
             await self._create_key(plan.drafted.master_key, deadline)
         job = Job(
@@ -172,54 +180,59 @@ class Migrations:
             of_minio=plan.of_minio,
         )
         # The job is written first, so a node that finds the bucket also knows to read through to the source.
-        job = await self._begun(job, deadline)
-        settings = plan.drafted.settings | {MIGRATION: job.place}
+        job = await self._create_job(job, deadline)
+        settings = plan.drafted.settings | {MIGRATION: job.source_path}
         try:
             await self._objects.create_bucket(
                 into, caller.owner, settings=settings, deadline=deadline
             )
         except BucketAlreadyExists:
             try:
-                await self._check_free(into, job.place, caller, deadline)
+                await self._check_name_available(into, job.source_path, caller, deadline)
             except ClientError:
                 with suppress(HoldfastError):  # otherwise the worker deletes it later
-                    await self._job_store.forget(into, deadline=deadline)
+                    await self._job_store.delete(into, deadline=deadline)
                 raise
         self._wake()
-        return self._shown(job)
+        return self._describe_job(job)
 
-    async def _begun(self, job: Job, deadline: float) -> Job:
+    async def _create_job(self, job: Job, deadline: float) -> Job:
         """Stores the job, or returns the existing one if the same command ran before."""
         try:
-            await self._job_store.begin(job, deadline=deadline)
+            await self._job_store.create(job, deadline=deadline)
         except DocumentConflict:
-            there = await self._job_store.read(job.bucket, deadline=deadline)
-            if there is None or there.place != job.place or there.ends or there.recheck:
-                raise _taken(job.bucket) from None
-            return there
+            existing = await self._job_store.read(job.bucket, deadline=deadline)
+            if (
+                existing is None
+                or existing.source_path != job.source_path
+                or existing.ends
+                or existing.recheck
+            ):
+                raise _bucket_exists_error(job.bucket) from None
+            return existing
         return job
 
-    async def migrations(self, *, deadline: float) -> tuple[models.Migration, ...]:
-        names = await self._job_store.buckets(deadline=deadline)
+    async def list_migrations(self, *, deadline: float) -> tuple[models.Migration, ...]:
+        names = await self._job_store.list_buckets(deadline=deadline)
         found = [await self._job_store.read(name, deadline=deadline) for name in names]
-        return tuple(self._shown(job) for job in found if job is not None)
+        return tuple(self._describe_job(job) for job in found if job is not None)
 
-    async def migration(self, bucket: str, *, deadline: float) -> models.Migration:
+    async def get_migration(self, bucket: str, *, deadline: float) -> models.Migration:
         job = await self._job_store.read(bucket, deadline=deadline)
         if job is None:
-            raise _none(bucket)
-        return self._shown(job)
+            raise _no_migration_error(bucket)
+        return self._describe_job(job)
 
-    async def pause(self, bucket: str, paused: bool, *, deadline: float) -> models.Migration:
-        return await self._change(bucket, lambda job: _with(job, paused=paused), deadline)
+    async def set_paused(self, bucket: str, paused: bool, *, deadline: float) -> models.Migration:
+        return await self._update_job(bucket, lambda job: _with(job, paused=paused), deadline)
 
-    async def request(
+    async def request_task(
         self,
         scope: Scope,
         caller: Caller,
         bucket: str,
         task: str,
-        wanted: MigrationTask,
+        wanted: MigrationTaskOptions,
         *,
         deadline: float,
     ) -> models.Migration:
@@ -227,55 +240,57 @@ class Migrations:
 
         The bucket's settings are compared here, because that needs the caller's permissions.
         """
-        if task not in (*Task,):
-            raise CodedError("InvalidRequest", f"{task[:100]} is none of {', '.join(Task)}")
-        work = Task(task)
+        if task not in (*TaskKind,):
+            raise CodedError("InvalidRequest", f"{task[:100]} is none of {', '.join(TaskKind)}")
+        work = TaskKind(task)
         _check_loss_names(wanted.accept_losses)
-        if work is Task.REPAIR:
-            self._require(RECHECKS)  # an older node could not read the document
+        if work is TaskKind.REPAIR:
+            self._require_feature_level(RECHECKS)  # an older node could not read the document
         job = await self._job_store.read(bucket, deadline=deadline)
         if job is None and wanted.target and work in COMPARISONS:
-            job = await self._begin_recheck(caller, bucket, wanted, deadline)
+            job = await self._create_verify_job(caller, bucket, wanted, deadline)
         if job is None:
-            raise _none(bucket)
-        _check_task(job, work, wanted)
+            raise _no_migration_error(bucket)
+        _check_task_allowed(job, work, wanted)
         plan, differing = None, None
-        if work not in (Task.COPY, Task.SWITCH):
+        if work not in (TaskKind.COPY, TaskKind.SWITCH):
             plan, differing = await self._compare_settings(scope, caller, job, deadline)
         info = await self._objects.head_bucket(bucket, deadline=deadline)
 
         def request(now: Job) -> Job:
-            _check_task(now, work, wanted)
+            _check_task_allowed(now, work, wanted)
             accepted = tuple(dict.fromkeys((*now.accepted, *wanted.accept_losses)))
             now = _with(now, accepted=accepted)
             if differing is not None:
-                lines = tuple(_line(loss) for loss in differing if loss.name not in accepted)
+                lines = tuple(_format_loss(loss) for loss in differing if loss.name not in accepted)
                 now = _with(now, settings=lines)
             if plan is not None:  # versioning may have been enabled on both sides since the start
                 has_versions = plan.source.versioned and VERSIONING in info.settings
                 now = _with(now, versioned=now.versioned or has_versions, of_minio=plan.of_minio)
-            if work is Task.REPAIR:
+            if work is TaskKind.REPAIR:
                 now = _with(now, prefix=wanted.prefix)
             return jobs.queue_task(now, work)
 
-        return await self._change(bucket, request, deadline)
+        return await self._update_job(bucket, request, deadline)
 
     async def _compare_settings(
         self, scope: Scope, caller: Caller, job: Job, deadline: float
-    ) -> tuple[_Plan | None, list[UnsupportedSetting]]:
+    ) -> tuple[_MigrationPlan | None, list[UnsupportedSetting]]:
         """A failure counts as a difference that cannot be accepted, and does not stop the rest of the task."""
         try:
-            plan = await self._read(scope, caller, job.target, (job.source, job.bucket), deadline)
+            plan = await self._inspect_source(
+                scope, caller, job.target, (job.source, job.bucket), deadline
+            )
         except (AuthError, ClientError, TargetDown, TargetFailed) as error:
             return None, [UnsupportedSetting("", "settings", f"cannot be compared: {error}")]
         info = await self._objects.head_bucket(job.bucket, deadline=deadline)
-        return plan, settings_differences(plan.drafted, info.settings)
+        return plan, diff_settings(plan.drafted, info.settings)
 
-    async def _begin_recheck(
-        self, caller: Caller, bucket: str, wanted: MigrationTask, deadline: float
+    async def _create_verify_job(
+        self, caller: Caller, bucket: str, wanted: MigrationTaskOptions, deadline: float
     ) -> Job:
         """Creates the record for comparing a bucket whose migration has ended. The bucket itself is not changed."""
-        self._require(RECHECKS)  # an older node would not know that it must not copy
+        self._require_feature_level(RECHECKS)  # an older node would not know that it must not copy
         check_bucket_name(bucket)
         info = await self._objects.head_bucket(bucket, deadline=deadline)
         if info.owner != caller.owner:
@@ -286,8 +301,10 @@ class Migrations:
                 f"The start of the migration of {bucket} was interrupted: start it again.",
             )
         name = wanted.source_bucket or bucket
-        versioned = await is_versioned(self._sources.named(wanted.target, name))
-        await _check_rights(self._sources.named(wanted.target, name, versioned=versioned))
+        versioned = await is_versioned(self._sources.for_target(wanted.target, name))
+        await _check_source_access(
+            self._sources.for_target(wanted.target, name, versioned=versioned)
+        )
         job = Job(
             bucket=bucket,
             target=wanted.target,
@@ -298,14 +315,14 @@ class Migrations:
             recheck=True,
         )
         with suppress(DocumentConflict):  # the same request at another node
-            await self._job_store.begin(job, deadline=deadline)
+            await self._job_store.create(job, deadline=deadline)
         return job
 
     async def finish(self, bucket: str, force: bool, *, deadline: float) -> models.Migration:
         """Ends the migration. Raises NotProven if the bucket has not passed verification, unless `force` is set."""
 
         def end(job: Job) -> Job:
-            if not force and (why := self._unproven(job)):
+            if not force and (why := self._unverified_reason(job)):
                 raise CodedError(
                     "NotProven",
                     f"{bucket} has not passed verification: {why}. Run `holdfast migrate "
@@ -313,32 +330,34 @@ class Migrations:
                 )
             return _with(job, ends=True)
 
-        return await self._change(bucket, end, deadline)
+        return await self._update_job(bucket, end, deadline)
 
-    async def _change(
+    async def _update_job(
         self, bucket: str, change: Callable[[Job], Job], deadline: float
     ) -> models.Migration:
-        job = await self._job_store.change(bucket, change, deadline=deadline)
+        job = await self._job_store.update(bucket, change, deadline=deadline)
         if job is None:
-            raise _none(bucket)
+            raise _no_migration_error(bucket)
         self._wake()
-        return self._shown(job)
+        return self._describe_job(job)
 
-    def _require(self, level: int) -> None:
-        if nodes := self._below(level):
+    def _require_feature_level(self, level: int) -> None:
+        if nodes := self._nodes_below_level(level):
             raise NodesTooOld(level, nodes)
 
-    def _unproven(self, job: Job) -> str:
+    def _unverified_reason(self, job: Job) -> str:
         """Returns why the migration cannot finish, or "". Ending a recheck needs no verification."""
         return (
-            "" if job.recheck else jobs.unverified_reason(job, complete=not self._below(RECHECKS))
+            ""
+            if job.recheck
+            else jobs.unverified_reason(job, complete=not self._nodes_below_level(RECHECKS))
         )
 
-    def _shown(self, job: Job) -> models.Migration:
-        return _view(job, self._unproven(job))
+    def _describe_job(self, job: Job) -> models.Migration:
+        return _to_api_migration(job, self._unverified_reason(job))
 
 
-def _accepted(plan: _Plan, wanted: models.NewMigration) -> tuple[str, ...]:
+def _check_losses_accepted(plan: _MigrationPlan, wanted: models.NewMigration) -> tuple[str, ...]:
     """Returns the names of the plan's losses. Raises CodedError unless the operator has accepted each."""
     _check_loss_names(wanted.accept_losses)
     refused = [
@@ -357,23 +376,25 @@ def _accepted(plan: _Plan, wanted: models.NewMigration) -> tuple[str, ...]:
     return tuple(dict.fromkeys(names + [ATTRIBUTES] * (ATTRIBUTES in wanted.accept_losses)))
 
 
-def _line(loss: UnsupportedSetting) -> str:
+def _format_loss(loss: UnsupportedSetting) -> str:
     return f"bucket {loss}" + (f" (--accept-loss {loss.name})" if loss.name else "")
 
 
-def _check_task(job: Job, task: Task, wanted: MigrationTask) -> None:
+def _check_task_allowed(job: Job, task: TaskKind, wanted: MigrationTaskOptions) -> None:
     """Raises CodedError if the request does not fit the migration."""
-    place = f"{wanted.target}/{wanted.source_bucket or job.bucket}"
-    is_repairing = Task.REPAIR in job.wanted or (job.task is Task.REPAIR and not job.is_idle)
+    source_path = f"{wanted.target}/{wanted.source_bucket or job.bucket}"
+    is_repairing = TaskKind.REPAIR in job.wanted or (
+        job.task is TaskKind.REPAIR and not job.is_idle
+    )
     refusals = {
         "its migration is being finished": job.ends,
-        f"its source is {job.place}": wanted.target and place != job.place,
+        f"its source is {job.source_path}": wanted.target and source_path != job.source_path,
         "its migration has ended, so it can only be verified and repaired": (
-            job.recheck and task not in (*COMPARISONS, Task.REPAIR)
+            job.recheck and task not in (*COMPARISONS, TaskKind.REPAIR)
         ),
-        "only a repair takes a prefix": wanted.prefix and task is not Task.REPAIR,
+        "only a repair takes a prefix": wanted.prefix and task is not TaskKind.REPAIR,
         "a repair with another prefix is in progress": (
-            task is Task.REPAIR and is_repairing and wanted.prefix != job.prefix
+            task is TaskKind.REPAIR and is_repairing and wanted.prefix != job.prefix
         ),
     }
     for reason, applies in refusals.items():
@@ -391,10 +412,10 @@ def _check_loss_names(names: tuple[str, ...]) -> None:
             )
 
 
-async def _check_rights(source: SourceBucket) -> None:
+async def _check_source_access(source: SourceBucket) -> None:
     """Checks that the source's credentials can list the bucket and read its first object."""
     try:
-        page = await source.lister.page(limit=2)
+        page = await source.lister.list_page(limit=2)
     except HoldfastError as error:
         right = "s3:ListBucketVersions" if source.versioned else "s3:ListBucket"
         raise CodedError(
@@ -403,7 +424,7 @@ async def _check_rights(source: SourceBucket) -> None:
     first = next((one for key in page.keys.values() for one in key if not one.is_marker), None)
     if first is None:
         return
-    if not await source.may_read(first):
+    if not await source.can_read(first):
         raise CodedError(
             "SourceRefuses",
             f"{source.name}: {first.key} cannot be read; the source's access key needs s3:GetObject"
@@ -411,7 +432,7 @@ async def _check_rights(source: SourceBucket) -> None:
         )
 
 
-def _none(bucket: str) -> CodedError:
+def _no_migration_error(bucket: str) -> CodedError:
     return CodedError(
         "NoSuchMigration",
         f"{bucket} is not being migrated. `holdfast migrate verify {bucket} --source NAME` compares a bucket "
@@ -419,7 +440,7 @@ def _none(bucket: str) -> CodedError:
     )
 
 
-def _taken(bucket: str) -> CodedError:
+def _bucket_exists_error(bucket: str) -> CodedError:
     return CodedError(
         "BucketAlreadyExists",
         f"The bucket {bucket} already exists. Nothing was changed: delete it if it is empty, "
@@ -427,13 +448,13 @@ def _taken(bucket: str) -> CodedError:
     )
 
 
-def _view(job: Job, unproven: str) -> models.Migration:
+def _to_api_migration(job: Job, unproven: str) -> models.Migration:
     versions_per_s, bytes_per_s = jobs.recent_throughput(job)
     return models.Migration(
         bucket=job.bucket,
-        source=job.place,
+        source=job.source_path,
         begun_s=job.begun_s,
-        state=_state(job),
+        state=_to_api_state(job),
         task=job.task,
         wanted=job.wanted,
         whole=job.whole,
@@ -450,11 +471,11 @@ def _view(job: Job, unproven: str) -> models.Migration:
         bytes_per_s=bytes_per_s,
         left_s=jobs.estimated_remaining_s(job),
         nodes=tuple(sorted({key_range.node for key_range in job.ranges} - {""})),
-        reports={name: _report(one) for name, one in job.reports.items()},
+        reports={name: _to_api_report(one) for name, one in job.reports.items()},
     )
 
 
-def _state(job: Job) -> models.MigrationState:
+def _to_api_state(job: Job) -> models.MigrationState:
     if job.ends:
         return "ending"
     if job.paused:
@@ -464,7 +485,7 @@ def _state(job: Job) -> models.MigrationState:
     return "resting" if job.is_idle and not job.wanted else "working"
 
 
-def _report(one: Report) -> models.MigrationReport:
+def _to_api_report(one: TaskReport) -> models.MigrationReport:
     return models.MigrationReport(
         begun_s=one.begun_s,
         finished_s=one.finished_s,

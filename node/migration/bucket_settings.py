@@ -19,13 +19,13 @@ from node.identity.callers import Caller
 from node.limits import MIB
 from node.migration.source import SourceBucket
 from node.model.encryption import DEFAULT_ENCRYPTION
-from node.model.protection import OBJECT_LOCK
-from node.remote_s3.client import response_error
+from node.model.object_lock_rules import OBJECT_LOCK
+from node.remote_s3.client import error_from_response
 from node.runtime.http_client import HttpResponse
 from node.s3 import imported_settings as foreign
 from node.s3.bucket_imports import DryRunStore, parse_quota
 from node.s3.imported_settings import SETTINGS, SettingKind, UnsupportedSetting
-from node.s3.types import Services
+from node.s3.types import S3Services
 
 # For an unknown subresource, SeaweedFS returns a page of the bucket's listing.
 _RESPONSE_BYTES = 8 * MIB
@@ -36,7 +36,7 @@ _ABSENT_CODES = ("NotImplemented", "InvalidRequest", "InvalidArgument")
 
 
 @dataclass(frozen=True, slots=True)
-class SettingsDraft:
+class PlannedSettings:
     """The settings planned for the destination bucket, with those that were carried over and those that were lost."""
 
     settings: dict[str, str]
@@ -49,98 +49,98 @@ class SettingsDraft:
         return self.settings.get(DEFAULT_ENCRYPTION, "").partition(" ")[2]
 
 
-async def draft_settings(
+async def plan_settings(
     source: SourceBucket,
-    services: Services,
+    services: S3Services,
     scope: Scope,
     caller: Caller,
     names: tuple[str, str],
     *,
     of_minio: bool,
     deadline: float,
-) -> SettingsDraft:
+) -> PlannedSettings:
     """`names` are those of the bucket at the source and here.
 
     Raises TargetFailed if the source is unreachable, and AuthError if the caller may not apply a setting here.
     """
-    name_there, bucket = names
-    answers = await asyncio.gather(*(_get_setting(source, setting) for setting in SETTINGS))
+    source_name, bucket = names
+    responses = await asyncio.gather(*(_get_setting(source, setting) for setting in SETTINGS))
     draft = DryRunStore(services)
     await draft.client.create_bucket(scope, caller, bucket, deadline=deadline)
 
     async def put(operation: str, document: bytes) -> None:
-        await draft.client.perform(
+        await draft.client.run_operation(
             scope, caller, operation, bucket, document=document, deadline=deadline
         )
 
-    async def apply(setting: SettingKind, answer: HttpResponse) -> list[UnsupportedSetting]:
+    async def apply(setting: SettingKind, response: HttpResponse) -> list[UnsupportedSetting]:
         try:
             if setting is foreign.POLICY:
-                text = _policy(answer)
+                text = _parse_policy(response)
                 if text:
                     return await foreign.apply_policy(
-                        text, put, name_there, bucket, of_minio=of_minio
+                        text, put, source_name, bucket, of_minio=of_minio
                     )
-            elif (root := _document(setting, answer)) is not None:
-                return await foreign.apply(setting, root, put)
+            elif (root := _parse_setting(setting, response)) is not None:
+                return await foreign.apply_setting(setting, root, put)
         except ClientError as error:
             return [foreign.unsupported_setting(setting, f"cannot be read at the source ({error})")]
         return []
 
     carried, losses = list[str](), list[UnsupportedSetting]()
-    for setting, answer in zip(SETTINGS, answers, strict=True):
+    for setting, response in zip(SETTINGS, responses, strict=True):
         before = draft.drafts[bucket].settings
-        losses += await apply(setting, answer)
+        losses += await apply(setting, response)
         if draft.drafts[bucket].settings != before:
             carried.append(setting.title)
     settings = dict(draft.drafts[bucket].settings)
     try:
-        if reported := await _quota(source):
+        if reported := await _fetch_quota(source):
             set_quota(settings, parse_quota({"quota.json": reported}))
             carried.append("quota")
     except ClientError as error:
         losses.append(UnsupportedSetting(foreign.QUOTA, "quota", str(error)))
-    return SettingsDraft(settings, tuple(carried), tuple(losses))
+    return PlannedSettings(settings, tuple(carried), tuple(losses))
 
 
 async def is_versioned(source: SourceBucket) -> bool:
     """Returns whether versioning is or was enabled. Raises CodedError if the keys or the bucket are wrong."""
-    answer = await _get_setting(source, foreign.VERSIONING)
-    if answer.status in (401, 403, 404):
-        raise CodedError("SourceRefuses", f"{source.name} {response_error(answer)}")
+    response = await _get_setting(source, foreign.VERSIONING)
+    if response.status in (401, 403, 404):
+        raise CodedError("SourceRefuses", f"{source.name} {error_from_response(response)}")
     try:
-        return _document(foreign.VERSIONING, answer) is not None
+        return _parse_setting(foreign.VERSIONING, response) is not None
     except ClientError as error:
         raise CodedError("SourceRefuses", f"the versioning of {source.name}: {error}") from None
 
 
 async def is_minio(source: SourceBucket) -> bool:
     """A proxy replaces the Server header, but passes on the headers in which MinIO explains a failed HEAD."""
-    answer = await source.bucket.request("HEAD", "holdfast-probe", (("versionId", "invalid"),))
-    return answer.headers.get("server") == "MinIO" or "x-minio-error-code" in answer.headers
+    response = await source.bucket.request("HEAD", "holdfast-probe", (("versionId", "invalid"),))
+    return response.headers.get("server") == "MinIO" or "x-minio-error-code" in response.headers
 
 
 async def _get_setting(source: SourceBucket, setting: SettingKind) -> HttpResponse:
     return await source.bucket.request("GET", "", ((setting.query, ""),), max_bytes=_RESPONSE_BYTES)
 
 
-def _body(answer: HttpResponse) -> bytes:
+def _read_setting_body(response: HttpResponse) -> bytes:
     """Returns b"" if the setting is absent. Raises CodedError if the response is inconclusive."""
-    if answer.status == 200:
-        return answer.body.strip()
-    error = response_error(answer)
+    if response.status == 200:
+        return response.body.strip()
+    error = error_from_response(response)
     code = error.code if isinstance(error, CodedError) else ""
-    if answer.status in _ABSENT_STATUSES or (answer.status == 400 and code in _ABSENT_CODES):
+    if response.status in _ABSENT_STATUSES or (response.status == 400 and code in _ABSENT_CODES):
         return b""
     raise CodedError("SourceRefuses", str(error))
 
 
-def _document(setting: SettingKind, answer: HttpResponse) -> Element | None:
+def _parse_setting(setting: SettingKind, response: HttpResponse) -> Element | None:
     """Returns None if nothing is set. Raises CodedError for an unparsable response."""
-    body = _body(answer)
+    body = _read_setting_body(response)
     if not body:
         return None
-    root = foreign.parse(body)
+    root = foreign.parse_xml(body)
     if foreign.has_settings(setting, root) and root.tag != _LISTING:
         return root
     if root.tag in ("html", "Error"):
@@ -148,36 +148,36 @@ def _document(setting: SettingKind, answer: HttpResponse) -> Element | None:
     return None
 
 
-def _policy(answer: HttpResponse) -> bytes:
-    body = _body(answer)
-    return b"" if body.startswith(b"<") and foreign.parse(body).tag == _LISTING else body
+def _parse_policy(response: HttpResponse) -> bytes:
+    body = _read_setting_body(response)
+    return b"" if body.startswith(b"<") and foreign.parse_xml(body).tag == _LISTING else body
 
 
-async def _quota(source: SourceBucket) -> str:
+async def _fetch_quota(source: SourceBucket) -> str:
     """Returns the quota as MinIO, RustFS and Holdfast report it, or "". S3 has no quotas."""
     try:
-        answer = await source.bucket.admin_request("get-bucket-quota")
-        reported = msgspec.json.decode(answer.body, type=dict[str, object])
+        response = await source.bucket.admin_request("get-bucket-quota")
+        reported = msgspec.json.decode(response.body, type=dict[str, object])
     except (TargetFailed, msgspec.DecodeError):
         return ""
-    if answer.status in (401, 403) and "Code" in reported:
+    if response.status in (401, 403) and "Code" in reported:
         raise CodedError(
             "AccessDenied",
-            f"cannot be read at the source (returned {answer.status} {reported['Code']})",
+            f"cannot be read at the source (returned {response.status} {reported['Code']})",
         )
     is_set = any(reported.get(limit) for limit in ("quota", "size", "rate", "requests"))
-    return answer.body.decode() if answer.status == 200 and is_set else ""
+    return response.body.decode() if response.status == 200 and is_set else ""
 
 
-def settings_differences(
-    wanted: SettingsDraft, here: Mapping[str, str]
-) -> list[UnsupportedSetting]:
+def diff_settings(wanted: PlannedSettings, here: Mapping[str, str]) -> list[UnsupportedSetting]:
     """Returns the settings in which the bucket here differs from the source, including those that are lost."""
     found = list(wanted.losses)
     lost = {loss.name for loss in found}
-    compared = [(s.name, s.title, _stored_as(s)) for s in SETTINGS if s.operation]
+    compared = [(s.name, s.title, _setting_key(s)) for s in SETTINGS if s.operation]
     for name, title, key in (*compared, (foreign.QUOTA, "quota", QUOTA)):
-        if name in lost or _meaning(wanted.settings.get(key)) == _meaning(here.get(key)):
+        if name in lost or _normalize_setting(wanted.settings.get(key)) == _normalize_setting(
+            here.get(key)
+        ):
             continue
         if key not in here:
             reason = "is set at the source and not here"
@@ -189,27 +189,29 @@ def settings_differences(
     return found
 
 
-def _stored_as(setting: SettingKind) -> str:
+def _setting_key(setting: SettingKind) -> str:
     return OBJECT_LOCK if setting is foreign.OBJECT_LOCK else setting.query
 
 
-def _meaning(stored: str | None) -> object:
+def _normalize_setting(stored: str | None) -> object:
     """Normalizes a stored setting for comparison: MinIO shuffles actions and tags in each response."""
     if stored and stored.lstrip().startswith("{"):
-        return _unordered(msgspec.json.decode(stored))
+        return _normalize_json(msgspec.json.decode(stored))
     if stored and stored.startswith("<"):
-        return _tree(foreign.parse(stored.encode()))
+        return _normalize_xml(foreign.parse_xml(stored.encode()))
     return stored
 
 
-def _unordered(value: object) -> object:
+def _normalize_json(value: object) -> object:
     if isinstance(value, dict):
-        return sorted((name, repr(_unordered(each))) for name, each in value.items())
-    return sorted(repr(_unordered(each)) for each in value) if isinstance(value, list) else value
+        return sorted((name, repr(_normalize_json(each))) for name, each in value.items())
+    return (
+        sorted(repr(_normalize_json(each)) for each in value) if isinstance(value, list) else value
+    )
 
 
-def _tree(element: Element) -> str:
-    children = [_tree(child) for child in element]
+def _normalize_xml(element: Element) -> str:
+    children = [_normalize_xml(child) for child in element]
     if element.tag not in ("CORSConfiguration", "RoutingRules"):  # their first matching rule wins
         children.sort()
     return repr((element.tag, (element.text or "").strip(), children))

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from node.buckets.listing import Lister
+from node.buckets.listing import KeyLister
 from node.errors import NoSuchBucket, PreconditionFailed
 from node.limits import MIGRATION_DEADLINE_S
 from node.migration.job import MIGRATION, Job
 from node.migration.job_store import JobStore
 from node.model.versions import VERSIONING
 from node.objects.store import ObjectStore
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 from node.runtime.interfaces import Clock
 
 
@@ -19,11 +19,11 @@ def _clear_migration_setting(settings: dict[str, str]) -> None:
     settings.pop(MIGRATION, None)
 
 
-class Cleanup:
+class MigrationCleanup:
     """Cleans up after a migration. Idempotent."""
 
     def __init__(
-        self, objects: ObjectStore, job_store: JobStore, lister: Lister, clock: Clock
+        self, objects: ObjectStore, job_store: JobStore, lister: KeyLister, clock: Clock
     ) -> None:
         self._objects = objects
         self._job_store = job_store
@@ -42,19 +42,19 @@ class Cleanup:
             pass
         else:
             if VERSIONING not in info.settings:
-                await self._drop_markers(job.bucket)
-        await self._job_store.forget_deleted(job.bucket, deadline=self._deadline())
-        await self._job_store.forget(job.bucket, deadline=self._deadline())
+                await self._remove_delete_markers(job.bucket)
+        await self._job_store.clear_all_deletions(job.bucket, deadline=self._deadline())
+        await self._job_store.delete(job.bucket, deadline=self._deadline())
 
-    async def _drop_markers(self, bucket: str) -> None:
-        """Deletes the delete markers that `Importer.hide` left in an unversioned bucket."""
+    async def _remove_delete_markers(self, bucket: str) -> None:
+        """Deletes the delete markers that `VersionImporter.delete_with_marker` left in an unversioned bucket."""
         after: bytes | None = b""
         while after is not None:
-            entries, after = await self._lister.entries(
+            entries, after = await self._lister.list_entries(
                 bucket, prefix=b"", after=after, limit=1000, markers=True, deadline=self._deadline()
             )
             for entry in entries:
-                if entry.kind == Kind.MARKER:
+                if entry.kind == RecordKind.MARKER:
                     await remove_delete_marker(
                         self._objects, bucket, entry.key.decode(), self._deadline()
                     )
@@ -66,7 +66,7 @@ async def remove_delete_marker(
     """Deletes a key's delete marker in an unversioned bucket, unless a client has written the key since."""
 
     def is_marker(record: Record, _current: bool) -> bool:
-        return record.kind == Kind.MARKER
+        return record.kind == RecordKind.MARKER
 
     with suppress(PreconditionFailed):
         await objects.expire(bucket, key, "", is_marker, deadline=deadline)

@@ -14,17 +14,23 @@ from functools import partial
 
 from iam.errors import DirectoryError
 from node.errors import ClientError, CodedError, HoldfastError, NoSuchUpload
-from node.migration.importer import ETAG, LOST, Importer, is_outdated, mark_up_to_date
+from node.migration.importer import (
+    ETAG,
+    LOST,
+    VersionImporter,
+    is_legacy_copy,
+    mark_legacy_copy_checked,
+)
 from node.migration.source import SourceBucket, SourceChanged, SourceReader
-from node.migration.source_metadata import encryption_of, preserved_headers
-from node.migration.source_parts import part_count
+from node.migration.source_metadata import preserved_headers, required_encryption
+from node.migration.source_parts import part_count_from_etag
 from node.migration.source_versions import SourceVersion
 from node.model import cold_storage
-from node.model.checksums import COMPOSITE, FULL_OBJECT, combine
+from node.model.checksums import COMPOSITE, FULL_OBJECT, combine_checksums
 from node.model.encryption import KEY_ID, METHOD, VAULT_PREFIX
 from node.model.listings import CompletedPart
 from node.model.objects import BodyResult, NewObject
-from node.model.replication import Replica, replica_annotations, replica_of
+from node.model.replication import ReplicaOrigin, replica_annotations, replica_of
 from node.model.versions import ORIGIN, public_id
 from node.objects.store import ObjectStore
 from node.objects.upload_records import UploadRecords
@@ -73,12 +79,12 @@ class _CopyPlan:
     lost: tuple[str, ...]
     is_etag_opaque: bool  # the source's ETag cannot be computed from the data
 
-    def check(self, found: _Digests) -> None:
+    def check_digests(self, found: _Digests) -> None:
         is_proven = self.is_etag_opaque and found.checksum == self.expected.checksum != ""
         if found != self.expected and not is_proven:
             raise DigestMismatch(found)
 
-    def expecting(self, found: _Digests) -> _CopyPlan:
+    def with_actual_digests(self, found: _Digests) -> _CopyPlan:
         """Returns the plan for data that does not have the digests that the source states."""
         lost = self.lost
         if found.etag != self.expected.etag and not self.is_etag_opaque:
@@ -91,7 +97,7 @@ class _CopyPlan:
         return replace(self, expected=found, lost=lost)
 
 
-class _Body(CopySourceBody):
+class _VerifyingBody(CopySourceBody):
     """An upload body that computes the MD5 and one checksum, and passes both to `check` before the commit."""
 
     def __init__(
@@ -108,13 +114,13 @@ class _Body(CopySourceBody):
         return result
 
 
-class Copier:
+class VersionCopier:
     """Copies versions into buckets of this cluster."""
 
     def __init__(
         self,
         objects: ObjectStore,
-        importer: Importer,
+        importer: VersionImporter,
         uploads: UploadRecords,
         create_key: CreateKey,
         clock: Clock,
@@ -132,12 +138,12 @@ class Copier:
         """Raises Superseded if a client wrote the key here, SourceChanged, or CodedError if either side refuses it."""
         if one.is_marker:
             await self._importer.delete(
-                bucket, one.key, system=self._annotations(one), deadline=self._deadline()
+                bucket, one.key, system=self._build_system_metadata(one), deadline=self._deadline()
             )
             return CopyResult(0, True)
         reading = await source.open(one)
-        plan = self._plan(one, reading, await source.parts(one))
-        return await self._execute(self._importer, bucket, reading, plan)
+        plan = self._plan_copy(one, reading, await source.fetch_parts(one))
+        return await self._execute_plan(self._importer, bucket, reading, plan)
 
     async def repair(
         self, source: SourceBucket, bucket: str, one: SourceVersion, record: Record
@@ -147,65 +153,67 @@ class Copier:
         The copy keeps its id, and the tags, retention and legal hold that it has here. Raises as `copy` does.
         """
         reading = await source.open(one)
-        plan = self._plan(one, reading, await source.parts(one))
-        if _fulfills(cold_storage.with_original_parts(record), plan):
-            checked = partial(mark_up_to_date, one=one)
-            await self._objects.replicated(
+        plan = self._plan_copy(one, reading, await source.fetch_parts(one))
+        if _matches_plan(cold_storage.with_original_parts(record), plan):
+            checked = partial(mark_legacy_copy_checked, one=one)
+            await self._objects.update_sync_status(
                 bucket, one.key, public_id(record), checked, deadline=self._deadline()
             )
             return None
-        if cold_storage.location_of(record) is not None:
+        if cold_storage.cold_location_of(record) is not None:
             raise CodedError("InvalidObjectState", "its data is in a cold storage class")
-        return await self._execute(self._importer.over(record), bucket, reading, plan)
+        return await self._execute_plan(self._importer.for_rewrite(record), bucket, reading, plan)
 
-    def _annotations(self, one: SourceVersion) -> dict[str, str]:
-        return replica_annotations(_replica(one)) | self._importer.identity(one)
+    def _build_system_metadata(self, one: SourceVersion) -> dict[str, str]:
+        return replica_annotations(_to_replica(one)) | self._importer.origin_metadata(one)
 
-    def _plan(
+    def _plan_copy(
         self, one: SourceVersion, reading: SourceReader, parts: tuple[Part, ...]
     ) -> _CopyPlan:
-        there, lost = reading.record, reading.lost
-        algorithm, checksum = next(iter(there.checksums.items()), ("", ""))
-        lacks_parts = bool(part_count(one.etag)) and not parts
+        original, lost = reading.record, reading.lost
+        algorithm, checksum = next(iter(original.checksums.items()), ("", ""))
+        lacks_parts = bool(part_count_from_etag(one.etag)) and not parts
         if lacks_parts:
             lost += ("the source does not reveal its parts, so it is stored as one part",)
             if "-" in checksum:
                 lost += (f"the composite {algorithm} checksum became one of the whole object",)
                 checksum = ""
-        system = {name: text for name, text in there.system.items() if name not in (METHOD, KEY_ID)}
-        system |= self._annotations(one)
-        is_etag_opaque = lacks_parts or METHOD in there.system
-        if is_etag_opaque and self._importer.keeps_source_names and _is_plain(one.etag):
+        system = {
+            name: text for name, text in original.system.items() if name not in (METHOD, KEY_ID)
+        }
+        system |= self._build_system_metadata(one)
+        is_etag_opaque = lacks_parts or METHOD in original.system
+        if is_etag_opaque and self._importer.preserves_source_ids and _is_header_safe(one.etag):
             system[ETAG] = one.etag
         new = NewObject(
-            headers=preserved_headers(there),
-            metadata=there.metadata,
-            tags=there.tags,
+            headers=preserved_headers(original),
+            metadata=original.metadata,
+            tags=original.tags,
             checksum_algorithm=algorithm if checksum else "",
             checksum_type=(COMPOSITE if "-" in checksum else FULL_OBJECT) if checksum else "",
             system=system,
-            encryption=encryption_of(there),
+            encryption=required_encryption(original),
         )
         is_etag_opaque = ETAG in system
         return _CopyPlan(new, parts, _Digests(one.etag, checksum), lost, is_etag_opaque)
 
-    async def _execute(
-        self, importer: Importer, bucket: str, reading: SourceReader, plan: _CopyPlan
+    async def _execute_plan(
+        self, importer: VersionImporter, bucket: str, reading: SourceReader, plan: _CopyPlan
     ) -> CopyResult:
         try:
-            record = await self._store_encrypted(importer, bucket, reading, plan)
+            record = await self._store_creating_master_key(importer, bucket, reading, plan)
         except DigestMismatch as error:
             # The data cannot be verified in any other way, so two reads must match.
-            plan = plan.expecting(error.found)
-            record = await self._store_encrypted(importer, bucket, reading.reopened(), plan)
+            plan = plan.with_actual_digests(error.found)
+            record = await self._store_creating_master_key(importer, bucket, reading.reopen(), plan)
         return CopyResult(record.size, record.etag == reading.record.etag, plan.lost)
 
-    async def _store_encrypted(
-        self, importer: Importer, bucket: str, reading: SourceReader, plan: _CopyPlan
+    async def _store_creating_master_key(
+        self, importer: VersionImporter, bucket: str, reading: SourceReader, plan: _CopyPlan
     ) -> Record:
         """Creates the version's master key if that is missing. Without the key the version is not stored."""
         try:
-            return await self._store(importer, bucket, reading, plan)
+            return await self._store_version(importer, bucket, reading, plan)
         except CodedError as error:
             name = plan.new.encryption.key_id if plan.new.encryption else ""
             if error.code != "KMS.NotFoundException" or not name or name.startswith(VAULT_PREFIX):
@@ -216,22 +224,22 @@ class Copier:
             raise CodedError(
                 "KMS.NotFoundException", f"its master key cannot be created: {error}"
             ) from None
-        return await self._store(importer, bucket, reading, plan)
+        return await self._store_version(importer, bucket, reading, plan)
 
-    async def _store(
-        self, importer: Importer, bucket: str, reading: SourceReader, plan: _CopyPlan
+    async def _store_version(
+        self, importer: VersionImporter, bucket: str, reading: SourceReader, plan: _CopyPlan
     ) -> Record:
         new = plan.new
         if plan.lost:
             new = replace(new, system={**new.system, LOST: "\n".join(plan.lost)})
         if plan.parts:
-            return await self._in_parts(importer, bucket, reading, plan, new)
-        body = _Body(reading, new.checksum_algorithm, plan.check)
+            return await self._store_multipart(importer, bucket, reading, plan, new)
+        body = _VerifyingBody(reading, new.checksum_algorithm, plan.check_digests)
         return await importer.put(bucket, reading.key, body, new, deadline=self._deadline())
 
-    async def _in_parts(
+    async def _store_multipart(
         self,
-        importer: Importer,
+        importer: VersionImporter,
         bucket: str,
         reading: SourceReader,
         plan: _CopyPlan,
@@ -242,13 +250,15 @@ class Copier:
         try:
             done, start = [], 0
             for part in plan.parts:
-                body = _Body(reading.part(start, start + part.size), new.checksum_algorithm)
+                body = _VerifyingBody(
+                    reading.slice(start, start + part.size), new.checksum_algorithm
+                )
                 stored = await importer.upload_part(
                     bucket, key, upload.upload_id, part.number, body, deadline=self._deadline()
                 )
                 done.append(Part(part.number, part.size, b"", 1, stored.etag, stored.checksums))
                 start += part.size
-            plan.check(_digests_of(done, new))
+            plan.check_digests(_multipart_digests(done, new))
             record = await importer.complete_upload(
                 bucket,
                 key,
@@ -261,29 +271,31 @@ class Copier:
                 deadline=self._deadline(),
             )
         except NoSuchUpload:
-            return await self._copied_meanwhile(bucket, reading)
-        except HoldfastError:  # `_clear` aborts uploads that were cancelled instead
+            return await self._find_concurrent_copy(bucket, reading)
+        except (
+            HoldfastError
+        ):  # `_abort_duplicate_uploads` aborts uploads that were cancelled instead
             with suppress(HoldfastError):
                 await importer.abort_upload(
                     bucket, key, upload.upload_id, deadline=self._deadline()
                 )
             raise
-        await self._clear(bucket, reading.version)
+        await self._abort_duplicate_uploads(bucket, reading.version)
         return record
 
-    async def _copied_meanwhile(self, bucket: str, reading: SourceReader) -> Record:
+    async def _find_concurrent_copy(self, bucket: str, reading: SourceReader) -> Record:
         """Returns the copy that a concurrent attempt completed before it aborted this one. Raises SourceChanged."""
-        there = reading.record
-        record = await self._objects.version(
-            bucket, reading.key, public_id(there), deadline=self._deadline()
+        original = reading.record
+        record = await self._objects.find_version(
+            bucket, reading.key, public_id(original), deadline=self._deadline()
         )
-        if record is None or is_outdated(record) or record.system.get(ORIGIN) != there.etag:
+        if record is None or is_legacy_copy(record) or record.system.get(ORIGIN) != original.etag:
             raise SourceChanged()
         return record
 
-    async def _clear(self, bucket: str, one: SourceVersion) -> None:
+    async def _abort_duplicate_uploads(self, bucket: str, one: SourceVersion) -> None:
         """Aborts the other uploads of a version that is complete: concurrent ones, and those cut off by a crash."""
-        key, replica = one.key, _replica(one)
+        key, replica = one.key, _to_replica(one)
         page = await self._importer.list_uploads(bucket, prefix=key, deadline=self._deadline())
         for upload in page.uploads:
             if upload.key != key:
@@ -296,23 +308,23 @@ class Copier:
                     )
 
 
-def _replica(one: SourceVersion) -> Replica:
-    return Replica(one.sort_key, one.mtime_ns, exact=True)
+def _to_replica(one: SourceVersion) -> ReplicaOrigin:
+    return ReplicaOrigin(one.sort_key, one.mtime_ns, exact=True)
 
 
-def _is_plain(etag: str) -> bool:
+def _is_header_safe(etag: str) -> bool:
     """Returns whether an ETag can go into headers and XML as it is."""
     return etag.isascii() and etag.replace("-", "").isalnum() and len(etag) <= 128
 
 
-def _digests_of(parts: list[Part], new: NewObject) -> _Digests:
+def _multipart_digests(parts: list[Part], new: NewObject) -> _Digests:
     """Returns the digests of the object that consists of these parts."""
     md5 = hashlib.md5(b"".join(bytes.fromhex(part.etag) for part in parts), usedforsecurity=False)
-    checksums = combine(new.checksum_algorithm, new.checksum_type, parts, {})
+    checksums = combine_checksums(new.checksum_algorithm, new.checksum_type, parts, {})
     return _Digests(f"{md5.hexdigest()}-{len(parts)}", checksums.get(new.checksum_algorithm, ""))
 
 
-def _fulfills(record: Record, plan: _CopyPlan) -> bool:
+def _matches_plan(record: Record, plan: _CopyPlan) -> bool:
     """Returns whether storing the version again would change nothing that clients see."""
     new, expected = plan.new, plan.expected
     wanted, system = new.encryption, record.system
@@ -324,5 +336,5 @@ def _fulfills(record: Record, plan: _CopyPlan) -> bool:
         and (wanted is None or wanted.method == system.get(METHOD))
         and (wanted is None or wanted.key_id in ("", system.get(KEY_ID)))
         and record.metadata == new.metadata
-        and (record.headers == new.headers or cold_storage.location_of(record) is not None)
+        and (record.headers == new.headers or cold_storage.cold_location_of(record) is not None)
     )

@@ -7,37 +7,37 @@ from dataclasses import replace
 
 from node.errors import ClientError, CodedError
 from node.limits import MIGRATION_DEADLINE_S
-from node.migration import comparison
+from node.migration import attribute_diff
 from node.migration.cleanup import remove_delete_marker
 from node.migration.importer import mark_copied_back, read_copy_origin
 from node.migration.job import Job
 from node.migration.job_store import JobStore
-from node.migration.key_diff import KeyDiff, VersionState, version_suffixes
-from node.migration.key_outcome import KeyOutcome
+from node.migration.key_diff import KeyDiff, VersionState, version_id_suffixes
+from node.migration.key_result import KeyResult
 from node.migration.source import SourceBucket
-from node.migration.source_existence import source_has
+from node.migration.source_probe import source_has_version
 from node.migration.source_versions import SourceVersion
-from node.model.encryption import KEY_ID, METHOD, Method
+from node.model.encryption import KEY_ID, METHOD, SseMethod
 from node.model.grants import ACL
+from node.model.object_lock_rules import ObjectLockState, initial_protection
 from node.model.objects import Subresource
-from node.model.protection import Protection, initial_protection
 from node.model.versions import public_id
 from node.objects.store import ObjectStore
-from node.protocol.record import CLASS_HEADER, Kind, Record
-from node.remote_s3.client import AmbiguousRefusal, RemoteBucket
-from node.remote_s3.object_metadata import RemoteMetadata, without_expired_retention
+from node.protocol.record import CLASS_HEADER, Record, RecordKind
+from node.remote_s3.client import AmbiguousRemoteError, RemoteBucket
+from node.remote_s3.object_metadata import RemoteMetadataWriter, without_expired_retention
 from node.runtime.interfaces import Clock
-from node.s3.imported_settings import parse
+from node.s3.imported_settings import parse_xml
 
 # Writes a version of a bucket and key here to a remote bucket, with further headers. Returns its ETag there.
 WriteBack = Callable[[RemoteBucket, str, str, Record, Mapping[str, str]], Awaitable[str]]
 
 _SSE = "x-amz-server-side-encryption"
 _OWN_KEY = "holdfast"  # the master key of objects that name none: the source uses its own default
-_REFUSALS = (ClientError, AmbiguousRefusal)
+_REFUSALS = (ClientError, AmbiguousRemoteError)
 
 
-class CopyBack:
+class ReverseCopier:
     def __init__(
         self, objects: ObjectStore, job_store: JobStore, write_back: WriteBack, clock: Clock
     ) -> None:
@@ -49,112 +49,118 @@ class CopyBack:
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def run(self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyOutcome) -> None:
+    async def run(self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyResult) -> None:
         """Writes before it deletes, so that the key is never absent at the source. Running it again is harmless."""
-        states = list(diff.states())
+        states = list(diff.classify_versions())
         counterparts = {public_id(record): one for one, _, record in states if record is not None}
         local = [one.record for one in diff.local[: None if source.versioned else 1]]
         # Other servers take what they receive last for the newest version.
         newest_shared = next(
-            (n for n, record in enumerate(local) if _is_shared(record, counterparts)), len(local)
+            (n for n, record in enumerate(local) if _exists_at_source(record, counterparts)),
+            len(local),
         )
         # An interrupted run may have written a version without noting it here.
         unnoted = states[0][0] if states and states[0][1] is VersionState.MISSING else None
         for number, record in reversed(list(enumerate(local))):
-            there = counterparts.get(public_id(record))
+            remote = counterparts.get(public_id(record))
             try:
                 if read_copy_origin(record) is not None:
-                    await self._follow_protection(job, source, there, record, outcome)
+                    await self._sync_protection(job, source, remote, record, outcome)
                     continue
-                outcome.add(versions=1, size_bytes=record.size)
+                outcome.add_counts(versions=1, size_bytes=record.size)
                 if (
-                    there is None
+                    remote is None
                     and unnoted
                     and unnoted.mtime_ns // 10**9 >= record.mtime_ns // 10**9
                 ):
-                    there, unnoted = unnoted, None
-                await self._return(
-                    job, source, diff.key, record, there, outcome, (number, newest_shared)
+                    remote, unnoted = unnoted, None
+                await self._copy_version_back(
+                    job, source, diff.key, record, remote, outcome, (number, newest_shared)
                 )
             except _REFUSALS as error:
-                outcome.name(public_id(record), f"was not copied back: {error}", failed=1)
+                outcome.report_problem(public_id(record), f"was not copied back: {error}", failed=1)
         for one, state, copy in states:
             if state is VersionState.SUPERSEDED and copy is None:
-                await self._delete(job, source, one, outcome)
+                await self._delete_at_source(job, source, one, outcome)
         for record in local:
             if ACL in record.system:
-                outcome.name(public_id(record), "its ACL was not copied back", failed=1)
+                outcome.report_problem(public_id(record), "its ACL was not copied back", failed=1)
 
-    async def _return(
+    async def _copy_version_back(
         self,
         job: Job,
         source: SourceBucket,
         key: str,
         record: Record,
-        there: SourceVersion | None,
-        outcome: KeyOutcome,
+        remote: SourceVersion | None,
+        outcome: KeyResult,
         position: tuple[int, int],
     ) -> None:
         """Copies one version back. `position` is its index in the key's versions, and that of the source's newest."""
         number, newest_shared = position
-        is_written = there is None or not await self._is_same(source, there, record)
+        is_written = remote is None or not await self._matches_source(source, remote, record)
         if is_written:
-            if number > newest_shared and not await source.copy_back.keeps_ids():
+            if number > newest_shared and not await source.copy_back.preserves_version_ids():
                 raise CodedError("InvalidRequest", "it would hide a newer version at the source")
-            there = await self._write(job, source, key, record, there, outcome)
-        if there is None:
+            remote = await self._write_to_source(job, source, key, record, remote, outcome)
+        if remote is None:
             return
-        if there.is_null and record.version_id and number:
+        if remote.is_null and record.version_id and number:
             raise CodedError("InvalidRequest", "the source keeps only one version of this key")
-        protection = await self._protection(job, key, record)
-        if not there.is_marker and await self._describe(source, there, record, protection):
-            outcome.add(copied=not is_written)
+        protection = await self._get_protection(job, key, record)
+        if not remote.is_marker and await self._sync_metadata(source, remote, record, protection):
+            outcome.add_counts(copied=not is_written)
 
-        def note(now: Record) -> Record:
-            is_unchanged = _content(now) == _content(record) and now.tags == record.tags
+        def annotate(now: Record) -> Record:
+            is_unchanged = (
+                _content_identity(now) == _content_identity(record) and now.tags == record.tags
+            )
             return (
-                comparison.record_synced_protection(protection)(mark_copied_back(now, there))
+                attribute_diff.record_synced_protection(protection)(mark_copied_back(now, remote))
                 if is_unchanged
                 else now
             )
 
-        await self._objects.replicated(
-            job.bucket, key, public_id(record), note, deadline=self._deadline()
+        await self._objects.update_sync_status(
+            job.bucket, key, public_id(record), annotate, deadline=self._deadline()
         )
 
-    async def _is_same(self, source: SourceBucket, there: SourceVersion, record: Record) -> bool:
+    async def _matches_source(
+        self, source: SourceBucket, remote: SourceVersion, record: Record
+    ) -> bool:
         """Returns whether the source has this version, apart from its tags and its protection."""
-        if there.is_marker or record.kind == Kind.MARKER:
-            return there.is_marker and record.kind == Kind.MARKER
-        if not there.is_null and there.mark in version_suffixes(record):
+        if remote.is_marker or record.kind == RecordKind.MARKER:
+            return remote.is_marker and record.kind == RecordKind.MARKER
+        if not remote.is_null and remote.id_suffix in version_id_suffixes(record):
             return True
-        if (there.etag, there.size) != (record.etag, record.size):
+        if (remote.etag, remote.size) != (record.etag, record.size):
             return False
-        described = await source.describe(there)
+        described = await source.fetch_metadata(remote)
         is_protected = METHOD not in record.system or METHOD in described.system
-        return is_protected and not comparison.immutable_attribute_differences(described, record)
+        return is_protected and not attribute_diff.diff_immutable_attributes(described, record)
 
-    async def _write(
+    async def _write_to_source(
         self,
         job: Job,
         source: SourceBucket,
         key: str,
         record: Record,
         before: SourceVersion | None,
-        outcome: KeyOutcome,
+        outcome: KeyResult,
     ) -> SourceVersion | None:
         """Returns the version at the source, or None for a deletion that leaves no delete marker there."""
-        is_marker = record.kind == Kind.MARKER
+        is_marker = record.kind == RecordKind.MARKER
         etag = ""
         if not is_marker or source.versioned or before is not None:
-            headers = _headers(record)
+            headers = _build_upload_headers(record)
             if _SSE in headers and not job.of_minio:  # MinIO refuses what it cannot encrypt
-                await _check_encrypts(source.copy_back, key, headers)
+                await _check_source_encrypts(source.copy_back, key, headers)
             etag = await self._write_back(source.copy_back, job.bucket, key, record, headers)
-            outcome.add(copied=1, copied_bytes=record.size)
-        versions = await source.lister.key(key)
+            outcome.add_counts(copied=1, copied_bytes=record.size)
+        versions = await source.lister.list_key_versions(key)
         found = next(
-            (v for v in versions if v.mark in version_suffixes(record) and not v.is_null), None
+            (v for v in versions if v.id_suffix in version_id_suffixes(record) and not v.is_null),
+            None,
         )
         found = found or (versions[0] if versions else None)
         if is_marker and found is None:
@@ -167,120 +173,132 @@ class CopyBack:
             raise CodedError("InvalidRequest", "the source lists data that differs from the upload")
         return found
 
-    async def _describe(
-        self, source: SourceBucket, there: SourceVersion, record: Record, protection: Protection
+    async def _sync_metadata(
+        self,
+        source: SourceBucket,
+        remote: SourceVersion,
+        record: Record,
+        protection: ObjectLockState,
     ) -> bool:
         """Sends the tags and the protection if they differ, and checks the result. Returns whether it sent any."""
-        described = await source.describe(there)
-        if aspects := self._aspects(described, record, protection):
-            version = (("versionId", there.version),) if there.version else ()
-            await RemoteMetadata(source.copy_back, there.key, version).update(
-                record, without_expired_retention(protection, self._clock.now()), aspects, str
+        described = await source.fetch_metadata(remote)
+        if subresources := self._diff_subresources(described, record, protection):
+            version = (("versionId", remote.version),) if remote.version else ()
+            await RemoteMetadataWriter(source.copy_back, remote.key, version).update(
+                record, without_expired_retention(protection, self._clock.now()), subresources, str
             )
-            described = await source.describe(there)
-        dropped: list[str] = [*self._aspects(described, record, protection)]
-        dropped += comparison.immutable_attribute_differences(described, record)
+            described = await source.fetch_metadata(remote)
+        dropped: list[str] = [*self._diff_subresources(described, record, protection)]
+        dropped += attribute_diff.diff_immutable_attributes(described, record)
         if (
             METHOD in record.system
             and METHOD not in described.system
-            and there.mark not in version_suffixes(record)
+            and remote.id_suffix not in version_id_suffixes(record)
         ):
             dropped.append("encryption")
         if dropped:
             raise CodedError("InvalidRequest", f"the source did not keep its {', '.join(dropped)}")
-        return bool(aspects)
+        return bool(subresources)
 
-    def _aspects(self, described: Record, record: Record, ours: Protection) -> list[Subresource]:
+    def _diff_subresources(
+        self, described: Record, record: Record, ours: ObjectLockState
+    ) -> list[Subresource]:
         theirs = initial_protection(described)
         retention = replace(theirs, legal_hold=ours.legal_hold)
         differs = {
             Subresource.TAGS: described.tags != record.tags,
-            Subresource.RETENTION: not comparison.same_protection(
+            Subresource.RETENTION: not attribute_diff.is_same_protection(
                 retention, ours, self._clock.now()
             ),
             Subresource.LEGAL_HOLD: bool(theirs.legal_hold) != bool(ours.legal_hold),
         }
-        return [aspect for aspect, is_different in differs.items() if is_different]
+        return [subresource for subresource, is_different in differs.items() if is_different]
 
-    async def _follow_protection(
+    async def _sync_protection(
         self,
         job: Job,
         source: SourceBucket,
-        there: SourceVersion | None,
+        remote: SourceVersion | None,
         record: Record,
-        outcome: KeyOutcome,
+        outcome: KeyResult,
     ) -> None:
         """A change of retention or legal hold leaves no trace in the record of a copy."""
-        if there is None or there.is_marker:
+        if remote is None or remote.is_marker:
             return
-        protection = await self._protection(job, there.key, record)
-        agreed = comparison.last_synced_protection(record)
-        if comparison.same_protection(protection, agreed, self._clock.now()):
+        protection = await self._get_protection(job, remote.key, record)
+        agreed = attribute_diff.last_synced_protection(record)
+        if attribute_diff.is_same_protection(protection, agreed, self._clock.now()):
             return
-        outcome.add(versions=1, size_bytes=record.size)
-        outcome.add(copied=await self._describe(source, there, record, protection))
-        await self._objects.replicated(
+        outcome.add_counts(versions=1, size_bytes=record.size)
+        outcome.add_counts(copied=await self._sync_metadata(source, remote, record, protection))
+        await self._objects.update_sync_status(
             job.bucket,
-            there.key,
+            remote.key,
             public_id(record),
-            comparison.record_synced_protection(protection),
+            attribute_diff.record_synced_protection(protection),
             deadline=self._deadline(),
         )
 
-    async def _protection(self, job: Job, key: str, record: Record) -> Protection:
-        return await self._objects.protection(job.bucket, key, record, deadline=self._deadline())
+    async def _get_protection(self, job: Job, key: str, record: Record) -> ObjectLockState:
+        return await self._objects.get_protection(
+            job.bucket, key, record, deadline=self._deadline()
+        )
 
-    async def _delete(
-        self, job: Job, source: SourceBucket, one: SourceVersion, outcome: KeyOutcome
+    async def _delete_at_source(
+        self, job: Job, source: SourceBucket, one: SourceVersion, outcome: KeyResult
     ) -> None:
         """Deletes a version that a client deleted here by its id."""
         version = (("versionId", one.version),)
         try:
             try:
-                await source.copy_back.call("DELETE", one.key, version)
+                await source.copy_back.request_or_raise("DELETE", one.key, version)
             except _REFUSALS:  # the client that deleted it here was allowed to bypass its retention
                 bypass = {"x-amz-bypass-governance-retention": "true"}
-                await source.copy_back.call("DELETE", one.key, version, bypass)
-            if await source_has(source, one.key, one.version):
+                await source.copy_back.request_or_raise("DELETE", one.key, version, bypass)
+            if await source_has_version(source, one.key, one.version):
                 raise CodedError("InvalidRequest", "the source acknowledged it, but still has it")
         except _REFUSALS as error:
-            outcome.name(one.version, f"its deletion was not copied back: {error}", failed=1)
+            outcome.report_problem(
+                one.version, f"its deletion was not copied back: {error}", failed=1
+            )
             return
-        outcome.add(dropped=1)
-        await self._job_store.clear_deletion_note(
-            job.bucket, one.key, one.mark, deadline=self._deadline()
+        outcome.add_counts(dropped=1)
+        await self._job_store.clear_deletion(
+            job.bucket, one.key, one.id_suffix, deadline=self._deadline()
         )
 
 
-def _is_shared(record: Record, counterparts: Mapping[str, SourceVersion]) -> bool:
+def _exists_at_source(record: Record, counterparts: Mapping[str, SourceVersion]) -> bool:
     """The null version of a client has the id of the one that it replaced, but not its data."""
     has_own_id = bool(record.version_id) or read_copy_origin(record) is not None
     return has_own_id and public_id(record) in counterparts
 
 
-def _content(record: Record) -> tuple[int, int, str]:
+def _content_identity(record: Record) -> tuple[int, int, str]:
     return record.kind, record.mtime_ns, record.etag
 
 
-def _headers(record: Record) -> dict[str, str]:
+def _build_upload_headers(record: Record) -> dict[str, str]:
     """Returns the headers that keep the version's encryption and storage class. Raises CodedError for SSE-C."""
     headers = {}
     if record.headers.get(CLASS_HEADER) == "REDUCED_REDUNDANCY":
         headers[CLASS_HEADER] = record.headers[CLASS_HEADER]
     if method := record.system.get(METHOD):
-        if method == Method.CUSTOMER:
+        if method == SseMethod.CUSTOMER:
             raise CodedError("InvalidRequest", "only its client has the key (SSE-C)")
         headers[_SSE] = method
-        if method == Method.KMS and record.system.get(KEY_ID, _OWN_KEY) != _OWN_KEY:
+        if method == SseMethod.KMS and record.system.get(KEY_ID, _OWN_KEY) != _OWN_KEY:
             headers[f"{_SSE}-aws-kms-key-id"] = record.system[KEY_ID]
     return headers
 
 
-async def _check_encrypts(there: RemoteBucket, key: str, headers: Mapping[str, str]) -> None:
+async def _check_source_encrypts(
+    remote: RemoteBucket, key: str, headers: Mapping[str, str]
+) -> None:
     """Raises CodedError unless the source confirms the encryption of an empty upload: some ignore the header."""
-    begun = await there.call("POST", key, (("uploads", ""),), headers)
-    upload = parse(begun.body).findtext("UploadId", "")
+    begun = await remote.request_or_raise("POST", key, (("uploads", ""),), headers)
+    upload = parse_xml(begun.body).findtext("UploadId", "")
     if upload:
-        await there.call("DELETE", key, (("uploadId", upload),))
+        await remote.request_or_raise("DELETE", key, (("uploadId", upload),))
     if _SSE not in begun.headers:
         raise CodedError("InvalidRequest", "the source would store it without encryption")

@@ -1,8 +1,8 @@
 """Writes source versions into local buckets, keeping their timestamps and order and never replacing client writes.
 
 In a versioned bucket, the id of a version determines its position (node.objects.versions). In an unversioned
-bucket, a copy is written only if no client has written the key. To detect client deletes too, `hide` leaves a
-delete marker. Quotas do not apply to copies.
+bucket, a copy is written only if no client has written the key. To detect client deletes too, `delete_with_marker`
+leaves a delete marker. Quotas do not apply to copies.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from dataclasses import dataclass, replace
 from typing import Required, TypedDict, Unpack
 from uuid import UUID
 
-from node.buckets.quota import Quotas
+from node.buckets.quota import QuotaEnforcer
 from node.config.feature_levels import SOURCE_NAMES
 from node.errors import CodedError, PreconditionFailed
-from node.migration.source_versions import SourceVersion, version_suffix
+from node.migration.source_versions import SourceVersion, version_id_suffix
 from node.model.buckets import BucketInfo
 from node.model.conditions import Condition, write_condition
 from node.model.encryption import CONTEXT, KEY_ID, METHOD, SEALS, WRAPPED
@@ -30,7 +30,7 @@ from node.model.versions import (
     is_source_id,
     sort_key_of,
 )
-from node.objects.commits import ObjectCommitter
+from node.objects.object_committer import ObjectCommitter
 from node.objects.use_cases.base import StoreDependencies
 from node.objects.use_cases.deleting import DeleteOperations
 from node.objects.use_cases.multipart_uploads import MultipartOperations
@@ -38,7 +38,7 @@ from node.objects.use_cases.writing import WriteOperations
 from node.objects.versions import PlacedKey
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 from node.quorum.coordinator import RecordFactory
 from node.quorum.erasure_sets import SetView
 
@@ -52,7 +52,7 @@ _OF_DATA = frozenset(
 )
 
 
-class Superseded(PreconditionFailed):
+class SupersededByClient(PreconditionFailed):
     """A client has written or deleted the key in this cluster, so the source's version is not copied."""
 
 
@@ -71,7 +71,7 @@ def read_copy_origin(record: Record) -> CopyOrigin | None:
         return None
     mark, _, mtime_ns = record.system.get(RETURNED, "").partition(" ")
     if not mark:
-        return CopyOrigin(version_suffix(record), record.system[ORIGIN], record.mtime_ns)
+        return CopyOrigin(version_id_suffix(record), record.system[ORIGIN], record.mtime_ns)
     return CopyOrigin(mark, record.system[ORIGIN], int(mtime_ns))
 
 
@@ -79,7 +79,7 @@ def mark_copied_back(record: Record, there: SourceVersion) -> Record:
     """Annotates a version that was copied back, so that it follows changes at the source from now on."""
     note = {
         ORIGIN: there.etag,
-        RETURNED: f"{there.mark} {there.mtime_ns}",
+        RETURNED: f"{there.id_suffix} {there.mtime_ns}",
         RETURNED_ID: "" if there.is_null else there.version,
     }
     return records.replace(record, system={**record.system, **note})
@@ -101,31 +101,31 @@ def source_version_id(record: Record) -> str:
     mark = record.system.get(RETURNED, "").partition(" ")[0]
     if not mark and (source_id := record.system.get(SOURCE_ID)):
         return source_id
-    uuid = UUID(mark or version_suffix(record))
+    uuid = UUID(mark or version_id_suffix(record))
     return str(uuid) if uuid.int and record.version_id else ""
 
 
-def is_outdated(record: Record) -> bool:
+def is_legacy_copy(record: Record) -> bool:
     """Returns whether a copy was made without encryption, exact parts and checksums. Copier.repair corrects it."""
     system = record.system
-    is_copy = record.kind == Kind.OBJECT and ORIGIN in system and RETURNED not in system
+    is_copy = record.kind == RecordKind.OBJECT and ORIGIN in system and RETURNED not in system
     return is_copy and SOURCE_ID not in system
 
 
-def mark_up_to_date(record: Record, one: SourceVersion) -> Record:
+def mark_legacy_copy_checked(record: Record, one: SourceVersion) -> Record:
     """Returns an outdated copy that was found to lack nothing, so that it is not examined again."""
-    if not is_outdated(record) or record.mtime_ns != one.mtime_ns:
+    if not is_legacy_copy(record) or record.mtime_ns != one.mtime_ns:
         return record
     source_id = "" if one.is_null else one.version
     return records.replace(record, system={**record.system, SOURCE_ID: source_id})
 
 
-def missing_attributes(record: Record) -> tuple[str, ...]:
+def lost_attributes(record: Record) -> tuple[str, ...]:
     """Names what the version has at the source and its copy lacks."""
     return tuple(record.system.get(LOST, "").splitlines())
 
 
-def _with_etag(record: Record) -> Record:
+def _apply_source_etag(record: Record) -> Record:
     """Applies the annotation ETAG. Each part keeps the MD5 of its data."""
     if ETAG not in record.system:
         return record
@@ -150,23 +150,23 @@ class _CopyCommitter(ObjectCommitter):
         info: BucketInfo,
         key: str,
         make: RecordFactory,
-        **how: Unpack[_CommitOptions],
+        **options: Unpack[_CommitOptions],
     ) -> Record | None:
         replica = replica_of(make(ep.ZERO, ep.ZERO))
         if replica is None:
-            return await super().commit(view, info, key, make, **how)
+            return await super().commit(view, info, key, make, **options)
 
         def exact(epoch: bytes, base: bytes) -> Record:
-            return _with_etag(make(epoch, base))
+            return _apply_source_etag(make(epoch, base))
 
         if VERSIONING in info.settings:
-            return await super().commit(view, info, key, exact, **how)
+            return await super().commit(view, info, key, exact, **options)
 
         def only_ours(there: Record | None) -> None:
             if there is None:
                 return
             if ORIGIN not in there.system:
-                raise Superseded()
+                raise SupersededByClient()
             has_versions = there.version_id or replica.public_id != NULL
             if has_versions and sort_key_of(there) < replica.version_id:
                 raise CodedError(
@@ -174,9 +174,9 @@ class _CopyCommitter(ObjectCommitter):
                     "the bucket here has no versioning, so it can hold only the newest version",
                 )
 
-        how["condition"] = only_ours
+        options["condition"] = only_ours
         return await super().commit(
-            view, info, key, lambda epoch, base: as_replica(exact(epoch, base), replica), **how
+            view, info, key, lambda epoch, base: as_replica(exact(epoch, base), replica), **options
         )
 
 
@@ -193,13 +193,13 @@ class _RewriteCommitter(ObjectCommitter):
         info: BucketInfo,
         key: str,
         make: RecordFactory,
-        **how: Unpack[_CommitOptions],
+        **options: Unpack[_CommitOptions],
     ) -> Record | None:
         def rewritten(epoch: bytes, base: bytes, stored: Record) -> Record:
             new = make(epoch, base)
             replica = replica_of(new)
             assert replica is not None
-            new = _with_etag(as_replica(new, replica))
+            new = _apply_source_etag(as_replica(new, replica))
             data = {n: text for n, text in new.system.items() if n in _OF_DATA}
             rest = {n: text for n, text in stored.system.items() if n not in _OF_DATA}
             return records.replace(
@@ -213,50 +213,50 @@ class _RewriteCommitter(ObjectCommitter):
                 system=rest | data,
             )
 
-        return await self._versions.rewrite(
+        return await self._versions.rewrite_version(
             PlacedKey(view, info.name, key),
             self._old,
             rewritten,
-            shards=how.get("shards"),
-            staged=how.get("staged"),
-            deadline=how["deadline"],
+            shards=options.get("shards"),
+            staged=options.get("staged"),
+            deadline=options["deadline"],
         )
 
 
-class _UnlimitedQuotas(Quotas):
-    async def admit(self, *_: object, **__: object) -> None:
+class _UnlimitedQuotas(QuotaEnforcer):
+    async def admit_write(self, *_: object, **__: object) -> None:
         """Admits every write."""
 
 
-class Importer(WriteOperations, MultipartOperations, DeleteOperations):
+class VersionImporter(WriteOperations, MultipartOperations, DeleteOperations):
     """Writes versions from the migration source, keeping their ids and times and ignoring quotas."""
 
     def __init__(self, deps: StoreDependencies, commits: ObjectCommitter | None = None) -> None:
         self._local = deps
         commits = commits or _CopyCommitter(deps.buckets, deps.writer, deps.versions)
-        quotas = _UnlimitedQuotas(deps.usages, deps.cluster.clock)
+        quotas = _UnlimitedQuotas(deps.usage_reader, deps.cluster.clock)
         super().__init__(replace(deps, commits=commits, quotas=quotas))
 
     @property
-    def keeps_source_names(self) -> bool:
+    def preserves_source_ids(self) -> bool:
         """Whether copies may carry the source's version id and an ETag that is not an MD5.
 
         An older node would refuse that id, and would send that ETag to a replication target as Content-MD5.
         """
-        return self._local.cluster.supports(SOURCE_NAMES)
+        return self._local.cluster.supports_level(SOURCE_NAMES)
 
-    def identity(self, one: SourceVersion) -> dict[str, str]:
+    def origin_metadata(self, one: SourceVersion) -> dict[str, str]:
         """Returns the annotations that tie a copy to its version at the source."""
         found = {ORIGIN: one.etag, SOURCE_ID: "" if one.is_null else one.version}
-        if is_source_id(one.version) and self.keeps_source_names:
+        if is_source_id(one.version) and self.preserves_source_ids:
             found[SHOWS_SOURCE_ID] = ""
         return found
 
-    def over(self, old: Record) -> Importer:
+    def for_rewrite(self, old: Record) -> VersionImporter:
         """Returns an importer whose writes replace the data of the copy `old`."""
-        return Importer(self._local, _RewriteCommitter(self._local, old))
+        return VersionImporter(self._local, _RewriteCommitter(self._local, old))
 
-    async def hide(
+    async def delete_with_marker(
         self, bucket: str, key: str, *, conditions: Conditions = NO_CONDITIONS, deadline: float
     ) -> Record:
         """Deletes a key in an unversioned bucket and blocks later copies of it. Returns the same as `delete`."""
@@ -265,12 +265,12 @@ class Importer(WriteOperations, MultipartOperations, DeleteOperations):
         now_ns = int(local.cluster.clock.now() * 1e9)
 
         def make(epoch: bytes, base: bytes) -> Record:
-            gone = records.tombstone(epoch, base, now_ns, info.generation)
-            return records.replace(gone, kind=Kind.MARKER)
+            gone = records.new_tombstone(epoch, base, now_ns, info.generation)
+            return records.replace(gone, kind=RecordKind.MARKER)
 
-        view = local.cluster.view(bucket, key)
+        view = local.cluster.set_for_key(bucket, key)
         written = await local.commits.commit(
             view, info, key, make, condition=write_condition(conditions), deadline=deadline
         )
         assert written is not None
-        return records.replace(written, kind=Kind.TOMBSTONE)
+        return records.replace(written, kind=RecordKind.TOMBSTONE)

@@ -22,7 +22,7 @@ ATTRIBUTES = "attributes"  # the name of a loss: attributes of single versions t
 _NO_KEYS = "\U0010ffff"
 
 
-class Task(StrEnum):
+class TaskKind(StrEnum):
     """The kind of work that a migration does in one pass over the whole bucket."""
 
     COPY = "copy"  # copy new and changed versions
@@ -33,8 +33,8 @@ class Task(StrEnum):
     REPAIR = "repair"  # copy, and correct the copies that differ; needs feature level 4
 
 
-COMPARISONS = (Task.VERIFY, Task.CONTENT)
-COPYING = (Task.COPY, Task.SWITCH, Task.REPAIR)
+COMPARISONS = (TaskKind.VERIFY, TaskKind.CONTENT)
+COPYING = (TaskKind.COPY, TaskKind.SWITCH, TaskKind.REPAIR)
 
 
 class Counters(msgspec.Struct, frozen=True):
@@ -63,7 +63,7 @@ class KeyRange(msgspec.Struct, frozen=True):
     until: str
 
     @property
-    def is_cross_check(self) -> bool:
+    def is_listing_check(self) -> bool:
         return self.after == self.until == _NO_KEYS
 
 
@@ -75,7 +75,7 @@ class ProgressSample(msgspec.Struct, frozen=True):
     size_bytes: int
 
 
-class Totals(msgspec.Struct, frozen=True):
+class ListingTotals(msgspec.Struct, frozen=True):
     """The versions and objects that verification counted in a second, independent listing of the source.
 
     The source lists `versions`, and `objects` as current. Of the versions, `copied` are here, and clients here have
@@ -92,15 +92,15 @@ class Totals(msgspec.Struct, frozen=True):
     superseded_bytes: int = 0
 
 
-class CrossCheckResult(msgspec.Struct, frozen=True):
+class ListingCheckResult(msgspec.Struct, frozen=True):
     """The result of checking a second listing of the source. `findings` are by key; `unnamed` counts further ones."""
 
-    totals: Totals
+    totals: ListingTotals
     findings: dict[str, str] = {}
     unnamed: int = 0
 
 
-class Report(msgspec.Struct, frozen=True):
+class TaskReport(msgspec.Struct, frozen=True):
     """The result of a finished task. `named` holds the first failures and differences; `unnamed` counts the rest.
 
     `totals` is None unless the task was a complete comparison: with the cross-check, and of the settings too.
@@ -111,7 +111,7 @@ class Report(msgspec.Struct, frozen=True):
     tally: Counters
     named: tuple[str, ...] = ()
     unnamed: int = 0
-    totals: Totals | None = None
+    totals: ListingTotals | None = None
 
 
 class SourceSize(msgspec.Struct, frozen=True):
@@ -139,7 +139,7 @@ class Job(msgspec.Struct, frozen=True):
     versioned: bool
     begun_s: float
     paused: bool = False
-    task: Task = Task.COPY
+    task: TaskKind = TaskKind.COPY
     task_begun_s: float = 0.0
     cursor: str | None = None
     numbers: int = 0
@@ -147,10 +147,10 @@ class Job(msgspec.Struct, frozen=True):
     tally: Counters = Counters()
     named: tuple[str, ...] = ()
     marks: tuple[ProgressSample, ...] = ()
-    wanted: tuple[Task, ...] = (Task.COPY,)
+    wanted: tuple[TaskKind, ...] = (TaskKind.COPY,)
     next_s: float = 0.0
     ahead: SourceSize = SourceSize()
-    reports: dict[str, Report] = {}
+    reports: dict[str, TaskReport] = {}
     whole: bool = False
     waits: str = ""
     ends: bool = False
@@ -158,14 +158,14 @@ class Job(msgspec.Struct, frozen=True):
     accepted: tuple[str, ...] = ()  # the names of losses
     of_minio: bool = False
     settings: tuple[str, ...] | None = None  # those that differed when a task was last requested
-    cross_checked: CrossCheckResult | None = None
+    cross_checked: ListingCheckResult | None = None
     changed_s: float = 0.0  # when a task last found or made a change that no comparison has seen
     retried: bool = False  # the current round was put in front of a comparison
     recheck: bool = False  # the migration had ended: no automatic copy or read-through
     prefix: str = ""  # limits the repair task
 
     @property
-    def place(self) -> str:
+    def source_path(self) -> str:
         return f"{self.target}/{self.source}"
 
     @property
@@ -177,7 +177,7 @@ class Job(msgspec.Struct, frozen=True):
 _with = msgspec.structs.replace
 
 
-def report_line(key: str, version: str, what: str) -> str:
+def format_report_line(key: str, version: str, what: str) -> str:
     """Returns the line of a report about a key, or about one of its versions."""
     return f"{key} (version {version}): {what}" if version not in ("", "null") else f"{key}: {what}"
 
@@ -187,10 +187,10 @@ def start_next_task(job: Job, now_s: float) -> Job:
     if not job.is_idle or (not job.wanted and (job.recheck or now_s < job.next_s)):
         return job
     if _should_copy_first(job):
-        job = _with(job, wanted=(Task.COPY, *job.wanted), retried=True)
+        job = _with(job, wanted=(TaskKind.COPY, *job.wanted), retried=True)
     elif job.retried:
         job = _with(job, retried=False)
-    task = job.wanted[0] if job.wanted else Task.COPY
+    task = job.wanted[0] if job.wanted else TaskKind.COPY
     cross_check = KeyRange(job.numbers, "", _NO_KEYS, _NO_KEYS)  # any node inherits it
     return _with(
         job,
@@ -211,7 +211,9 @@ def start_next_task(job: Job, now_s: float) -> Job:
 def _should_copy_first(job: Job) -> bool:
     """A comparison would report as missing what the last round left for the next, so that one runs before it."""
     is_comparison = bool(job.wanted) and job.wanted[0] in COMPARISONS
-    return is_comparison and job.task is Task.COPY and bool(job.tally.failed) and not job.retried
+    return (
+        is_comparison and job.task is TaskKind.COPY and bool(job.tally.failed) and not job.retried
+    )
 
 
 def claim_range(job: Job, node: str, until: str | None) -> tuple[Job, KeyRange]:
@@ -235,67 +237,67 @@ def take_over_range(job: Job, node: str, alive: Collection[str]) -> tuple[Job, K
 def complete_range(
     job: Job,
     key_range: KeyRange,
-    tally: Counters,
+    counters: Counters,
     named: Collection[str],
     now_s: float,
-    cross_checked: CrossCheckResult | None = None,
+    cross_checked: ListingCheckResult | None = None,
 ) -> Job:
     """Completes a range and adds its counters, unless another node completed it first."""
     left = tuple(each for each in job.ranges if each.number != key_range.number)
     if len(left) == len(job.ranges):
         return job
-    tally = job.tally + tally
-    mark = ProgressSample(now_s, tally.versions, tally.size_bytes)
+    counters = job.tally + counters
+    mark = ProgressSample(now_s, counters.versions, counters.size_bytes)
     job = _with(
         job,
         ranges=left,
-        tally=tally,
+        tally=counters,
         named=(*job.named, *named)[:MAX_MIGRATION_REPORT_LINES],
         unnamed=job.unnamed + max(0, len(job.named) + len(named) - MAX_MIGRATION_REPORT_LINES),
         cross_checked=cross_checked or job.cross_checked,
         marks=(*job.marks[-MIGRATION_RATE_SAMPLES:], mark),
         waits="",
     )
-    return _ended(job, now_s) if job.is_idle else job
+    return _finish_task(job, now_s) if job.is_idle else job
 
 
-def _ended(job: Job, now_s: float) -> Job:
-    report = _report(job, now_s)
-    copies = job.task in (Task.COPY, Task.SWITCH)
+def _finish_task(job: Job, now_s: float) -> Job:
+    report = _build_report(job, now_s)
+    copies = job.task in (TaskKind.COPY, TaskKind.SWITCH)
     return _with(
         job,
         reports={**job.reports, job.task.value: report},
         cross_checked=None,
-        changed_s=now_s if job.task is Task.BACK or _has_changed(job) else job.changed_s,
+        changed_s=now_s if job.task is TaskKind.BACK or _task_found_changes(job) else job.changed_s,
         next_s=now_s + max(MIGRATION_ROUND_INTERVAL_S, now_s - job.task_begun_s),
         # After a copy back, clients write to the source again, so read-through resumes until the next copy.
-        whole=job.task is not Task.BACK and (job.whole or (copies and not job.tally.failed)),
-        paused=job.paused or job.task is Task.BACK,
+        whole=job.task is not TaskKind.BACK and (job.whole or (copies and not job.tally.failed)),
+        paused=job.paused or job.task is TaskKind.BACK,
     )
 
 
-def _has_changed(job: Job) -> bool:
+def _task_found_changes(job: Job) -> bool:
     """Returns whether the current task has copied a version, or has found one that it could not copy."""
     return job.task in COPYING and bool(job.tally.copied or job.tally.failed)
 
 
-def _report(job: Job, now_s: float) -> Report:
+def _build_report(job: Job, now_s: float) -> TaskReport:
     """Adds what concerns the bucket as a whole, in front of the lines about single versions."""
-    first = [*(job.settings or ())] if job.task in (*COMPARISONS, Task.BACK) else []
+    first = [*(job.settings or ())] if job.task in (*COMPARISONS, TaskKind.BACK) else []
     checked, uncounted = job.cross_checked, 0
     # If the first check's list is truncated, it is unknown which findings the two checks share.
     if checked is not None and not job.unnamed:
         known = "".join(f"\0{text}" for text in job.named)
         first += [
-            report_line(key, "", what)
+            format_report_line(key, "", what)
             for key, what in checked.findings.items()
             if f"\0{key}: " not in known and f"\0{key} (version " not in known
         ]
         uncounted = checked.unnamed
     count = len(first) + uncounted
-    more = Counters(failed=count) if job.task is Task.BACK else Counters(different=count)
+    more = Counters(failed=count) if job.task is TaskKind.BACK else Counters(different=count)
     named = (*first, *job.named)
-    return Report(
+    return TaskReport(
         job.task_begun_s,
         now_s,
         job.tally + more,
@@ -305,7 +307,7 @@ def _report(job: Job, now_s: float) -> Report:
     )
 
 
-def queue_task(job: Job, task: Task) -> Job:
+def queue_task(job: Job, task: TaskKind) -> Job:
     """Queues the task unless it is already queued."""
     wanted = job.wanted if task in job.wanted else (*job.wanted, task)
     return _with(job, wanted=wanted, paused=False)
@@ -322,12 +324,12 @@ def unverified_reason(job: Job, *, complete: bool = False) -> str:
     last = max(reports.values(), key=lambda report: report.finished_s)
     if count := last.tally.different + last.tally.failed:
         return f"the last comparison found {count} difference{'s' if count > 1 else ''}"
-    content = reports.get(Task.CONTENT, last).tally
+    content = reports.get(TaskKind.CONTENT, last).tally
     if content.different or content.failed:
         return "the last comparison with --content found differences, and only another one can clear them"
     moved = [job.reports[task] for task in COPYING if task in job.reports]
     changed_s = max([job.changed_s, *(r.finished_s for r in moved if r.tally.copied)])
-    if changed_s > last.begun_s or (not job.is_idle and _has_changed(job)):
+    if changed_s > last.begun_s or (not job.is_idle and _task_found_changes(job)):
         return "the source or the copy has changed since the last comparison"
     if complete and last.totals is None:
         return "a node of an earlier version took part in the last comparison"

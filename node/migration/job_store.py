@@ -10,8 +10,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from node.buckets.listing import Lister
-from node.buckets.system_documents import DocumentConflict, Documents
+from node.buckets.listing import KeyLister
+from node.buckets.system_documents import DocumentConflict, DocumentStore
 from node.errors import LockContended
 from node.limits import COMMIT_ATTEMPTS
 from node.migration.job import Job
@@ -24,24 +24,24 @@ _PAGE = 1000
 class JobStore:
     """Reads and updates the stored state of migrations. All methods may raise Unavailable."""
 
-    def __init__(self, documents: Documents, lister: Lister) -> None:
+    def __init__(self, documents: DocumentStore, lister: KeyLister) -> None:
         self._documents = documents
         self._lister = lister
 
-    async def buckets(self, *, deadline: float) -> list[str]:
-        names = await self._names(_JOBS, "", "", deadline)
+    async def list_buckets(self, *, deadline: float) -> list[str]:
+        names = await self._list_document_names(_JOBS, "", "", deadline)
         return [name.removeprefix(_JOBS) for name in names]
 
     async def read(self, bucket: str, *, deadline: float) -> Job | None:
         document = await self._documents.read(_JOBS + bucket, deadline=deadline)
         return None if document is None else msgspec.json.decode(document.data, type=Job)
 
-    async def begin(self, job: Job, *, deadline: float) -> None:
+    async def create(self, job: Job, *, deadline: float) -> None:
         """Creates the document. Raises DocumentConflict if the bucket already has one."""
         data = msgspec.json.encode(job)
         await self._documents.write(_JOBS + job.bucket, data, expected=0, deadline=deadline)
 
-    async def change(
+    async def update(
         self, bucket: str, change: Callable[[Job], Job | None], *, deadline: float
     ) -> Job | None:
         """Applies `change`, retrying on conflicts, and returns the job, or None if it does not exist.
@@ -68,46 +68,46 @@ class JobStore:
             return changed
         raise LockContended("too many concurrent updates of the migration")
 
-    async def forget(self, bucket: str, *, deadline: float) -> None:
+    async def delete(self, bucket: str, *, deadline: float) -> None:
         await self._documents.delete(_JOBS + bucket, expected=None, deadline=deadline)
 
-    async def note_deleted(self, bucket: str, key: str, mark: str, *, deadline: float) -> None:
-        name = f"{_DELETED}{bucket}/{key}\0{mark}"
+    async def record_deletion(self, bucket: str, key: str, suffix: str, *, deadline: float) -> None:
+        name = f"{_DELETED}{bucket}/{key}\0{suffix}"
         await self._documents.write(name, b"-", expected=None, deadline=deadline)
 
-    async def deleted(
+    async def list_deletions(
         self, bucket: str, after: str, until: str, *, deadline: float
     ) -> dict[str, set[str]]:
         """Returns the id suffixes of deleted versions by key, after `after` up to `until` ("" for no limit)."""
         root = f"{_DELETED}{bucket}/"
         found: dict[str, set[str]] = {}
-        for name in await self._names(root, after, until, deadline):
-            key, _, mark = name.removeprefix(root).rpartition("\0")
-            found.setdefault(key, set()).add(mark)
+        for name in await self._list_document_names(root, after, until, deadline):
+            key, _, suffix = name.removeprefix(root).rpartition("\0")
+            found.setdefault(key, set()).add(suffix)
         return found
 
-    async def deleted_of(self, bucket: str, key: str, *, deadline: float) -> set[str]:
+    async def list_key_deletions(self, bucket: str, key: str, *, deadline: float) -> set[str]:
         """Returns the id suffixes of one key's deleted versions."""
-        names = await self._names(f"{_DELETED}{bucket}/{key}\0", "", "", deadline)
+        names = await self._list_document_names(f"{_DELETED}{bucket}/{key}\0", "", "", deadline)
         return {name.rpartition("\0")[2] for name in names}
 
-    async def clear_deletion_note(
-        self, bucket: str, key: str, mark: str, *, deadline: float
-    ) -> None:
-        name = f"{_DELETED}{bucket}/{key}\0{mark}"
+    async def clear_deletion(self, bucket: str, key: str, suffix: str, *, deadline: float) -> None:
+        name = f"{_DELETED}{bucket}/{key}\0{suffix}"
         await self._documents.delete(name, expected=None, deadline=deadline)
 
-    async def forget_deleted(self, bucket: str, *, deadline: float) -> None:
-        for name in await self._names(f"{_DELETED}{bucket}/", "", "", deadline):
+    async def clear_all_deletions(self, bucket: str, *, deadline: float) -> None:
+        for name in await self._list_document_names(f"{_DELETED}{bucket}/", "", "", deadline):
             await self._documents.delete(name, expected=None, deadline=deadline)
 
-    async def _names(self, root: str, after: str, until: str, deadline: float) -> list[str]:
+    async def _list_document_names(
+        self, root: str, after: str, until: str, deadline: float
+    ) -> list[str]:
         """Lists the documents under `root`. `after` and `until` are object keys, without the id suffix."""
         found: list[str] = []
         cursor: bytes | None = f"{root}{after}".encode() + (b"\0\xff" if after else b"")
         end = f"{root}{until}\0".encode() + b"\xff"
         while cursor is not None and (not until or cursor < end):
-            entries, cursor = await self._lister.entries(
+            entries, cursor = await self._lister.list_entries(
                 SYSTEM_BUCKET, prefix=root.encode(), after=cursor, limit=_PAGE, deadline=deadline
             )
             found += [e.key.decode() for e in entries if not until or e.key <= end]

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from node.migration.importer import RETURNED, CopyOrigin, read_copy_origin
-from node.migration.source_versions import SourceVersion, version_suffix
+from node.migration.source_versions import SourceVersion, version_id_suffix
 from node.model.listings import ListedVersion
 from node.model.versions import NULL
 from node.protocol.record import Record
@@ -31,19 +31,23 @@ class KeyDiff:
     local: tuple[ListedVersion, ...] = ()
     deleted: frozenset[str] = frozenset()
 
-    def states(self) -> Iterator[tuple[SourceVersion, VersionState, Record | None]]:
+    def classify_versions(self) -> Iterator[tuple[SourceVersion, VersionState, Record | None]]:
         """Yields each source version with its state and its local counterpart."""
-        by_mark = {
-            mark: one.record for one in self.local[::-1] for mark in version_suffixes(one.record)
+        by_suffix = {
+            suffix: one.record
+            for one in self.local[::-1]
+            for suffix in version_id_suffixes(one.record)
         }
         null = next((one.record for one in self.local if one.version_id == NULL), None)
         for one in self.source:
-            record = by_mark.get(one.mark) or (null if one.is_null else None)
-            yield one, self._state(one, record), record
+            record = by_suffix.get(one.id_suffix) or (null if one.is_null else None)
+            yield one, self._classify_version(one, record), record
 
-    def _state(self, one: SourceVersion, record: Record | None) -> VersionState:
+    def _classify_version(self, one: SourceVersion, record: Record | None) -> VersionState:
         if record is None:
-            return VersionState.SUPERSEDED if one.mark in self.deleted else VersionState.MISSING
+            return (
+                VersionState.SUPERSEDED if one.id_suffix in self.deleted else VersionState.MISSING
+            )
         origin = read_copy_origin(record)
         if origin is None:
             return VersionState.SUPERSEDED
@@ -51,20 +55,20 @@ class KeyDiff:
             return VersionState.CHANGED
         return VersionState.PRESENT
 
-    def deleted_at_source(self) -> tuple[ListedVersion, ...]:
+    def find_deleted_at_source(self) -> tuple[ListedVersion, ...]:
         """Returns the copies whose source version no longer exists."""
-        marks = {one.mark for one in self.source}
+        suffixes = {one.id_suffix for one in self.source}
         has_null = any(one.is_null for one in self.source)
 
         def is_gone(one: ListedVersion, origin: CopyOrigin | None) -> bool:
-            if origin is None or origin.mark in marks:
+            if origin is None or origin.mark in suffixes:
                 return False
             return one.version_id != NULL or not has_null
 
         return tuple(one for one in self.local if is_gone(one, read_copy_origin(one.record)))
 
 
-def version_suffixes(record: Record) -> tuple[str, ...]:
+def version_id_suffixes(record: Record) -> tuple[str, ...]:
     """Returns the id suffixes of a local version: its own and, after a copy back, that of its copy at the source."""
-    own, there = version_suffix(record), record.system.get(RETURNED, "").partition(" ")[0]
+    own, there = version_id_suffix(record), record.system.get(RETURNED, "").partition(" ")[0]
     return (own,) if there in ("", own) else (own, there)

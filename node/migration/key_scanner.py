@@ -39,26 +39,28 @@ class KeyScanner:
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def batches(
+    async def scan_range(
         self, source: SourceBucket, job: Job, after: str, until: str
     ) -> AsyncIterator[KeyBatch]:
         """Yields the keys of either side after `after`, up to `until` ("" for no limit)."""
-        there = await self._source_keys(source, after, until)
-        deleted = await self._job_store.deleted(job.bucket, after, until, deadline=self._deadline())
+        at_source = await self._list_source_keys(source, after, until)
+        deleted = await self._job_store.list_deletions(
+            job.bucket, after, until, deadline=self._deadline()
+        )
         more = True
         while more:
-            local, end = await self._local_keys(job.bucket, after)
+            local, end = await self._list_local_keys(job.bucket, after)
             if end is None or (until and end.encode() >= until.encode()):
                 end, more = until, False
-            keys = {key for key in (*there, *local) if _between(key, after, end)}
-            for key in keys - there.keys():
+            keys = {key for key in (*at_source, *local) if _is_in_range(key, after, end)}
+            for key in keys - at_source.keys():
                 # One listing is not enough to treat a copy as deleted at the source.
                 if any(read_copy_origin(one.record) for one in local[key]):
-                    there[key] = await source.lister.key(key)
+                    at_source[key] = await source.lister.list_key_versions(key)
             diffs = tuple(
                 KeyDiff(
                     key=key,
-                    source=there.get(key, ()),
+                    source=at_source.get(key, ()),
                     local=local.get(key, ()),
                     deleted=frozenset(deleted.get(key, ())),
                 )
@@ -67,15 +69,20 @@ class KeyScanner:
             yield KeyBatch(diffs, end)
             after = end
 
-    async def diff(self, source: SourceBucket, job: Job, key: str) -> KeyDiff:
+    async def diff_key(self, source: SourceBucket, job: Job, key: str) -> KeyDiff:
         """Returns the current difference for one key."""
-        local = await local_versions(self._objects, job.bucket, key, self._deadline())
-        deleted = await self._job_store.deleted_of(job.bucket, key, deadline=self._deadline())
+        local = await list_local_versions(self._objects, job.bucket, key, self._deadline())
+        deleted = await self._job_store.list_key_deletions(
+            job.bucket, key, deadline=self._deadline()
+        )
         return KeyDiff(
-            key=key, source=await source.lister.key(key), local=local, deleted=frozenset(deleted)
+            key=key,
+            source=await source.lister.list_key_versions(key),
+            local=local,
+            deleted=frozenset(deleted),
         )
 
-    async def _source_keys(
+    async def _list_source_keys(
         self, source: SourceBucket, after: str, until: str
     ) -> dict[str, tuple[SourceVersion, ...]]:
         found: dict[str, tuple[SourceVersion, ...]] = {}
@@ -83,12 +90,12 @@ class KeyScanner:
         # A range with an end was cut from a page of this size.
         limit = MIGRATION_BATCH if until else _PAGE
         while cursor is not None and (not until or cursor.encode() < until.encode()):
-            page = await source.lister.page(cursor, limit=limit)
-            found |= {k: v for k, v in page.keys.items() if _between(k, after, until)}
+            page = await source.lister.list_page(cursor, limit=limit)
+            found |= {k: v for k, v in page.keys.items() if _is_in_range(k, after, until)}
             cursor = page.after
         return found
 
-    async def _local_keys(
+    async def _list_local_keys(
         self, bucket: str, after: str
     ) -> tuple[dict[str, tuple[ListedVersion, ...]], str | None]:
         """Returns keys after `after` with all their versions, and the last such key, or None at the end."""
@@ -108,7 +115,7 @@ class KeyScanner:
             key, version = page.next_key, page.next_version
 
 
-async def local_versions(
+async def list_local_versions(
     objects: ObjectStore, bucket: str, key: str, deadline: float
 ) -> tuple[ListedVersion, ...]:
     """Returns all versions that one key has here, the newest first."""
@@ -124,6 +131,6 @@ async def local_versions(
         after, version = key, page.next_version
 
 
-def _between(key: str, after: str, until: str) -> bool:
+def _is_in_range(key: str, after: str, until: str) -> bool:
     """Compares in listing order. An empty `until` means no limit."""
     return key.encode() > after.encode() and (not until or key.encode() <= until.encode())

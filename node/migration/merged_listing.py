@@ -7,20 +7,20 @@ from dataclasses import dataclass
 
 from node.buckets.listing import common_prefix
 from node.buckets.version_listing import versions_after
-from node.migration.fetcher import Fetcher
-from node.migration.importer import Importer
+from node.migration.importer import VersionImporter
 from node.migration.job import Job
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionState
-from node.migration.key_scanner import local_versions
+from node.migration.key_scanner import list_local_versions
+from node.migration.on_demand_copy import OnDemandCopier
 from node.migration.source import SourceBucket
 from node.migration.source_metadata import REDUCED
 from node.migration.source_versions import SourceVersion
-from node.model.listings import ListedObject, ListedVersion, Listing, VersionListing
+from node.model.listings import ListedObject, ListedVersion, ObjectListing, VersionListing
 from node.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, sort_key_of
 from node.objects.store import ObjectStore
 from node.protocol import epoch as ep
-from node.protocol.record import CLASS_HEADER, Kind, Record, storage_class_of
+from node.protocol.record import CLASS_HEADER, Record, RecordKind, storage_class_of
 
 Row = str | tuple[ListedVersion, ...]  # a common prefix, or a key's merged versions
 
@@ -47,51 +47,55 @@ class MergedListing:
     """Implements the listing operations of `ObjectStore` for migrating buckets."""
 
     def __init__(
-        self, objects: ObjectStore, job_store: JobStore, importer: Importer, fetcher: Fetcher
+        self,
+        objects: ObjectStore,
+        job_store: JobStore,
+        importer: VersionImporter,
+        fetcher: OnDemandCopier,
     ) -> None:
         self._objects = objects
         self._job_store = job_store
         self._importer = importer
         self._fetcher = fetcher
 
-    async def objects(self, job: Job, request: ListRequest, after: str) -> Listing:
-        info = await self._objects.known_bucket(job.bucket, deadline=request.deadline)
+    async def list_objects(self, job: Job, request: ListRequest, after: str) -> ObjectListing:
+        info = await self._objects.get_cached_bucket(job.bucket, deadline=request.deadline)
         rows: list[str | ListedObject] = []
         last: str | None = after
         while last is not None and len(rows) <= request.limit:
-            page = await self._page(job, request, last)
+            page = await self._merge_page(job, request, last)
             for row in page.rows:
                 if isinstance(row, str):
                     rows.append(row)
                 elif not row[0].is_marker:
-                    rows.append(_listed(row[0], info.owner))
+                    rows.append(_to_listed_object(row[0], info.owner))
             last = page.after
         shown = rows[: request.limit]
         end = shown[-1] if len(rows) > request.limit else None
-        return Listing(
+        return ObjectListing(
             objects=tuple(row for row in shown if not isinstance(row, str)),
             common_prefixes=tuple(row for row in shown if isinstance(row, str)),
             next_after=end.key if isinstance(end, ListedObject) else end,
         )
 
-    async def versions(
+    async def list_versions(
         self, job: Job, request: ListRequest, after: str, after_version: str
     ) -> VersionListing:
         rows: list[str | ListedVersion] = []
         if after_version:
-            rows += await self._rest_of_key(job, request, after, after_version)
+            rows += await self._list_remaining_versions(job, request, after, after_version)
         last: str | None = after
         while last is not None and len(rows) <= request.limit:
-            page = await self._page(job, request, last)
+            page = await self._merge_page(job, request, last)
             for row in page.rows:
                 if isinstance(row, str):
                     rows.append(row)
                 else:  # without versioning, a delete marker only hides the source's object
                     rows += [one for one in row if job.versioned or not one.is_marker]
             last = page.after
-        return _version_page(rows, request.limit)
+        return _to_version_listing(rows, request.limit)
 
-    async def _rest_of_key(
+    async def _list_remaining_versions(
         self, job: Job, request: ListRequest, key: str, after_version: str
     ) -> tuple[ListedVersion, ...]:
         """Returns the versions of a key that follow `after_version`."""
@@ -101,21 +105,21 @@ class MergedListing:
             return ()
         diff = KeyDiff(
             key=key,
-            source=await self._fetcher.source(job).lister.key(key),
-            local=await local_versions(self._objects, job.bucket, key, request.deadline),
+            source=await self._fetcher.source_for(job).lister.list_key_versions(key),
+            local=await list_local_versions(self._objects, job.bucket, key, request.deadline),
             deleted=frozenset(
-                await self._job_store.deleted_of(job.bucket, key, deadline=request.deadline)
+                await self._job_store.list_key_deletions(job.bucket, key, deadline=request.deadline)
             ),
         )
-        return tuple(versions_after(self._as_one(diff), after_version))
+        return tuple(versions_after(self._merge_versions(diff), after_version))
 
-    async def _page(self, job: Job, request: ListRequest, after: str) -> _MergedPage:
+    async def _merge_page(self, job: Job, request: ListRequest, after: str) -> _MergedPage:
         """Merges one page of each side, up to the last key that both cover."""
-        source: SourceBucket = self._fetcher.source(job)
-        there = await source.lister.page(
+        source: SourceBucket = self._fetcher.source_for(job)
+        source_page = await source.lister.list_page(
             after, prefix=request.prefix, delimiter=request.delimiter, limit=request.limit
         )
-        here = await self._objects.list_versions(
+        local_page = await self._objects.list_versions(
             job.bucket,
             prefix=request.prefix,
             delimiter=request.delimiter,
@@ -123,39 +127,41 @@ class MergedListing:
             limit=1000,
             deadline=request.deadline,
         )
-        ends = [end for end in (there.after, here.next_key or None) if end is not None]
+        ends = [end for end in (source_page.after, local_page.next_key or None) if end is not None]
         until = min(ends, key=str.encode, default=None)
         local: dict[str, list[ListedVersion]] = {}
-        for one in here.versions:
+        for one in local_page.versions:
             local.setdefault(one.key, []).append(one)
-        if here.next_version and until == here.next_key:  # the page ends within this key
+        if (
+            local_page.next_version and until == local_page.next_key
+        ):  # the page ends within this key
             local[until] = [
-                *await local_versions(self._objects, job.bucket, until, request.deadline)
+                *await list_local_versions(self._objects, job.bucket, until, request.deadline)
             ]
-        deleted = await self._job_store.deleted(
+        deleted = await self._job_store.list_deletions(
             job.bucket, after, until or "", deadline=request.deadline
         )
         rows: dict[str, Row] = {}
-        for name in (*there.prefixes, *here.common_prefixes):
-            if _reaches(name, until) and name != after:
+        for name in (*source_page.prefixes, *local_page.common_prefixes):
+            if _is_up_to(name, until) and name != after:
                 rows[name] = name
-        for key in {*there.keys, *local}:
-            if _reaches(key, until):
+        for key in {*source_page.keys, *local}:
+            if _is_up_to(key, until):
                 diff = KeyDiff(
                     key=key,
-                    source=there.keys.get(key, ()),
+                    source=source_page.keys.get(key, ()),
                     local=tuple(local.get(key, ())),
                     deleted=frozenset(deleted.get(key, ())),
                 )
-                if versions := self._as_one(diff):
+                if versions := self._merge_versions(diff):
                     rows[key] = versions
         return _MergedPage(tuple(rows[name] for name in sorted(rows, key=str.encode)), until)
 
-    def _as_one(self, diff: KeyDiff) -> tuple[ListedVersion, ...]:
+    def _merge_versions(self, diff: KeyDiff) -> tuple[ListedVersion, ...]:
         """Returns a key's versions from both sides, newest first."""
         missing = [
-            _record_of(one, self._importer.identity(one))
-            for one, state, _ in diff.states()
+            _to_record(one, self._importer.origin_metadata(one))
+            for one, state, _ in diff.classify_versions()
             if state is VersionState.MISSING
         ]
         every = sorted([*missing, *(one.record for one in diff.local)], key=sort_key_of)
@@ -170,16 +176,16 @@ class MergedListing:
         )
 
 
-def _reaches(name: str, until: str | None) -> bool:
+def _is_up_to(name: str, until: str | None) -> bool:
     return until is None or name.encode() <= until.encode()
 
 
-def _record_of(one: SourceVersion, system: dict[str, str]) -> Record:
+def _to_record(one: SourceVersion, system: dict[str, str]) -> Record:
     """Builds a record from the listing entry of a source version."""
     return Record(
         epoch=ep.ZERO,
         base=ep.ZERO,
-        kind=Kind.MARKER if one.is_marker else Kind.OBJECT,
+        kind=RecordKind.MARKER if one.is_marker else RecordKind.OBJECT,
         mtime_ns=one.mtime_ns,
         version_id="" if one.is_null else one.sort_key,
         size=one.size,
@@ -190,7 +196,7 @@ def _record_of(one: SourceVersion, system: dict[str, str]) -> Record:
     )
 
 
-def _version_page(rows: Sequence[str | ListedVersion], limit: int) -> VersionListing:
+def _to_version_listing(rows: Sequence[str | ListedVersion], limit: int) -> VersionListing:
     page = rows[:limit]
     following = ("", "")
     if len(rows) > limit:
@@ -203,7 +209,7 @@ def _version_page(rows: Sequence[str | ListedVersion], limit: int) -> VersionLis
     )
 
 
-def _listed(one: ListedVersion, owner: str) -> ListedObject:
+def _to_listed_object(one: ListedVersion, owner: str) -> ListedObject:
     return ListedObject(
         key=one.key,
         size=one.size,

@@ -17,37 +17,37 @@ from typing import TypeVar
 from node.buckets.encryption import check_customer_key
 from node.errors import (
     CodedError,
-    Deleted,
     HoldfastError,
+    LatestIsDeleteMarker,
     NoSuchBucket,
     NoSuchKey,
     NoSuchVersion,
     Unavailable,
 )
 from node.limits import MIB, MIGRATION_CONCURRENCY
-from node.migration.fetcher import Fetcher, FetchRequest
-from node.migration.importer import Importer, mark_client_modified
+from node.migration.importer import VersionImporter, mark_client_modified
 from node.migration.job import MIGRATION, Job
 from node.migration.job_store import JobStore
-from node.migration.key_diff import version_suffixes
+from node.migration.key_diff import version_id_suffixes
 from node.migration.merged_listing import ListRequest, MergedListing
+from node.migration.on_demand_copy import FetchRequest, OnDemandCopier
 from node.migration.source_metadata import preserved_headers
 from node.model.buckets import NO_SETTINGS
 from node.model.conditions import check_read
-from node.model.listings import Listing, VersionListing
+from node.model.listings import ObjectListing, VersionListing
+from node.model.object_lock_rules import ObjectLockState
 from node.model.objects import (
     NO_CONDITIONS,
     ByteRange,
     Conditions,
+    DeleteRequest,
     DeleteResult,
-    Deletion,
     ObjectReader,
     Subresource,
 )
-from node.model.protection import Protection
 from node.model.versions import NULL, VERSIONING
-from node.objects.reader import resolve_range
 from node.objects.store import ObjectStore
+from node.objects.version_reader import resolve_range
 from node.protocol import record as records
 from node.protocol.record import Part, Record
 from node.quorum.lookup import LookupResult
@@ -58,11 +58,15 @@ T = TypeVar("T")
 StreamFromSource = Callable[[FetchRequest], Awaitable[T]]
 
 
-class ReadThrough(ObjectStore):
+class ReadThroughStore(ObjectStore):
     """The object store that clients use: it falls back to the source for buckets that are being migrated."""
 
     def __init__(
-        self, local: ObjectStore, job_store: JobStore, importer: Importer, fetcher: Fetcher
+        self,
+        local: ObjectStore,
+        job_store: JobStore,
+        importer: VersionImporter,
+        fetcher: OnDemandCopier,
     ) -> None:
         super().__init__(local.deps, local.access_log)
         self._local = local
@@ -71,8 +75,8 @@ class ReadThrough(ObjectStore):
         self._fetcher = fetcher
         self._listing = MergedListing(local, job_store, importer, fetcher)
 
-    async def _migrates(self, bucket: str, deadline: float) -> bool:
-        info = self.deps.buckets.unchanged(bucket)
+    async def _is_migrating(self, bucket: str, deadline: float) -> bool:
+        info = self.deps.buckets.get_cached_if_valid(bucket)
         if info is None:
             try:
                 info = await self.deps.buckets.get(bucket, deadline=deadline)
@@ -80,7 +84,7 @@ class ReadThrough(ObjectStore):
                 return False
         return MIGRATION in info.settings
 
-    async def _has_versions(self, bucket: str, deadline: float) -> bool:
+    async def _is_versioned(self, bucket: str, deadline: float) -> bool:
         info = await self.deps.buckets.get(bucket, deadline=deadline)
         return VERSIONING in info.settings
 
@@ -88,12 +92,12 @@ class ReadThrough(ObjectStore):
         self, bucket: str, key: str, conditions: Conditions, deadline: float
     ) -> None:
         """Copies the current version, because conditions also apply to one that exists only at the source."""
-        if conditions and await self._migrates(bucket, deadline):
-            wanted = await self._fetcher.missing(bucket, key, "", deadline=deadline)
+        if conditions and await self._is_migrating(bucket, deadline):
+            wanted = await self._fetcher.find_uncopied(bucket, key, "", deadline=deadline)
             if wanted is not None:
-                await self._fetcher.fetch(bucket, wanted, deadline=deadline)
+                await self._fetcher.copy_and_wait(bucket, wanted, deadline=deadline)
 
-    async def _with_fetch(
+    async def _retry_after_fetch(
         self,
         bucket: str,
         key: str,
@@ -106,29 +110,29 @@ class ReadThrough(ObjectStore):
         try:
             return await attempt()
         except (NoSuchKey, NoSuchVersion) as error:
-            if not await self._migrates(bucket, deadline):
+            if not await self._is_migrating(bucket, deadline):
                 raise
-            is_deleted = isinstance(error, Deleted)
+            is_deleted = isinstance(error, LatestIsDeleteMarker)
         if not is_deleted and (
-            wanted := await self._fetcher.missing(bucket, key, version, deadline=deadline)
+            wanted := await self._fetcher.find_uncopied(bucket, key, version, deadline=deadline)
         ):
-            if stream is not None and wanted.one.size > STREAM_ABOVE_BYTES:
+            if stream is not None and wanted.version.size > STREAM_ABOVE_BYTES:
                 return await stream(wanted)
-            await self._fetcher.fetch(bucket, wanted, deadline=deadline)
+            await self._fetcher.copy_and_wait(bucket, wanted, deadline=deadline)
             with suppress(NoSuchKey, NoSuchVersion):
                 return await attempt()
-            if await self._fetcher.missing(bucket, key, version, deadline=deadline):
+            if await self._fetcher.find_uncopied(bucket, key, version, deadline=deadline):
                 raise Unavailable(f"{key} changed at the source while it was being copied")
         try:
             return await attempt()
-        except Deleted:
-            if await self._has_versions(bucket, deadline):
+        except LatestIsDeleteMarker:
+            if await self._is_versioned(bucket, deadline):
                 raise
-            raise NoSuchKey(key=key) from None  # see Importer.hide
+            raise NoSuchKey(key=key) from None  # see VersionImporter.delete_with_marker
 
-    def _as_copied(self, wanted: FetchRequest, existing: Record) -> Record:
+    def _preview_copy(self, wanted: FetchRequest, existing: Record) -> Record:
         """Returns a version at the source as clients will see its copy."""
-        system = existing.system | self._importer.identity(wanted.one)
+        system = existing.system | self._importer.origin_metadata(wanted.version)
         return records.replace(existing, headers=preserved_headers(existing), system=system)
 
     # ---- reading --------------------------------------------------------------------------------
@@ -147,11 +151,11 @@ class ReadThrough(ObjectStore):
             )
 
         async def stream(wanted: FetchRequest) -> Record:
-            record = self._as_copied(wanted, await wanted.source.describe(wanted.one))
+            record = self._preview_copy(wanted, await wanted.source.fetch_metadata(wanted.version))
             check_read(record, conditions)
             return record
 
-        return await self._with_fetch(bucket, key, version, attempt, deadline, stream)
+        return await self._retry_after_fetch(bucket, key, version, attempt, deadline, stream)
 
     def get(
         self,
@@ -178,17 +182,19 @@ class ReadThrough(ObjectStore):
         )
 
         async def stream(wanted: FetchRequest) -> ObjectReader:
-            self._fetcher.begin(bucket, wanted)
-            reading = await wanted.source.open(wanted.one)
-            reading.record = self._as_copied(wanted, reading.record)
+            self._fetcher.start_copy(bucket, wanted)
+            reading = await wanted.source.open(wanted.version)
+            reading.record = self._preview_copy(wanted, reading.record)
             check_read(reading.record, conditions)
             check_customer_key(reading.record, customer_key)
             if part_number is not None:
-                parts = await wanted.source.parts(wanted.one) or (Part(1, wanted.one.size, b"", 1),)
+                parts = await wanted.source.fetch_parts(wanted.version) or (
+                    Part(1, wanted.version.size, b"", 1),
+                )
                 reading.record = records.replace(reading.record, parts=parts)
-            return reading.part(*resolve_range(reading.record, byte_range, part_number))
+            return reading.slice(*resolve_range(reading.record, byte_range, part_number))
 
-        return self._with_fetch(bucket, key, version, attempt, deadline, stream)
+        return self._retry_after_fetch(bucket, key, version, attempt, deadline, stream)
 
     async def list_objects(
         self,
@@ -199,11 +205,11 @@ class ReadThrough(ObjectStore):
         after: str = "",
         limit: int = 1000,
         deadline: float,
-    ) -> Listing:
-        job = await self._copying_job(bucket, deadline)
+    ) -> ObjectListing:
+        job = await self._get_unfinished_job(bucket, deadline)
         if job is not None and limit > 0:
             request = ListRequest(prefix, delimiter, limit, deadline)
-            return await self._listing.objects(job, request, after)
+            return await self._listing.list_objects(job, request, after)
         return await self._local.list_objects(
             bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit, deadline=deadline
         )
@@ -219,10 +225,10 @@ class ReadThrough(ObjectStore):
         limit: int = 1000,
         deadline: float,
     ) -> VersionListing:
-        job = await self._copying_job(bucket, deadline)
+        job = await self._get_unfinished_job(bucket, deadline)
         if job is not None and limit > 0:
             request = ListRequest(prefix, delimiter, limit, deadline)
-            return await self._listing.versions(job, request, after, after_version)
+            return await self._listing.list_versions(job, request, after, after_version)
         return await self._local.list_versions(
             bucket,
             prefix=prefix,
@@ -233,11 +239,11 @@ class ReadThrough(ObjectStore):
             deadline=deadline,
         )
 
-    async def _copying_job(self, bucket: str, deadline: float) -> Job | None:
+    async def _get_unfinished_job(self, bucket: str, deadline: float) -> Job | None:
         """Returns the bucket's migration unless it is fully copied."""
-        if not await self._migrates(bucket, deadline):
+        if not await self._is_migrating(bucket, deadline):
             return None
-        job = await self._fetcher.job(bucket, deadline=deadline)
+        job = await self._fetcher.get_job(bucket, deadline=deadline)
         return None if job is None or job.whole else job
 
     # ---- writing and deleting -------------------------------------------------------------------
@@ -245,26 +251,26 @@ class ReadThrough(ObjectStore):
         self, bucket: str, key: str, version: str, deadline: float
     ) -> LookupResult:
         find = partial(super()._find_copy_source, bucket, key, version, deadline)
-        return await self._with_fetch(bucket, key, version, find, deadline)
+        return await self._retry_after_fetch(bucket, key, version, find, deadline)
 
-    async def protect(
+    async def update_protection(
         self,
         bucket: str,
         key: str,
-        change: Callable[[Protection], Protection],
+        change: Callable[[ObjectLockState], ObjectLockState],
         *,
         aspect: Subresource,
         version: str = "",
         deadline: float,
-    ) -> Protection:
-        def protect() -> Awaitable[Protection]:
-            return self._local.protect(
+    ) -> ObjectLockState:
+        def protect() -> Awaitable[ObjectLockState]:
+            return self._local.update_protection(
                 bucket, key, change, aspect=aspect, version=version, deadline=deadline
             )
 
-        return await self._with_fetch(bucket, key, version, protect, deadline)
+        return await self._retry_after_fetch(bucket, key, version, protect, deadline)
 
-    async def revise(
+    async def update_metadata(
         self,
         bucket: str,
         key: str,
@@ -279,12 +285,14 @@ class ReadThrough(ObjectStore):
             record = change(existing)
             return records.replace(record, system=mark_client_modified(record.system))
 
-        own = changed if await self._migrates(bucket, deadline) else change
-        return await self._with_fetch(
+        own = changed if await self._is_migrating(bucket, deadline) else change
+        return await self._retry_after_fetch(
             bucket,
             key,
             version,
-            lambda: self._local.revise(bucket, key, own, version=version, deadline=deadline),
+            lambda: self._local.update_metadata(
+                bucket, key, own, version=version, deadline=deadline
+            ),
             deadline,
         )
 
@@ -310,32 +318,36 @@ class ReadThrough(ObjectStore):
                 deadline=deadline,
             )
 
-        if not await self._migrates(bucket, deadline):
+        if not await self._is_migrating(bucket, deadline):
             return await delete()
         await self._fetch_for_conditions(bucket, key, conditions, deadline)
-        if not await self._has_versions(bucket, deadline):
+        if not await self._is_versioned(bucket, deadline):
             if version not in ("", NULL):  # no such version exists, and the key must stay
                 return await delete()
-            return await self._importer.hide(bucket, key, conditions=conditions, deadline=deadline)
+            return await self._importer.delete_with_marker(
+                bucket, key, conditions=conditions, deadline=deadline
+            )
         if not version:
             return await delete()
-        wanted = await self._fetcher.missing(bucket, key, version, deleting=True, deadline=deadline)
+        wanted = await self._fetcher.find_uncopied(
+            bucket, key, version, deleting=True, deadline=deadline
+        )
         if wanted is not None:  # it may be locked, which only its copy can show
-            await self._fetcher.fetch(bucket, wanted, deadline=deadline)
-        existing = await self._local.version(bucket, key, version, deadline=deadline)
+            await self._fetcher.copy_and_wait(bucket, wanted, deadline=deadline)
+        existing = await self._local.find_version(bucket, key, version, deadline=deadline)
         if existing is not None:
-            for mark in version_suffixes(existing):
-                await self._job_store.note_deleted(bucket, key, mark, deadline=deadline)
+            for suffix in version_id_suffixes(existing):
+                await self._job_store.record_deletion(bucket, key, suffix, deadline=deadline)
         return await delete()
 
-    async def delete_all(
-        self, bucket: str, deletions: Sequence[Deletion], *, deadline: float
+    async def delete_batch(
+        self, bucket: str, deletions: Sequence[DeleteRequest], *, deadline: float
     ) -> list[DeleteResult]:
-        if not await self._migrates(bucket, deadline):
-            return await self._local.delete_all(bucket, deletions, deadline=deadline)
+        if not await self._is_migrating(bucket, deadline):
+            return await self._local.delete_batch(bucket, deletions, deadline=deadline)
         permits = asyncio.Semaphore(MIGRATION_CONCURRENCY)
 
-        async def delete(one: Deletion) -> DeleteResult:
+        async def delete(one: DeleteRequest) -> DeleteResult:
             async with permits:
                 try:
                     return await self.delete(
@@ -352,7 +364,7 @@ class ReadThrough(ObjectStore):
         return list(await asyncio.gather(*map(delete, deletions)))
 
     async def delete_bucket(self, bucket: str, *, deadline: float) -> None:
-        if await self._migrates(bucket, deadline):
+        if await self._is_migrating(bucket, deadline):
             raise CodedError(
                 "OperationAborted",
                 f"The bucket is being migrated. Run `holdfast migrate finish {bucket}` first.",

@@ -2,24 +2,24 @@
 
 from __future__ import annotations
 
-from node.buckets.system_documents import Documents
+from node.buckets.system_documents import DocumentStore
 from node.buckets.throttle import Throttle
-from node.migration.cleanup import Cleanup
-from node.migration.copier import Copier, CreateKey
-from node.migration.copy_back import CopyBack, WriteBack
-from node.migration.cross_check import CrossCheck
-from node.migration.fetcher import Fetcher
-from node.migration.importer import Importer
+from node.migration.cleanup import MigrationCleanup
+from node.migration.copier import CreateKey, VersionCopier
+from node.migration.copy_back import ReverseCopier, WriteBack
+from node.migration.importer import VersionImporter
 from node.migration.job_store import JobStore
 from node.migration.key_scanner import KeyScanner
-from node.migration.read_through import ReadThrough
+from node.migration.listing_check import ListingChecker
+from node.migration.on_demand_copy import OnDemandCopier
+from node.migration.read_through import ReadThroughStore
 from node.migration.source import SourceBucketFactory
-from node.migration.tasks import TaskRunner
-from node.migration.verifier import Verifier
+from node.migration.task_runner import TaskRunner
+from node.migration.verifier import CopyVerifier
 from node.migration.worker import MigrationWorker
 from node.objects.store import ObjectStore
 from node.observe.log import Log
-from node.remote_s3.client import Endpoints
+from node.remote_s3.client import RemoteTargets
 
 
 class MigrationService:
@@ -28,9 +28,9 @@ class MigrationService:
     def __init__(
         self,
         objects: ObjectStore,
-        documents: Documents,
+        documents: DocumentStore,
         write_back: WriteBack,
-        endpoints: Endpoints,
+        endpoints: RemoteTargets,
         throttle: Throttle,
         log: Log,
         create_key: CreateKey,
@@ -41,11 +41,13 @@ class MigrationService:
         self.create_key = create_key
         self.sources = SourceBucketFactory(endpoints, clock)
         self.job_store = JobStore(documents, lister)
-        self.importer = Importer(deps)
-        copier = Copier(objects, self.importer, deps.uploads, create_key, clock)
+        self.importer = VersionImporter(deps)
+        copier = VersionCopier(objects, self.importer, deps.uploads, create_key, clock)
         scanner = KeyScanner(objects, self.job_store, clock)
-        fetcher = Fetcher(cluster, deps.buckets, self.job_store, self.sources, scanner, copier)
-        self.store = ReadThrough(objects, self.job_store, self.importer, fetcher)
+        fetcher = OnDemandCopier(
+            cluster, deps.buckets, self.job_store, self.sources, scanner, copier
+        )
+        self.store = ReadThroughStore(objects, self.job_store, self.importer, fetcher)
         self.worker = MigrationWorker(
             cluster,
             objects,
@@ -55,12 +57,12 @@ class MigrationService:
             TaskRunner(
                 objects,
                 copier,
-                Verifier(objects, self.job_store, clock),
-                CopyBack(objects, self.job_store, write_back, clock),
+                CopyVerifier(objects, self.job_store, clock),
+                ReverseCopier(objects, self.job_store, write_back, clock),
                 clock,
             ),
-            CrossCheck(objects, self.job_store, clock),
-            Cleanup(objects, self.job_store, lister, clock),
+            ListingChecker(objects, self.job_store, clock),
+            MigrationCleanup(objects, self.job_store, lister, clock),
             throttle,
             log,
         )

@@ -13,18 +13,24 @@ from functools import partial
 from node.errors import CodedError, PreconditionFailed, TargetFailed
 from node.limits import MIB
 from node.migration.job import Job
-from node.migration.source_listing import parse_xml
-from node.migration.source_metadata import record_of, unsupported_attributes
-from node.migration.source_pages import PLAIN, SourcePages
-from node.migration.source_parts import part_count, parts_of
+from node.migration.listing_parser import parse_xml
+from node.migration.source_lister import PLAIN, SourceLister
+from node.migration.source_metadata import record_from_headers, unsupported_attributes
+from node.migration.source_parts import discover_parts, part_count_from_etag
 from node.migration.source_versions import SourceVersion
 from node.model.objects import MemoryCredit
 from node.protocol import record as records
 from node.protocol.record import Part, Record
-from node.remote_s3.client import Endpoints, Pairs, RemoteBucket, UnknownEndpoint, response_error
+from node.remote_s3.client import (
+    Pairs,
+    RemoteBucket,
+    RemoteTargets,
+    UnknownRemoteTarget,
+    error_from_response,
+)
 from node.runtime.http_client import HttpResponse
 from node.runtime.interfaces import Clock
-from node.s3.messages.codec import strip_etag
+from node.s3.messages.codec import unquote_etag
 
 MIGRATION_RANGE_BYTES = 4 * MIB  # read with one request and held in memory
 _GONE = (404, 405, 412)  # the listed version was deleted or replaced
@@ -52,18 +58,18 @@ class SourceBucket:
         copy_back: RemoteBucket,
         versioned: bool,
         clock: Clock,
-        rest: ThrottleDelay,
+        throttle: ThrottleDelay,
     ) -> None:
         """`copy_back` is the client for writes, which does not retry. `versioned` includes suspended versioning.
-        `rest` is awaited after each range with the time that the range took.
+        `throttle` is awaited after each range with the time that the range took.
         """
         self.name = name
         self.bucket = bucket
         self.copy_back = copy_back
         self.versioned = versioned
-        self._rest = rest
+        self._throttle = throttle
         self._clock = clock
-        self.lister = SourcePages(name, bucket, versioned)
+        self.lister = SourceLister(name, bucket, versioned)
 
     async def open(self, one: SourceVersion) -> SourceReader:
         """Returns the version with its description. Raises SourceChanged, or CodedError if the source refuses it.
@@ -71,83 +77,89 @@ class SourceBucket:
         A small object costs one request. A large one starts with a HEAD, because a range comes without the checksum.
         """
         is_small = one.size <= MIGRATION_RANGE_BYTES
-        answer = await self._object("GET" if is_small else "HEAD", one, _WITH_CHECKSUM)
-        if is_small and len(answer.body) != one.size:
+        response = await self._request_object("GET" if is_small else "HEAD", one, _WITH_CHECKSUM)
+        if is_small and len(response.body) != one.size:
             raise SourceChanged()
-        record = await self._described(one, answer.headers)
+        record = await self._build_record(one, response.headers)
         return SourceReader(
-            self, one, record, 0, one.size, answer.body, unsupported_attributes(answer.headers)
+            self, one, record, 0, one.size, response.body, unsupported_attributes(response.headers)
         )
 
-    async def may_read(self, one: SourceVersion) -> bool:
-        answer = await self._request(one, "HEAD", (), {})
-        return answer.status not in (401, 403)
+    async def can_read(self, one: SourceVersion) -> bool:
+        response = await self._send_request(one, "HEAD", (), {})
+        return response.status not in (401, 403)
 
-    async def describe(self, one: SourceVersion) -> Record:
+    async def fetch_metadata(self, one: SourceVersion) -> Record:
         """Returns the version's headers, metadata, tags, protection, encryption, checksum and parts."""
-        answer = await self._object("HEAD", one, _WITH_CHECKSUM)
-        record = await self._described(one, answer.headers)
-        return records.replace(record, parts=await self.parts(one))
+        response = await self._request_object("HEAD", one, _WITH_CHECKSUM)
+        record = await self._build_record(one, response.headers)
+        return records.replace(record, parts=await self.fetch_parts(one))
 
-    async def parts(self, one: SourceVersion) -> tuple[Part, ...]:
+    async def fetch_parts(self, one: SourceVersion) -> tuple[Part, ...]:
         """Returns the parts of a multipart object, or () for any other or if the source does not reveal them."""
-        count = part_count(one.etag)
-        return await parts_of(partial(self._request, one), one.size, count) if count else ()
+        count = part_count_from_etag(one.etag)
+        return (
+            await discover_parts(partial(self._send_request, one), one.size, count) if count else ()
+        )
 
-    async def range(self, one: SourceVersion, start: int, end: int) -> bytes:
+    async def read_range(self, one: SourceVersion, start: int, end: int) -> bytes:
         began = self._clock.monotonic()
-        answer = await self._object("GET", one, {"range": f"bytes={start}-{end - 1}"})
-        if len(answer.body) != end - start:
+        response = await self._request_object("GET", one, {"range": f"bytes={start}-{end - 1}"})
+        if len(response.body) != end - start:
             raise SourceChanged()
-        await self._rest(self._clock.monotonic() - began)
-        return answer.body
+        await self._throttle(self._clock.monotonic() - began)
+        return response.body
 
-    async def _request(
+    async def _send_request(
         self, one: SourceVersion, method: str, query: Pairs, headers: Mapping[str, str]
     ) -> HttpResponse:
         return await self.bucket.request(
             method,
             one.key,
-            (*query, *_version(one)),
+            (*query, *_version_query(one)),
             {**PLAIN, **headers},
             max_bytes=MIGRATION_RANGE_BYTES + MIB,
         )
 
-    async def _object(
+    async def _request_object(
         self, method: str, one: SourceVersion, headers: Mapping[str, str]
     ) -> HttpResponse:
         # SeaweedFS compares If-Match with the current version, whichever version the request names.
         same = {"if-match": f'"{one.etag}"'} if one.etag and not one.version else {}
-        answer = self._successful(await self._request(one, method, (), {**same, **headers}))
-        if one.etag and strip_etag(answer.headers.get("etag") or one.etag) != one.etag:
+        response = self._check_response(
+            await self._send_request(one, method, (), {**same, **headers})
+        )
+        if one.etag and unquote_etag(response.headers.get("etag") or one.etag) != one.etag:
             raise SourceChanged()
-        return answer
+        return response
 
-    def _successful(self, answer: HttpResponse) -> HttpResponse:
-        if 200 <= answer.status < 300:
-            return answer
-        error = response_error(answer)
-        if answer.status == 403 and _DENIED in answer.body:  # only this object is denied
+    def _check_response(self, response: HttpResponse) -> HttpResponse:
+        if 200 <= response.status < 300:
+            return response
+        error = error_from_response(response)
+        if response.status == 403 and _DENIED in response.body:  # only this object is denied
             raise CodedError("AccessDenied", f"{self.name} {error}")
         if isinstance(error, TargetFailed):
             raise TargetFailed(f"{self.name} {error}")
-        if answer.status == 400:
+        if response.status == 400:
             hint = "an object with SSE-C cannot be read without the client's key"
             raise CodedError(error.code, f"{self.name} {error}; {hint}")
-        raise SourceChanged() if answer.status in _GONE else error
+        raise SourceChanged() if response.status in _GONE else error
 
-    async def _described(self, one: SourceVersion, headers: Mapping[str, str]) -> Record:
+    async def _build_record(self, one: SourceVersion, headers: Mapping[str, str]) -> Record:
         tags: dict[str, str] = {}
         if headers.get("x-amz-tagging-count", "0") != "0":
-            answer = self._successful(await self._request(one, "GET", (("tagging", ""),), {}))
+            response = self._check_response(
+                await self._send_request(one, "GET", (("tagging", ""),), {})
+            )
             tags = {
                 tag.findtext("{*}Key", ""): tag.findtext("{*}Value", "")
-                for tag in parse_xml(answer.body).iterfind("{*}TagSet/{*}Tag")
+                for tag in parse_xml(response.body).iterfind("{*}TagSet/{*}Tag")
             }
-        return record_of(one, headers, tags)
+        return record_from_headers(one, headers, tags)
 
 
-def _version(one: SourceVersion) -> Pairs:
+def _version_query(one: SourceVersion) -> Pairs:
     return (("versionId", one.version),) if one.version else ()
 
 
@@ -178,10 +190,10 @@ class SourceReader:
     def key(self) -> str:
         return self.version.key
 
-    def part(self, start: int, end: int) -> SourceReader:
+    def slice(self, start: int, end: int) -> SourceReader:
         return SourceReader(self._source, self.version, self.record, start, end, self._head)
 
-    def reopened(self) -> SourceReader:
+    def reopen(self) -> SourceReader:
         """Returns a new reader for the whole version."""
         return SourceReader(self._source, self.version, self.record, 0, self.record.size)
 
@@ -194,7 +206,7 @@ class SourceReader:
         self._head = b""
         while at < self.end:
             upto = min(at + MIGRATION_RANGE_BYTES, self.end)
-            yield await self._source.range(self.version, at, upto)
+            yield await self._source.read_range(self.version, at, upto)
             at = upto
 
     async def close(self) -> None:
@@ -204,25 +216,27 @@ class SourceReader:
 class SourceBucketFactory:
     """Creates `SourceBucket` clients for the configured remote targets."""
 
-    def __init__(self, endpoints: Endpoints, clock: Clock) -> None:
+    def __init__(self, endpoints: RemoteTargets, clock: Clock) -> None:
         self._endpoints = endpoints
         self._clock = clock
 
-    def of(self, job: Job, rest: ThrottleDelay = no_throttle) -> SourceBucket:
-        """Returns the job's source, throttled by `rest`. Raises UnknownEndpoint."""
-        return self._source(job.target, job.source, job.versioned, rest)
+    def for_job(self, job: Job, throttle: ThrottleDelay = no_throttle) -> SourceBucket:
+        """Returns the job's source, throttled by `throttle`. Raises UnknownRemoteTarget."""
+        return self._create_client(job.target, job.source, job.versioned, throttle)
 
-    def named(self, target: str, bucket: str = "", *, versioned: bool = False) -> SourceBucket:
+    def for_target(self, target: str, bucket: str = "", *, versioned: bool = False) -> SourceBucket:
         """Returns the source of a migration that has not started. Raises CodedError for an unknown target."""
         try:
-            return self._source(target, bucket, versioned, no_throttle)
-        except UnknownEndpoint as error:
+            return self._create_client(target, bucket, versioned, no_throttle)
+        except UnknownRemoteTarget as error:
             raise CodedError("NoSuchTarget", str(error)) from None
 
-    def _source(
-        self, target: str, bucket: str, versioned: bool, rest: ThrottleDelay
+    def _create_client(
+        self, target: str, bucket: str, versioned: bool, throttle: ThrottleDelay
     ) -> SourceBucket:
-        row = "ask_source" if rest is no_throttle else "read_source"
-        retrying = self._endpoints.bucket(target, bucket, row=row)
-        copy_back = self._endpoints.bucket(target, bucket)
-        return SourceBucket(f"{target}/{bucket}", retrying, copy_back, versioned, self._clock, rest)
+        row = "ask_source" if throttle is no_throttle else "read_source"
+        retrying = self._endpoints.open_bucket(target, bucket, row=row)
+        copy_back = self._endpoints.open_bucket(target, bucket)
+        return SourceBucket(
+            f"{target}/{bucket}", retrying, copy_back, versioned, self._clock, throttle
+        )

@@ -6,15 +6,20 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from node.errors import CodedError
-from node.migration.source_listing import parse_time_ns
-from node.migration.source_parts import part_count
+from node.migration.listing_parser import parse_time_ns
+from node.migration.source_parts import part_count_from_etag
 from node.migration.source_versions import SourceVersion
 from node.model.checksums import ALGORITHMS, COMPOSITE
 from node.model.cold_storage import STANDARD
-from node.model.encryption import KEY_ID, METHOD, Encryption, Method, key_name
-from node.model.protection import UNPROTECTED, Mode, Protection, protection_annotations
+from node.model.encryption import KEY_ID, METHOD, EncryptionSettings, SseMethod, master_key_name
+from node.model.object_lock_rules import (
+    UNPROTECTED,
+    ObjectLockState,
+    RetentionMode,
+    protection_annotations,
+)
 from node.protocol import epoch as ep
-from node.protocol.record import CLASS_HEADER, Kind, Record
+from node.protocol.record import CLASS_HEADER, Record, RecordKind
 from node.s3.messages import headers as wire
 
 _SSE = "x-amz-server-side-encryption"
@@ -22,52 +27,54 @@ REDUCED = "REDUCED_REDUNDANCY"
 _KEPT_CLASSES = (STANDARD, REDUCED)
 
 
-def record_of(one: SourceVersion, headers: Mapping[str, str], tags: dict[str, str]) -> Record:
+def record_from_headers(
+    one: SourceVersion, headers: Mapping[str, str], tags: dict[str, str]
+) -> Record:
     """Returns the version as the source describes it. Raises CodedError if its metadata exceeds a limit here."""
-    stored = wire.stored_headers(headers)
+    stored = wire.select_stored_headers(headers)
     if (storage_class := headers.get(CLASS_HEADER) or STANDARD) != STANDARD:
         stored[CLASS_HEADER] = storage_class
     return Record(
         epoch=ep.ZERO,
         base=ep.ZERO,
-        kind=Kind.OBJECT,
+        kind=RecordKind.OBJECT,
         mtime_ns=one.mtime_ns,
         version_id="" if one.is_null else one.sort_key,
         size=one.size,
         etag=one.etag,
         headers=stored,
-        metadata=wire.metadata(headers),
-        checksums=_checksums(headers, part_count(one.etag)),
+        metadata=wire.parse_user_metadata(headers),
+        checksums=_parse_checksums(headers, part_count_from_etag(one.etag)),
         tags=tags,
-        system=protection_annotations(protection_of(headers)) | _encryption(headers),
+        system=protection_annotations(parse_lock_headers(headers)) | _parse_encryption(headers),
     )
 
 
-def protection_of(headers: Mapping[str, str]) -> Protection:
+def parse_lock_headers(headers: Mapping[str, str]) -> ObjectLockState:
     """Returns the retention and the legal hold that the headers state."""
     mode = headers.get("x-amz-object-lock-mode")
     until = headers.get("x-amz-object-lock-retain-until-date")
     hold = headers.get("x-amz-object-lock-legal-hold")
     found = UNPROTECTED
     if mode and until:
-        if mode.upper() not in (*Mode,):
+        if mode.upper() not in (*RetentionMode,):
             raise CodedError("InvalidRequest", f"its retention mode {mode[:40]!r} is unknown")
-        found = replace(found, mode=Mode(mode.upper()), until_ns=parse_time_ns(until))
+        found = replace(found, mode=RetentionMode(mode.upper()), until_ns=parse_time_ns(until))
     return replace(found, legal_hold=hold.upper() == "ON") if hold else found
 
 
-def _encryption(headers: Mapping[str, str]) -> dict[str, str]:
+def _parse_encryption(headers: Mapping[str, str]) -> dict[str, str]:
     """Any method that the source names keeps the object encrypted, including one that is unknown here."""
     method = headers.get(_SSE)
     if not method:
         return {}
-    if not method.startswith(Method.KMS):
-        return {METHOD: Method.S3.value}
-    key_id = key_name(headers.get(f"{_SSE}-aws-kms-key-id", ""))
-    return {METHOD: Method.KMS.value, KEY_ID: key_id}
+    if not method.startswith(SseMethod.KMS):
+        return {METHOD: SseMethod.S3.value}
+    key_id = master_key_name(headers.get(f"{_SSE}-aws-kms-key-id", ""))
+    return {METHOD: SseMethod.KMS.value, KEY_ID: key_id}
 
 
-def _checksums(headers: Mapping[str, str], parts: int) -> dict[str, str]:
+def _parse_checksums(headers: Mapping[str, str], parts: int) -> dict[str, str]:
     for header, algorithm in wire.CHECKSUM_HEADERS.items():
         if value := headers.get(header):
             # Garage sends a composite checksum without its type and without the number of parts.
@@ -78,18 +85,20 @@ def _checksums(headers: Mapping[str, str], parts: int) -> dict[str, str]:
     return {}
 
 
-def encryption_of(there: Record) -> Encryption | None:
+def required_encryption(original: Record) -> EncryptionSettings | None:
     """Returns how the copy of a version must be encrypted, or None if the bucket decides."""
-    if METHOD not in there.system:
+    if METHOD not in original.system:
         return None
-    return Encryption(method=there.system[METHOD], key_id=there.system.get(KEY_ID, ""))
+    return EncryptionSettings(
+        method=original.system[METHOD], key_id=original.system.get(KEY_ID, "")
+    )
 
 
-def preserved_headers(there: Record) -> dict[str, str]:
+def preserved_headers(original: Record) -> dict[str, str]:
     """Returns the headers of the copy. A class such as GLACIER would mean to clients that the data is unavailable."""
-    if there.headers.get(CLASS_HEADER, STANDARD) in _KEPT_CLASSES:
-        return there.headers
-    return {name: text for name, text in there.headers.items() if name != CLASS_HEADER}
+    if original.headers.get(CLASS_HEADER, STANDARD) in _KEPT_CLASSES:
+        return original.headers
+    return {name: text for name, text in original.headers.items() if name != CLASS_HEADER}
 
 
 def unsupported_attributes(headers: Mapping[str, str]) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from node.errors import TargetFailed
 from node.limits import MAX_PARTS, MIGRATION_CONCURRENCY
-from node.migration.source_listing import parse_integer, parse_xml
+from node.migration.listing_parser import parse_integer, parse_xml
 from node.protocol.record import Part
 from node.remote_s3.client import Pairs
 from node.runtime.http_client import HttpResponse
@@ -22,40 +22,40 @@ _PACKAGE_BYTES, _PACKAGE_OVERHEAD = 64 * 1024, 32
 SendRequest = Callable[[str, Pairs, Mapping[str, str]], Awaitable[HttpResponse]]
 
 
-def part_count(etag: str) -> int:
+def part_count_from_etag(etag: str) -> int:
     """Returns the number of parts that an ETag states, or 0 for an object that was not uploaded in parts."""
     _, dash, count = etag.rpartition("-")
     return int(count) if dash and count.isascii() and count.isdigit() and len(count) <= 5 else 0
 
 
-async def parts_of(ask: SendRequest, size: int, count: int) -> tuple[Part, ...]:
+async def discover_parts(send: SendRequest, size: int, count: int) -> tuple[Part, ...]:
     """Returns the parts in order, or () if the source does not reveal them."""
-    sizes = await _listed(ask, count)
+    sizes = await _list_part_sizes(send, count)
     if sum(sizes.values()) > size:
-        sizes = {number: _decrypted(stored) for number, stored in sizes.items()}
+        sizes = {number: _minio_plaintext_size(stored) for number, stored in sizes.items()}
     if sum(sizes.values()) != size or len(sizes) != count:
         numbers = sorted(sizes) if len(sizes) == count else range(1, MAX_PARTS + 1)
-        sizes = await _probed(ask, numbers, size, count)
+        sizes = await _probe_part_sizes(send, numbers, size, count)
     if sum(sizes.values()) != size or len(sizes) != count:
         return ()
     return tuple(Part(number, sizes[number], b"", 1) for number in sorted(sizes))
 
 
-def _decrypted(stored: int) -> int:
+def _minio_plaintext_size(stored: int) -> int:
     """Returns the size of a part that takes `stored` bytes when MinIO encrypts it."""
     packages = -(-stored // (_PACKAGE_BYTES + _PACKAGE_OVERHEAD))
     return max(stored - packages * _PACKAGE_OVERHEAD, 0)
 
 
-async def _listed(ask: SendRequest, count: int) -> dict[int, int]:
+async def _list_part_sizes(send: SendRequest, count: int) -> dict[int, int]:
     """Returns the sizes by part number, as far as GetObjectAttributes gives them."""
     sizes: dict[int, int] = {}
     # The range keeps a source that ignores the subresource from sending the whole object.
     headers = {"x-amz-object-attributes": "ObjectParts", "range": "bytes=0-0"}
     while len(sizes) < count:
-        answer = await ask("GET", (("attributes", ""),), headers)
+        response = await send("GET", (("attributes", ""),), headers)
         try:
-            root = parse_xml(answer.body if answer.status == 200 else b"")
+            root = parse_xml(response.body if response.status == 200 else b"")
         except TargetFailed:
             break
         page = {
@@ -73,8 +73,8 @@ async def _listed(ask: SendRequest, count: int) -> dict[int, int]:
     return sizes
 
 
-async def _probed(
-    ask: SendRequest, numbers: Sequence[int], size: int, count: int
+async def _probe_part_sizes(
+    send: SendRequest, numbers: Sequence[int], size: int, count: int
 ) -> dict[int, int]:
     """Returns the sizes by part number, from a HEAD for each number until the parts cover the object."""
     sizes: dict[int, int] = {}
@@ -82,15 +82,15 @@ async def _probed(
     while at < len(numbers) and len(sizes) < count and sum(sizes.values()) < size:
         batch = numbers[at : at + min(MIGRATION_CONCURRENCY, count - len(sizes))]
         at += len(batch)
-        answers = await asyncio.gather(
-            *(ask("HEAD", (("partNumber", str(number)),), {}) for number in batch)
+        responses = await asyncio.gather(
+            *(send("HEAD", (("partNumber", str(number)),), {}) for number in batch)
         )
-        for number, answer in zip(batch, answers, strict=True):
-            if answer.status in (400, 416):  # there is no such part, or it is empty
+        for number, response in zip(batch, responses, strict=True):
+            if response.status in (400, 416):  # there is no such part, or it is empty
                 continue
-            if answer.status >= 300 or answer.headers.get("x-amz-mp-parts-count") != str(count):
+            if response.status >= 300 or response.headers.get("x-amz-mp-parts-count") != str(count):
                 return {}
-            sizes[number] = parse_integer(answer.headers.get("content-length", "0"))
+            sizes[number] = parse_integer(response.headers.get("content-length", "0"))
     # MinIO refuses the HEAD for an empty part, and only the last part can be empty there.
     if len(sizes) == count - 1:
         last = max(sizes, default=0)

@@ -41,7 +41,7 @@ class SourceVersion:
     sort_key: str = ""
 
     @property
-    def mark(self) -> str:
+    def id_suffix(self) -> str:
         """The part of the sort key that distinguishes the version from the others of its key."""
         return sort_key_suffix(self.sort_key)
 
@@ -50,12 +50,12 @@ class SourceVersion:
         return self.version in ("", NULL)
 
 
-def version_suffix(record: Record) -> str:
+def version_id_suffix(record: Record) -> str:
     """Returns the id suffix of a local version."""
     return sort_key_suffix(sort_key_of(record))
 
 
-def with_sort_keys(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ...]:
+def assign_sort_keys(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ...]:
     """Returns one key's versions newest first, each with its sort key. The input is in listing order."""
     known = list(versions)
     if all(is_native_id(one.version) for one in known):
@@ -63,7 +63,7 @@ def with_sort_keys(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ..
         return tuple(sorted(found, key=lambda one: one.sort_key))
     result: list[SourceVersion] = []
     moment = 0
-    for one in reversed(_newest_first(known)):
+    for one in reversed(_sort_newest_first(known)):
         moment = max(one.mtime_ns // 1000, moment + 1)
         if is_native_id(one.version):  # mixed with a null version or with migrated versions
             moment = max(moment, timestamp_us(one.version))
@@ -76,7 +76,7 @@ def with_sort_keys(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ..
     return tuple(reversed(result))
 
 
-def _newest_first(listed: list[SourceVersion]) -> list[SourceVersion]:
+def _sort_newest_first(listed: list[SourceVersion]) -> list[SourceVersion]:
     """Keeps the listing's order, which holds even where times are equal or a clock went back.
 
     Some sources list delete markers or the null version apart from the others, so these are merged in by time.

@@ -22,14 +22,14 @@ from node.limits import (
     MIGRATION_POLL_INTERVAL_S,
 )
 from node.migration import job as jobs
-from node.migration.cleanup import Cleanup
-from node.migration.cross_check import CrossCheck, CrossCheckScan
-from node.migration.job import COPYING, MIGRATION, Counters, Job, KeyRange, SourceSize, Task
+from node.migration.cleanup import MigrationCleanup
+from node.migration.job import COPYING, MIGRATION, Counters, Job, KeyRange, SourceSize, TaskKind
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff
 from node.migration.key_scanner import KeyScanner
+from node.migration.listing_check import ListingChecker, ListingCheckScan
 from node.migration.source import SourceBucket, SourceBucketFactory
-from node.migration.tasks import TaskRunner, error_text
+from node.migration.task_runner import TaskRunner, error_text
 from node.model.versions import VERSIONING
 from node.objects.store import ObjectStore
 from node.observe.log import Log
@@ -45,7 +45,7 @@ class MigrationStopped(Exception):
 
 
 @dataclass(slots=True)
-class _Progress:
+class _RangeProgress:
     """This node's progress in a key range. `done` has the finished keys after `after`."""
 
     begun_s: float  # of the migration
@@ -53,9 +53,9 @@ class _Progress:
     after: str
     is_complete: bool = False
     done: set[str] = field(default_factory=set)
-    tally: Counters = field(default_factory=Counters)
-    named: list[str] = field(default_factory=list)
-    scan: CrossCheckScan | None = None  # of the cross-check
+    counters: Counters = field(default_factory=Counters)
+    problems: list[str] = field(default_factory=list)
+    scan: ListingCheckScan | None = None  # of the cross-check
 
 
 class MigrationWorker:
@@ -69,8 +69,8 @@ class MigrationWorker:
         sources: SourceBucketFactory,
         scanner: KeyScanner,
         tasks: TaskRunner,
-        cross_check: CrossCheck,
-        cleanup: Cleanup,
+        cross_check: ListingChecker,
+        cleanup: MigrationCleanup,
         throttle: Throttle,
         log: Log,
     ) -> None:
@@ -87,7 +87,7 @@ class MigrationWorker:
         self._log = log
         self._next_run_at = 0.0
         self._retry_at: dict[str, float] = {}  # by bucket, after a failure
-        self._progress: dict[str, _Progress] = {}  # by bucket
+        self._progress: dict[str, _RangeProgress] = {}  # by bucket
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
@@ -103,19 +103,19 @@ class MigrationWorker:
         if now < self._next_run_at:
             return
         self._next_run_at = now + MIGRATION_POLL_INTERVAL_S
-        buckets = await self._job_store.buckets(deadline=self._deadline())
+        buckets = await self._job_store.list_buckets(deadline=self._deadline())
         self._progress = {name: one for name, one in self._progress.items() if name in buckets}
         while buckets and self._clock.monotonic() < now + MIGRATION_RUN_S:
-            buckets = [bucket for bucket in buckets if await self._step(bucket)]
+            buckets = [bucket for bucket in buckets if await self._run_next_range(bucket)]
         if buckets:
             self._next_run_at = 0.0
 
-    async def _step(self, bucket: str) -> bool:
+    async def _run_next_range(self, bucket: str) -> bool:
         """Processes one range of a bucket. Returns whether more work may be ready."""
         if self._clock.monotonic() < self._retry_at.get(bucket, 0.0):
             return False
         try:
-            job = await self._job_store.change(
+            job = await self._job_store.update(
                 bucket,
                 lambda job: (
                     None if job.paused or job.ends else jobs.start_next_task(job, self._clock.now())
@@ -126,22 +126,22 @@ class MigrationWorker:
                 await self._cleanup.run(job)
             if job is None or job.ends or job.paused or job.is_idle:
                 return False
-            if not await self._has_its_bucket(job):
+            if not await self._check_job_bucket(job):
                 return False
-            source = self._sources.of(job, self._throttle.delay)
-            await self._count_ahead(job, source)
-            key_range = await self._take(job, source)
+            source = self._sources.for_job(job, self._throttle.sleep_after_work)
+            await self._measure_source(job, source)
+            key_range = await self._claim_range(job, source)
             if key_range is None:
                 return False
-            await self._work(job, source, key_range)
+            await self._run_range(job, source, key_range)
         except MigrationStopped:
             return False
         except HoldfastError as error:
-            await self._wait(bucket, error_text(error))
+            await self._record_blocked(bucket, error_text(error))
             return False
         return True
 
-    async def _has_its_bucket(self, job: Job) -> bool:
+    async def _check_job_bucket(self, job: Job) -> bool:
         """Returns whether the job's bucket exists. Deletes a job whose start was interrupted before creating it."""
         try:
             info = await self._objects.head_bucket(job.bucket, deadline=self._deadline())
@@ -150,24 +150,24 @@ class MigrationWorker:
         if info is not None and (
             info.created_s <= job.begun_s
             if job.recheck
-            else info.settings.get(MIGRATION) == job.place
+            else info.settings.get(MIGRATION) == job.source_path
         ):
             if job.versioned and job.task in COPYING and VERSIONING not in info.settings:
                 raise CodedError(
                     "InvalidBucketState",
-                    f"{job.place} has versions and {job.bucket} cannot hold them: enable versioning here",
+                    f"{job.source_path} has versions and {job.bucket} cannot hold them: enable versioning here",
                 )
             return True
         if self._clock.now() > job.begun_s + MIGRATION_BEGIN_S:
-            await self._job_store.forget(job.bucket, deadline=self._deadline())
+            await self._job_store.delete(job.bucket, deadline=self._deadline())
             self._log.warning("incomplete migration start discarded", bucket=job.bucket)
         return False
 
-    async def _wait(self, bucket: str, reason: str) -> None:
+    async def _record_blocked(self, bucket: str, reason: str) -> None:
         self._retry_at[bucket] = self._clock.monotonic() + MIGRATION_RETRY_S
         self._log.warning("migration blocked", bucket=bucket, reason=reason)
         try:
-            await self._job_store.change(
+            await self._job_store.update(
                 bucket,
                 lambda job: msgspec.structs.replace(job, waits=reason),
                 deadline=self._deadline(),
@@ -175,9 +175,9 @@ class MigrationWorker:
         except HoldfastError as error:  # the next failure tries to record it again
             self._log.warning("migration state write failed", reason=error_text(error))
 
-    async def _take(self, job: Job, source: SourceBucket) -> KeyRange | None:
+    async def _claim_range(self, job: Job, source: SourceBucket) -> KeyRange | None:
         """Claims an abandoned range, or else the next keys of the listing."""
-        me, alive = self._cluster.me, {self._cluster.me, *self._cluster.membership.alive()}
+        me, alive = self._cluster.me, {self._cluster.me, *self._cluster.membership.online_peers()}
         found: list[KeyRange] = []
 
         def is_current(now: Job) -> bool:
@@ -194,12 +194,12 @@ class MigrationWorker:
             found.append(taken[1])
             return taken[0]
 
-        there = await self._job_store.change(job.bucket, inherit, deadline=self._deadline())
-        while not found and there is not None and there.cursor is not None and is_current(there):
-            after = there.cursor
-            page = await source.lister.page(after, limit=MIGRATION_BATCH)
+        stored = await self._job_store.update(job.bucket, inherit, deadline=self._deadline())
+        while not found and stored is not None and stored.cursor is not None and is_current(stored):
+            after = stored.cursor
+            page = await source.lister.list_page(after, limit=MIGRATION_BATCH)
             if not after and not page.keys and page.after is None:
-                _check_emptied(there)
+                _refuse_empty_source(stored)
 
             def take(now: Job, after: str = after, until: str | None = page.after) -> Job | None:
                 found.clear()
@@ -209,62 +209,64 @@ class MigrationWorker:
                 found.append(key_range)
                 return taken
 
-            there = await self._job_store.change(job.bucket, take, deadline=self._deadline())
+            stored = await self._job_store.update(job.bucket, take, deadline=self._deadline())
         return found[0] if found else None
 
-    async def _work(self, job: Job, source: SourceBucket, key_range: KeyRange) -> None:
+    async def _run_range(self, job: Job, source: SourceBucket, key_range: KeyRange) -> None:
         progress = self._progress.get(job.bucket)
         if progress is None or (progress.begun_s, progress.key_range) != (job.begun_s, key_range):
-            progress = _Progress(job.begun_s, key_range, key_range.after)
+            progress = _RangeProgress(job.begun_s, key_range, key_range.after)
             self._progress[job.bucket] = progress
         checked = None
-        if key_range.is_cross_check:
-            progress.scan = progress.scan or CrossCheckScan.of(job)
+        if key_range.is_listing_check:
+            progress.scan = progress.scan or ListingCheckScan.for_job(job)
             if progress.scan.result is None:
                 began = self._clock.monotonic()
-                await self._cross_check.advance(job, source.bucket, progress.scan)
-                await self._throttle.delay(self._clock.monotonic() - began)
+                await self._cross_check.check_next_page(job, source.bucket, progress.scan)
+                await self._throttle.sleep_after_work(self._clock.monotonic() - began)
             if (checked := progress.scan.result) is None:
                 return  # the range stays with this node, whose next step takes the next page
         elif not progress.is_complete:
-            await self._process_range(job, source, progress)
+            await self._process_keys(job, source, progress)
         now_s = self._clock.now()
-        await self._job_store.change(
+        await self._job_store.update(
             job.bucket,
             lambda now: jobs.complete_range(
-                now, key_range, progress.tally, progress.named, now_s, checked
+                now, key_range, progress.counters, progress.problems, now_s, checked
             ),
             deadline=self._deadline(),
         )
         del self._progress[job.bucket]
 
-    async def _process_range(self, job: Job, source: SourceBucket, progress: _Progress) -> None:
+    async def _process_keys(self, job: Job, source: SourceBucket, progress: _RangeProgress) -> None:
         check_at = self._clock.monotonic() + MIGRATION_POLL_INTERVAL_S
 
         async def one(diff: KeyDiff) -> None:
             nonlocal check_at
             if self._clock.monotonic() >= check_at:
                 check_at = self._clock.monotonic() + MIGRATION_POLL_INTERVAL_S
-                await self._check(job)
+                await self._raise_if_stopped(job)
             outcome = await self._tasks.run(job, source, diff)
-            progress.tally += outcome.tally
-            progress.named.extend(outcome.named)
+            progress.counters += outcome.counters
+            progress.problems.extend(outcome.problems)
             progress.done.add(diff.key)
 
         until = progress.key_range.until
-        async for batch in self._scanner.batches(source, job, progress.after, until):
+        async for batch in self._scanner.scan_range(source, job, progress.after, until):
             left = [diff for diff in batch.diffs if diff.key not in progress.done]
-            await self._throttle.each(left, one, concurrency=MIGRATION_CONCURRENCY, until=math.inf)
+            await self._throttle.run_each(
+                left, one, concurrency=MIGRATION_CONCURRENCY, until=math.inf
+            )
             progress.after = batch.until
             progress.done.clear()
         progress.is_complete = True
 
-    async def _check(self, job: Job) -> None:
+    async def _raise_if_stopped(self, job: Job) -> None:
         now = await self._job_store.read(job.bucket, deadline=self._deadline())
         if now is None or now.paused or now.ends or now.begun_s != job.begun_s:
             raise MigrationStopped()
 
-    async def _count_ahead(self, job: Job, source: SourceBucket) -> None:
+    async def _measure_source(self, job: Job, source: SourceBucket) -> None:
         """Counts more of the source's versions for the time estimate. Only the leader node does this."""
         if job.ahead.after is None or not self._cluster.is_leader():
             return
@@ -272,14 +274,14 @@ class MigrationWorker:
         for _page in range(MIGRATION_AHEAD_PAGES):
             if ahead.after is None:
                 break
-            page = await source.lister.page(ahead.after)
+            page = await source.lister.list_page(ahead.after)
             every = [one for versions in page.keys.values() for one in versions]
             ahead = SourceSize(
                 ahead.versions + len(every),
                 ahead.size_bytes + sum(one.size for one in every),
                 page.after,
             )
-        await self._job_store.change(
+        await self._job_store.update(
             job.bucket,
             lambda now: (
                 msgspec.structs.replace(now, ahead=ahead) if now.ahead == job.ahead else None
@@ -288,12 +290,12 @@ class MigrationWorker:
         )
 
 
-def _check_emptied(job: Job) -> None:
+def _refuse_empty_source(job: Job) -> None:
     """Refuses to delete all copies after an empty listing, which a source that lost its drive also returns."""
     seen = max((report.tally.versions for report in job.reports.values()), default=0)
-    if job.task is Task.SWITCH and seen:
+    if job.task is TaskKind.SWITCH and seen:
         raise TargetFailed(
-            f"{job.place} is now empty but had {seen} versions, so nothing was deleted here. "
+            f"{job.source_path} is now empty but had {seen} versions, so nothing was deleted here. "
             f"If that is correct, run `holdfast migrate finish --force {job.bucket}` and "
             "delete the objects yourself"
         )

@@ -24,12 +24,18 @@ from node.http.asgi import Receive, Send
 from node.http.asgi import Scope as Connection
 from node.iam_api.api import read_body
 from node.identity.callers import SigningScope
-from node.identity.service import Identity
+from node.identity.service import IdentityService
 from node.minio_admin import errors
 from node.minio_admin.body_encryption import BodyCipher, DecryptionFailed
 from node.minio_admin.dispatch import PREFIX
 from node.minio_admin.routes import ROUTES
-from node.minio_admin.types import MinioAdminRequest, Refused, Route, Services, invalid_argument
+from node.minio_admin.types import (
+    HandlerDependencies,
+    MinioAdminError,
+    MinioAdminRequest,
+    Route,
+    invalid_argument,
+)
 from node.observe import audit
 from node.observe.log import Log, get_logger
 from node.observe.log import request_id as request_ids
@@ -47,8 +53,8 @@ class MinioAdminApi:
 
     def __init__(
         self,
-        services: Services,
-        identity: Callable[[], Identity],
+        services: HandlerDependencies,
+        identity: Callable[[], IdentityService],
         sealer: BodyCipher,
         guard: Guard,
         metrics: RequestMetrics,
@@ -75,14 +81,14 @@ class MinioAdminApi:
         name, code = _UNKNOWN if route is None else path, ""
         headers = [(b"Server", b"Holdfast"), (b"Cache-Control", b"no-store")]
 
-        attempt = partial(self._serve, scope, receive, path, route)
+        attempt = partial(self._handle_request, scope, receive, path, route)
         try:
-            status, body = await self._guard.run(
+            status, body = await self._guard.run_with_retries(
                 "madmin", "request", _POLICY, None, attempt, deadline=began + _POLICY.total_s
             )
         except Exception as error:  # every failure becomes an error document
-            fault = errors.translate(error)
-            self._note(name, error, fault)
+            fault = errors.translate_error(error)
+            self._record_error(name, error, fault)
             headers += retry_headers(fault.retry_after_s)
             status, code = fault.status, fault.code
             body = errors.error_document(
@@ -95,17 +101,17 @@ class MinioAdminApi:
         await send({"type": "http.response.start", "status": status, "headers": headers})
         await send({"type": "http.response.body", "body": body})
         audit.set_result(request_id, status, error=code, sent_bytes=len(body))
-        self._metrics.request(name, status, self._clock.monotonic() - began)
+        self._metrics.record_request(name, status, self._clock.monotonic() - began)
 
-    def _note(self, name: str, error: Exception, fault: ErrorResponse) -> None:
+    def _record_error(self, name: str, error: Exception, fault: ErrorResponse) -> None:
         if isinstance(error, Shed):
-            self._metrics.shed("madmin")
+            self._metrics.count_shed("madmin")
         if fault.internal:
             self._log.error("unexpected error", action=name, exc_info=error)
         else:
             self._log.info("request rejected", action=name, code=fault.code)
 
-    async def _serve(
+    async def _handle_request(
         self, scope: Connection, receive: Receive, path: str, route: Route | None, until: float
     ) -> tuple[int, bytes]:
         parts = RequestParts(
@@ -115,7 +121,7 @@ class MinioAdminApi:
         audit.set_caller(found.caller.principal.arn, found.caller.access_key)
         audit.set_action(f"minio:{path}")
         if route is None:
-            raise Refused(
+            raise MinioAdminError(
                 "NotImplemented",
                 f"Holdfast does not implement {scope['method']} {path} of the MinIO admin API",
             )
@@ -133,10 +139,10 @@ class MinioAdminApi:
             raise content_sha256_mismatch(found.auth.payload_sha256, digest)
         secret = ""
         if route.encrypted_request or route.encrypted_response:
-            secret = await self._identity().secret_of(found.auth, deadline=until)
+            secret = await self._identity().get_secret_key(found.auth, deadline=until)
         if route.encrypted_request:
             try:
-                body = await self._sealer.open(secret, body)
+                body = await self._sealer.decrypt(secret, body)
             except DecryptionFailed:
                 raise invalid_argument(
                     "the body is not encrypted with the caller's secret key"
@@ -156,5 +162,5 @@ class MinioAdminApi:
             return route.status, b""
         data = result if isinstance(result, bytes) else msgspec.json.encode(result)
         if route.encrypted_response:
-            data = await self._sealer.seal(secret, data)
+            data = await self._sealer.encrypt(secret, data)
         return route.status, data

@@ -17,7 +17,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
-from node.runtime.interfaces import Cpu, Rng
+from node.runtime.interfaces import CpuExecutor, Rng
 
 _SALT, _NONCE, _TAG, _FRAGMENT = 32, 8, 16, 16 * 1024
 _HEAD = _SALT + 1 + _NONCE
@@ -35,34 +35,36 @@ class DecryptionFailed(Exception):
 class BodyCipher:
     """Encrypts and decrypts bodies one at a time, because deriving a key takes 64 MiB of memory."""
 
-    def __init__(self, cpu: Cpu, rng: Rng) -> None:
+    def __init__(self, cpu: CpuExecutor, rng: Rng) -> None:
         self._cpu = cpu
         self._rng = rng
         self._lock = asyncio.Lock()
 
-    async def seal(self, secret: str, data: bytes) -> bytes:
+    async def encrypt(self, secret: str, data: bytes) -> bytes:
         head = self._rng.bytes(_SALT) + bytes([_ARGON_AES]) + self._rng.bytes(_NONCE)
-        return await self._run(seal, secret, head, data)
+        return await self._run_in_thread(encrypt_body, secret, head, data)
 
-    async def open(self, secret: str, data: bytes) -> bytes:
-        return await self._run(unseal, secret, data)
+    async def decrypt(self, secret: str, data: bytes) -> bytes:
+        return await self._run_in_thread(decrypt_body, secret, data)
 
-    async def _run(self, work: Callable[..., bytes], *arguments: object) -> bytes:
+    async def _run_in_thread(self, work: Callable[..., bytes], *arguments: object) -> bytes:
         async with self._lock:
             return await self._cpu.run(work, *arguments)
 
 
-def seal(secret: str, head: bytes, data: bytes) -> bytes:
+def encrypt_body(secret: str, head: bytes, data: bytes) -> bytes:
     """Encrypts `data`. `head` contains the salt, algorithm and nonce."""
     cipher, first = _derive_cipher(secret, head)
     parts = [data[at : at + _FRAGMENT] for at in range(0, len(data), _FRAGMENT)] or [b""]
     return head + b"".join(
-        cipher.encrypt(_nonce(head, number), part, _mark(number, len(parts)) + first)
+        cipher.encrypt(
+            _fragment_nonce(head, number), part, _final_fragment_flag(number, len(parts)) + first
+        )
         for number, part in enumerate(parts, 1)
     )
 
 
-def unseal(secret: str, data: bytes) -> bytes:
+def decrypt_body(secret: str, data: bytes) -> bytes:
     """Returns the plaintext. Raises DecryptionFailed."""
     head, rest, size = data[:_HEAD], data[_HEAD:], _FRAGMENT + _TAG
     if len(head) < _HEAD or head[_SALT] not in (_ARGON_AES, _ARGON_CHACHA, _PBKDF2_AES):
@@ -71,7 +73,11 @@ def unseal(secret: str, data: bytes) -> bytes:
     parts = [rest[at : at + size] for at in range(0, len(rest), size)] or [b""]
     try:
         return b"".join(
-            cipher.decrypt(_nonce(head, number), part, _mark(number, len(parts)) + first)
+            cipher.decrypt(
+                _fragment_nonce(head, number),
+                part,
+                _final_fragment_flag(number, len(parts)) + first,
+            )
             for number, part in enumerate(parts, 1)
         )
     except InvalidTag:
@@ -89,12 +95,12 @@ def _derive_cipher(secret: str, head: bytes) -> tuple[Cipher, bytes]:
         )
         key = derivation.derive(secret.encode())
     cipher = ChaCha20Poly1305(key) if algorithm == _ARGON_CHACHA else AESGCM(key)
-    return cipher, cipher.encrypt(_nonce(head, 0), b"", b"")
+    return cipher, cipher.encrypt(_fragment_nonce(head, 0), b"", b"")
 
 
-def _nonce(head: bytes, number: int) -> bytes:
+def _fragment_nonce(head: bytes, number: int) -> bytes:
     return head[_SALT + 1 :] + number.to_bytes(4, "little")
 
 
-def _mark(number: int, count: int) -> bytes:
+def _final_fragment_flag(number: int, count: int) -> bytes:
     return b"\x80" if number == count else b"\0"

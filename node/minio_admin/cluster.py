@@ -8,9 +8,9 @@ import msgspec
 
 from iam.canonical import format_iso_date
 from node.admin_api import models
-from node.buckets.quota import quota_of, set_quota
+from node.buckets.quota import get_quota, set_quota
 from node.errors import Unavailable
-from node.minio_admin.types import MinioAdminRequest, Refused
+from node.minio_admin.types import MinioAdminError, MinioAdminRequest
 from node.model.buckets import Quota
 
 _ONLINE = "online"
@@ -26,11 +26,13 @@ class _Quota(msgspec.Struct):
 
 
 # ---- nodes and drives -------------------------------------------------------------------------------
-def _drives(status: models.Cluster, node: models.Node) -> list[dict[str, Any]]:
-    return [_drive(status, node, drive) for drive in node.drives]
+def _render_drives(status: models.ClusterStatus, node: models.Node) -> list[dict[str, Any]]:
+    return [_render_drive(status, node, drive) for drive in node.drives]
 
 
-def _drive(status: models.Cluster, node: models.Node, drive: models.Drive) -> dict[str, Any]:
+def _render_drive(
+    status: models.ClusterStatus, node: models.Node, drive: models.Drive
+) -> dict[str, Any]:
     total, free = drive.total_bytes or 0, drive.free_bytes or 0
     filled = any((fill.node, fill.path) == (node.name, drive.path) for fill in status.repair.fills)
     return {
@@ -51,8 +53,8 @@ def _drive(status: models.Cluster, node: models.Node, drive: models.Drive) -> di
     }
 
 
-def _backend(status: models.Cluster) -> dict[str, Any]:
-    drives = [drive for node in status.nodes for drive in _drives(status, node)]
+def _render_backend(status: models.ClusterStatus) -> dict[str, Any]:
+    drives = [drive for node in status.nodes for drive in _render_drives(status, node)]
     online = sum(drive["state"] == "ok" for drive in drives)
     return {
         "backendType": "Erasure",
@@ -71,10 +73,12 @@ def _uptime_s(node: models.Node, now_s: float) -> int:
     return max(0, int(now_s - node.incarnation / 1000)) if is_running else 0
 
 
-async def _totals(call: MinioAdminRequest, buckets: list[str]) -> dict[str, Any]:
+async def _fetch_usage_totals(call: MinioAdminRequest, buckets: list[str]) -> dict[str, Any]:
     """Returns usage totals. A failure is reported inline, because node status matters most in an outage."""
     try:
-        found = await call.services.store.usage(buckets, deadline=call.deadline) if buckets else {}
+        found = (
+            await call.services.store.get_usage(buckets, deadline=call.deadline) if buckets else {}
+        )
     except Unavailable as error:
         return {member: {"error": str(error)} for member in ("objects", "versions", "usage")}
     objects = sum(each.objects for each in found.values())
@@ -85,9 +89,9 @@ async def _totals(call: MinioAdminRequest, buckets: list[str]) -> dict[str, Any]
     }
 
 
-async def info(call: MinioAdminRequest) -> Any:
-    call.check("admin:GetCluster")
-    status = call.services.view.cluster()
+async def get_server_info(call: MinioAdminRequest) -> Any:
+    call.require_allowed("admin:GetCluster")
+    status = call.services.view.cluster_status()
     buckets = await call.services.store.list_buckets(deadline=call.deadline)
     states = {node.name: _ONLINE if node.state == "up" else "offline" for node in status.nodes}
     return {
@@ -95,8 +99,8 @@ async def info(call: MinioAdminRequest) -> Any:
         "region": call.services.region,
         "deploymentID": status.cluster_id,
         "buckets": {"count": len(buckets)},
-        **await _totals(call, [bucket.name for bucket in buckets]),
-        "backend": _backend(status),
+        **await _fetch_usage_totals(call, [bucket.name for bucket in buckets]),
+        "backend": _render_backend(status),
         "servers": [
             {
                 "state": states[node.name],
@@ -104,7 +108,7 @@ async def info(call: MinioAdminRequest) -> Any:
                 "uptime": _uptime_s(node, call.services.clock.now()),
                 "version": status.version,
                 "network": states,
-                "drives": _drives(status, node),
+                "drives": _render_drives(status, node),
                 "poolNumber": 1,
                 "poolNumbers": [1],
             }
@@ -113,10 +117,10 @@ async def info(call: MinioAdminRequest) -> Any:
     }
 
 
-async def storage(call: MinioAdminRequest) -> Any:
-    call.check("admin:GetCluster")
-    status = call.services.view.cluster()
-    drives = {node.name: _drives(status, node) for node in status.nodes}
+async def get_storage_info(call: MinioAdminRequest) -> Any:
+    call.require_allowed("admin:GetCluster")
+    status = call.services.view.cluster_status()
+    drives = {node.name: _render_drives(status, node) for node in status.nodes}
 
     def count(state: str) -> dict[str, int]:
         return {name: sum(d["state"] == state for d in there) for name, there in drives.items()}
@@ -135,11 +139,11 @@ async def storage(call: MinioAdminRequest) -> Any:
     }
 
 
-async def usage(call: MinioAdminRequest) -> Any:
-    call.check("admin:ListBuckets")
-    store, status = call.services.store, call.services.view.cluster()
+async def get_data_usage(call: MinioAdminRequest) -> Any:
+    call.require_allowed("admin:ListBuckets")
+    store, status = call.services.store, call.services.view.cluster_status()
     names = [bucket.name for bucket in await store.list_buckets(deadline=call.deadline)]
-    found = await store.usage(names, deadline=call.deadline) if names else {}
+    found = await store.get_usage(names, deadline=call.deadline) if names else {}
     drives = [drive for node in status.nodes for drive in node.drives]
     total = sum(drive.total_bytes or 0 for drive in drives)
     free = sum(drive.free_bytes or 0 for drive in drives)
@@ -164,11 +168,11 @@ async def usage(call: MinioAdminRequest) -> Any:
     }
 
 
-async def healing(call: MinioAdminRequest) -> Any:
+async def get_heal_status(call: MinioAdminRequest) -> Any:
     """Returns the status of background repair and the drives being rebuilt."""
-    call.check("admin:GetRepair")
-    status = call.services.view.cluster()
-    drives = [drive for node in status.nodes for drive in _drives(status, node)]
+    call.require_allowed("admin:GetRepair")
+    status = call.services.view.cluster_status()
+    drives = [drive for node in status.nodes for drive in _render_drives(status, node)]
     census = status.repair.census
     objects = {each.index: each.objects for each in census.sets} if census else {}
     return {
@@ -191,20 +195,20 @@ async def healing(call: MinioAdminRequest) -> Any:
     }
 
 
-async def service(call: MinioAdminRequest) -> Any:
+async def restart_cluster(call: MinioAdminRequest) -> Any:
     """Starts a rolling restart. This node coordinates it and therefore restarts last."""
-    action = call.get("action")
+    action = call.get_parameter("action")
     if action != "restart":
-        raise Refused(
+        raise MinioAdminError(
             "NotImplemented",
             f"the action {action[:32]!r} is not supported; use `holdfast node stop` to stop a node",
         )
-    call.check("admin:RestartNode")
-    status = call.services.view.cluster()
+    call.require_allowed("admin:RestartNode")
+    status = call.services.view.cluster_status()
     names = sorted((node.name for node in status.nodes), key=status.node.__eq__)
-    dry_run = call.get("dry-run") == "true"
+    dry_run = call.get_parameter("dry-run") == "true"
     if not dry_run:
-        await call.services.restarts.begin(tuple(names), deadline=call.deadline)
+        await call.services.restarts.start(tuple(names), deadline=call.deadline)
     results = [{"host": name} for name in names]
     return {"action": action, "dryRun": dry_run, "results": results}
 
@@ -212,25 +216,27 @@ async def service(call: MinioAdminRequest) -> Any:
 # ---- quotas -----------------------------------------------------------------------------------------
 
 
-async def quota(call: MinioAdminRequest) -> Any:
-    call.check("admin:ListBuckets")
+async def get_bucket_quota(call: MinioAdminRequest) -> Any:
+    call.require_allowed("admin:ListBuckets")
     bucket, buckets = call["bucket"], await call.services.store.list_buckets(deadline=call.deadline)
     found = next((each for each in buckets if each.name == bucket), None)
     if found is None:
-        raise Refused("NoSuchBucket", "The specified bucket does not exist")
-    size = quota_of(found.settings).size_bytes
+        raise MinioAdminError("NoSuchBucket", "The specified bucket does not exist")
+    size = get_quota(found.settings).size_bytes
     kind = "hard" if size else ""
     return {"quota": size, "size": size, "rate": 0, "requests": 0, "quotatype": kind}
 
 
 async def put_quota(call: MinioAdminRequest) -> None:
-    call.check("admin:SetBucketQuota")
-    wanted = call.read(_Quota)
+    call.require_allowed("admin:SetBucketQuota")
+    wanted = call.parse_body(_Quota)
     if wanted.rate or wanted.requests:
-        raise Refused("NotImplemented", "quotas on bandwidth and request counts are not supported")
+        raise MinioAdminError(
+            "NotImplemented", "quotas on bandwidth and request counts are not supported"
+        )
     size = wanted.size or wanted.quota
 
     def change(settings: dict[str, str]) -> None:
-        set_quota(settings, Quota(size_bytes=size, objects=quota_of(settings).objects))
+        set_quota(settings, Quota(size_bytes=size, objects=get_quota(settings).objects))
 
     await call.services.store.configure_bucket(call["bucket"], change, deadline=call.deadline)

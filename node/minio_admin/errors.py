@@ -34,18 +34,18 @@ _MESSAGES = {
 }
 
 
-def translate(error: BaseException) -> ErrorResponse:
+def translate_error(error: BaseException) -> ErrorResponse:
     if isinstance(error, iam.DirectoryError | iam.MalformedPolicy):
         code = _DIRECTORY.get(type(error), "XMinioAdminInvalidArgument")
         message = _MESSAGES.get(code, str(error))
         return ErrorResponse(code=code, status=_STATUS.get(code, 400), message=message)
     if isinstance(error, ClientError) and (
-        error.code in _STATUS or error.code not in s3.known_codes()
+        error.code in _STATUS or error.code not in s3.known_error_codes()
     ):
         return ErrorResponse(
             code=error.code, status=_STATUS.get(error.code, 400), message=str(error)
         )
-    return s3.translate(error)
+    return s3.to_error_response(error)
 
 
 def error_document(fault: ErrorResponse, *, resource: str, request_id: str) -> bytes:

@@ -10,13 +10,13 @@ from iam import policies as ops
 from iam.canonical import format_iso_date
 from iam.directory import get_holder
 from iam.errors import MalformedPolicy, NoSuchPolicy, PolicyExists
-from iam.foreign_policies import built_in_shown, shown, translated_text
+from iam.foreign_policies import render_built_in, strip_dialect_marker, translate_policy_text
 from iam.model import Directory, Holder, Policy
 from node.minio_admin import policy_names
-from node.minio_admin.types import MinioAdminRequest, Refused, invalid_argument
+from node.minio_admin.types import MinioAdminError, MinioAdminRequest, invalid_argument
 
 
-class _Association(msgspec.Struct):
+class _AttachmentRequest(msgspec.Struct):
     policies: list[str]
     user: str = ""
     group: str = ""
@@ -25,7 +25,7 @@ class _Association(msgspec.Struct):
 def to_stored_document(source: bytes) -> str:
     """Returns the stored form of a policy. Raises MalformedPolicy, also if a part of it would have no effect."""
     try:
-        text, lost = translated_text(source.decode("utf-8-sig"))
+        text, lost = translate_policy_text(source.decode("utf-8-sig"))
     except UnicodeDecodeError:
         raise MalformedPolicy("the document is not UTF-8") from None
     if lost:
@@ -34,42 +34,44 @@ def to_stored_document(source: bytes) -> str:
 
 
 def to_minio_document(policy: Policy) -> str:
-    return built_in_shown(policy.document) if policy.built_in else shown(policy.document)
+    return (
+        render_built_in(policy.document)
+        if policy.built_in
+        else strip_dialect_marker(policy.document)
+    )
 
 
 # ---- documents --------------------------------------------------------------------------------------
 async def list_policies(call: MinioAdminRequest) -> Any:
-    allowed = await call.identities("iam:ListPolicies")
+    allowed = await call.authorize("iam:ListPolicies")
     return {
         policy_names.to_minio(name): msgspec.Raw(to_minio_document(policy).encode())
         for name, policy in allowed.directory.policy_index.items()
-        if allowed.may("iam:GetPolicyVersion", PolicyName=name)
+        if allowed.is_allowed("iam:GetPolicyVersion", PolicyName=name)
     }
 
 
 async def get_policy(call: MinioAdminRequest) -> Any:
     name = call["name"]
-    allowed = await call.identities(
-        "iam:GetPolicyVersion", PolicyName=policy_names.from_minio(name)
-    )
+    allowed = await call.authorize("iam:GetPolicyVersion", PolicyName=policy_names.from_minio(name))
     found = allowed.directory.policy_index.get(policy_names.from_minio(name))
     if found is None:
         raise NoSuchPolicy(name)
     document = msgspec.Raw(to_minio_document(found).encode())
-    if call.get("v") != "2":
+    if call.get_parameter("v") != "2":
         return document
     dates = {"CreateDate": found.created_s, "UpdateDate": found.changed_s or found.created_s}
     known = {member: format_iso_date(seconds) for member, seconds in dates.items() if seconds}
     return {"PolicyName": name, "Policy": document, **known}
 
 
-async def put(call: MinioAdminRequest) -> None:
+async def put_policy(call: MinioAdminRequest) -> None:
     name, text = policy_names.from_minio(call["name"]), to_stored_document(call.body)
 
     def action(current: Directory) -> str:
         return "iam:CreatePolicyVersion" if name in current.policy_index else "iam:CreatePolicy"
 
-    allowed = await call.identities(action, PolicyName=name)
+    allowed = await call.authorize(action, PolicyName=name)
     authorized = action(allowed.directory)
 
     def store(current: Directory) -> Directory:
@@ -83,41 +85,45 @@ async def put(call: MinioAdminRequest) -> None:
         new = msgspec.structs.replace(old, document=text, changed_s=allowed.now_s)
         return ops.replace_policy(current, new)
 
-    await allowed.change(store)
+    await allowed.update(store)
 
 
-async def remove(call: MinioAdminRequest) -> None:
+async def remove_policy(call: MinioAdminRequest) -> None:
     name = policy_names.from_minio(call["name"])
-    allowed = await call.identities("iam:DeletePolicy", PolicyName=name)
-    await allowed.change(lambda directory: ops.remove_policy(directory, name))
+    allowed = await call.authorize("iam:DeletePolicy", PolicyName=name)
+    await allowed.update(lambda directory: ops.remove_policy(directory, name))
 
 
 # ---- attachments ---------------------------------------------------------------------------------
-async def replace(call: MinioAdminRequest) -> None:
+async def replace_attachments(call: MinioAdminRequest) -> None:
     """Replaces all policies attached to a user or group."""
-    kind = "Group" if call.get("isGroup") == "true" else "User"
-    await _associate(
-        call, kind, call["userOrGroup"], policy_names.split_names(call.get("policyName")), None
+    kind = "Group" if call.get_parameter("isGroup") == "true" else "User"
+    await _update_attachments(
+        call,
+        kind,
+        call["userOrGroup"],
+        policy_names.split_names(call.get_parameter("policyName")),
+        None,
     )
 
 
-async def attach(call: MinioAdminRequest) -> Any:
-    return await _change(call, attaches=True)
+async def attach_policies(call: MinioAdminRequest) -> Any:
+    return await _attach_or_detach(call, attaches=True)
 
 
-async def detach(call: MinioAdminRequest) -> Any:
-    return await _change(call, attaches=False)
+async def detach_policies(call: MinioAdminRequest) -> Any:
+    return await _attach_or_detach(call, attaches=False)
 
 
-async def _change(call: MinioAdminRequest, *, attaches: bool) -> Any:
-    wanted = call.read(_Association)
+async def _attach_or_detach(call: MinioAdminRequest, *, attaches: bool) -> Any:
+    wanted = call.parse_body(_AttachmentRequest)
     if bool(wanted.user) == bool(wanted.group):
         raise invalid_argument("specify either a user or a group")
     kind = "User" if wanted.user else "Group"
     policies = policy_names.split_names(",".join(wanted.policies))
-    changed = await _associate(call, kind, wanted.user or wanted.group, policies, attaches)
+    changed = await _update_attachments(call, kind, wanted.user or wanted.group, policies, attaches)
     if not changed:
-        raise Refused(
+        raise MinioAdminError(
             "XMinioAdminPolicyChangeAlreadyApplied",
             "The specified policy change is already in effect.",
         )
@@ -126,12 +132,12 @@ async def _change(call: MinioAdminRequest, *, attaches: bool) -> Any:
     return {member: names, "updatedAt": format_iso_date(call.services.clock.now())}
 
 
-async def _associate(
+async def _update_attachments(
     call: MinioAdminRequest, kind: str, name: str, policies: tuple[str, ...], attaches: bool | None
 ) -> tuple[str, ...]:
     """Attaches or detaches policies and returns those that changed. If `attaches` is None, replaces all of them."""
     given, holder = {f"{kind}Name": name}, {kind.lower(): name}
-    allowed = await call.identities(f"iam:ListAttached{kind}Policies", given)
+    allowed = await call.authorize(f"iam:ListAttached{kind}Policies", given)
 
     def missing(directory: Directory) -> tuple[str, ...]:
         has = get_holder(directory, **holder).policies
@@ -144,7 +150,7 @@ async def _associate(
     new, old = missing(allowed.directory), surplus(allowed.directory)
     for action, several in (("Attach", new), ("Detach", old)):
         for each in several:
-            allowed.require(f"iam:{action}{kind}Policy", PolicyName=each, **given)
+            allowed.require_allowed(f"iam:{action}{kind}Policy", PolicyName=each, **given)
 
     def modify(directory: Directory) -> Directory:
         for each in new:
@@ -155,13 +161,13 @@ async def _associate(
         return directory
 
     if new or old:
-        await allowed.change(modify)
+        await allowed.update(modify)
     return new + old
 
 
-async def entities(call: MinioAdminRequest) -> Any:
+async def list_policy_entities(call: MinioAdminRequest) -> Any:
     """Lists the policy attachments of the given users, groups and policies, or all attachments."""
-    allowed = await call.identities("iam:ListPolicies")
+    allowed = await call.authorize("iam:ListPolicies")
     directory = allowed.directory
     users, groups, policies = (
         frozenset(call.query.get(name, ())) for name in ("user", "group", "policy")
@@ -172,9 +178,13 @@ async def entities(call: MinioAdminRequest) -> Any:
         return [policy_names.to_minio(name) for name in holder.policies]
 
     sees_users, sees_groups = (
-        [each for each in holders if allowed.may(f"iam:ListAttached{kind}Policies", **{f"{kind}Name": each.name})]
+        [
+            each
+            for each in holders
+            if allowed.is_allowed(f"iam:ListAttached{kind}Policies", **{f"{kind}Name": each.name})
+        ]
         for kind, holders in (("User", directory.users), ("Group", directory.groups))
-    )  # fmt: skip
+    )
     groups_of = {
         user.name: [
             {"group": group.name, "policies": of(group)}

@@ -26,7 +26,7 @@ class RollingRestart:
         self._log = log
         self.work: asyncio.Task[None] | None = None
 
-    async def begin(self, names: tuple[str, ...], *, deadline: float) -> None:
+    async def start(self, names: tuple[str, ...], *, deadline: float) -> None:
         """Starts restarting the nodes in order. Raises CodedError if the first one cannot be stopped safely."""
         if self.work is not None and not self.work.done():
             raise CodedError("OperationAborted", "a rolling restart is already in progress")
@@ -34,56 +34,56 @@ class RollingRestart:
         before = await self._view.stop_node(
             names[0], restart=True, force=len(names) == 1, deadline=deadline
         )
-        self.work = asyncio.create_task(self._restart(names, before))
+        self.work = asyncio.create_task(self._restart_all(names, before))
 
-    async def _restart(self, names: tuple[str, ...], before: NodeReadiness) -> None:
+    async def _restart_all(self, names: tuple[str, ...], before: NodeReadiness) -> None:
         for number, name in enumerate(names):
             try:
                 if number:
-                    await self._until_repaired()
-                    before = await self._end(name)
+                    await self._wait_for_repair()
+                    before = await self._restart_node(name)
                 self._log.info("node restarting", node=name)
-                await self._until_back(name, before.incarnation)
+                await self._wait_until_ready(name, before.incarnation)
             except HoldfastError as error:
                 self._log.error("rolling restart aborted", reason=str(error), left=names[number:])
                 return
 
-    async def _end(self, name: str) -> NodeReadiness:
+    async def _restart_node(self, name: str) -> NodeReadiness:
         """Restarts a node, retrying until it can be stopped safely."""
         end = self._clock.monotonic() + limits.NODE_RESTART_TIMEOUT_S
         while True:
             try:
                 return await self._view.stop_node(
-                    name, restart=True, force=False, deadline=self._soon()
+                    name, restart=True, force=False, deadline=self._request_deadline()
                 )
             except HoldfastError:
-                await self._wait(end)
+                await self._sleep_or_time_out(end)
 
-    async def _until_back(self, name: str, incarnation: int) -> None:
+    async def _wait_until_ready(self, name: str, incarnation: int) -> None:
         """Waits until the node accepts writes again."""
         end = self._clock.monotonic() + limits.NODE_RESTART_TIMEOUT_S
         while True:
-            await self._wait(end)
+            await self._sleep_or_time_out(end)
             with suppress(HoldfastError):  # the node is still starting
-                now = await self._view.readiness(name, deadline=self._soon())
+                now = await self._view.fetch_readiness(name, deadline=self._request_deadline())
                 if now.incarnation != incarnation and now.takes_writes:
                     return
 
-    async def _until_repaired(self) -> None:
+    async def _wait_for_repair(self) -> None:
         """Waits until the writes that a node missed have been repaired, so that the next node can be stopped."""
         back = self._clock.monotonic()
         while True:
-            await self._wait(back + limits.NODE_RESTART_TIMEOUT_S)
-            since_s, repair = self._clock.monotonic() - back, self._view.repair()
+            await self._sleep_or_time_out(back + limits.NODE_RESTART_TIMEOUT_S)
+            since_s, repair = self._clock.monotonic() - back, self._view.repair_status()
             if since_s >= limits.REPAIR_STATUS_DELAY_S and (
                 not repair.queue or repair.oldest_s + limits.REPAIR_RUN_S < since_s
             ):
                 return
 
-    def _soon(self) -> float:
+    def _request_deadline(self) -> float:
         return self._clock.monotonic() + _REQUEST_TIMEOUT_S
 
-    async def _wait(self, end: float) -> None:
+    async def _sleep_or_time_out(self, end: float) -> None:
         if self._clock.monotonic() >= end:
             raise CodedError("OperationAborted", "a step of the rolling restart timed out")
         await self._clock.sleep(limits.NODE_POLL_INTERVAL_S)

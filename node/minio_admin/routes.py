@@ -5,48 +5,52 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from node import limits
-from node.minio_admin import archives, cluster, keys, policies, users
+from node.minio_admin import access_keys, cluster, iam_archives, policies, users
 from node.minio_admin.types import Route
 
 ROUTES: Mapping[tuple[str, str], Route] = {
-    ("GET", "info"): Route(cluster.info),
-    ("GET", "storageinfo"): Route(cluster.storage),
-    ("GET", "datausageinfo"): Route(cluster.usage),
-    ("POST", "background-heal/status"): Route(cluster.healing),
-    ("POST", "service"): Route(cluster.service),
-    ("GET", "get-bucket-quota"): Route(cluster.quota),
+    ("GET", "info"): Route(cluster.get_server_info),
+    ("GET", "storageinfo"): Route(cluster.get_storage_info),
+    ("GET", "datausageinfo"): Route(cluster.get_data_usage),
+    ("POST", "background-heal/status"): Route(cluster.get_heal_status),
+    ("POST", "service"): Route(cluster.restart_cluster),
+    ("GET", "get-bucket-quota"): Route(cluster.get_bucket_quota),
     ("PUT", "set-bucket-quota"): Route(cluster.put_quota),
     ("GET", "list-users"): Route(users.list_users, encrypted_response=True),
     ("GET", "user-info"): Route(users.get_user),
-    ("PUT", "add-user"): Route(users.put, encrypted_request=True),
-    ("DELETE", "remove-user"): Route(users.remove),
-    ("PUT", "set-user-status"): Route(users.set_status),
-    ("GET", "groups"): Route(users.groups),
-    ("GET", "group"): Route(users.group),
+    ("PUT", "add-user"): Route(users.put_user, encrypted_request=True),
+    ("DELETE", "remove-user"): Route(users.remove_user),
+    ("PUT", "set-user-status"): Route(users.set_user_status),
+    ("GET", "groups"): Route(users.list_groups),
+    ("GET", "group"): Route(users.get_group),
     ("PUT", "update-group-members"): Route(users.change_members),
     ("PUT", "set-group-status"): Route(users.set_group_status),
     ("GET", "list-canned-policies"): Route(policies.list_policies),
     ("GET", "info-canned-policy"): Route(policies.get_policy),
-    ("PUT", "add-canned-policy"): Route(policies.put),
-    ("DELETE", "remove-canned-policy"): Route(policies.remove),
-    ("PUT", "set-user-or-group-policy"): Route(policies.replace),
+    ("PUT", "add-canned-policy"): Route(policies.put_policy),
+    ("DELETE", "remove-canned-policy"): Route(policies.remove_policy),
+    ("PUT", "set-user-or-group-policy"): Route(policies.replace_attachments),
     ("POST", "idp/builtin/policy/attach"): Route(
-        policies.attach, encrypted_request=True, encrypted_response=True
+        policies.attach_policies, encrypted_request=True, encrypted_response=True
     ),
     ("POST", "idp/builtin/policy/detach"): Route(
-        policies.detach, encrypted_request=True, encrypted_response=True
+        policies.detach_policies, encrypted_request=True, encrypted_response=True
     ),
-    ("GET", "idp/builtin/policy-entities"): Route(policies.entities, encrypted_response=True),
+    ("GET", "idp/builtin/policy-entities"): Route(
+        policies.list_policy_entities, encrypted_response=True
+    ),
     ("PUT", "add-service-account"): Route(
-        keys.add, encrypted_request=True, encrypted_response=True
+        access_keys.add_key, encrypted_request=True, encrypted_response=True
     ),
-    ("POST", "update-service-account"): Route(keys.update, encrypted_request=True, status=204),
-    ("DELETE", "delete-service-account"): Route(keys.remove, status=204),
-    ("GET", "list-service-accounts"): Route(keys.list_keys, encrypted_response=True),
-    ("GET", "list-access-keys-bulk"): Route(keys.list_keys_bulk, encrypted_response=True),
-    ("GET", "info-service-account"): Route(keys.get_key, encrypted_response=True),
-    ("GET", "info-access-key"): Route(keys.get_key, encrypted_response=True),
-    ("GET", "export-iam"): Route(archives.export, max_bytes=limits.ARCHIVE_BYTES),
-    ("PUT", "import-iam"): Route(archives.import_archive, max_bytes=limits.ARCHIVE_BYTES),
-    ("PUT", "import-iam-v2"): Route(archives.import_archive_v2, max_bytes=limits.ARCHIVE_BYTES),
+    ("POST", "update-service-account"): Route(
+        access_keys.update_key, encrypted_request=True, status=204
+    ),
+    ("DELETE", "delete-service-account"): Route(access_keys.remove_key, status=204),
+    ("GET", "list-service-accounts"): Route(access_keys.list_keys, encrypted_response=True),
+    ("GET", "list-access-keys-bulk"): Route(access_keys.list_keys_bulk, encrypted_response=True),
+    ("GET", "info-service-account"): Route(access_keys.get_key, encrypted_response=True),
+    ("GET", "info-access-key"): Route(access_keys.get_key, encrypted_response=True),
+    ("GET", "export-iam"): Route(iam_archives.export_archive, max_bytes=limits.ARCHIVE_BYTES),
+    ("PUT", "import-iam"): Route(iam_archives.import_archive, max_bytes=limits.ARCHIVE_BYTES),
+    ("PUT", "import-iam-v2"): Route(iam_archives.import_archive_v2, max_bytes=limits.ARCHIVE_BYTES),
 }

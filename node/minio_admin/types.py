@@ -22,16 +22,16 @@ from node.runtime.interfaces import Clock
 T = TypeVar("T")
 
 
-class Refused(CodedError):
+class MinioAdminError(CodedError):
     """A rejected request. `code` is a MinIO error code."""
 
 
-def invalid_argument(message: str) -> Refused:
-    return Refused("XMinioAdminInvalidArgument", message)
+def invalid_argument(message: str) -> MinioAdminError:
+    return MinioAdminError("XMinioAdminInvalidArgument", message)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Services:
+class HandlerDependencies:
     get_store: Callable[[], BucketAdmin]  # raises Unavailable until the node is ready
     authorizer: LocalIamClient
     view: ClusterView
@@ -52,26 +52,26 @@ class MinioAdminRequest:
     body: bytes = field(repr=False)
     caller: Caller
     scope: Scope
-    services: Services
+    services: HandlerDependencies
     deadline: float
 
     def __getitem__(self, name: str) -> str:
-        value = self.get(name)
+        value = self.get_parameter(name)
         if not value:
             raise invalid_argument(f"the parameter {name} is missing")
         return value
 
-    def get(self, name: str) -> str:
+    def get_parameter(self, name: str) -> str:
         return self.query.get(name, ("",))[0]
 
-    def read(self, kind: type[T]) -> T:
+    def parse_body(self, kind: type[T]) -> T:
         """Decodes the JSON body."""
         try:
             return msgspec.json.decode(self.body, type=kind)
         except (msgspec.DecodeError, RecursionError) as error:
             raise invalid_argument(f"the request body is not valid: {error}") from None
 
-    async def identities(
+    async def authorize(
         self,
         action: str | Callable[[Directory], str],
         given: Mapping[str, str] | None = None,
@@ -79,13 +79,13 @@ class MinioAdminRequest:
     ) -> AuthorizedDirectory:
         """Authorizes `action` and returns the identities. Raises AuthError. A callable `action` may update `given`."""
         authorizer, given = self.services.authorizer, named if given is None else given
-        return await authorizer.identities(
+        return await authorizer.authorize(
             self.scope, self.caller, action, given, deadline=self.deadline
         )
 
-    def check(self, action: str) -> None:
+    def require_allowed(self, action: str) -> None:
         """Raises AuthError unless the caller may perform a cluster-wide action."""
-        if not self.services.authorizer.may(self.scope, self.caller, action):
+        if not self.services.authorizer.is_allowed(self.scope, self.caller, action):
             raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
 
 

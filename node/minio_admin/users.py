@@ -12,33 +12,33 @@ from iam.canonical import format_iso_date
 from iam.model import Directory, User
 from node.iam_api.local_client import AuthorizedDirectory
 from node.minio_admin import policy_names
-from node.minio_admin.types import MinioAdminRequest, Refused, invalid_argument
+from node.minio_admin.types import MinioAdminError, MinioAdminRequest, invalid_argument
 
 _ENABLED = {"": True, "enabled": True, "disabled": False}
 
 
-class _NewUser(msgspec.Struct, rename="camel"):
+class _AddUserRequest(msgspec.Struct, rename="camel"):
     secret_key: str = ""
     policy: str = ""  # comma-separated names
     status: str = ""
 
 
-class _Members(msgspec.Struct):
+class _GroupMembersRequest(msgspec.Struct):
     group: str
     members: list[str] | None = None
     is_remove: bool = msgspec.field(default=False, name="isRemove")
 
 
-def _enabled(status: str) -> bool:
+def _parse_status(status: str) -> bool:
     if status not in _ENABLED:
         raise invalid_argument("the status must be enabled or disabled")
     return _ENABLED[status]
 
 
 # ---- users ------------------------------------------------------------------------------------------
-def _shown(allowed: AuthorizedDirectory, user: User) -> dict[str, Any]:
+def _render_user(allowed: AuthorizedDirectory, user: User) -> dict[str, Any]:
     directory = allowed.directory
-    sees = allowed.may("iam:ListAttachedUserPolicies", UserName=user.name)
+    sees = allowed.is_allowed("iam:ListAttachedUserPolicies", UserName=user.name)
     return {
         "policyName": policy_names.join_names(user.policies) if sees else "",
         "status": "enabled" if user.enabled else "disabled",
@@ -48,36 +48,36 @@ def _shown(allowed: AuthorizedDirectory, user: User) -> dict[str, Any]:
 
 
 async def list_users(call: MinioAdminRequest) -> Any:
-    allowed = await call.identities("iam:ListUsers")
-    return {user.name: _shown(allowed, user) for user in allowed.directory.users}
+    allowed = await call.authorize("iam:ListUsers")
+    return {user.name: _render_user(allowed, user) for user in allowed.directory.users}
 
 
 async def get_user(call: MinioAdminRequest) -> Any:
     name = call["accessKey"]
-    allowed = await call.identities("iam:GetUser", UserName=name)
+    allowed = await call.authorize("iam:GetUser", UserName=name)
     user = ops.get_user(allowed.directory, name)
-    return _shown(allowed, user)
+    return _render_user(allowed, user)
 
 
-async def put(call: MinioAdminRequest) -> None:
+async def put_user(call: MinioAdminRequest) -> None:
     """Creates a user, or updates an existing user's secret, status or policies."""
-    name, wanted = call["accessKey"], call.read(_NewUser)
-    enabled = _enabled(wanted.status)
-    allowed = await call.identities(
+    name, wanted = call["accessKey"], call.parse_body(_AddUserRequest)
+    enabled = _parse_status(wanted.status)
+    allowed = await call.authorize(
         lambda current: "iam:SetUserEnabled" if name in current.user_index else "iam:CreateUser",
         UserName=name,
     )
     before = allowed.directory.user_index.get(name)
     if before is None and not wanted.secret_key:
         raise invalid_argument("a new user needs a secret key")
-    key = allowed.new_key(name, wanted.secret_key)
+    key = allowed.new_access_key(name, wanted.secret_key)
     if wanted.secret_key:
-        allowed.require("iam:CreateAccessKey", UserName=name)
+        allowed.require_allowed("iam:CreateAccessKey", UserName=name)
         if before is not None:
-            allowed.require("iam:DeleteAccessKey", UserName=name)
+            allowed.require_allowed("iam:DeleteAccessKey", UserName=name)
     attached = policy_names.split_names(wanted.policy)
     for policy in attached:
-        allowed.require("iam:AttachUserPolicy", UserName=name, PolicyName=policy)
+        allowed.require_allowed("iam:AttachUserPolicy", UserName=name, PolicyName=policy)
 
     def modify(directory: Directory) -> Directory:
         if before is None:
@@ -95,33 +95,33 @@ async def put(call: MinioAdminRequest) -> None:
             directory = ops.set_user_enabled(directory, name, enabled)
         return directory
 
-    await allowed.change(modify)
+    await allowed.update(modify)
 
 
-async def remove(call: MinioAdminRequest) -> None:
+async def remove_user(call: MinioAdminRequest) -> None:
     """Deletes a user and all their access keys."""
     name = call["accessKey"]
-    allowed = await call.identities("iam:DeleteUser", UserName=name)
-    await allowed.change(lambda directory: ops.remove_user(directory, name))
+    allowed = await call.authorize("iam:DeleteUser", UserName=name)
+    await allowed.update(lambda directory: ops.remove_user(directory, name))
 
 
-async def set_status(call: MinioAdminRequest) -> None:
-    name, enabled = call["accessKey"], _enabled(call["status"])
-    allowed = await call.identities("iam:SetUserEnabled", UserName=name)
-    await allowed.change(lambda directory: ops.set_user_enabled(directory, name, enabled))
+async def set_user_status(call: MinioAdminRequest) -> None:
+    name, enabled = call["accessKey"], _parse_status(call["status"])
+    allowed = await call.authorize("iam:SetUserEnabled", UserName=name)
+    await allowed.update(lambda directory: ops.set_user_enabled(directory, name, enabled))
 
 
 # ---- groups -----------------------------------------------------------------------------------------
-async def groups(call: MinioAdminRequest) -> Any:
-    allowed = await call.identities("iam:ListGroups")
+async def list_groups(call: MinioAdminRequest) -> Any:
+    allowed = await call.authorize("iam:ListGroups")
     return [group.name for group in allowed.directory.groups]
 
 
-async def group(call: MinioAdminRequest) -> Any:
+async def get_group(call: MinioAdminRequest) -> Any:
     name = call["group"]
-    allowed = await call.identities("iam:GetGroup", GroupName=name)
+    allowed = await call.authorize("iam:GetGroup", GroupName=name)
     found = ops.get_group(allowed.directory, name)
-    sees = allowed.may("iam:ListAttachedGroupPolicies", GroupName=name)
+    sees = allowed.is_allowed("iam:ListAttachedGroupPolicies", GroupName=name)
     return {
         "name": name,
         "status": "enabled",
@@ -133,32 +133,32 @@ async def group(call: MinioAdminRequest) -> Any:
 
 async def change_members(call: MinioAdminRequest) -> None:
     """Adds members, creating the group if necessary, or removes them. Removing no members deletes the group."""
-    wanted = call.read(_Members)
+    wanted = call.parse_body(_GroupMembersRequest)
     name, members = wanted.group, wanted.members or []
     if wanted.is_remove:
         await _remove_members(call, name, members)
         return
-    allowed = await call.identities(
+    allowed = await call.authorize(
         lambda current: "iam:AddUserToGroup" if name in current.group_index else "iam:CreateGroup",
         GroupName=name,
     )
     if members:
-        allowed.require("iam:AddUserToGroup", GroupName=name)
+        allowed.require_allowed("iam:AddUserToGroup", GroupName=name)
 
     def add(directory: Directory) -> Directory:
         if name not in directory.group_index:
-            allowed.require("iam:CreateGroup", GroupName=name)
+            allowed.require_allowed("iam:CreateGroup", GroupName=name)
             directory = ops.add_group(directory, name, now_s=allowed.now_s)
         for member in members:
             directory = ops.add_member(directory, name, member)
         return directory
 
-    await allowed.change(add)
+    await allowed.update(add)
 
 
 async def _remove_members(call: MinioAdminRequest, name: str, members: list[str]) -> None:
     action = "iam:RemoveUserFromGroup" if members else "iam:DeleteGroup"
-    allowed = await call.identities(action, GroupName=name)
+    allowed = await call.authorize(action, GroupName=name)
 
     def take_out(directory: Directory) -> Directory:
         if not members:
@@ -167,13 +167,15 @@ async def _remove_members(call: MinioAdminRequest, name: str, members: list[str]
             directory = ops.remove_member(directory, name, member)
         return directory
 
-    await allowed.change(take_out)
+    await allowed.update(take_out)
 
 
 async def set_group_status(call: MinioAdminRequest) -> None:
     """Accepts "enabled" for an existing group. Groups cannot be disabled."""
-    name, enabled = call["group"], _enabled(call["status"])
-    allowed = await call.identities("iam:GetGroup", GroupName=name)
+    name, enabled = call["group"], _parse_status(call["status"])
+    allowed = await call.authorize("iam:GetGroup", GroupName=name)
     ops.get_group(allowed.directory, name)
     if not enabled:
-        raise Refused("NotImplemented", "groups cannot be disabled; detach their policies instead")
+        raise MinioAdminError(
+            "NotImplemented", "groups cannot be disabled; detach their policies instead"
+        )

@@ -21,7 +21,7 @@ class InvalidArchive(ClientError):
     code = "InvalidArchive"
 
 
-def unpack(raw: bytes) -> dict[str, str]:
+def unpack_archive(raw: bytes) -> dict[str, str]:
     """Returns the text of each file in a zip archive by path. Raises InvalidArchive."""
     found: dict[str, str] = {}
     left = limits.ARCHIVE_UNPACKED_BYTES
@@ -42,7 +42,7 @@ def unpack(raw: bytes) -> dict[str, str]:
                     raise InvalidArchive(f"the archive exceeds {most} MiB when unpacked")
                 if name in found:
                     raise InvalidArchive(f"the archive contains {name} twice")
-                found[name] = _text(name, data)
+                found[name] = _decode_text(name, data)
     except zipfile.BadZipFile as error:
         raise InvalidArchive(
             f"this is not a complete zip archive ({error}): copy or export it again"
@@ -52,7 +52,7 @@ def unpack(raw: bytes) -> dict[str, str]:
     return found
 
 
-def pack(files: Mapping[str, str]) -> bytes:
+def pack_archive(files: Mapping[str, str]) -> bytes:
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED) as archive:
         for name, text in files.items():
@@ -60,7 +60,7 @@ def pack(files: Mapping[str, str]) -> bytes:
     return buffer.getvalue()
 
 
-def _text(name: str, data: bytes) -> str:
+def _decode_text(name: str, data: bytes) -> str:
     """Decodes a file. An editor may have saved it with a byte order mark or as UTF-16."""
     try:
         return data.decode(encoding_from_bom(data) or "utf-8")

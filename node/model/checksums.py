@@ -46,34 +46,34 @@ class _Crc:
 
 
 @dataclass(frozen=True, slots=True)
-class Algorithm:
+class ChecksumAlgorithm:
     """A checksum algorithm. `kinds` are its checksum types for multipart objects, the default first.
 
-    `joined` computes the CRC of two concatenated ranges from their CRCs and the length of the second.
+    `combine_crc` computes the CRC of two concatenated ranges from their CRCs and the length of the second.
     """
 
     new: Callable[[], Digest]
     digest_bytes: int
-    joined: Callable[[int, int, int], int] | None = None
+    combine_crc: Callable[[int, int, int], int] | None = None
     kinds: tuple[str, ...] = (COMPOSITE,)
     level: int = OLDEST  # nodes of older feature levels cannot compute it
 
 
 _BOTH = (COMPOSITE, FULL_OBJECT)
-ALGORITHMS: Mapping[str, Algorithm] = {
+ALGORITHMS: Mapping[str, ChecksumAlgorithm] = {
     # zlib's is faster here than awscrt's.
-    "CRC32": Algorithm(lambda: _Crc(zlib.crc32, 4), 4, crt.combine_crc32, _BOTH),
-    "CRC32C": Algorithm(lambda: _Crc(crt.crc32c, 4), 4, crt.combine_crc32c, _BOTH),
-    "CRC64NVME": Algorithm(
+    "CRC32": ChecksumAlgorithm(lambda: _Crc(zlib.crc32, 4), 4, crt.combine_crc32, _BOTH),
+    "CRC32C": ChecksumAlgorithm(lambda: _Crc(crt.crc32c, 4), 4, crt.combine_crc32c, _BOTH),
+    "CRC64NVME": ChecksumAlgorithm(
         lambda: _Crc(crt.crc64nvme, 8), 8, crt.combine_crc64nvme, (FULL_OBJECT,)
     ),
-    "SHA1": Algorithm(lambda: hashlib.sha1(usedforsecurity=False), 20),
-    "SHA256": Algorithm(hashlib.sha256, 32),
-    "SHA512": Algorithm(hashlib.sha512, 64, level=CHECKSUMS),
-    "MD5": Algorithm(lambda: hashlib.md5(usedforsecurity=False), 16, level=CHECKSUMS),
-    "XXHASH3": Algorithm(xxhash.xxh3_64, 8, level=CHECKSUMS),
-    "XXHASH64": Algorithm(xxhash.xxh64, 8, level=CHECKSUMS),
-    "XXHASH128": Algorithm(xxhash.xxh3_128, 16, level=CHECKSUMS),
+    "SHA1": ChecksumAlgorithm(lambda: hashlib.sha1(usedforsecurity=False), 20),
+    "SHA256": ChecksumAlgorithm(hashlib.sha256, 32),
+    "SHA512": ChecksumAlgorithm(hashlib.sha512, 64, level=CHECKSUMS),
+    "MD5": ChecksumAlgorithm(lambda: hashlib.md5(usedforsecurity=False), 16, level=CHECKSUMS),
+    "XXHASH3": ChecksumAlgorithm(xxhash.xxh3_64, 8, level=CHECKSUMS),
+    "XXHASH64": ChecksumAlgorithm(xxhash.xxh64, 8, level=CHECKSUMS),
+    "XXHASH128": ChecksumAlgorithm(xxhash.xxh3_128, 16, level=CHECKSUMS),
 }
 
 
@@ -137,7 +137,7 @@ def missing_part_checksum_error(algorithm: str, number: int) -> CodedError:
     )
 
 
-def combine(
+def combine_checksums(
     algorithm: str, kind: str, parts: Sequence[Part], claimed: Mapping[str, str]
 ) -> dict[str, str]:
     """Returns {algorithm: base64} for a multipart object, with a -N suffix if composite, or {} if parts lack it.
@@ -150,20 +150,27 @@ def combine(
     for name, stated in claimed.items():
         # Clients send part checksums even if the upload was created without an algorithm.
         kinds = (kind,) if name == algorithm else ALGORITHMS[name].kinds
-        if not _carried(name, parts):
+        if not _all_parts_have(name, parts):
             check_algorithm(algorithm, name)
-        elif not any(stated in (v := _value(name, k, parts), v.partition("-")[0]) for k in kinds):
+        elif not any(
+            stated in (v := _compute_object_checksum(name, k, parts), v.partition("-")[0])
+            for k in kinds
+        ):
             raise CodedError("BadDigest", f"The {name} you specified did not match the object.")
-    return {algorithm: _value(algorithm, kind, parts)} if _carried(algorithm, parts) else {}
+    return (
+        {algorithm: _compute_object_checksum(algorithm, kind, parts)}
+        if _all_parts_have(algorithm, parts)
+        else {}
+    )
 
 
-def _carried(algorithm: str, parts: Sequence[Part]) -> bool:
+def _all_parts_have(algorithm: str, parts: Sequence[Part]) -> bool:
     return all(algorithm in part.checksums for part in parts)
 
 
-def _value(algorithm: str, kind: str, parts: Sequence[Part]) -> str:
+def _compute_object_checksum(algorithm: str, kind: str, parts: Sequence[Part]) -> str:
     digests = [base64.b64decode(part.checksums[algorithm]) for part in parts]
-    joined = ALGORITHMS[algorithm].joined
+    joined = ALGORITHMS[algorithm].combine_crc
     if kind == COMPOSITE or joined is None:  # a checksum of the parts' checksums
         whole = new_digest(algorithm)
         whole.update(memoryview(b"".join(digests)))

@@ -33,7 +33,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(ColdLocation).decode
 
 
-def location_of(record: Record) -> ColdLocation | None:
+def cold_location_of(record: Record) -> ColdLocation | None:
     """Returns the remote location of the data, or None if the object was never transitioned."""
     text = record.system.get(_LOCATION)
     return None if text is None else _decode(base64.b64decode(text))
@@ -52,7 +52,7 @@ def with_original_parts(record: Record) -> Record:
     """Returns the record with the part layout that clients see."""
     if not is_remote_only(record):
         return record
-    location = location_of(record)
+    location = cold_location_of(record)
     assert location is not None
     return records.replace(record, parts=location.parts)
 

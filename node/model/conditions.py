@@ -7,7 +7,7 @@ from email.utils import formatdate
 
 from node.errors import NoSuchKey, NotModified, PreconditionFailed
 from node.model.objects import Conditions
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 
 # Raises ClientError. Receives None if the key is absent or permanently deleted; a delete marker is a record.
 Condition = Callable[[Record | None], None]
@@ -21,9 +21,9 @@ class ConcurrentWrite(PreconditionFailed):
     """Another request wrote the key after it was read."""
 
 
-def if_unchanged(read: Record | None) -> Condition:
+def unchanged_condition(read: Record | None) -> Condition:
     """Returns the condition that the record is still `read`. A tombstone counts as absent."""
-    epoch = read.epoch if read is not None and read.kind != Kind.TOMBSTONE else b""
+    epoch = read.epoch if read is not None and read.kind != RecordKind.TOMBSTONE else b""
 
     def condition(there: Record | None) -> None:
         if (there.epoch if there is not None else b"") != epoch:
@@ -32,7 +32,7 @@ def if_unchanged(read: Record | None) -> Condition:
     return condition
 
 
-def if_vacant(_record: Record | None) -> None:
+def absent_condition(_record: Record | None) -> None:
     """The condition for relocating a key: the destination has no record of it, not even a tombstone."""
 
 
@@ -43,25 +43,25 @@ def check_read(record: Record, conditions: Conditions) -> None:
     modified_s = record.mtime_ns // 1_000_000_000
     unmodified_s, since_s = conditions.if_unmodified_since_s, conditions.if_modified_since_s
     if conditions.if_match:
-        if not _matches(record, conditions.if_match):
+        if not _matches_etag(record, conditions.if_match):
             raise PreconditionFailed()
     elif unmodified_s is not None and modified_s > unmodified_s:
         raise PreconditionFailed()
     if conditions.if_none_match:
-        if _matches(record, conditions.if_none_match):
-            raise _not_modified(record)
+        if _matches_etag(record, conditions.if_none_match):
+            raise _not_modified_error(record)
     elif since_s is not None and modified_s <= since_s:
-        raise _not_modified(record)
+        raise _not_modified_error(record)
 
 
 def check_write(record: Record | None, conditions: Conditions) -> None:
     """Evaluates a conditional write: If-None-Match (* means create only) and If-Match."""
-    if record is not None and _matches(record, conditions.if_none_match):
+    if record is not None and _matches_etag(record, conditions.if_none_match):
         raise PreconditionFailed()
     if conditions.if_match:
         if record is None:
             raise NoSuchKey()
-        if not _matches(record, conditions.if_match):
+        if not _matches_etag(record, conditions.if_match):
             raise PreconditionFailed()
 
 
@@ -73,7 +73,7 @@ def check_copy_source(record: Record, conditions: Conditions) -> None:
         raise PreconditionFailed() from error
 
 
-def _not_modified(record: Record) -> NotModified:
+def _not_modified_error(record: Record) -> NotModified:
     """Returns the error with the headers that a 304 must carry for caches."""
     modified = formatdate(record.mtime_ns // 1_000_000_000, usegmt=True)
     kept = {
@@ -84,7 +84,7 @@ def _not_modified(record: Record) -> NotModified:
     return NotModified(**{"ETag": f'"{record.etag}"', "Last-Modified": modified, **kept})
 
 
-def _matches(record: Record, etags: tuple[str, ...]) -> bool:
+def _matches_etag(record: Record, etags: tuple[str, ...]) -> bool:
     return "*" in etags or record.etag in etags
 
 
@@ -94,7 +94,7 @@ def write_condition(conditions: Conditions) -> Condition | None:
         return None
 
     def condition(record: Record | None) -> None:
-        there = record if record is not None and record.kind == Kind.OBJECT else None
+        there = record if record is not None and record.kind == RecordKind.OBJECT else None
         check_write(there, conditions)
 
     return condition

@@ -17,21 +17,21 @@ DEFAULT_ENCRYPTION = "encryption-default"  # the bucket's setting
 VAULT_PREFIX = "vault/"  # prefix of the ids of master keys in Vault
 
 
-def key_name(key_id: str) -> str:
+def master_key_name(key_id: str) -> str:
     """Returns the master key that a key id names: `NAME`, AWS's `arn:…:key/NAME` or MinIO's `arn:aws:kms:NAME`."""
     if ":" not in (name := key_id.removeprefix("arn:aws:kms:")):
         return name
     return key_id.rpartition(":key/")[2] if key_id.startswith("arn:") else key_id
 
 
-class Method(StrEnum):
+class SseMethod(StrEnum):
     S3 = "AES256"
     KMS = "aws:kms"
     CUSTOMER = "customer"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Encryption:
+class EncryptionSettings:
     """How to encrypt an object: with a master key, or with `customer_key` (SSE-C; 32 bytes, never stored)."""
 
     method: str  # a value of Method

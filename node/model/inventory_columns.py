@@ -16,16 +16,16 @@ import msgspec
 
 from iam.model import canonical_id
 from node.model.cold_storage import storage_class
-from node.model.encryption import METHOD, Method
+from node.model.encryption import METHOD, SseMethod
 from node.model.grants import ACL, parse_grants
-from node.model.lifecycle_rules import Rule, expiry
+from node.model.lifecycle_rules import LifecycleRule, earliest_expiration
 from node.model.listings import ListedVersion
-from node.model.protection import UNPROTECTED, Protection
-from node.model.replication import status
+from node.model.object_lock_rules import UNPROTECTED, ObjectLockState
+from node.model.replication import replication_status
 from node.model.versions import NULL, client_visible_id
 from node.protocol.record import Record
 
-_ENCRYPTIONS = {Method.S3: "SSE-S3", Method.KMS: "SSE-KMS", Method.CUSTOMER: "SSE-C"}
+_ENCRYPTIONS = {SseMethod.S3: "SSE-S3", SseMethod.KMS: "SSE-KMS", SseMethod.CUSTOMER: "SSE-C"}
 EXPIRATION = "LifecycleExpirationDate"
 _BASE = ("Bucket", "Key")
 _OF_VERSIONS = ("VersionId", "IsLatest", "IsDeleteMarker")
@@ -37,8 +37,8 @@ class InventoryEntry:
 
     version: ListedVersion
     owner: str
-    protection: Protection = UNPROTECTED
-    rules: tuple[Rule, ...] = ()
+    protection: ObjectLockState = UNPROTECTED
+    rules: tuple[LifecycleRule, ...] = ()
     day_ns: int = 0
 
     @property
@@ -46,26 +46,26 @@ class InventoryEntry:
         return self.version.record
 
 
-def _timestamp(time_ns: int) -> str:
+def _format_timestamp(time_ns: int) -> str:
     """Formats a time as 2009-10-12T17:50:30.000Z."""
     when = datetime.fromtimestamp(time_ns // 1_000_000 / 1000, UTC)
     return when.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-def _retained_until(entry: InventoryEntry) -> str:
-    return _timestamp(entry.protection.until_ns) if entry.protection.mode is not None else ""
+def _format_retain_until(entry: InventoryEntry) -> str:
+    return _format_timestamp(entry.protection.until_ns) if entry.protection.mode is not None else ""
 
 
-def _encryption(entry: InventoryEntry) -> str:
+def _format_encryption(entry: InventoryEntry) -> str:
     method = entry.record.system.get(METHOD)
-    return "NOT-SSE" if method is None else _ENCRYPTIONS[Method(method)]
+    return "NOT-SSE" if method is None else _ENCRYPTIONS[SseMethod(method)]
 
 
-def _bucket_key(entry: InventoryEntry) -> str:
-    return "DISABLED" if entry.record.system.get(METHOD) == Method.KMS else ""
+def _format_bucket_key(entry: InventoryEntry) -> str:
+    return "DISABLED" if entry.record.system.get(METHOD) == SseMethod.KMS else ""
 
 
-def _acl(entry: InventoryEntry) -> str:
+def _format_acl(entry: InventoryEntry) -> str:
     """Returns the ACL as base64-encoded JSON, in AWS's 2022-11-10 format."""
     owner_id = canonical_id(entry.record.owner or entry.owner)
     grants = [
@@ -78,32 +78,34 @@ def _acl(entry: InventoryEntry) -> str:
     return base64.b64encode(msgspec.json.encode(document)).decode()
 
 
-def _expires(entry: InventoryEntry) -> str:
+def _format_expiration(entry: InventoryEntry) -> str:
     """Returns the expiration date of a current version, or ""."""
     record, version = entry.record, entry.version
     if not entry.rules or not version.is_latest:
         return ""
-    end = expiry(entry.rules, version.key, record.size, record.tags, record.mtime_ns, entry.day_ns)
-    return "" if end is None else _timestamp(end[0])
+    end = earliest_expiration(
+        entry.rules, version.key, record.size, record.tags, record.mtime_ns, entry.day_ns
+    )
+    return "" if end is None else _format_timestamp(end[0])
 
 
 OPTIONAL: dict[str, Callable[[InventoryEntry], str]] = {
     "Size": lambda entry: str(entry.record.size),
-    "LastModifiedDate": lambda entry: _timestamp(entry.record.mtime_ns),
+    "LastModifiedDate": lambda entry: _format_timestamp(entry.record.mtime_ns),
     "ETag": lambda entry: entry.record.etag,
     "StorageClass": lambda entry: storage_class(entry.record),
-    "IsMultipartUploaded": lambda entry: _flag("-" in entry.record.etag),
-    "ReplicationStatus": lambda entry: status(entry.record),
-    "EncryptionStatus": _encryption,
-    "ObjectLockRetainUntilDate": _retained_until,
+    "IsMultipartUploaded": lambda entry: _format_bool("-" in entry.record.etag),
+    "ReplicationStatus": lambda entry: replication_status(entry.record),
+    "EncryptionStatus": _format_encryption,
+    "ObjectLockRetainUntilDate": _format_retain_until,
     "ObjectLockMode": lambda entry: entry.protection.mode or "",
     "ObjectLockLegalHoldStatus": lambda entry: "ON" if entry.protection.legal_hold else "OFF",
     "IntelligentTieringAccessTier": lambda entry: "",
-    "BucketKeyStatus": _bucket_key,
+    "BucketKeyStatus": _format_bucket_key,
     "ChecksumAlgorithm": lambda entry: ",".join(entry.record.checksums),
-    "ObjectAccessControlList": _acl,
+    "ObjectAccessControlList": _format_acl,
     "ObjectOwner": lambda entry: canonical_id(entry.record.owner or entry.owner),
-    EXPIRATION: _expires,
+    EXPIRATION: _format_expiration,
 }
 DELETE_MARKER_FIELDS = frozenset({"LastModifiedDate"})
 OBJECT_LOCK_FIELDS = frozenset(
@@ -111,16 +113,18 @@ OBJECT_LOCK_FIELDS = frozenset(
 )
 
 
-def schema(fields: tuple[str, ...], *, all_versions: bool) -> str:
+def format_schema(fields: tuple[str, ...], *, all_versions: bool) -> str:
     return ", ".join((*_BASE, *(_OF_VERSIONS if all_versions else ()), *fields))
 
 
-def row(bucket: str, entry: InventoryEntry, fields: tuple[str, ...], *, all_versions: bool) -> str:
+def format_row(
+    bucket: str, entry: InventoryEntry, fields: tuple[str, ...], *, all_versions: bool
+) -> str:
     version = entry.version
     values = [bucket, quote(version.key, safe="/")]
     if all_versions:
         version_id = "" if version.version_id == NULL else client_visible_id(version.record)
-        values += (version_id, _flag(version.is_latest), _flag(version.is_marker))
+        values += (version_id, _format_bool(version.is_latest), _format_bool(version.is_marker))
     if version.is_marker:
         values += (OPTIONAL[name](entry) if name in DELETE_MARKER_FIELDS else "" for name in fields)
     else:
@@ -128,5 +132,5 @@ def row(bucket: str, entry: InventoryEntry, fields: tuple[str, ...], *, all_vers
     return '"' + '","'.join(values) + '"\n'
 
 
-def _flag(value: bool) -> str:
+def _format_bool(value: bool) -> str:
     return "true" if value else "false"

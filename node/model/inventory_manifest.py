@@ -13,8 +13,8 @@ from collections.abc import Iterator
 
 import msgspec
 
-from node.model.inventory_columns import schema
-from node.model.inventory_rules import Inventory
+from node.model.inventory_columns import format_schema
+from node.model.inventory_rules import InventoryConfig
 
 _VERSION = "2016-11-30"  # of the format
 
@@ -27,21 +27,21 @@ class DataFile(msgspec.Struct, frozen=True):
     md5: str = msgspec.field(name="MD5checksum")
 
 
-def data_key(source: str, inventory: Inventory, name: str) -> str:
-    return f"{_root(source, inventory)}/data/{name}.csv.gz"
+def data_file_key(source: str, inventory: InventoryConfig, name: str) -> str:
+    return f"{_report_prefix(source, inventory)}/data/{name}.csv.gz"
 
 
-def _root(source: str, inventory: Inventory) -> str:
+def _report_prefix(source: str, inventory: InventoryConfig) -> str:
     # AWS doubles a trailing slash of the prefix, which makes the keys in its manifest wrong.
     directory = inventory.directory.rstrip("/")
     return "/".join((*([directory] if directory else ()), source, inventory.inventory_id))
 
 
-def manifests(
-    source: str, inventory: Inventory, begun_s: float, files: tuple[DataFile, ...]
+def build_manifests(
+    source: str, inventory: InventoryConfig, begun_s: float, files: tuple[DataFile, ...]
 ) -> Iterator[tuple[str, str, bytes]]:
     """Yields (key, content type, data) in write order. The checksum comes last and marks the report complete."""
-    root, moment = _root(source, inventory), time.gmtime(begun_s)
+    root, moment = _report_prefix(source, inventory), time.gmtime(begun_s)
     links = "\n".join(f"s3://{inventory.bucket}/{file.key}" for file in files)
     yield (
         f"{root}/hive/dt={time.strftime('%Y-%m-%d-%H-%M', moment)}/symlink.txt",
@@ -54,7 +54,7 @@ def manifests(
         "version": _VERSION,
         "creationTimestamp": str(int(begun_s * 1000)),
         "fileFormat": "CSV",
-        "fileSchema": schema(inventory.fields, all_versions=inventory.all_versions),
+        "fileSchema": format_schema(inventory.fields, all_versions=inventory.all_versions),
         "files": files,
     }
     manifest = msgspec.json.format(msgspec.json.encode(document), indent=2)

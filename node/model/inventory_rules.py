@@ -13,8 +13,8 @@ from defusedxml.ElementTree import fromstring
 
 from node.errors import CodedError
 from node.limits import MAX_CONFIGURATION_BYTES, MAX_INVENTORIES
-from node.model.config_xml import child_text, malformed
-from node.model.encryption import Encryption, Method, key_name
+from node.model.config_xml import child_text, malformed_xml
+from node.model.encryption import EncryptionSettings, SseMethod, master_key_name
 from node.model.inventory_columns import OPTIONAL
 
 INVENTORY = "inventory"  # bucket setting: the configurations by id, as JSON
@@ -24,7 +24,7 @@ _SUNDAY = 3  # days from the Unix epoch to the first Sunday
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Inventory:
+class InventoryConfig:
     """One inventory configuration. `bucket`, `directory`, `account` and `encryption` describe the destination.
 
     `fields` are in column order. `account` is "" if the destination's owner was not specified.
@@ -39,7 +39,7 @@ class Inventory:
     bucket: str
     directory: str
     account: str
-    encryption: Encryption | None
+    encryption: EncryptionSettings | None
 
     def is_due(self, last_s: float, now_s: float, day_s: float) -> bool:
         """Returns whether midnight UTC (on a Sunday, if weekly) has passed since the report begun at `last_s`."""
@@ -55,7 +55,7 @@ def stored_configurations(settings: Mapping[str, str]) -> dict[str, str]:
     return msgspec.json.decode(text, type=dict[str, str]) if text else {}
 
 
-def store_documents(settings: dict[str, str], documents: Mapping[str, str]) -> None:
+def store_configurations(settings: dict[str, str], documents: Mapping[str, str]) -> None:
     """Stores the configurations in `settings`. Raises TooManyConfigurations."""
     text = msgspec.json.encode(documents, order="sorted").decode()
     if len(documents) > MAX_INVENTORIES or len(text) > MAX_CONFIGURATION_BYTES:
@@ -71,12 +71,12 @@ def store_documents(settings: dict[str, str], documents: Mapping[str, str]) -> N
 
 
 @lru_cache(maxsize=1024)
-def inventory_of(text: str) -> Inventory:
+def parse_stored_inventory(text: str) -> InventoryConfig:
     """Parses a stored configuration, which was validated when it was written."""
     return parse_configuration(fromstring(text))
 
 
-def parse_configuration(document: Element) -> Inventory:
+def parse_configuration(document: Element) -> InventoryConfig:
     """Validates and parses a configuration. Raises CodedError if it is invalid or unsupported."""
     inventory_id = child_text(document, "Id")
     if not _ID.fullmatch(inventory_id):
@@ -87,8 +87,8 @@ def parse_configuration(document: Element) -> Inventory:
         )
     there = document.find("{*}Destination/{*}S3BucketDestination")
     if there is None:
-        raise malformed("Destination has no S3BucketDestination")
-    file_format = _one_of(there, "Format", "CSV", "ORC", "Parquet")
+        raise malformed_xml("Destination has no S3BucketDestination")
+    file_format = _parse_choice(there, "Format", "CSV", "ORC", "Parquet")
     if file_format != "CSV":
         raise CodedError("NotImplemented", f"The format {file_format} is not implemented: use CSV")
     bucket = _BUCKET.fullmatch(child_text(there, "Bucket"))
@@ -96,21 +96,22 @@ def parse_configuration(document: Element) -> Inventory:
         raise CodedError(
             "InvalidS3DestinationBucket", "Invalid bucket ARN: use arn:aws:s3:::BUCKET"
         )
-    return Inventory(
+    return InventoryConfig(
         inventory_id=inventory_id,
-        enabled=_one_of(document, "IsEnabled", "true", "false") == "true",
+        enabled=_parse_choice(document, "IsEnabled", "true", "false") == "true",
         prefix=document.findtext("{*}Filter/{*}Prefix") or "",
-        all_versions=_one_of(document, "IncludedObjectVersions", "All", "Current") == "All",
-        weekly=_one_of(document.find("{*}Schedule"), "Frequency", "Daily", "Weekly") == "Weekly",
-        fields=_fields(document),
+        all_versions=_parse_choice(document, "IncludedObjectVersions", "All", "Current") == "All",
+        weekly=_parse_choice(document.find("{*}Schedule"), "Frequency", "Daily", "Weekly")
+        == "Weekly",
+        fields=_parse_fields(document),
         bucket=bucket[1],
         directory=there.findtext("{*}Prefix") or "",
         account=child_text(there, "AccountId"),
-        encryption=_encryption(there.find("{*}Encryption")),
+        encryption=_parse_encryption(there.find("{*}Encryption")),
     )
 
 
-def _fields(document: Element) -> tuple[str, ...]:
+def _parse_fields(document: Element) -> tuple[str, ...]:
     wanted = [
         (field.text or "").strip() for field in document.iterfind("{*}OptionalFields/{*}Field")
     ]
@@ -118,9 +119,9 @@ def _fields(document: Element) -> tuple[str, ...]:
         if name in _UNSUPPORTED_FIELDS:
             raise CodedError("NotImplemented", f"The field {name} is not implemented")
         if name not in OPTIONAL:
-            raise malformed(f"{name[:100]} is not an inventory field")
+            raise malformed_xml(f"{name[:100]} is not an inventory field")
     if len(set(wanted)) < len(wanted):
-        raise malformed("A field is specified twice")
+        raise malformed_xml("A field is specified twice")
     return tuple(name for name in OPTIONAL if name in wanted)
 
 
@@ -131,20 +132,22 @@ _UNSUPPORTED_FIELDS = (
 )
 
 
-def _encryption(element: Element | None) -> Encryption | None:
+def _parse_encryption(element: Element | None) -> EncryptionSettings | None:
     """Returns None if the destination's default encryption applies."""
     if element is None or not len(element):
         return None
     if len(element) > 1:
-        raise malformed("Encryption must contain only one of SSE-S3 and SSE-KMS")
+        raise malformed_xml("Encryption must contain only one of SSE-S3 and SSE-KMS")
     key = element.find("{*}SSE-KMS")
     if key is None:
-        return Encryption(method=Method.S3)
-    return Encryption(method=Method.KMS, key_id=key_name(child_text(key, "KeyId")))
+        return EncryptionSettings(method=SseMethod.S3)
+    return EncryptionSettings(
+        method=SseMethod.KMS, key_id=master_key_name(child_text(key, "KeyId"))
+    )
 
 
-def _one_of(element: Element | None, name: str, *values: str) -> str:
+def _parse_choice(element: Element | None, name: str, *values: str) -> str:
     found = child_text(element, name)
     if found not in values:
-        raise malformed(f"{name} must be one of {', '.join(values)}")
+        raise malformed_xml(f"{name} must be one of {', '.join(values)}")
     return found

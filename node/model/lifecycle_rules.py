@@ -13,7 +13,7 @@ from defusedxml.ElementTree import fromstring
 
 from node.errors import CodedError
 from node.limits import MAX_LIFECYCLE_RULES
-from node.model.config_xml import child_text, invalid, malformed
+from node.model.config_xml import child_text, invalid_argument, malformed_xml
 
 MAX_NEWER_VERSIONS = 100  # upper limit of NewerNoncurrentVersions
 LIFECYCLE = "lifecycle"  # the bucket's setting
@@ -32,7 +32,7 @@ class Transition:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Rule:
+class LifecycleRule:
     """One lifecycle rule. None means not specified. `above` and `below` are exclusive size limits in bytes."""
 
     rule_id: str
@@ -48,7 +48,7 @@ class Rule:
     upload_days: int | None = None
     transitions: tuple[Transition, ...] = ()
 
-    def fits(self, key: str, size: int, tags: Mapping[str, str]) -> bool:
+    def matches(self, key: str, size: int, tags: Mapping[str, str]) -> bool:
         return (
             key.startswith(self.prefix)
             and (self.above is None or size > self.above)
@@ -56,24 +56,24 @@ class Rule:
             and all(tags.get(name) == value for name, value in self.tags)
         )
 
-    def ends_ns(self, since_ns: int, day_ns: int) -> int | None:
+    def expiration_ns(self, since_ns: int, day_ns: int) -> int | None:
         """Returns when an object written at `since_ns` expires, or None."""
         if self.date_ns is not None:
             return self.date_ns
-        return None if self.days is None else due_ns(since_ns, self.days, day_ns)
+        return None if self.days is None else action_due_ns(since_ns, self.days, day_ns)
 
     @property
     def filters_by_prefix_only(self) -> bool:
         return not self.tags and self.above is None and self.below is None
 
 
-def due_ns(since_ns: int, days: int, day_ns: int) -> int:
+def action_due_ns(since_ns: int, days: int, day_ns: int) -> int:
     """Returns the first midnight UTC that is at least `days` after `since_ns`."""
     return -(-(since_ns + days * day_ns) // day_ns) * day_ns
 
 
-def expiry(
-    rules: tuple[Rule, ...],
+def earliest_expiration(
+    rules: tuple[LifecycleRule, ...],
     key: str,
     size: int,
     tags: Mapping[str, str],
@@ -84,13 +84,14 @@ def expiry(
     ends = [
         (end, rule.rule_id)
         for rule in rules
-        if rule.fits(key, size, tags) and (end := rule.ends_ns(mtime_ns, day_ns)) is not None
+        if rule.matches(key, size, tags)
+        and (end := rule.expiration_ns(mtime_ns, day_ns)) is not None
     ]
     return min(ends, default=None)
 
 
 def due_storage_class(
-    rules: tuple[Rule, ...],
+    rules: tuple[LifecycleRule, ...],
     key: str,
     size: int,
     tags: Mapping[str, str],
@@ -108,11 +109,13 @@ def due_storage_class(
     due = [
         (when, each.storage_class)
         for rule in rules
-        if rule.fits(key, size, tags)
+        if rule.matches(key, size, tags)
         for each in rule.transitions
         if each.is_noncurrent == (older is not None) and (older or 0) >= each.newest_kept
         for when in (
-            each.date_ns if each.date_ns is not None else due_ns(since_ns, each.days, day_ns),
+            each.date_ns
+            if each.date_ns is not None
+            else action_due_ns(since_ns, each.days, day_ns),
         )
         if when <= now_ns
     ]
@@ -120,32 +123,32 @@ def due_storage_class(
 
 
 @lru_cache(maxsize=256)
-def stored_rules(text: str) -> tuple[Rule, ...]:
+def parse_stored_rules(text: str) -> tuple[LifecycleRule, ...]:
     """Returns the enabled rules of a stored configuration, which was validated when it was written."""
     return tuple(rule for rule in parse_rules(fromstring(text)) if rule is not None)
 
 
-def parse_rules(document: Element) -> tuple[Rule | None, ...]:
+def parse_rules(document: Element) -> tuple[LifecycleRule | None, ...]:
     """Returns every rule, with None for disabled ones. Raises CodedError if one is invalid or unsupported.
 
     Adds an ID to each rule in `document` that has none.
     """
     elements = document.findall("{*}Rule")
     if len(elements) > MAX_LIFECYCLE_RULES:
-        raise malformed(f"There cannot be more than {MAX_LIFECYCLE_RULES} rules")
-    rules = [_rule(element) for element in elements]
+        raise malformed_xml(f"There cannot be more than {MAX_LIFECYCLE_RULES} rules")
+    rules = [_parse_rule(element) for element in elements]
     ids = [child_text(element, "ID") for element in elements]
     if len(set(ids)) < len(ids):
-        raise invalid("Rule ID must be unique. Found same ID for more than one rule")
+        raise invalid_argument("Rule ID must be unique. Found same ID for more than one rule")
     return tuple(
         rule if child_text(element, "Status") == "Enabled" else None
         for element, rule in zip(elements, rules, strict=True)
     )
 
 
-def _rule(element: Element) -> Rule:
+def _parse_rule(element: Element) -> LifecycleRule:
     if child_text(element, "Status") not in ("Enabled", "Disabled"):
-        raise malformed("The Status of a rule must be Enabled or Disabled")
+        raise malformed_xml("The Status of a rule must be Enabled or Disabled")
     rule_id = child_text(element, "ID")
     if not rule_id:
         rule_id = hashlib.sha256(tostring(element)).hexdigest()[:32]
@@ -153,12 +156,12 @@ def _rule(element: Element) -> Rule:
             element.remove(empty)
         SubElement(element, "ID").text = rule_id
     if len(rule_id) > 255:
-        raise invalid("ID length should not exceed allowed limit of 255")
-    prefix, tags, above, below = _filter(element)
-    days, date_ns, expired_markers = _expiration(element)
+        raise invalid_argument("ID length should not exceed allowed limit of 255")
+    prefix, tags, above, below = _parse_filter(element)
+    days, date_ns, expired_markers = _parse_expiration(element)
     old = element.find("{*}NoncurrentVersionExpiration")
     uploads = element.find("{*}AbortIncompleteMultipartUpload")
-    rule = Rule(
+    rule = LifecycleRule(
         rule_id=rule_id,
         prefix=prefix,
         tags=tags,
@@ -167,10 +170,10 @@ def _rule(element: Element) -> Rule:
         days=days,
         date_ns=date_ns,
         expired_markers=expired_markers,
-        noncurrent_days=None if old is None else _number(old, "NoncurrentDays"),
+        noncurrent_days=None if old is None else _parse_number(old, "NoncurrentDays"),
         newest_kept=_parse_newest_kept(old),
-        upload_days=None if uploads is None else _number(uploads, "DaysAfterInitiation"),
-        transitions=_transitions(element),
+        upload_days=None if uploads is None else _parse_number(uploads, "DaysAfterInitiation"),
+        transitions=_parse_transitions(element),
     )
     has_action = rule.transitions or old is not None or uploads is not None
     if element.find("{*}Expiration") is None and not has_action:
@@ -185,63 +188,65 @@ def _rule(element: Element) -> Rule:
     return rule
 
 
-def _filter(element: Element) -> tuple[str, tuple[tuple[str, str], ...], int | None, int | None]:
+def _parse_filter(
+    element: Element,
+) -> tuple[str, tuple[tuple[str, str], ...], int | None, int | None]:
     """Returns (prefix, tags, above, below)."""
     older, found = element.findall("{*}Prefix"), element.find("{*}Filter")
     if (found is None) != bool(older):
-        raise malformed("A rule must have either a Filter or the legacy Prefix")
+        raise malformed_xml("A rule must have either a Filter or the legacy Prefix")
     if found is None:
         return older[0].text or "", (), None, None
     if len(found) > 1:
-        raise malformed("A Filter must have only one element; use And to combine several")
+        raise malformed_xml("A Filter must have only one element; use And to combine several")
     if (several := found.find("{*}And")) is not None:
         found = several
     tags = tuple(
         (child_text(tag, "Key"), child_text(tag, "Value")) for tag in found.findall("{*}Tag")
     )
     if len({name for name, _ in tags}) < len(tags):
-        raise invalid("Duplicate Tag Keys are not allowed.")
+        raise invalid_argument("Duplicate Tag Keys are not allowed.")
     sizes = [
-        None if found.find(f"{{*}}{name}") is None else _number(found, name, 1 << 62, least=0)
+        None if found.find(f"{{*}}{name}") is None else _parse_number(found, name, 1 << 62, least=0)
         for name in ("ObjectSizeGreaterThan", "ObjectSizeLessThan")
     ]
     return child_text(found, "Prefix"), tags, sizes[0], sizes[1]
 
 
-def _expiration(element: Element) -> tuple[int | None, int | None, bool]:
+def _parse_expiration(element: Element) -> tuple[int | None, int | None, bool]:
     """Returns (days, date, whether expired delete markers are removed)."""
     found = element.find("{*}Expiration")
     if found is None:
         return None, None, False
     if len(found) != 1:
-        raise malformed(
+        raise malformed_xml(
             "Expiration must have exactly one of Days, Date and ExpiredObjectDeleteMarker"
         )
     if found.find("{*}Days") is not None:
-        return _number(found, "Days"), None, False
+        return _parse_number(found, "Days"), None, False
     if found.find("{*}Date") is None:
         return None, None, child_text(found, "ExpiredObjectDeleteMarker").lower() == "true"
-    return None, _date_ns(found), False
+    return None, _parse_date_ns(found), False
 
 
-def _transitions(element: Element) -> tuple[Transition, ...]:
+def _parse_transitions(element: Element) -> tuple[Transition, ...]:
     found = []
     for each in element.findall("{*}Transition"):
         if (each.find("{*}Days") is None) == (each.find("{*}Date") is None):
-            raise malformed("A Transition must have exactly one of Days and Date")
+            raise malformed_xml("A Transition must have exactly one of Days and Date")
         dated = each.find("{*}Date") is not None
         found.append(
             Transition(
-                storage_class=_class(each),
-                days=0 if dated else _number(each, "Days", least=0),
-                date_ns=_date_ns(each) if dated else None,
+                storage_class=_parse_storage_class(each),
+                days=0 if dated else _parse_number(each, "Days", least=0),
+                date_ns=_parse_date_ns(each) if dated else None,
             )
         )
     for each in element.findall("{*}NoncurrentVersionTransition"):
         found.append(
             Transition(
-                storage_class=_class(each),
-                days=_number(each, "NoncurrentDays", least=0),
+                storage_class=_parse_storage_class(each),
+                days=_parse_number(each, "NoncurrentDays", least=0),
                 is_noncurrent=True,
                 newest_kept=_parse_newest_kept(each),
             )
@@ -252,30 +257,30 @@ def _transitions(element: Element) -> tuple[Transition, ...]:
 def _parse_newest_kept(element: Element | None) -> int:
     if element is None or element.find("{*}NewerNoncurrentVersions") is None:
         return 0
-    return _number(element, "NewerNoncurrentVersions", MAX_NEWER_VERSIONS)
+    return _parse_number(element, "NewerNoncurrentVersions", MAX_NEWER_VERSIONS)
 
 
-def _class(element: Element) -> str:
+def _parse_storage_class(element: Element) -> str:
     if not (name := child_text(element, "StorageClass")):
-        raise malformed("A transition needs a StorageClass")
+        raise malformed_xml("A transition needs a StorageClass")
     return name
 
 
-def _date_ns(element: Element) -> int:
+def _parse_date_ns(element: Element) -> int:
     try:
         when = datetime.fromisoformat(child_text(element, "Date"))
         seconds = (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
     except (ValueError, OverflowError):
-        raise malformed("A Date must have the form 2030-01-31T00:00:00Z") from None
+        raise malformed_xml("A Date must have the form 2030-01-31T00:00:00Z") from None
     if seconds % 86_400:
-        raise invalid("'Date' must be at midnight GMT")
+        raise invalid_argument("'Date' must be at midnight GMT")
     return int(seconds) * 1_000_000_000
 
 
-def _number(element: Element, name: str, most: int = 2**31 - 1, *, least: int = 1) -> int:
+def _parse_number(element: Element, name: str, most: int = 2**31 - 1, *, least: int = 1) -> int:
     text = child_text(element, name)
     digits = text.lstrip("0") or "0"
     is_number = text.isascii() and text.isdigit() and len(digits) <= 20
     if not is_number or not least <= int(digits) <= most:
-        raise invalid(f"'{name}' must be a number from {least} to {most}")
+        raise invalid_argument(f"'{name}' must be a number from {least} to {most}")
     return int(digits)

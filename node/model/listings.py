@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 
 
 class ListedObject(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -23,7 +23,7 @@ class ListedObject(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Listing:
+class ObjectListing:
     """One page of objects. The next starts after the key or common prefix `next_after`; None on the last page."""
 
     objects: tuple[ListedObject, ...]
@@ -42,7 +42,7 @@ class ListedVersion:
 
     @property
     def is_marker(self) -> bool:
-        return self.record.kind == Kind.MARKER
+        return self.record.kind == RecordKind.MARKER
 
     @property
     def size(self) -> int:

@@ -30,22 +30,22 @@ def is_bucket_name(name: str) -> bool:
 
 def check_bucket_name(name: str) -> None:
     if not is_bucket_name(name):
-        raise _invalid(name)
+        raise _invalid_name_error(name)
 
 
-def check_labels(name: str) -> None:
+def check_dns_labels(name: str) -> None:
     """Checks that each label of a new bucket's name is valid in a host name. Existing buckets are exempt."""
     if ".-" in name or "-." in name:
-        raise _invalid(name)
+        raise _invalid_name_error(name)
 
 
-def _invalid(name: str) -> CodedError:
+def _invalid_name_error(name: str) -> CodedError:
     return CodedError(
         "InvalidBucketName", "The specified bucket is not valid.", BucketName=name[:100]
     )
 
 
-def check_key(key: str) -> None:
+def check_object_key(key: str) -> None:
     """Rejects keys that contain NUL (the catalog's separator) or exceed 1,024 bytes."""
     if "\0" in key:
         raise CodedError("InvalidURI", "A key cannot contain a NUL character.")

@@ -21,9 +21,9 @@ from iam.model import canonical_id
 from node.errors import CodedError
 from node.limits import MAX_KEY_BYTES
 from node.model.buckets import BucketInfo
-from node.model.config_xml import child_text, invalid
+from node.model.config_xml import child_text, invalid_argument
 from node.model.versions import client_visible_id
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 
 NOTIFICATION = "notification"  # the bucket's setting
 MAX_RULES = 100
@@ -40,7 +40,7 @@ _QUEUE_OF_MINIO = re.compile(rf"arn:(?:minio|rustfs):sqs:[a-z0-9-]*:{_NAME}:webh
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Rule:
+class NotificationRule:
     """A notification rule (QueueConfiguration): which events and keys are sent to which webhook."""
 
     rule_id: str
@@ -49,29 +49,38 @@ class Rule:
     prefix: str = ""
     suffix: str = ""
 
-    def fits(self, event: str, key: str) -> bool:
+    def matches(self, event: str, key: str) -> bool:
         """Returns whether the rule matches the key and an event such as ObjectCreated:Put."""
         group = event.partition(":")[0]
         asked = f"s3:{event}" in self.events or f"s3:{group}:*" in self.events
         return (
             asked
-            and any(_matches(f"{form}*", key) for form in _forms(self.prefix))
-            and any(_matches(f"*{form}", key) for form in _forms(self.suffix))
+            and any(
+                _matches_wildcard(f"{form}*", key) for form in _literal_and_decoded(self.prefix)
+            )
+            and any(
+                _matches_wildcard(f"*{form}", key) for form in _literal_and_decoded(self.suffix)
+            )
         )
 
     def check_filter(self) -> None:
         """Raises InvalidArgument for a filter that no key can match."""
         for value in (self.prefix, self.suffix):
-            if all(len(form.replace("*", "").encode()) > MAX_KEY_BYTES for form in _forms(value)):
-                raise invalid(f"A filter value cannot be longer than a key: {MAX_KEY_BYTES} bytes")
+            if all(
+                len(form.replace("*", "").encode()) > MAX_KEY_BYTES
+                for form in _literal_and_decoded(value)
+            ):
+                raise invalid_argument(
+                    f"A filter value cannot be longer than a key: {MAX_KEY_BYTES} bytes"
+                )
 
 
-def _forms(value: str) -> set[str]:
+def _literal_and_decoded(value: str) -> set[str]:
     """Returns the readings of a filter value: literal, as MinIO takes it, and URL-encoded, as AWS does."""
     return {value, unquote_plus(value)}
 
 
-def _matches(pattern: str, key: str) -> bool:
+def _matches_wildcard(pattern: str, key: str) -> bool:
     """Returns whether the key matches a pattern with at least one `*`, which stands for any characters."""
     first, *middle, last = pattern.split("*")
     if not key.startswith(first):
@@ -95,7 +104,7 @@ class RequestOrigin:
     host_id: str = ""
 
 
-class Event(msgspec.Struct, frozen=True, array_like=True):
+class NotificationEvent(msgspec.Struct, frozen=True, array_like=True):
     """A bucket notification for one webhook. `order` grows with each write of a key; `record` is its JSON."""
 
     target: str
@@ -117,12 +126,12 @@ class Event(msgspec.Struct, frozen=True, array_like=True):
 
 
 @lru_cache(maxsize=256)
-def stored_rules(text: str) -> tuple[Rule, ...]:
+def parse_stored_rules(text: str) -> tuple[NotificationRule, ...]:
     """Parses a stored configuration, which was validated when it was written."""
     return parse_rules(fromstring(text))
 
 
-def parse_rules(document: Element) -> tuple[Rule, ...]:
+def parse_rules(document: Element) -> tuple[NotificationRule, ...]:
     """Validates and parses a configuration. Raises CodedError if a rule is invalid or unsupported."""
     elements = document.findall("{*}QueueConfiguration")
     if len(elements) < len(document):
@@ -131,19 +140,21 @@ def parse_rules(document: Element) -> tuple[Rule, ...]:
             "Only QueueConfiguration is implemented: its queues are the webhooks of this server",
         )
     if len(elements) > MAX_RULES:
-        raise invalid(f"There cannot be more than {MAX_RULES} notification configurations")
-    rules = tuple(_rule(element) for element in elements)
+        raise invalid_argument(f"There cannot be more than {MAX_RULES} notification configurations")
+    rules = tuple(_parse_rule(element) for element in elements)
     ids = [rule.rule_id for rule in rules if rule.rule_id]
     if len(set(ids)) < len(ids):
-        raise invalid("Configurations must have different IDs")
+        raise invalid_argument("Configurations must have different IDs")
     return rules
 
 
-def _rule(element: Element) -> Rule:
+def _parse_rule(element: Element) -> NotificationRule:
     arn = child_text(element, "Queue")
     queue = _QUEUE_OF_MINIO.fullmatch(arn) or _QUEUE.fullmatch(arn)
     if queue is None:
-        raise invalid("The ARN is not well formed: write arn:aws:sqs:REGION:ACCOUNT:WEBHOOK")
+        raise invalid_argument(
+            "The ARN is not well formed: write arn:aws:sqs:REGION:ACCOUNT:WEBHOOK"
+        )
     events = tuple((event.text or "").strip() for event in element.findall("{*}Event"))
     for event in events:
         if event not in KNOWN:
@@ -153,26 +164,28 @@ def _rule(element: Element) -> Rule:
     for item in element.findall("{*}Filter/{*}S3Key/{*}FilterRule"):
         name = child_text(item, "Name").lower()
         if name not in ends or name in given:
-            raise invalid("A filter can have at most one prefix rule and one suffix rule")
+            raise invalid_argument("A filter can have at most one prefix rule and one suffix rule")
         given.add(name)
         ends[name] = item.findtext("{*}Value") or ""
-    return Rule(rule_id=child_text(element, "Id"), target=queue[1], events=events, **ends)
+    return NotificationRule(
+        rule_id=child_text(element, "Id"), target=queue[1], events=events, **ends
+    )
 
 
-def removal_event(gone: Record, version: str = "") -> str:
+def removal_event_name(gone: Record, version: str = "") -> str:
     """Returns the event name of a delete. `gone` is the result of ObjectStore.delete for the requested `version`."""
-    marked = gone.kind == Kind.MARKER and not version
+    marked = gone.kind == RecordKind.MARKER and not version
     return "ObjectRemoved:DeleteMarkerCreated" if marked else "ObjectRemoved:Delete"
 
 
 def is_removed_version(event: str, record: Record) -> bool:
     """Returns whether `record` is a permanently deleted version, not a record that the request wrote."""
-    return event == "ObjectRemoved:Delete" and record.kind != Kind.TOMBSTONE
+    return event == "ObjectRemoved:Delete" and record.kind != RecordKind.TOMBSTONE
 
 
-def events_of(
+def build_events(
     info: BucketInfo, key: str, event: str, record: Record, origin: RequestOrigin, now_s: float
-) -> Iterator[Event]:
+) -> Iterator[NotificationEvent]:
     """Yields one event for each webhook with a matching rule.
 
     `record` is the record that was written, or the version that was permanently deleted.
@@ -181,15 +194,17 @@ def events_of(
     if is_removed_version(event, record):
         order += "1"  # sorts after the event that created this version
     notified: set[str] = set()
-    for rule in stored_rules(info.settings[NOTIFICATION]):
-        if rule.target in notified or not rule.fits(event, key):
+    for rule in parse_stored_rules(info.settings[NOTIFICATION]):
+        if rule.target in notified or not rule.matches(event, key):
             continue
         notified.add(rule.target)
-        entry = _entry(info, key, event, record, origin, now_s, order, rule.rule_id)
-        yield Event(rule.target, info.name, key, order, now_s, msgspec.json.encode(entry).decode())
+        entry = _build_event_record(info, key, event, record, origin, now_s, order, rule.rule_id)
+        yield NotificationEvent(
+            rule.target, info.name, key, order, now_s, msgspec.json.encode(entry).decode()
+        )
 
 
-def _entry(
+def _build_event_record(
     info: BucketInfo,
     key: str,
     event: str,

@@ -10,7 +10,7 @@ from typing import Protocol
 import msgspec
 
 from node.errors import HoldfastError
-from node.model.encryption import Encryption
+from node.model.encryption import EncryptionSettings
 from node.protocol.record import Record
 
 
@@ -24,7 +24,7 @@ class BodyResult(msgspec.Struct, frozen=True, kw_only=True):
 class Body(Protocol):
     """A request's payload, framing already removed. Its decoded size is always known.
 
-    `readinto` fills `view` completely unless the body ends. The object layer then calls `digest` on the same
+    `readinto` fills `view` completely unless the body ends. The object layer then calls `update_digests` on the same
     bytes, in order, in a worker thread, and `finish` once at the end. `readinto` and `finish` raise ClientError
     (such as IncompleteBody or BadDigest). Nothing is committed before `finish` has returned.
     """
@@ -35,12 +35,12 @@ class Body(Protocol):
     def checksum(self) -> str:
         """The checksum algorithm that the client chose, or ""."""
 
-    def want(self, algorithm: str) -> None:
+    def add_checksum(self, algorithm: str) -> None:
         """Adds a checksum ("" for none) to the result. Must be called before the first read."""
 
     async def readinto(self, view: memoryview) -> int: ...
 
-    def digest(self, view: memoryview) -> None: ...
+    def update_digests(self, view: memoryview) -> None: ...
 
     async def finish(self) -> BodyResult: ...
 
@@ -78,7 +78,7 @@ class NewObject:
     checksum_type: str = ""  # COMPOSITE or FULL_OBJECT
     checksums: dict[str, str] = field(default_factory=dict)
     system: dict[str, str] = field(default_factory=dict)  # record annotations, such as the ACL
-    encryption: Encryption | None = None  # None: the bucket's default
+    encryption: EncryptionSettings | None = None  # None: the bucket's default
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,7 +104,7 @@ class MemoryCredit(Protocol):
     def borrow(self, nbytes: int, recall: Callable[[], None]) -> bool:
         """Returns False if no memory is free. `recall` may be called at any time to request the memory back."""
 
-    def keep(self, nbytes: int) -> None:
+    def release_above(self, nbytes: int) -> None:
         """Releases all borrowed memory above `nbytes`."""
 
 
@@ -139,7 +139,7 @@ class Subresource(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Deletion:
+class DeleteRequest:
     """One entry of a batch delete, with the arguments of ObjectStore.delete."""
 
     key: str

@@ -19,11 +19,11 @@ import msgspec
 from defusedxml.ElementTree import fromstring
 
 from node.errors import CodedError
-from node.model.config_xml import child_text, invalid, malformed
-from node.model.encryption import METHOD, Method
+from node.model.config_xml import child_text, invalid_argument, malformed_xml
+from node.model.encryption import METHOD, SseMethod
 from node.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, timestamp_us
 from node.protocol import record as records
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 
 MAX_REPLICA_CLOCK_SKEW_S = 86400.0  # how far in the future a replica's timestamp may be
 # Key of the configuration in bucket settings, and of the status in a record's annotations.
@@ -40,7 +40,7 @@ _BUCKET = re.compile(
 )
 
 
-class State(StrEnum):
+class ReplicationState(StrEnum):
     """The values of x-amz-replication-status."""
 
     PENDING = "PENDING"
@@ -50,7 +50,7 @@ class State(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Filter:
+class ReplicationFilter:
     """Selects the versions that a rule applies to."""
 
     prefix: str = ""
@@ -59,11 +59,11 @@ class Filter:
     not_tags: frozenset[tuple[str, str]] = frozenset()
 
     @property
-    def by_tags(self) -> bool:
+    def uses_tags(self) -> bool:
         return bool(self.tags or self.not_tags)
 
-    def fits(self, key: str, record: Record) -> bool:
-        if record.kind != Kind.OBJECT and self.by_tags:
+    def matches(self, key: str, record: Record) -> bool:
+        if record.kind != RecordKind.OBJECT and self.uses_tags:
             return False  # a delete marker has no tags
         if not key.startswith(self.prefix) or key.startswith(self.not_prefixes):
             return False
@@ -71,104 +71,106 @@ class Filter:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Rule:
+class ReplicationRule:
     """An enabled replication rule."""
 
     destination: str
-    about: Filter
+    filter: ReplicationFilter
     priority: int = 0
     markers: bool = False  # replicate delete markers
     kms: bool = False  # replicate SSE-KMS objects
     existing: bool = False  # replicate objects that predate the rule
 
-    def takes(self, record: Record) -> bool:
+    def replicates(self, record: Record) -> bool:
         """Returns whether the rule replicates a version that matches its filter."""
-        if record.kind != Kind.OBJECT:
+        if record.kind != RecordKind.OBJECT:
             return self.markers
-        return self.kms or record.system.get(METHOD) != Method.KMS
+        return self.kms or record.system.get(METHOD) != SseMethod.KMS
 
 
 @lru_cache(maxsize=256)
-def stored_rules(text: str) -> tuple[Rule, ...]:
+def parse_stored_rules(text: str) -> tuple[ReplicationRule, ...]:
     """Returns the enabled rules of a stored configuration, highest priority first."""
     return parse_rules(fromstring(text))
 
 
-def parse_rules(document: Element) -> tuple[Rule, ...]:
+def parse_rules(document: Element) -> tuple[ReplicationRule, ...]:
     """Validates and parses a configuration. Raises CodedError if a rule is invalid or unsupported."""
     elements = document.findall("{*}Rule")
     if len(elements) > MAX_RULES:
-        raise invalid(f"There cannot be more than {MAX_RULES} replication rules")
+        raise invalid_argument(f"There cannot be more than {MAX_RULES} replication rules")
     ids = [text for element in elements if (text := child_text(element, "ID"))]
     if len(set(ids)) < len(ids):
-        raise invalid("Rule Id must be unique")
-    found = [_rule(element) for element in elements]
+        raise invalid_argument("Rule Id must be unique")
+    found = [_parse_rule(element) for element in elements]
     ranks = [(rule.destination, rule.priority) for _on, rule, newer in found if newer]
     if len(set(ranks)) < len(ranks):
-        raise invalid("Rules for the same destination must have different priorities")
+        raise invalid_argument("Rules for the same destination must have different priorities")
     rules = [rule for is_on, rule, _newer in found if is_on]
     return tuple(sorted(rules, key=lambda rule: -rule.priority))
 
 
-def _rule(element: Element) -> tuple[bool, Rule, bool]:
+def _parse_rule(element: Element) -> tuple[bool, ReplicationRule, bool]:
     """Returns whether the rule is enabled, the rule, and whether it uses the newer schema with a Filter."""
     _refuse_unsupported(element)
     match = _BUCKET.fullmatch(child_text(element, "Destination/{*}Bucket"))
     if match is None:
-        raise invalid(
+        raise invalid_argument(
             "The destination bucket is not well formed: write arn:aws:s3:TARGET::BUCKET, where the server "
             "has TARGET in HOLDFAST_REPLICATION_TARGETS"
         )
     choice = element.find("{*}Filter")
-    markers = _status(element, "DeleteMarkerReplication")
+    markers = _is_enabled(element, "DeleteMarkerReplication")
     if choice is None:
-        about = Filter(prefix=element.findtext("{*}Prefix") or "")
+        about = ReplicationFilter(prefix=element.findtext("{*}Prefix") or "")
         markers = markers or element.find("{*}DeleteMarkerReplication") is None
     else:
-        _check_newer(element, choice)
-        about = _filter(choice)
-    if markers and about.by_tags:
-        raise _request("Delete marker replication is not supported if any Tag filter is specified")
-    rule = Rule(
+        _check_filter_schema(element, choice)
+        about = _parse_filter(choice)
+    if markers and about.uses_tags:
+        raise _invalid_request(
+            "Delete marker replication is not supported if any Tag filter is specified"
+        )
+    rule = ReplicationRule(
         destination=f"{match[1] or DEFAULT_TARGET}/{match[2]}",
-        about=about,
-        priority=_priority(element),
+        filter=about,
+        priority=_parse_priority(element),
         markers=markers,
-        kms=_status(element, "SourceSelectionCriteria/{*}SseKmsEncryptedObjects"),
-        existing=_status(element, "ExistingObjectReplication"),
+        kms=_is_enabled(element, "SourceSelectionCriteria/{*}SseKmsEncryptedObjects"),
+        existing=_is_enabled(element, "ExistingObjectReplication"),
     )
-    return _status(element), rule, choice is not None
+    return _is_enabled(element), rule, choice is not None
 
 
-def _filter(choice: Element) -> Filter:
-    wanted = _condition_group(choice, "And")
+def _parse_filter(choice: Element) -> ReplicationFilter:
+    wanted = _find_condition_group(choice, "And")
     excluded = wanted.find("{*}Not")
-    unwanted = Element("Not") if excluded is None else _condition_group(excluded, "Or")
+    unwanted = Element("Not") if excluded is None else _find_condition_group(excluded, "Or")
     prefixes = (prefix.text or "" for prefix in unwanted.findall("{*}Prefix"))
-    return Filter(
+    return ReplicationFilter(
         prefix=wanted.findtext("{*}Prefix") or "",
-        tags=_tags(wanted),
+        tags=_parse_tags(wanted),
         not_prefixes=tuple(filter(None, prefixes)),
-        not_tags=_tags(unwanted),
+        not_tags=_parse_tags(unwanted),
     )
 
 
-def _check_newer(element: Element, choice: Element) -> None:
+def _check_filter_schema(element: Element, choice: Element) -> None:
     """Checks the elements that a rule with a Filter requires."""
     for name in ("Priority", "DeleteMarkerReplication"):
         if element.find(f"{{*}}{name}") is None:
-            raise _request(f"{name} must be specified for a rule with a Filter")
+            raise _invalid_request(f"{name} must be specified for a rule with a Filter")
     if len(choice) > 1:
-        raise malformed("A Filter must have only one of Prefix, Tag, And and Not")
+        raise malformed_xml("A Filter must have only one of Prefix, Tag, And and Not")
 
 
-def _condition_group(element: Element, name: str) -> Element:
+def _find_condition_group(element: Element, name: str) -> Element:
     """Returns the child `name` that groups several conditions, or else the element itself."""
     found = element.find(f"{{*}}{name}")
     return element if found is None else found
 
 
-def _tags(element: Element) -> frozenset[tuple[str, str]]:
+def _parse_tags(element: Element) -> frozenset[tuple[str, str]]:
     return frozenset(
         (tag.findtext("{*}Key") or "", tag.findtext("{*}Value") or "")
         for tag in element.findall("{*}Tag")
@@ -181,7 +183,7 @@ def _refuse_unsupported(element: Element) -> None:
         ("Destination/{*}ReplicationTime", "ReplicationTime"),
         ("Destination/{*}Metrics", "Metrics"),
     ):
-        if _status(element, path):
+        if _is_enabled(element, path):
             raise CodedError("NotImplemented", f"{name} is not implemented")
     for name in ("AccessControlTranslation", "EncryptionConfiguration"):
         if element.find(f"{{*}}Destination/{{*}}{name}") is not None:
@@ -192,7 +194,7 @@ def _refuse_unsupported(element: Element) -> None:
         raise CodedError("NotImplemented", "Only the storage class STANDARD is implemented")
 
 
-def _status(element: Element, path: str = "") -> bool:
+def _is_enabled(element: Element, path: str = "") -> bool:
     """Returns whether the Status below `path` (Disabled if absent), or else the rule's own, is Enabled."""
     text = (
         (child_text(element, f"{path}/{{*}}Status") or "Disabled")
@@ -200,51 +202,51 @@ def _status(element: Element, path: str = "") -> bool:
         else child_text(element, "Status")
     )
     if text not in ("Enabled", "Disabled"):
-        raise malformed("Status must be Enabled or Disabled")
+        raise malformed_xml("Status must be Enabled or Disabled")
     return text == "Enabled"
 
 
-def _priority(element: Element) -> int:
+def _parse_priority(element: Element) -> int:
     text = child_text(element, "Priority") or "0"
     if not re.fullmatch(r"[0-9]{1,9}", text):
-        raise malformed("Priority must be a number")
+        raise malformed_xml("Priority must be a number")
     return int(text)
 
 
-def _request(message: str) -> CodedError:
+def _invalid_request(message: str) -> CodedError:
     return CodedError("InvalidRequest", message)
 
 
-def destinations(settings: Mapping[str, str], key: str, record: Record) -> list[str]:
+def find_destinations(settings: Mapping[str, str], key: str, record: Record) -> list[str]:
     """Returns the destinations of a version. For each, the matching rule with the highest priority decides."""
-    if REPLICATION not in settings or record.system.get(METHOD) == Method.CUSTOMER:
+    if REPLICATION not in settings or record.system.get(METHOD) == SseMethod.CUSTOMER:
         return []  # the cluster cannot decrypt SSE-C objects
     found: dict[str, bool] = {}
-    for rule in stored_rules(settings[REPLICATION]):
-        if rule.about.fits(key, record):
-            found.setdefault(rule.destination, rule.takes(record))
+    for rule in parse_stored_rules(settings[REPLICATION]):
+        if rule.filter.matches(key, record):
+            found.setdefault(rule.destination, rule.replicates(record))
     return [destination for destination, wanted in found.items() if wanted]
 
 
-def destination_states(record: Record) -> dict[str, State]:
+def destination_states(record: Record) -> dict[str, ReplicationState]:
     """Returns the state by destination, or {} for a replica or a version that was never marked."""
     text = record.system.get(REPLICATION, "")
-    if not text or text == State.REPLICA:
+    if not text or text == ReplicationState.REPLICA:
         return {}
     pairs = (item.rpartition("=") for item in text.split(" "))
-    return {destination: State(state) for destination, _, state in pairs}
+    return {destination: ReplicationState(state) for destination, _, state in pairs}
 
 
-def status(record: Record) -> str:
+def replication_status(record: Record) -> str:
     """Returns the value of x-amz-replication-status, or ""."""
     found = destination_states(record).values()
-    for state in (State.FAILED, State.PENDING, State.COMPLETED):
+    for state in (ReplicationState.FAILED, ReplicationState.PENDING, ReplicationState.COMPLETED):
         if state in found:
             return state
     return record.system.get(REPLICATION, "")
 
 
-def with_states(record: Record, changes: Mapping[str, State]) -> Record:
+def with_states(record: Record, changes: Mapping[str, ReplicationState]) -> Record:
     text = " ".join(
         f"{name}={state}" for name, state in (destination_states(record) | dict(changes)).items()
     )
@@ -267,8 +269,10 @@ def mark_pending(record: Record, settings: Mapping[str, str], key: str) -> Recor
     """Marks a new version as pending for its destinations, unless it already has a replication status."""
     if REPLICATION in record.system:
         return record
-    wanted = destinations(settings, key, record)
-    return with_states(record, dict.fromkeys(wanted, State.PENDING)) if wanted else record
+    wanted = find_destinations(settings, key, record)
+    return (
+        with_states(record, dict.fromkeys(wanted, ReplicationState.PENDING)) if wanted else record
+    )
 
 
 # Annotates delete markers that lifecycle rules create: the destination has its own lifecycle rules.
@@ -277,7 +281,7 @@ LOCAL_ONLY = {REPLICATION: NOT_REPLICATED}
 
 
 @dataclass(frozen=True, slots=True)
-class Replica:
+class ReplicaOrigin:
     """The version id and modification time that a replicated version keeps from its source.
 
     `exact` marks a migrated version: a null version stays null (`version_id` is then its sort key), and the
@@ -295,40 +299,42 @@ class Replica:
     def public_id(self) -> str:
         return NULL if self.version_id.endswith(NULL_SUFFIX) else self.version_id
 
-    def check(self, now_s: float) -> None:
+    def check_clock_skew(self, now_s: float) -> None:
         """Raises InvalidArgument for a timestamp in the future, which later versions could never supersede."""
         latest_s = max(timestamp_us(self.version_id) / 1e6, self.mtime_ns / 1e9)
         if latest_s > now_s + MAX_REPLICA_CLOCK_SKEW_S:
-            raise invalid(
+            raise invalid_argument(
                 "The version's timestamp is in the future. Check that the clocks of both "
                 "clusters are synchronized."
             )
 
 
-def parse_replica(text: str) -> Replica:
+def parse_replica(text: str) -> ReplicaOrigin:
     """Parses REPLICA_HEADER. Raises InvalidArgument."""
     match = re.fullmatch(r"([0-9a-f]{48}) ([0-9]{1,19})", text)
     if match is None:
-        raise invalid(f"{REPLICA_HEADER} must contain a version id and a time in nanoseconds")
-    return Replica(match[1], int(match[2]))
+        raise invalid_argument(
+            f"{REPLICA_HEADER} must contain a version id and a time in nanoseconds"
+        )
+    return ReplicaOrigin(match[1], int(match[2]))
 
 
-def replica_annotations(replica: Replica) -> dict[str, str]:
+def replica_annotations(replica: ReplicaOrigin) -> dict[str, str]:
     """Returns the annotations for an incoming version or upload. A migrated version may be replicated further."""
-    own = {} if replica.exact else {REPLICATION: State.REPLICA.value}
+    own = {} if replica.exact else {REPLICATION: ReplicationState.REPLICA.value}
     return {_ARRIVING: str(replica), **own}
 
 
-def replica_of(record: Record) -> Replica | None:
+def replica_of(record: Record) -> ReplicaOrigin | None:
     """Returns the replica information of an uncommitted record with `replica_annotations`."""
     text = record.system.get(_ARRIVING)
     if not text:
         return None
     version_id, mtime_ns, *exact = text.split(" ")
-    return Replica(version_id, int(mtime_ns), exact=bool(exact))
+    return ReplicaOrigin(version_id, int(mtime_ns), exact=bool(exact))
 
 
-def as_replica(record: Record, replica: Replica) -> Record:
+def as_replica(record: Record, replica: ReplicaOrigin) -> Record:
     """Returns the record to commit, with the id and time from the source."""
     system = {n: text for n, text in record.system.items() if n not in (_ARRIVING, NULL_SORT_KEY)}
     version_id = replica.version_id

@@ -11,7 +11,13 @@ from dataclasses import dataclass
 
 from node.model.grants import ACL
 from node.model.objects import Subresource
-from node.model.replication import REPLICATION, State, destination_states, stored_rules, with_states
+from node.model.replication import (
+    REPLICATION,
+    ReplicationState,
+    destination_states,
+    parse_stored_rules,
+    with_states,
+)
 from node.protocol import record as records
 from node.protocol.record import Record
 
@@ -26,11 +32,11 @@ class PendingChanges:
     """
 
     count: int = 0
-    aspects: frozenset[str] = frozenset()
+    subresources: frozenset[str] = frozenset()
     behind: frozenset[str] = frozenset()
 
     def __str__(self) -> str:
-        return f"{self.count} {','.join(sorted(self.aspects))} {','.join(sorted(self.behind))}"
+        return f"{self.count} {','.join(sorted(self.subresources))} {','.join(sorted(self.behind))}"
 
 
 def pending_changes(record: Record) -> PendingChanges:
@@ -43,7 +49,7 @@ def pending_changes(record: Record) -> PendingChanges:
     )
 
 
-def differences(before: Record, after: Record) -> set[Subresource]:
+def changed_subresources(before: Record, after: Record) -> set[Subresource]:
     """Returns the replicated subresources that differ between two records of one version."""
     found = {Subresource.TAGS} if before.tags != after.tags else set()
     return found | ({Subresource.ACL} if before.system.get(ACL) != after.system.get(ACL) else set())
@@ -56,25 +62,27 @@ def mark_changed(
     if not aspects or REPLICATION not in settings:
         return record
     there = destination_states(record)
-    sent_to = {rule.destination for rule in stored_rules(settings[REPLICATION])}
-    behind = {name for name in sent_to if there.get(name) is State.COMPLETED}
-    waits = State.PENDING in there.values()
+    sent_to = {rule.destination for rule in parse_stored_rules(settings[REPLICATION])}
+    behind = {name for name in sent_to if there.get(name) is ReplicationState.COMPLETED}
+    waits = ReplicationState.PENDING in there.values()
     if not (behind or waits):
         return record
     known = pending_changes(record)
     now = PendingChanges(
         known.count + 1,
-        frozenset(aspects) | (known.aspects if waits else frozenset()),
+        frozenset(aspects) | (known.subresources if waits else frozenset()),
         known.behind | behind,
     )
-    return with_states(_with_changes(record, now), dict.fromkeys(behind, State.PENDING))
+    return with_states(_with_changes(record, now), dict.fromkeys(behind, ReplicationState.PENDING))
 
 
 def mark_metadata_pending(record: Record, destination: str, aspects: Collection[str]) -> Record:
     """Records that the destination has the version's data but not these subresources."""
     known = pending_changes(record)
     there = known.behind | {destination}
-    return _with_changes(record, PendingChanges(known.count, known.aspects | set(aspects), there))
+    return _with_changes(
+        record, PendingChanges(known.count, known.subresources | set(aspects), there)
+    )
 
 
 def mark_delivered(record: Record, destination: str, count: int) -> Record:
@@ -83,8 +91,8 @@ def mark_delivered(record: Record, destination: str, count: int) -> Record:
     if known.count == count:
         if destination in known.behind:
             behind = known.behind - {destination}
-            record = _with_changes(record, PendingChanges(count, known.aspects, behind))
-        return with_states(record, {destination: State.COMPLETED})
+            record = _with_changes(record, PendingChanges(count, known.subresources, behind))
+        return with_states(record, {destination: ReplicationState.COMPLETED})
     return mark_metadata_pending(record, destination, ())
 
 
@@ -92,11 +100,13 @@ def is_unreplicated(record: Record, settings: Mapping[str, str]) -> bool:
     """Returns whether a destination of the bucket's enabled rules should have the version, and lacks its data."""
     if REPLICATION not in settings:
         return False
-    lacks = {
-        name for name, state in destination_states(record).items() if state is not State.COMPLETED
+    missing = {
+        name
+        for name, state in destination_states(record).items()
+        if state is not ReplicationState.COMPLETED
     }
-    lacks -= pending_changes(record).behind
-    return any(rule.destination in lacks for rule in stored_rules(settings[REPLICATION]))
+    missing -= pending_changes(record).behind
+    return any(rule.destination in missing for rule in parse_stored_rules(settings[REPLICATION]))
 
 
 def _with_changes(record: Record, changes: PendingChanges) -> Record:

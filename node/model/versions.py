@@ -8,7 +8,7 @@ from typing import TypeGuard
 from uuid import UUID
 
 from node.protocol import record as records
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 
 VERSION_PREFIX = records.VERSION_PREFIX
 
@@ -85,10 +85,10 @@ def has_id(record: Record, version_id: str) -> bool:
 
 def is_version(record: Record | None) -> TypeGuard[Record]:
     """Returns whether the record is an object or a delete marker."""
-    return record is not None and record.kind in (Kind.OBJECT, Kind.MARKER)
+    return record is not None and record.kind in (RecordKind.OBJECT, RecordKind.MARKER)
 
 
-def next_id(epoch: bytes, mtime_ns: int, there: Record | None) -> str:
+def next_version_id(epoch: bytes, mtime_ns: int, there: Record | None) -> str:
     """Returns a version id of 48 hex digits, made unique by the epoch. Later versions sort first."""
     moment = mtime_ns // 1000
     if there is not None:

@@ -19,8 +19,8 @@ from dataclasses import dataclass
 
 import msgspec
 
-from node.buckets.listing import Lister
-from node.buckets.system_documents import Documents
+from node.buckets.listing import KeyLister
+from node.buckets.system_documents import DocumentStore
 from node.buckets.throttle import Throttle
 from node.config.feature_levels import COLD
 from node.errors import (
@@ -37,12 +37,17 @@ from node.limits import COLD_GRACE_S, GIB, JOB_RETRY_INTERVAL_S, LIFECYCLE_CONCU
 from node.model import cold_storage
 from node.model.cold_storage import ColdLocation
 from node.model.objects import ObjectReader
-from node.object_jobs.cold_transfer import ColdObjectMissing, ColdTransfer, Open, digests_of
+from node.object_jobs.cold_transfer import (
+    ColdObjectMissing,
+    ColdStorageClient,
+    OpenReader,
+    compute_digests,
+)
 from node.objects.store import ObjectStore
 from node.observe.log import Log
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
-from node.remote_s3.client import AmbiguousRefusal, Endpoints
+from node.remote_s3.client import AmbiguousRemoteError, RemoteTargets
 from node.runtime.interfaces import Rng
 
 MAX_COLD_BYTES = 5 * GIB  # the limit of a single PUT; larger objects stay local
@@ -56,7 +61,7 @@ _PAGE = 500
 _RECOUNT_DELAY_FACTOR = 10  # an extra sweep waits this many times as long as the last one took
 
 
-class _ColdObject(msgspec.Struct, frozen=True):
+class _ColdObjectLink(msgspec.Struct, frozen=True):
     """The stored link from a remote object to the version that it was uploaded for."""
 
     bucket: str
@@ -79,7 +84,7 @@ class _SweepProgress(msgspec.Struct, frozen=True):
 
 
 @dataclass(slots=True)
-class ColdStatus:
+class ColdStorageStatus:
     objects: int = 0
     size_bytes: int = 0
     problem: str = ""
@@ -94,16 +99,16 @@ class _UploadBackoff:
     pause_until: float = 0.0
 
 
-class ColdStorage:
+class ColdStorageJob:
     """Moves data to cold storage and cleans up there. `classes` maps each storage class to its TARGET/BUCKET."""
 
     def __init__(
         self,
         cluster: Cluster,
         objects: ObjectStore,
-        documents: Documents,
-        lister: Lister,
-        endpoints: Endpoints,
+        documents: DocumentStore,
+        lister: KeyLister,
+        endpoints: RemoteTargets,
         classes: Mapping[str, str],
         throttle: Throttle,
         rng: Rng,
@@ -115,7 +120,7 @@ class ColdStorage:
         self._objects = objects
         self._documents = documents
         self._lister = lister
-        self._transfer = ColdTransfer(endpoints)
+        self._transfer = ColdStorageClient(endpoints)
         self._classes = classes
         self._throttle = throttle
         self._rng = rng
@@ -128,12 +133,12 @@ class ColdStorage:
         self._sweep_began = 0.0
         self._has_moved = False  # since the last sweep began, so its counts are out of date
         self._recounts_at = self._retries_at = 0.0
-        self.status = ColdStatus()
+        self.status = ColdStorageStatus()
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + COLD_DEADLINE_S
 
-    async def move(self, bucket: str, key: str, version: str, storage_class: str) -> bool:
+    async def transition(self, bucket: str, key: str, version: str, storage_class: str) -> bool:
         """Returns whether the data was moved. Small and very large objects, and cold ones, stay as they are.
 
         Raises Unavailable if the target cannot take it now, PreconditionFailed if the version has changed.
@@ -143,28 +148,28 @@ class ColdStorage:
             raise TargetFailed(
                 f"the storage class {storage_class} is not in HOLDFAST_STORAGE_CLASSES of this node"
             )
-        if not self._cluster.supports(COLD):
+        if not self._cluster.supports_level(COLD):
             return False
         failures = self._failures.setdefault(target, _UploadBackoff())
         if self._clock.monotonic() < failures.pause_until:
             raise TargetDown(failures.reason)
-        record = await self._objects.version(bucket, key, version, deadline=self._deadline())
+        record = await self._objects.find_version(bucket, key, version, deadline=self._deadline())
         if record is None or not _can_transition(record):
             return False
         name, begun_s = f"holdfast/{self._rng.bytes(16).hex()}", self._clock.now()
-        there = _ColdObject(bucket, key, version, target, record.size, begun_s)
-        open_local = self._local(there, record)
-        digests = await digests_of(open_local)
+        link = _ColdObjectLink(bucket, key, version, target, record.size, begun_s)
+        open_local = self._local_data_opener(link, record)
+        digests = await compute_digests(open_local)
         parts = tuple(msgspec.structs.replace(part, data_id=b"") for part in record.parts)
         location = ColdLocation(target, name, digests.sums, parts)
-        await self._write(_OBJECTS + name, there)
+        await self._write_document(_OBJECTS + name, link)
         try:
             await self._transfer.upload(open_local, record, location, digests)
         except (TargetFailed, CodedError) as error:
             failures.count, failures.reason = failures.count + 1, f"{target} {error}"
             # One object that the target refuses must not hold up the others.
             if failures.count >= COLD_REFUSALS or not isinstance(
-                error, AmbiguousRefusal | CodedError
+                error, AmbiguousRemoteError | CodedError
             ):
                 failures.pause_until = self._clock.monotonic() + min(
                     COLD_INTERVAL_S, self._day_s / 50
@@ -173,7 +178,10 @@ class ColdStorage:
         failures.count = 0
 
         def leave(now: Record) -> Record:
-            if _data_of(now) != _data_of(record) or self._clock.now() > begun_s + COLD_GRACE_S / 2:
+            if (
+                _data_ids(now) != _data_ids(record)
+                or self._clock.now() > begun_s + COLD_GRACE_S / 2
+            ):
                 raise PreconditionFailed()  # overwritten, or too close to being swept
             return cold_storage.with_cold_location(now, storage_class, location)
 
@@ -182,14 +190,14 @@ class ColdStorage:
         self._next_run_at = min(self._next_run_at, self._clock.monotonic() + JOB_RETRY_INTERVAL_S)
         return True
 
-    def _local(self, there: _ColdObject, record: Record) -> Open:
+    def _local_data_opener(self, link: _ColdObjectLink, record: Record) -> OpenReader:
         """Returns a function that opens the local data of `record`, or raises PreconditionFailed if it is gone."""
 
         async def open_local() -> ObjectReader:
-            reading = await self._objects.stored(
-                there.bucket, there.key, there.version, deadline=self._deadline()
+            reading = await self._objects.open_raw(
+                link.bucket, link.key, link.version, deadline=self._deadline()
             )
-            if _data_of(reading.record) != _data_of(record):
+            if _data_ids(reading.record) != _data_ids(record):
                 await reading.close()
                 raise PreconditionFailed()
             return reading
@@ -204,7 +212,7 @@ class ColdStorage:
         self._next_run_at = now + min(COLD_INTERVAL_S, self._day_s / 20)
         problem = await self._check_targets()
         try:
-            await self._sweep(self._clock.monotonic() + COLD_RUN_S)
+            await self._sweep_unreferenced(self._clock.monotonic() + COLD_RUN_S)
         except HoldfastError as error:
             problem = problem or str(error)
         if problem:
@@ -219,7 +227,7 @@ class ColdStorage:
         problems = []
         for target in sorted(set(self._classes.values())):
             try:
-                await self._transfer.bucket(target).check()
+                await self._transfer.remote_bucket(target).check_connection()
             except HoldfastError as error:
                 problems.append(f"{target} {error}")
                 self._unusable.add(target)
@@ -229,7 +237,7 @@ class ColdStorage:
                     self._failures.pop(target, None)
         return "; ".join(problems)
 
-    async def _sweep(self, until: float) -> None:
+    async def _sweep_unreferenced(self, until: float) -> None:
         document = await self._documents.read(_SWEEP, deadline=self._deadline())
         sweep = (
             msgspec.json.decode(document.data, type=_SweepProgress)
@@ -245,13 +253,13 @@ class ColdStorage:
                 return
             self._sweep_began, self._has_moved, self._sweep_problem = now, False, ""
         while self._clock.monotonic() < until:
-            names = await self._names(sweep.after)
+            names = await self._list_link_names(sweep.after)
             if not names:
                 await self._end_sweep(
                     _SweepProgress(today, "", 0, 0, sweep.objects, sweep.size_bytes)
                 )
                 return
-            kept = await self._throttle.each(
+            kept = await self._throttle.run_each(
                 names, self._sweep_object, concurrency=LIFECYCLE_CONCURRENCY, until=math.inf
             )
             sweep = msgspec.structs.replace(
@@ -261,10 +269,10 @@ class ColdStorage:
                 objects=sweep.objects + sum(size > 0 for size in kept),
                 size_bytes=sweep.size_bytes + sum(kept),
             )
-            await self._write(_SWEEP, sweep)
+            await self._write_document(_SWEEP, sweep)
 
     async def _end_sweep(self, sweep: _SweepProgress) -> None:
-        await self._write(_SWEEP, sweep)
+        await self._write_document(_SWEEP, sweep)
         self.status.objects, self.status.size_bytes = sweep.last_objects, sweep.last_bytes
         now = self._clock.monotonic()
         self._recounts_at = now + _RECOUNT_DELAY_FACTOR * (now - (self._sweep_began or now))
@@ -275,55 +283,55 @@ class ColdStorage:
         document = await self._documents.read(name, deadline=self._deadline())
         if document is None:
             return 0
-        there = msgspec.json.decode(document.data, type=_ColdObject)
+        link = msgspec.json.decode(document.data, type=_ColdObjectLink)
         remote_name, size = name.removeprefix(_OBJECTS), 0
         try:
-            record = await self._objects.version(
-                there.bucket, there.key, there.version, deadline=self._deadline()
+            record = await self._objects.find_version(
+                link.bucket, link.key, link.version, deadline=self._deadline()
             )
-            location = None if record is None else cold_storage.location_of(record)
+            location = None if record is None else cold_storage.cold_location_of(record)
             if record is not None and location is not None and location.name == remote_name:
-                size = there.size
-                await self._maintain_restored_copy(there, location, record)
-            elif self._clock.now() >= there.begun_s + COLD_GRACE_S:  # else still uploading
-                await self._rewrite_record(there, remote_name)
-                await self._delete(there.target, remote_name)
+                size = link.size
+                await self._maintain_restored_copy(link, location, record)
+            elif self._clock.now() >= link.begun_s + COLD_GRACE_S:  # else still uploading
+                await self._supersede_old_records(link, remote_name)
+                await self._delete_remote_object(link.target, remote_name)
                 await self._documents.delete(
                     name, expected=document.version, deadline=self._deadline()
                 )
         except HoldfastError as error:  # one object or endpoint must not hold up the others
-            self._sweep_problem = f"{there.bucket}/{there.key} at {there.target}: {error}"
+            self._sweep_problem = f"{link.bucket}/{link.key} at {link.target}: {error}"
         return size
 
-    async def _rewrite_record(self, there: _ColdObject, name: str) -> None:
+    async def _supersede_old_records(self, link: _ColdObjectLink, name: str) -> None:
         """Rewrites the version to supersede any record on an offline drive that still refers to the object `name`."""
 
         def same(now: Record) -> Record:
-            location = cold_storage.location_of(now)
+            location = cold_storage.cold_location_of(now)
             if location is not None and location.name == name:
                 raise PreconditionFailed()
             return now
 
         with suppress(NoSuchVersion, NoSuchBucket):  # a delete supersedes it too
             await self._objects.rewrite_record(
-                there.bucket, there.key, there.version, same, deadline=self._deadline()
+                link.bucket, link.key, link.version, same, deadline=self._deadline()
             )
 
-    async def _delete(self, target: str, name: str) -> None:
+    async def _delete_remote_object(self, target: str, name: str) -> None:
         """Deletes a remote object if it exists."""
         try:
-            await self._transfer.bucket(target).call("DELETE", name)
+            await self._transfer.remote_bucket(target).request_or_raise("DELETE", name)
         except CodedError as error:
             if error.code != "NoSuchKey":
                 raise
 
     async def _maintain_restored_copy(
-        self, there: _ColdObject, location: ColdLocation, record: Record
+        self, link: _ColdObjectLink, location: ColdLocation, record: Record
     ) -> None:
         """Deletes a restored copy that has expired, and completes a restore that was interrupted."""
         until_s, name = (
             cold_storage.restore_expiry(record),
-            (there.bucket, there.key, there.version),
+            (link.bucket, link.key, link.version),
         )
         if until_s is None:
             return
@@ -331,11 +339,11 @@ class ColdStorage:
         def expire(now: Record) -> Record:
             # The version may have been overwritten, or restored again, while the target was read.
             if (
-                cold_storage.location_of(now) != location
+                cold_storage.cold_location_of(now) != location
                 or cold_storage.restore_expiry(now) != until_s
             ):
                 raise PreconditionFailed()
-            if now.parts and _data_of(now) != _data_of(record):
+            if now.parts and _data_ids(now) != _data_ids(record):
                 raise PreconditionFailed()
             return cold_storage.without_restore(now)
 
@@ -343,12 +351,12 @@ class ColdStorage:
             if until_s > self._clock.now():
                 await self._objects.restore_data(*name, deadline=self._deadline())
                 return
-            if any(_data_of(record)):
-                await self._ensure_intact(there, location, record)
+            if any(_data_ids(record)):
+                await self._verify_or_reupload(link, location, record)
             await self._objects.rewrite_record(*name, expire, deadline=self._deadline())
 
-    async def _ensure_intact(
-        self, there: _ColdObject, location: ColdLocation, record: Record
+    async def _verify_or_reupload(
+        self, link: _ColdObjectLink, location: ColdLocation, record: Record
     ) -> None:
         """Verifies the remote object. If it is corrupt or missing, uploads the restored copy again."""
         try:
@@ -356,23 +364,23 @@ class ColdStorage:
         except (DataCorrupt, ColdObjectMissing) as error:
             self._log.warning(
                 "cold object damaged at its target",
-                bucket=there.bucket,
-                key=there.key,
-                version_id=there.version,
+                bucket=link.bucket,
+                key=link.key,
+                version_id=link.version,
                 reason=str(error),
             )
-            open_local = self._local(there, record)
-            digests = await digests_of(open_local)
+            open_local = self._local_data_opener(link, record)
+            digests = await compute_digests(open_local)
             if digests.sums != location.sums:
                 raise
             await self._transfer.upload(open_local, record, location, digests)
 
-    async def _write(self, name: str, value: msgspec.Struct) -> None:
+    async def _write_document(self, name: str, value: msgspec.Struct) -> None:
         data = msgspec.json.encode(value)
         await self._documents.write(name, data, expected=None, deadline=self._deadline())
 
-    async def _names(self, after: str) -> list[str]:
-        entries, _ = await self._lister.entries(
+    async def _list_link_names(self, after: str) -> list[str]:
+        entries, _ = await self._lister.list_entries(
             SYSTEM_BUCKET,
             prefix=_OBJECTS.encode(),
             after=after.encode(),
@@ -384,10 +392,10 @@ class ColdStorage:
 
 def _can_transition(record: Record) -> bool:
     """Inline objects are not transitioned: keeping them in their records costs less than a request."""
-    is_here = cold_storage.location_of(record) is None and not record.inline
-    return record.kind == Kind.OBJECT and is_here and 0 < record.size <= MAX_COLD_BYTES
+    is_here = cold_storage.cold_location_of(record) is None and not record.inline
+    return record.kind == RecordKind.OBJECT and is_here and 0 < record.size <= MAX_COLD_BYTES
 
 
-def _data_of(record: Record) -> list[bytes]:
+def _data_ids(record: Record) -> list[bytes]:
     """Returns the ids of the local shard files. They are empty if the data is only at its target."""
     return [part.data_id for part in record.parts]

@@ -19,12 +19,12 @@ from node.model.cold_storage import ColdLocation
 from node.model.objects import ObjectReader
 from node.objects.cold_reader import ColdObjectReader
 from node.protocol.record import Record
-from node.remote_s3.client import Endpoints, RemoteBucket, response_error
+from node.remote_s3.client import RemoteBucket, RemoteTargets, error_from_response
 
 _PLAIN = {"accept-encoding": "identity"}
 _RESPONSE_BYTES = COLD_BLOCK_BYTES + MIB
 
-Open = Callable[[], Awaitable[ObjectReader]]
+OpenReader = Callable[[], Awaitable[ObjectReader]]
 
 
 class ColdObjectMissing(TargetFailed):
@@ -34,19 +34,21 @@ class ColdObjectMissing(TargetFailed):
 class ColdRangeReader:
     """Reads a byte range of an object from its cold storage target. Implements `ColdDataSource`."""
 
-    def __init__(self, endpoints: Endpoints) -> None:
+    def __init__(self, endpoints: RemoteTargets) -> None:
         self._endpoints = endpoints
 
     async def __call__(self, location: ColdLocation, start: int, end: int) -> bytes:
         target, _, bucket = location.target.partition("/")
-        there = self._endpoints.bucket(target, bucket, row="read_source")
+        remote = self._endpoints.open_bucket(target, bucket, row="read_source")
         headers = {**_PLAIN, "range": f"bytes={start}-{end - 1}"}
-        answer = await there.request("GET", location.name, (), headers, max_bytes=_RESPONSE_BYTES)
-        if answer.status in (200, 206):
-            return answer.body
-        if answer.status == 416:
+        response = await remote.request(
+            "GET", location.name, (), headers, max_bytes=_RESPONSE_BYTES
+        )
+        if response.status in (200, 206):
+            return response.body
+        if response.status == 416:
             return b""  # the object has become shorter, which the checksum shows
-        error = response_error(answer)
+        error = error_from_response(response)
         is_missing = isinstance(error, CodedError) and error.code == "NoSuchKey"
         raise (ColdObjectMissing if is_missing else TargetFailed)(
             f"{location.target} {error} for the data of an object"
@@ -62,58 +64,62 @@ class Digests:
     sums: bytes
 
 
-async def digests_of(open_local: Open) -> Digests:
+async def compute_digests(open_local: OpenReader) -> Digests:
     """Reads the local data once: the SHA-256 has to be signed before the first byte is sent."""
     md5, sha256 = hashlib.md5(usedforsecurity=False), hashlib.sha256()
-    sums, block, room = bytearray(), xxhash.xxh3_64(), COLD_BLOCK_BYTES
+    sums, block, remaining = bytearray(), xxhash.xxh3_64(), COLD_BLOCK_BYTES
     reading = await open_local()
     try:
         async for chunk in reading.chunks():
             md5.update(chunk)
             sha256.update(chunk)
             rest = memoryview(chunk)
-            while len(rest) >= room:
-                block.update(rest[:room])
+            while len(rest) >= remaining:
+                block.update(rest[:remaining])
                 sums += block.digest()
-                rest, block, room = rest[room:], xxhash.xxh3_64(), COLD_BLOCK_BYTES
+                rest, block, remaining = rest[remaining:], xxhash.xxh3_64(), COLD_BLOCK_BYTES
             block.update(rest)
-            room -= len(rest)
+            remaining -= len(rest)
     finally:
         await reading.close()
-    if room < COLD_BLOCK_BYTES:
+    if remaining < COLD_BLOCK_BYTES:
         sums += block.digest()
     return Digests(md5.hexdigest(), sha256.hexdigest(), bytes(sums))
 
 
-class ColdTransfer:
+class ColdStorageClient:
     """Uploads and verifies objects at the targets of all storage classes."""
 
-    def __init__(self, endpoints: Endpoints) -> None:
+    def __init__(self, endpoints: RemoteTargets) -> None:
         self._endpoints = endpoints
         self._read = ColdRangeReader(endpoints)
 
-    def bucket(self, target: str) -> RemoteBucket:
+    def remote_bucket(self, target: str) -> RemoteBucket:
         name, _, bucket = target.partition("/")
-        return self._endpoints.bucket(name, bucket)
+        return self._endpoints.open_bucket(name, bucket)
 
     async def upload(
-        self, open_local: Open, record: Record, location: ColdLocation, digests: Digests
+        self, open_local: OpenReader, record: Record, location: ColdLocation, digests: Digests
     ) -> None:
         """Uploads the data and verifies it. Raises CodedError if the target rejects or alters it."""
-        there = self.bucket(location.target)
+        remote = self.remote_bucket(location.target)
         headers = {
             "content-type": "application/octet-stream",
             "x-amz-content-sha256": digests.sha256,
         }
         reading = await open_local()
         try:
-            await there.call("PUT", location.name, (), headers, iter_bytes(reading), record.size)
+            await remote.request_or_raise(
+                "PUT", location.name, (), headers, iter_bytes(reading), record.size
+            )
         finally:
             await reading.close()
         # Reading the last byte also proves that the key may read, and that the target serves ranges.
         last = record.size - 1
         headers = {**_PLAIN, "range": f"bytes={last}-{last}"}
-        seen = await there.call("GET", location.name, (), headers, max_bytes=_RESPONSE_BYTES)
+        seen = await remote.request_or_raise(
+            "GET", location.name, (), headers, max_bytes=_RESPONSE_BYTES
+        )
         has_size = seen.headers.get("content-range") == f"bytes {last}-{last}/{record.size}"
         if not has_size or seen.headers.get("etag", "").strip('"') != digests.md5:
             try:

@@ -18,11 +18,11 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from node.buckets import event_outbox
-from node.buckets.listing import Lister
-from node.buckets.system_documents import DocumentConflict, Documents
+from node.buckets.listing import KeyLister
+from node.buckets.system_documents import DocumentConflict, DocumentStore
 from node.errors import HoldfastError
 from node.limits import EVENTS_CONCURRENCY, EVENTS_KEEP_S, MAX_EVENTS_BACKOFF_S
-from node.model.notifications import Event
+from node.model.notifications import NotificationEvent
 from node.observe.log import Log
 from node.observe.metrics.buckets import DeliveryMetrics
 from node.protocol import epoch as ep
@@ -53,11 +53,11 @@ class EventSender(Protocol):
         """The targets configured on this node."""
         ...
 
-    async def deliver(self, event: Event) -> DeliveryFailure | None:
+    async def deliver(self, event: NotificationEvent) -> DeliveryFailure | None:
         """Sends the event and returns None on success. May be called again for the same event."""
         ...
 
-    async def give_up(self, event: Event) -> None:
+    async def mark_undeliverable(self, event: NotificationEvent) -> None:
         """Handles an event that is dropped and will not be retried."""
         ...
 
@@ -69,7 +69,7 @@ class _Backoff:
     until: float = 0.0
     failures: int = 0
 
-    def failed(self, now: float) -> None:
+    def record_failure(self, now: float) -> None:
         if now >= self.until:  # concurrent failures count once
             self.failures += 1
             self.until = now + min(
@@ -80,7 +80,7 @@ class _Backoff:
 @dataclass(frozen=True, slots=True)
 class _OutboxDocument:
     version: int
-    events: tuple[Event, ...]
+    events: tuple[NotificationEvent, ...]
 
 
 @dataclass(slots=True)
@@ -95,7 +95,7 @@ class DeliveryStatus:
 class _DeliveryState:
     """The state that is kept between polls."""
 
-    held: dict[str, _OutboxDocument] = field(default_factory=dict)
+    documents: dict[str, _OutboxDocument] = field(default_factory=dict)
     seen: frozenset[Name] = frozenset()
     done: set[Name] = field(default_factory=set)  # delivered, but still in a document
     backoffs: dict[Lane, _Backoff] = field(default_factory=dict)
@@ -110,8 +110,8 @@ class DeliveryJob:
     def __init__(
         self,
         cluster: Cluster,
-        documents: Documents,
-        lister: Lister,
+        documents: DocumentStore,
+        lister: KeyLister,
         prefix: str,
         sender: EventSender,
         observer: DeliveryMetrics,
@@ -133,8 +133,8 @@ class DeliveryJob:
         """Returns whether this node should poll now. Cancels its deliveries if another node is the leader."""
         if not self._cluster.is_leader():
             self.stop()
-            self._observer.events_waiting(0)
-            self._observer.oldest_event(0.0)
+            self._observer.set_backlog(0)
+            self._observer.set_oldest_age(0.0)
             return False
         return self._clock.monotonic() >= self._next_run_at
 
@@ -146,10 +146,10 @@ class DeliveryJob:
         if not self._sender.targets:  # still poll, to report events for unknown targets
             self._next_run_at = now + EVENTS_IDLE_INTERVAL_S
         try:
-            await self._work()
+            await self._poll_and_deliver()
         except* HoldfastError as errors:  # documents are read concurrently
             reason = errors.exceptions[0]
-            self._note(f"cannot read or update the outboxes: {reason}")
+            self._report_problem(f"cannot read or update the outboxes: {reason}")
 
     def stop(self) -> None:
         """Cancels the deliveries in progress. The next leader node repeats them."""
@@ -158,29 +158,31 @@ class DeliveryJob:
         self._state = _DeliveryState()
         self.status = DeliveryStatus()
 
-    def _note(self, problem: str) -> None:
+    def _report_problem(self, problem: str) -> None:
         if problem and problem != self.status.problem:
             self._log.warning("event delivery failing", reason=problem)
         self.status.problem = problem
 
-    def _note_targets(self) -> None:
+    def _report_failing_targets(self) -> None:
         """Reports every failing target, so that one does not hide another."""
-        self._note("; ".join(text for _, text in sorted(self._state.problems.items())))
+        self._report_problem("; ".join(text for _, text in sorted(self._state.problems.items())))
 
-    async def _work(self) -> None:
+    async def _poll_and_deliver(self) -> None:
         state = self._state
-        state.held = await self._read_outboxes()
-        events = [event for held in state.held.values() for event in held.events]
+        state.documents = await self._read_outboxes()
+        events = [event for held in state.documents.values() for event in held.events]
         names = frozenset(event.name for event in events)
         state.done &= names
         before, state.seen = state.seen, names
-        lanes = self._lanes(events, before)
+        lanes = self._group_ready_events(events, before)
         state.backoffs = {
-            lane: rest for lane, rest in state.backoffs.items() if len(lane) == 1 or lane in lanes
+            lane: backoff
+            for lane, backoff in state.backoffs.items()
+            if len(lane) == 1 or lane in lanes
         }
-        self._count()
+        self._update_backlog_metrics()
         state.problems = {t: text for t, text in state.problems.items() if self.status.waiting[t]}
-        self._note_targets()
+        self._report_failing_targets()
         if not events:
             return
         until = self._clock.monotonic() + EVENTS_RUN_S
@@ -190,36 +192,36 @@ class DeliveryJob:
             for lane, its in pending:  # one iterator for all workers: each takes the next lane
                 state.busy.add(lane)
                 try:
-                    await self._send(state, lane, its, until)
+                    await self._send_in_order(state, lane, its, until)
                 except HoldfastError as error:
-                    self._note(str(error))
+                    self._report_problem(str(error))
                 finally:
                     state.busy.discard(lane)
 
         count = min(EVENTS_CONCURRENCY - len(state.workers), len(lanes))
-        workers = {self._cluster.spawn(worker()) for _ in range(count)}
+        workers = {self._cluster.spawn_task(worker()) for _ in range(count)}
         state.workers |= workers
         for one in workers:
             one.add_done_callback(state.workers.discard)
         if workers:  # workers of earlier runs continue meanwhile
             await asyncio.wait(workers, timeout=EVENTS_RUN_S)
-        await self._clear()
-        self._count()
+        await self._remove_delivered()
+        self._update_backlog_metrics()
 
-    def _count(self) -> None:
+    def _update_backlog_metrics(self) -> None:
         state = self._state
         left = {  # an event may be queued twice
             event.name: event
-            for held in state.held.values()
+            for held in state.documents.values()
             for event in held.events
             if event.name not in state.done
         }.values()
         self.status.waiting = Counter(event.target for event in left)
-        self._observer.events_waiting(len(left))
+        self._observer.set_backlog(len(left))
         now_s = self._clock.now()
-        self._observer.oldest_event(max((now_s - event.time_s for event in left), default=0.0))
+        self._observer.set_oldest_age(max((now_s - event.time_s for event in left), default=0.0))
 
-    async def held(self) -> list[Event]:
+    async def list_queued_events(self) -> list[NotificationEvent]:
         """Returns all queued events, possibly with some that were just delivered. Works on any node."""
         found = await self._read_outboxes()
         return [event for held in found.values() for event in held.events]
@@ -227,31 +229,31 @@ class DeliveryJob:
     async def _read_outboxes(self) -> dict[str, _OutboxDocument]:
         """Returns the outbox documents of all nodes, reading only those that changed."""
         entries = self._lister.scan_system_bucket(self._prefix, self._deadline)
-        found = {entry.key.decode(): ep.number(entry.epoch) async for entry in entries}
-        looked: dict[str, _OutboxDocument] = {}
+        found = {entry.key.decode(): ep.epoch_number(entry.epoch) async for entry in entries}
+        documents: dict[str, _OutboxDocument] = {}
         pending = iter(found.items())
 
         async def worker() -> None:
             for name, version in pending:
-                known = self._state.held.get(name)
+                known = self._state.documents.get(name)
                 if known is not None and known.version == version:
-                    looked[name] = known
+                    documents[name] = known
                     continue
                 document = await self._documents.read(name, deadline=self._deadline())
                 if document is not None:
-                    looked[name] = _OutboxDocument(
-                        document.version, event_outbox.decode(document.data)
+                    documents[name] = _OutboxDocument(
+                        document.version, event_outbox.decode_events(document.data)
                     )
 
         async with asyncio.TaskGroup() as group:
             for _ in range(min(EVENTS_CONCURRENCY, len(found))):
                 group.create_task(worker())
-        return looked
+        return documents
 
-    async def _clear(self) -> None:
+    async def _remove_delivered(self) -> None:
         """Removes delivered events from the documents. A document that changed meanwhile waits for the next run."""
         done = self._state.done
-        for name, held in list(self._state.held.items()):
+        for name, held in list(self._state.documents.items()):
             left = tuple(event for event in held.events if event.name not in done)
             if len(left) == len(held.events):
                 continue
@@ -259,7 +261,7 @@ class DeliveryJob:
                 if left:
                     await self._documents.write(
                         name,
-                        event_outbox.encode(left),
+                        event_outbox.encode_events(left),
                         expected=held.version,
                         deadline=self._deadline(),
                     )
@@ -273,9 +275,11 @@ class DeliveryJob:
     def _deadline(self) -> float:
         return self._clock.monotonic() + EVENTS_DEADLINE_S
 
-    def _lanes(self, events: list[Event], before: frozenset[Name]) -> dict[Lane, list[Event]]:
+    def _group_ready_events(
+        self, events: list[NotificationEvent], before: frozenset[Name]
+    ) -> dict[Lane, list[NotificationEvent]]:
         """Returns each key's sendable events in order, up to the last one that the previous poll also found."""
-        lanes: dict[Lane, list[Event]] = defaultdict(list)
+        lanes: dict[Lane, list[NotificationEvent]] = defaultdict(list)
         for event in sorted(events, key=lambda event: (event.order, event.record)):
             if event.name not in self._state.done and event.name[:3] not in self._state.busy:
                 lanes[event.name[:3]].append(event)
@@ -287,8 +291,8 @@ class DeliveryJob:
                 ready[lane] = its
         return ready
 
-    async def _send(
-        self, state: _DeliveryState, lane: Lane, events: list[Event], until: float
+    async def _send_in_order(
+        self, state: _DeliveryState, lane: Lane, events: list[NotificationEvent], until: float
     ) -> None:
         target = lane[:1]
         for event in events:
@@ -297,27 +301,31 @@ class DeliveryJob:
             now = self._clock.monotonic()
             if self._clock.now() - event.time_s > EVENTS_KEEP_S:
                 self._log.warning("event dropped", target=event.target, bucket=event.bucket)
-                await self._sender.give_up(event)
-                self._end(state, event, "dropped")
+                await self._sender.mark_undeliverable(event)
+                self._mark_done(state, event, "dropped")
                 continue
-            resting = any(now < state.backoffs.get(one, _Backoff()).until for one in (target, lane))
-            if now >= until or resting:
+            backing_off = any(
+                now < state.backoffs.get(one, _Backoff()).until for one in (target, lane)
+            )
+            if now >= until or backing_off:
                 return
             failure = await self._sender.deliver(event)
             if failure is not None:
                 failing = target if failure.affects_target else lane
-                state.backoffs.setdefault(failing, _Backoff()).failed(self._clock.monotonic())
-                self._observer.event_sent("failed")
+                state.backoffs.setdefault(failing, _Backoff()).record_failure(
+                    self._clock.monotonic()
+                )
+                self._observer.count_delivery("failed")
                 state.problems[event.target] = failure.text
-                self._note_targets()
+                self._report_failing_targets()
                 return
             state.backoffs.pop(target, None)
             state.backoffs.pop(lane, None)
             if not any(other[0] == event.target for other in state.backoffs):
                 state.problems.pop(event.target, None)
-                self._note_targets()
-            self._end(state, event, "delivered")
+                self._report_failing_targets()
+            self._mark_done(state, event, "delivered")
 
-    def _end(self, state: _DeliveryState, event: Event, outcome: str) -> None:
+    def _mark_done(self, state: _DeliveryState, event: NotificationEvent, outcome: str) -> None:
         state.done.add(event.name)
-        self._observer.event_sent(outcome)
+        self._observer.count_delivery(outcome)

@@ -22,8 +22,8 @@ from uuid import UUID
 
 import msgspec
 
-from node.buckets.listing import Lister, decode_entry_record
-from node.buckets.system_documents import DocumentConflict, Documents
+from node.buckets.listing import KeyLister, decode_entry_record
+from node.buckets.system_documents import DocumentConflict, DocumentStore
 from node.buckets.throttle import Throttle
 from node.buckets.version_listing import to_listed_version
 from node.errors import ClientError, HoldfastError
@@ -34,14 +34,18 @@ from node.limits import (
     JOB_RETRY_INTERVAL_S,
 )
 from node.model.buckets import BucketInfo
-from node.model.inventory_columns import EXPIRATION, OBJECT_LOCK_FIELDS, InventoryEntry, row
-from node.model.inventory_manifest import DataFile, data_key, manifests
-from node.model.inventory_rules import Inventory, inventory_of, stored_configurations
-from node.model.lifecycle_rules import LIFECYCLE, stored_rules
+from node.model.inventory_columns import EXPIRATION, OBJECT_LOCK_FIELDS, InventoryEntry, format_row
+from node.model.inventory_manifest import DataFile, build_manifests, data_file_key
+from node.model.inventory_rules import (
+    InventoryConfig,
+    parse_stored_inventory,
+    stored_configurations,
+)
+from node.model.lifecycle_rules import LIFECYCLE, parse_stored_rules
 from node.model.listings import ListedVersion
 from node.model.notifications import RequestOrigin
+from node.model.object_lock_rules import OBJECT_LOCK, ObjectLockState, initial_protection
 from node.model.objects import NewObject
-from node.model.protection import OBJECT_LOCK, Protection, initial_protection
 from node.model.versions import public_id
 from node.objects.object_lock import ObjectLock
 from node.objects.store import ObjectStore
@@ -49,7 +53,7 @@ from node.observe.log import Log
 from node.observe.metrics.buckets import BucketMetrics
 from node.protocol.record import Record
 from node.quorum.erasure_sets import Cluster
-from node.runtime.interfaces import Cpu, Rng
+from node.runtime.interfaces import CpuExecutor, Rng
 
 INVENTORY_RETRY_S = 3600.0  # after a destination rejected a report
 INVENTORY_DEADLINE_S = 30.0  # per page or file
@@ -59,7 +63,7 @@ PAGE_KEYS = 200  # rows are built on the event loop; this many take 3 ms
 _ORIGIN = RequestOrigin(principal="s3.amazonaws.com")
 
 
-class Report(msgspec.Struct, frozen=True):
+class ReportProgress(msgspec.Struct, frozen=True):
     """The stored progress of an inventory report, which resumes after `version` of `key`.
 
     `configuration` is the XML as of `begun_s`. `writing` is the key of a data file that is not in `files` yet.
@@ -77,15 +81,15 @@ class Report(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
-class _Task:
+class _BucketInventory:
     """One inventory configuration of a bucket. `name` is the key of its report's document."""
 
     info: BucketInfo
     text: str
-    inventory: Inventory
+    inventory: InventoryConfig
 
     @property
-    def name(self) -> str:
+    def document_name(self) -> str:
         return f"{_PREFIX}{self.info.name}/{self.inventory.inventory_id}"
 
 
@@ -94,21 +98,21 @@ class _DataFileWriter:
 
     def __init__(self) -> None:
         self._gzip = zlib.compressobj(6, zlib.DEFLATED, 16 + zlib.MAX_WBITS)
-        self._pieces: list[bytes] = []
+        self._chunks: list[bytes] = []
         self.size_bytes = 0
         self.rows = 0
 
-    def add(self, rows: Sequence[str]) -> None:
+    def add_rows(self, rows: Sequence[str]) -> None:
         self.rows += len(rows)
-        self._take(self._gzip.compress("".join(rows).encode()))
+        self._append_chunk(self._gzip.compress("".join(rows).encode()))
 
-    def _take(self, piece: bytes) -> None:
-        self._pieces.append(piece)
-        self.size_bytes += len(piece)
+    def _append_chunk(self, chunk: bytes) -> None:
+        self._chunks.append(chunk)
+        self.size_bytes += len(chunk)
 
     def finish(self) -> bytes:
-        self._take(self._gzip.flush())
-        return b"".join(self._pieces)
+        self._append_chunk(self._gzip.flush())
+        return b"".join(self._chunks)
 
 
 class InventoryJob:
@@ -118,11 +122,11 @@ class InventoryJob:
         self,
         cluster: Cluster,
         objects: ObjectStore,
-        documents: Documents,
-        lister: Lister,
+        documents: DocumentStore,
+        lister: KeyLister,
         object_lock: ObjectLock,
         throttle: Throttle,
-        cpu: Cpu,
+        cpu: CpuExecutor,
         rng: Rng,
         observer: BucketMetrics,
         log: Log,
@@ -140,7 +144,7 @@ class InventoryJob:
         self._observer = observer
         self._log = log
         self._day_s = day_s
-        self._look_s = min(INVENTORY_INTERVAL_S, day_s / 20)
+        self._poll_s = min(INVENTORY_INTERVAL_S, day_s / 20)
         self._retry_s = min(INVENTORY_RETRY_S, day_s / 20)
         self._next_run_at = 0.0
         self._last = ""  # the last report worked on
@@ -156,9 +160,9 @@ class InventoryJob:
         now = self._clock.monotonic()
         if now < self._next_run_at:
             return
-        self._next_run_at = now + self._look_s
+        self._next_run_at = now + self._poll_s
         try:
-            if await self._work(now + INVENTORY_RUN_S):
+            if await self._run_reports(now + INVENTORY_RUN_S):
                 self._next_run_at = 0.0
             self.problem = next((why for _, why in self._deferred.values()), "")
         except HoldfastError as error:
@@ -170,11 +174,13 @@ class InventoryJob:
     def _deadline(self) -> float:
         return self._clock.monotonic() + INVENTORY_DEADLINE_S
 
-    async def _work(self, until: float) -> bool:
+    async def _run_reports(self, until: float) -> bool:
         """Returns whether more work is ready."""
         buckets = await self._objects.list_buckets(deadline=self._deadline())
-        tasks = {task.name: task for info in buckets for task in _tasks(info)}
-        await self._forget_others(tasks)
+        tasks = {
+            task.document_name: task for info in buckets for task in _enabled_inventories(info)
+        }
+        await self._delete_orphaned_reports(tasks)
         self._deferred = {name: why for name, why in self._deferred.items() if name in tasks}
         more = False
         for name in sorted(tasks, key=lambda name: (name <= self._last, name)):
@@ -184,7 +190,7 @@ class InventoryJob:
                 continue
             self._last = name
             try:
-                more = not await self._report(tasks[name], until) or more
+                more = not await self._continue_report(tasks[name], until) or more
                 self._deferred.pop(name, None)
             except DocumentConflict:
                 continue  # another node is writing this report
@@ -199,131 +205,143 @@ class InventoryJob:
                 )
         return more
 
-    async def _forget_others(self, names: Container[str]) -> None:
+    async def _delete_orphaned_reports(self, names: Container[str]) -> None:
         """Deletes the reports whose bucket or configuration no longer exists."""
         async for entry in self._lister.scan_system_bucket(_PREFIX, self._deadline):
             if (name := entry.key.decode()) not in names:
-                report, _ = await self._read(name)
-                await self._discard(report)
+                report, _ = await self._load_progress(name)
+                await self._discard_data_files(report)
                 await self._documents.delete(name, expected=None, deadline=self._deadline())
 
-    async def _read(self, name: str) -> tuple[Report, int]:
+    async def _load_progress(self, name: str) -> tuple[ReportProgress, int]:
         """Returns the report and the version of its document."""
         document = await self._documents.read(name, deadline=self._deadline())
         if document is None:
-            return Report(), 0
-        return msgspec.json.decode(document.data, type=Report), document.version
+            return ReportProgress(), 0
+        return msgspec.json.decode(document.data, type=ReportProgress), document.version
 
-    async def _save(self, task: _Task, report: Report, version: int) -> int:
+    async def _save_progress(
+        self, task: _BucketInventory, report: ReportProgress, version: int
+    ) -> int:
         """Returns the new document version. Raises DocumentConflict if another node wrote first."""
         data = msgspec.json.encode(report)
         written = await self._documents.write(
-            task.name, data, expected=version, deadline=self._deadline()
+            task.document_name, data, expected=version, deadline=self._deadline()
         )
         return written.version
 
-    async def _report(self, task: _Task, until: float) -> bool:
+    async def _continue_report(self, task: _BucketInventory, until: float) -> bool:
         """Continues a report and returns whether it is delivered."""
-        report, version = await self._read(task.name)
+        report, version = await self._load_progress(task.document_name)
         now_s = self._clock.now()
         is_due = report.delivered and task.inventory.is_due(report.begun_s, now_s, self._day_s)
         if is_due or report.configuration != task.text:
-            await self._discard(report)
-            report = Report(configuration=task.text, begun_s=now_s)
+            await self._discard_data_files(report)
+            report = ReportProgress(configuration=task.text, begun_s=now_s)
         while not report.listed and self._clock.monotonic() < until:
-            report, version = await self._next_file(task, report, version, until)
+            report, version = await self._write_next_file(task, report, version, until)
         if not report.listed or report.delivered:
             return report.delivered
         inventory = task.inventory
-        for key, kind, data in manifests(task.info.name, inventory, report.begun_s, report.files):
-            await self._put(task, key, kind, data)
+        for key, kind, data in build_manifests(
+            task.info.name, inventory, report.begun_s, report.files
+        ):
+            await self._put_report_file(task, key, kind, data)
         done = msgspec.structs.replace(report, files=(), delivered=True)
-        await self._save(task, done, version)
-        self._observer.inventory_delivered()
+        await self._save_progress(task, done, version)
+        self._observer.count_inventory_report()
         self._log.info(
             "inventory delivered",
-            inventory=task.name.removeprefix(_PREFIX),
+            inventory=task.document_name.removeprefix(_PREFIX),
             destination=inventory.bucket,
             rows=report.rows,
             files=len(report.files),
         )
         return True
 
-    async def _next_file(
-        self, task: _Task, report: Report, version: int, until: float
-    ) -> tuple[Report, int]:
+    async def _write_next_file(
+        self, task: _BucketInventory, report: ReportProgress, version: int, until: float
+    ) -> tuple[ReportProgress, int]:
         name = str(UUID(bytes=self._rng.bytes(16), version=4))
-        key = data_key(task.info.name, task.inventory, name)
-        version = await self._save(task, msgspec.structs.replace(report, writing=key), version)
+        key = data_file_key(task.info.name, task.inventory, name)
+        version = await self._save_progress(
+            task, msgspec.structs.replace(report, writing=key), version
+        )
         if report.writing:  # left by a crash
-            await self._remove(task.inventory.bucket, report.writing)
+            await self._delete_file(task.inventory.bucket, report.writing)
         file, report = await self._build_file(
             task, msgspec.structs.replace(report, writing=""), until
         )
         if file.rows:
             data = await self._cpu.run(file.finish)
-            written = await self._put(task, key, "application/gzip", data)
+            written = await self._put_report_file(task, key, "application/gzip", data)
             files = (*report.files, DataFile(key, len(data), written.etag))
             report = msgspec.structs.replace(report, files=files, rows=report.rows + file.rows)
         try:
-            return report, await self._save(task, report, version)
+            return report, await self._save_progress(task, report, version)
         except DocumentConflict:
-            await self._remove(task.inventory.bucket, key)
+            await self._delete_file(task.inventory.bucket, key)
             raise
 
-    async def _put(self, task: _Task, key: str, kind: str, data: bytes) -> Record:
+    async def _put_report_file(
+        self, task: _BucketInventory, key: str, kind: str, data: bytes
+    ) -> Record:
         """Raises NoSuchBucket if the destination no longer belongs to the source bucket's owner."""
         inventory = task.inventory
         new = NewObject(headers={"content-type": kind}, encryption=inventory.encryption)
         deadline = self._deadline()
-        written = await self._objects.deliver(
+        written = await self._objects.put_generated_object(
             task.info.owner, inventory.bucket, key, data, deadline, new
         )
-        await self._objects.announce(inventory.bucket, key, "ObjectCreated:Put", written, _ORIGIN)
+        await self._objects.publish_event(
+            inventory.bucket, key, "ObjectCreated:Put", written, _ORIGIN
+        )
         return written
 
-    async def _discard(self, report: Report) -> None:
+    async def _discard_data_files(self, report: ReportProgress) -> None:
         """Deletes the data files of an abandoned report, unless its manifests may already refer to them."""
         if report.listed or not report.configuration:
             return
-        bucket = inventory_of(report.configuration).bucket
+        bucket = parse_stored_inventory(report.configuration).bucket
         keys = [file.key for file in report.files] + ([report.writing] if report.writing else [])
-        await self._throttle.each(
+        await self._throttle.run_each(
             keys,
-            lambda key: self._remove(bucket, key),
+            lambda key: self._delete_file(bucket, key),
             concurrency=INVENTORY_CONCURRENCY,
             until=math.inf,
         )
 
-    async def _remove(self, bucket: str, key: str) -> None:
+    async def _delete_file(self, bucket: str, key: str) -> None:
         """Deletes an object permanently, even in a versioned bucket."""
         with suppress(ClientError):  # never written, or locked
-            there = await self._objects.version(bucket, key, "", deadline=self._deadline())
+            there = await self._objects.find_version(bucket, key, "", deadline=self._deadline())
             if there is not None:
                 await self._objects.delete(
                     bucket, key, version=public_id(there), deadline=self._deadline()
                 )
 
     async def _build_file(
-        self, task: _Task, report: Report, until: float
-    ) -> tuple[_DataFileWriter, Report]:
+        self, task: _BucketInventory, report: ReportProgress, until: float
+    ) -> tuple[_DataFileWriter, ReportProgress]:
         """Adds rows until the file is full or the time is up. Returns the file and the advanced report."""
         file, source, inventory = _DataFileWriter(), task.info.name, task.inventory
         while True:
             began = self._clock.monotonic()
-            versions, key, version = await self._page(task, report)
+            versions, key, version = await self._list_page(task, report)
             rows = [
-                row(source, entry, inventory.fields, all_versions=inventory.all_versions)
-                for entry in await self._entries(task, versions)
+                format_row(source, entry, inventory.fields, all_versions=inventory.all_versions)
+                for entry in await self._build_entries(task, versions)
             ]
-            await self._cpu.run(file.add, rows)
+            await self._cpu.run(file.add_rows, rows)
             report = msgspec.structs.replace(report, key=key, version=version, listed=not key)
-            await self._throttle.delay(self._clock.monotonic() - began)
+            await self._throttle.sleep_after_work(self._clock.monotonic() - began)
             full = file.size_bytes >= INVENTORY_FILE_BYTES
             if report.listed or full or self._clock.monotonic() >= until:
                 return file, report
 
-    async def _page(self, task: _Task, report: Report) -> tuple[Sequence[ListedVersion], str, str]:
+    async def _list_page(
+        self, task: _BucketInventory, report: ReportProgress
+    ) -> tuple[Sequence[ListedVersion], str, str]:
         """Returns a page of versions and the key and version to resume after, which are "" at the end."""
         source, prefix = task.info.name, task.inventory.prefix
         if task.inventory.all_versions:
@@ -336,7 +354,7 @@ class InventoryJob:
                 deadline=self._deadline(),
             )
             return page.versions, page.next_key, page.next_version
-        entries, cursor = await self._lister.entries(
+        entries, cursor = await self._lister.list_entries(
             source,
             prefix=prefix.encode(),
             after=report.key.encode(),
@@ -350,15 +368,15 @@ class InventoryJob:
         ]
         return current, (cursor or b"").decode(), ""
 
-    async def _entries(
-        self, task: _Task, versions: Sequence[ListedVersion]
+    async def _build_entries(
+        self, task: _BucketInventory, versions: Sequence[ListedVersion]
     ) -> list[InventoryEntry]:
         info, fields = task.info, task.inventory.fields
-        later: dict[tuple[str, str], Protection] = {}
+        later: dict[tuple[str, str], ObjectLockState] = {}
         if OBJECT_LOCK in info.settings and not OBJECT_LOCK_FIELDS.isdisjoint(fields):
-            later = await self._changed_protection(info.name, versions)
+            later = await self._read_changed_protection(info.name, versions)
         text = info.settings.get(LIFECYCLE) if EXPIRATION in fields else None
-        rules = stored_rules(text) if text else ()
+        rules = parse_stored_rules(text) if text else ()
         day_ns = int(self._day_s * 1e9)
         return [
             InventoryEntry(
@@ -371,28 +389,28 @@ class InventoryJob:
             for one in versions
         ]
 
-    async def _changed_protection(
+    async def _read_changed_protection(
         self, bucket: str, versions: Sequence[ListedVersion]
-    ) -> dict[tuple[str, str], Protection]:
+    ) -> dict[tuple[str, str], ObjectLockState]:
         """Returns the Object Lock state, by key and version id, of versions where it changed after the write."""
 
-        async def read(one: ListedVersion) -> tuple[tuple[str, str], Protection]:
-            protection = await self._objects.protection(
+        async def read(one: ListedVersion) -> tuple[tuple[str, str], ObjectLockState]:
+            protection = await self._objects.get_protection(
                 bucket, one.key, one.record, deadline=self._deadline()
             )
             return (one.key, one.version_id), protection
 
-        changed = await self._object_lock.with_lock_documents(
+        changed = await self._object_lock.find_changed_protection(
             self._lister, bucket, versions, deadline=self._deadline()
         )
-        found = await self._throttle.each(
+        found = await self._throttle.run_each(
             changed, read, concurrency=INVENTORY_CONCURRENCY, until=math.inf
         )
         return dict(found)
 
 
-def _tasks(info: BucketInfo) -> Iterator[_Task]:
+def _enabled_inventories(info: BucketInfo) -> Iterator[_BucketInventory]:
     for text in stored_configurations(info.settings).values():
-        inventory = inventory_of(text)
+        inventory = parse_stored_inventory(text)
         if inventory.enabled:
-            yield _Task(info, text, inventory)
+            yield _BucketInventory(info, text, inventory)

@@ -16,7 +16,7 @@ from functools import partial
 
 import msgspec
 
-from node.buckets.system_documents import Documents
+from node.buckets.system_documents import DocumentStore
 from node.buckets.throttle import Throttle
 from node.errors import ClientError, DataCorrupt, HoldfastError
 from node.limits import (
@@ -26,23 +26,23 @@ from node.limits import (
     LIFECYCLE_INTERVAL_S,
 )
 from node.model.buckets import BucketInfo
-from node.model.cold_storage import location_of
+from node.model.cold_storage import cold_location_of
 from node.model.lifecycle_rules import (
     LIFECYCLE,
-    Rule,
-    due_ns,
+    LifecycleRule,
+    action_due_ns,
     due_storage_class,
-    expiry,
-    stored_rules,
+    earliest_expiration,
+    parse_stored_rules,
 )
 from node.model.listings import ListedVersion, UploadInfo
-from node.model.protection import ObjectLocked
+from node.model.object_lock_rules import ObjectLocked
 from node.model.replication_changes import is_unreplicated
-from node.object_jobs.cold_storage import ColdStorage
+from node.object_jobs.cold_storage import ColdStorageJob
 from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.observe.metrics.buckets import BucketMetrics
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 from node.quorum.erasure_sets import Cluster
 
 LIFECYCLE_RUN_S = 50.0
@@ -66,7 +66,7 @@ class LifecycleCursor(msgspec.Struct, frozen=True):
     written_ns: int = 0
 
 
-class Progress(msgspec.Struct):
+class LifecycleProgress(msgspec.Struct):
     """The stored progress of the job. `done` has the day and generation of each bucket's last scan.
 
     `failure` is the first failure of the scan at `place`, and `failed` that of each bucket's last finished scan.
@@ -99,19 +99,19 @@ class _Expiration:
     what: str
     key: str
     version: str
-    still: Callable[[Record, bool], bool]
-    place: LifecycleCursor
+    is_still_due: Callable[[Record, bool], bool]
+    cursor: LifecycleCursor
 
 
-class Lifecycle:
+class LifecycleJob:
     """Scans buckets daily and applies their lifecycle rules."""
 
     def __init__(
         self,
         cluster: Cluster,
         objects: ObjectStore,
-        cold: ColdStorage,
-        documents: Documents,
+        cold: ColdStorageJob,
+        documents: DocumentStore,
         throttle: Throttle,
         observer: BucketMetrics,
         log: Log,
@@ -126,7 +126,7 @@ class Lifecycle:
         self._observer = observer
         self._log = log
         self._day_ns = int(day_s * 1e9)
-        self._look_s = min(LIFECYCLE_INTERVAL_S, day_s / 20)
+        self._poll_s = min(LIFECYCLE_INTERVAL_S, day_s / 20)
         self._retry_s = day_s / 24
         self._next_run_at = self._retries_at = 0.0
         self._problem = ""  # why no scan can run
@@ -148,20 +148,20 @@ class Lifecycle:
         self._cold_problem = there.problem
         now = self._clock.monotonic()
         if now >= self._next_run_at:
-            self._next_run_at = now + self._look_s
+            self._next_run_at = now + self._poll_s
             try:
-                await self._work(now + LIFECYCLE_RUN_S)
+                await self._scan_due_buckets(now + LIFECYCLE_RUN_S)
             except HoldfastError as error:
                 self._problem = str(error)
             if self._problem or self._failed:
                 self._next_run_at = min(self._next_run_at, now + JOB_RETRY_INTERVAL_S)
-        self._report()
+        self._update_status()
 
-    def _fail(self, failure: str) -> None:
+    def _record_failure(self, failure: str) -> None:
         self._failure = self._failure or failure
-        self._report()
+        self._update_status()
 
-    def _report(self) -> None:
+    def _update_status(self) -> None:
         failure = self._failure or min(self._failed.values(), default="")
         of_targets = self._cold.status.problem
         both = (failure, "" if of_targets in failure else of_targets)
@@ -170,16 +170,16 @@ class Lifecycle:
             self._log.warning("lifecycle job failing", reason=problem)
         self.status.problem = problem
 
-    def _offline_drives(self) -> int:
-        return sum(view.n - len(self._cluster.online(view)) for view in self._cluster.views)
+    def _count_offline_drives(self) -> int:
+        return sum(view.n - len(self._cluster.online_slots(view)) for view in self._cluster.views)
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + LIFECYCLE_DEADLINE_S
 
-    async def _work(self, until: float) -> None:
+    async def _scan_due_buckets(self, until: float) -> None:
         buckets = await self._objects.list_buckets(deadline=self._deadline())
         with_rules = {info.name: info for info in buckets if LIFECYCLE in info.settings}
-        progress = await self._progress() if with_rules else Progress()
+        progress = await self._load_progress() if with_rules else LifecycleProgress()
         status = self.status
         status.finished_s = progress.finished_s
         today = int(self._clock.now() * 1e9) // self._day_ns
@@ -189,7 +189,7 @@ class Lifecycle:
         if self._clock.monotonic() >= self._retries_at:
             progress.done = {n: mark for n, mark in progress.done.items() if n not in self._failed}
         left = [name for name, mark in marks.items() if progress.done.get(name) != mark]
-        offline = self._offline_drives()
+        offline = self._count_offline_drives()
         self._problem = f"{offline} drives are offline" if left and offline else ""
         if not left or offline:
             status.bucket = ""
@@ -199,9 +199,9 @@ class Lifecycle:
         begun = progress.place.bucket
         for name in sorted(left, key=lambda name: (name != begun, name)):
             status.bucket = name
-            place = progress.place if name == begun else LifecycleCursor(bucket=name)
+            cursor = progress.place if name == begun else LifecycleCursor(bucket=name)
             self._failure = progress.failure if name == begun else ""
-            progress.place = await self._scan_bucket(with_rules[name], place, until)
+            progress.place = await self._scan_bucket(with_rules[name], cursor, until)
             if progress.place.bucket:
                 break
             progress.done[name] = marks[name]
@@ -216,74 +216,87 @@ class Lifecycle:
         data = msgspec.json.encode(progress)
         await self._documents.write(_NAME, data, expected=None, deadline=self._deadline())
 
-    async def _progress(self) -> Progress:
+    async def _load_progress(self) -> LifecycleProgress:
         document = await self._documents.read(_NAME, deadline=self._deadline())
-        return msgspec.json.decode(document.data, type=Progress) if document else Progress()
+        return (
+            msgspec.json.decode(document.data, type=LifecycleProgress)
+            if document
+            else LifecycleProgress()
+        )
 
     async def _scan_bucket(
-        self, info: BucketInfo, place: LifecycleCursor, until: float
+        self, info: BucketInfo, cursor: LifecycleCursor, until: float
     ) -> LifecycleCursor:
         """Returns the cursor to resume from, which is empty when the bucket is complete."""
-        rules = stored_rules(info.settings[LIFECYCLE])
-        if not place.key and any(rule.upload_days for rule in rules):
+        rules = parse_stored_rules(info.settings[LIFECYCLE])
+        if not cursor.key and any(rule.upload_days for rule in rules):
             await self._abort_uploads(info.name, rules, until)
-        while self._clock.monotonic() < until and not self._offline_drives():
+        while self._clock.monotonic() < until and not self._count_offline_drives():
             page = await self._objects.list_versions(
                 info.name,
-                after=place.key,
-                after_version=place.version,
+                after=cursor.key,
+                after_version=cursor.version,
                 limit=_PAGE,
                 deadline=self._deadline(),
             )
             # The last entry is left for the next page, which shows whether it is its key's only version.
             versions = page.versions[:-1] if page.next_key else page.versions
             due: list[_Expiration] = []
-            leaving: list[tuple[ListedVersion, str]] = []
+            transitions: list[tuple[ListedVersion, str]] = []
             for version, following in zip(versions, (*page.versions[1:], None), strict=False):
                 lone = version.is_latest and (following is None or following.key != version.key)
-                found = self._due(rules, version, place, lone=lone)
+                found = self._find_due_expiration(rules, version, cursor, lone=lone)
                 if found is not None and is_unreplicated(version.record, info.settings):
                     self.status.protected += 1
                 elif found is not None:
-                    due.append(_once_replicated(found, info))
-                if found is None and (name := self._class_due(rules, version, place)):
-                    leaving.append((version, name))
-                older = 0 if version.is_latest or version.key != place.key else place.older
-                place = LifecycleCursor(
+                    due.append(_require_replicated(found, info))
+                if found is None and (name := self._find_due_transition(rules, version, cursor)):
+                    transitions.append((version, name))
+                older = 0 if version.is_latest or version.key != cursor.key else cursor.older
+                cursor = LifecycleCursor(
                     info.name,
                     version.key,
                     version.version_id,
                     older + (not version.is_latest),
                     version.mtime_ns,
                 )
-            size = BUSY_EXPIRATION_BATCH if self._throttle.busy() else EXPIRATION_BATCH
+            size = (
+                BUSY_EXPIRATION_BATCH if self._throttle.has_active_clients() else EXPIRATION_BATCH
+            )
             groups = [due[at : at + size] for at in range(0, len(due), size)]
-            done = await self._throttle.each(
-                groups, lambda group: self._expire(info.name, group), concurrency=1, until=until
+            done = await self._throttle.run_each(
+                groups,
+                lambda group: self._expire_batch(info.name, group),
+                concurrency=1,
+                until=until,
             )
             if len(done) < len(groups):
-                return groups[len(done)][0].place
-            await self._throttle.each(
-                leaving,
-                partial(self._move, info.name),
+                return groups[len(done)][0].cursor
+            await self._throttle.run_each(
+                transitions,
+                partial(self._transition_version, info.name),
                 concurrency=TRANSITION_CONCURRENCY,
                 until=math.inf,
             )
             if not page.next_key:
                 return LifecycleCursor()
-        return place
+        return cursor
 
-    def _class_due(
-        self, rules: tuple[Rule, ...], version: ListedVersion, place: LifecycleCursor
+    def _find_due_transition(
+        self, rules: tuple[LifecycleRule, ...], version: ListedVersion, cursor: LifecycleCursor
     ) -> str:
         """Returns the storage class that the version is due to transition to, or ""."""
-        if version.is_marker or version.record.inline or location_of(version.record) is not None:
+        if (
+            version.is_marker
+            or version.record.inline
+            or cold_location_of(version.record) is not None
+        ):
             return ""
-        if not version.is_latest and place.key != version.key:
+        if not version.is_latest and cursor.key != version.key:
             return ""  # unknown when it became noncurrent
         since_ns, older = version.mtime_ns, None
         if not version.is_latest:
-            since_ns, older = place.written_ns, place.older
+            since_ns, older = cursor.written_ns, cursor.older
         now_ns = int(self._clock.now() * 1e9)
         return due_storage_class(
             rules,
@@ -296,56 +309,65 @@ class Lifecycle:
             day_ns=self._day_ns,
         )
 
-    async def _move(self, bucket: str, leaving: tuple[ListedVersion, str]) -> None:
+    async def _transition_version(
+        self, bucket: str, transitions: tuple[ListedVersion, str]
+    ) -> None:
         """Transitions one version. If the target is offline, the next scan retries it."""
-        version, name = leaving
+        version, name = transitions
         try:
-            await self._cold.move(bucket, version.key, version.version_id, name)
+            await self._cold.transition(bucket, version.key, version.version_id, name)
         except HoldfastError as error:
-            if not _has_changed(error):
-                self._fail(f"{bucket}/{version.key}: {error}")
+            if not _is_version_changed_error(error):
+                self._record_failure(f"{bucket}/{version.key}: {error}")
 
-    def _due(
-        self, rules: tuple[Rule, ...], version: ListedVersion, place: LifecycleCursor, *, lone: bool
+    def _find_due_expiration(
+        self,
+        rules: tuple[LifecycleRule, ...],
+        version: ListedVersion,
+        cursor: LifecycleCursor,
+        *,
+        lone: bool,
     ) -> _Expiration | None:
-        """Returns the deletion that is due, if any. `place` is the previous version; `lone` means the only one."""
+        """Returns the deletion that is due, if any. `cursor` is the previous version; `lone` means the only one."""
         now_ns, day_ns, key = int(self._clock.now() * 1e9), self._day_ns, version.key
         what, named = "current", ""
         if version.is_latest and not version.is_marker:
 
             def ended(about: Record | ListedVersion) -> bool:
-                first = expiry(rules, key, about.size, about.tags, about.mtime_ns, day_ns)
+                first = earliest_expiration(
+                    rules, key, about.size, about.tags, about.mtime_ns, day_ns
+                )
                 return first is not None and first[0] <= now_ns
 
             is_due = ended(version)
 
             def still(record: Record, current: bool) -> bool:
-                return current and record.kind == Kind.OBJECT and ended(record)
+                return current and record.kind == RecordKind.OBJECT and ended(record)
 
         elif version.is_latest:
             what, named = "marker", version.version_id
             is_due = lone and any(
                 rule.expired_markers
-                or ((end := rule.ends_ns(version.mtime_ns, day_ns)) and end <= now_ns)
+                or ((end := rule.expiration_ns(version.mtime_ns, day_ns)) and end <= now_ns)
                 for rule in rules
                 if rule.filters_by_prefix_only and key.startswith(rule.prefix)
             )
 
             def still(record: Record, current: bool) -> bool:
-                return current and record.kind == Kind.MARKER
+                return current and record.kind == RecordKind.MARKER
 
-        elif place.key != key:
+        elif cursor.key != key:
             return None  # unknown when it became noncurrent
         else:
             what, named = "noncurrent", version.version_id
-            newer = place.older
+            newer = cursor.older
 
             def fits(size: int, tags: Mapping[str, str]) -> bool:
                 return any(
                     rule.noncurrent_days is not None
                     and newer >= rule.newest_kept
-                    and due_ns(place.written_ns, rule.noncurrent_days, day_ns) <= now_ns
-                    and rule.fits(key, size, tags)
+                    and action_due_ns(cursor.written_ns, rule.noncurrent_days, day_ns) <= now_ns
+                    and rule.matches(key, size, tags)
                     for rule in rules
                 )
 
@@ -356,24 +378,26 @@ class Lifecycle:
 
         if not is_due:
             return None
-        return _Expiration(what=what, key=key, version=named, still=still, place=place)
+        return _Expiration(what=what, key=key, version=named, is_still_due=still, cursor=cursor)
 
-    async def _expire(self, bucket: str, due: Sequence[_Expiration]) -> None:
+    async def _expire_batch(self, bucket: str, due: Sequence[_Expiration]) -> None:
         """Deletes a batch. A key that fails does not block the others, and the next scan retries it."""
-        outcomes = await self._objects.expire_all(bucket, due, deadline=self._deadline())
+        outcomes = await self._objects.expire_batch(bucket, due, deadline=self._deadline())
         for one, outcome in zip(due, outcomes, strict=True):
             if outcome is None:
-                self._count(one.what)
+                self._count_expired(one.what)
             elif isinstance(outcome, ObjectLocked):
                 self.status.protected += 1
-            elif not _has_changed(outcome):
-                self._fail(f"{bucket}/{one.key}: {outcome}")
+            elif not _is_version_changed_error(outcome):
+                self._record_failure(f"{bucket}/{one.key}: {outcome}")
 
-    def _count(self, what: str) -> None:
+    def _count_expired(self, what: str) -> None:
         self.status.expired += 1
-        self._observer.expired(what)
+        self._observer.count_expiration(what)
 
-    async def _abort_uploads(self, bucket: str, rules: tuple[Rule, ...], until: float) -> None:
+    async def _abort_uploads(
+        self, bucket: str, rules: tuple[LifecycleRule, ...], until: float
+    ) -> None:
         now_ns = int(self._clock.now() * 1e9)
 
         def is_due(upload: UploadInfo) -> bool:
@@ -381,7 +405,7 @@ class Lifecycle:
             return any(
                 rule.upload_days is not None
                 and upload.key.startswith(rule.prefix)
-                and due_ns(begun_ns, rule.upload_days, self._day_ns) <= now_ns
+                and action_due_ns(begun_ns, rule.upload_days, self._day_ns) <= now_ns
                 for rule in rules
             )
 
@@ -393,9 +417,9 @@ class Lifecycle:
             except ClientError:
                 pass  # completed or aborted since it was listed
             except HoldfastError as error:  # the next scan retries it
-                self._fail(f"{bucket}/{upload.key}: {error}")
+                self._record_failure(f"{bucket}/{upload.key}: {error}")
             else:
-                self._count("upload")
+                self._count_expired("upload")
 
         key: str | None = ""
         upload_id: str | None = ""
@@ -408,19 +432,21 @@ class Lifecycle:
                 deadline=self._deadline(),
             )
             due = [upload for upload in page.uploads if is_due(upload)]
-            await self._throttle.each(due, abort, concurrency=LIFECYCLE_CONCURRENCY, until=until)
+            await self._throttle.run_each(
+                due, abort, concurrency=LIFECYCLE_CONCURRENCY, until=until
+            )
             key, upload_id = page.next_key, page.next_upload_id
 
 
-def _once_replicated(due: _Expiration, info: BucketInfo) -> _Expiration:
+def _require_replicated(due: _Expiration, info: BucketInfo) -> _Expiration:
     """A resync may mark the version as pending between the listing and its deletion."""
 
     def still(record: Record, current: bool) -> bool:
-        return due.still(record, current) and not is_unreplicated(record, info.settings)
+        return due.is_still_due(record, current) and not is_unreplicated(record, info.settings)
 
-    return replace(due, still=still)
+    return replace(due, is_still_due=still)
 
 
-def _has_changed(error: HoldfastError) -> bool:
+def _is_version_changed_error(error: HoldfastError) -> bool:
     """Returns whether the error only means that the version changed after it was listed."""
     return isinstance(error, ClientError) and not isinstance(error, DataCorrupt)

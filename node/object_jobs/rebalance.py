@@ -19,9 +19,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from node.buckets.listing import Lister
+from node.buckets.listing import KeyLister
 from node.buckets.registry import BucketRegistry
-from node.buckets.repair_pause import PauseSwitch
+from node.buckets.repair_pause import RepairPauseFlag
 from node.buckets.throttle import Throttle
 from node.errors import HoldfastError, NoSuchBucket, QuorumLost
 from node.limits import (
@@ -32,20 +32,20 @@ from node.limits import (
     REPAIR_GROUP_KEYS,
 )
 from node.model.versions import NULL_SORT_KEY, VERSION_PREFIX, is_version, sort_key_of
-from node.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX, split_upload
-from node.objects.versions import noncurrent_name, split_noncurrent_name
+from node.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX, split_upload_name
+from node.objects.versions import noncurrent_record_name, split_noncurrent_name
 from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol.record import Kind, Record
-from node.quorum.batches import call_slots
-from node.quorum.coordinator import Coordinator
+from node.protocol.record import Record, RecordKind
+from node.quorum.coordinator import WriteCoordinator
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
-from node.quorum.group_commit import GroupCommitter, tombstone
-from node.quorum.lookup import Lookup
-from node.repair.relocate import Relocator
+from node.quorum.group_commit import GroupCommitter, tombstone_factory
+from node.quorum.lookup import QuorumLookup
+from node.quorum.slot_requests import call_slots
+from node.repair.relocate import KeyRelocator
 from node.repair.verify import verify_shards
-from node.repair.work_assignment import rank_of
+from node.repair.work_assignment import node_rank
 
 MOVE_CONCURRENCY = 4
 MOVE_RUN_S = 50.0
@@ -73,7 +73,7 @@ class RebalanceStatus:
 
 
 @dataclass(slots=True)
-class _Scan:
+class _SetScan:
     """One scan of an erasure set."""
 
     revision: int
@@ -86,8 +86,8 @@ class _Scan:
 
 
 @dataclass(slots=True)
-class _SetState:
-    scan: _Scan | None = None
+class _SetProgress:
+    scan: _SetScan | None = None
     proven: int = 0
     clear: dict[bytes, float] = field(default_factory=dict)  # monotonic deletion time by key
     kept: str = ""  # a previous copy that could not be deleted, and why
@@ -99,12 +99,12 @@ class Rebalancer:
     def __init__(
         self,
         cluster: Cluster,
-        lookup: Lookup,
-        writer: Coordinator,
-        lister: Lister,
+        lookup: QuorumLookup,
+        writer: WriteCoordinator,
+        lister: KeyLister,
         buckets: BucketRegistry,
-        relocator: Relocator,
-        pause: PauseSwitch,
+        relocator: KeyRelocator,
+        pause: RepairPauseFlag,
         throttle: Throttle,
         log: Log,
         expected: Callable[[SetView], int],
@@ -118,7 +118,7 @@ class Rebalancer:
         self._clock = cluster.clock
         self._lookup = lookup
         self._writer = writer
-        self._together = GroupCommitter(cluster, lookup, writer)
+        self._group_committer = GroupCommitter(cluster, lookup, writer)
         self._lister = lister
         self._buckets = buckets
         self._relocator = relocator
@@ -128,7 +128,7 @@ class Rebalancer:
         self._expected = expected
         self._end_of_move = end_of_move
         self._is_stored = is_stored
-        self._sets: dict[int, _SetState] = {}
+        self._sets: dict[int, _SetProgress] = {}
         self._uploads: dict[str, tuple[str, str]] = {}  # (bucket, key) by upload id
         self.status = RebalanceStatus()
 
@@ -138,7 +138,7 @@ class Rebalancer:
     async def run_once(self) -> None:
         """Works for at most MOVE_RUN_S."""
         cluster = self._cluster
-        if not cluster.moving:
+        if not cluster.is_rebalancing:
             self._sets.clear()
             self.status = RebalanceStatus()
             return
@@ -148,13 +148,15 @@ class Rebalancer:
         if cluster.oldest_revision() < cluster.topology.revision:
             gc.collect()  # a failed request's traceback cycle may still hold its view
         try:
-            self._check_all_know()
+            self._check_placement_propagated()
             until = self._clock.monotonic() + MOVE_RUN_S
             for view in cluster.views:
                 alive = [member.node for member in cluster.online_members(view)]
-                if rank_of(b"set %d" % view.index, cluster.me, alive) == 0:
-                    await self._work(view, self._sets.setdefault(view.index, _SetState()), until)
-            if cluster.me == cluster.nodes[0] and self._all_proven():
+                if node_rank(b"set %d" % view.index, cluster.me, alive) == 0:
+                    await self._rebalance_set(
+                        view, self._sets.setdefault(view.index, _SetProgress()), until
+                    )
+            if cluster.me == cluster.nodes[0] and self._all_sets_rebalanced():
                 await self._end_of_move(cluster.topology.revision)
             kept = max((state.kept for state in self._sets.values()), default="")
             if kept and not self._pause.paused:
@@ -165,7 +167,7 @@ class Rebalancer:
                 self._log.warning("rebalancing blocked", error=str(error))
             self.status.problem = str(error)
 
-    def publish(self) -> dict[str, int]:
+    def heartbeat_fields(self) -> dict[str, int]:
         """Returns the fields for this node's heartbeats."""
         known = self._cluster.topology.revision
         if not self._is_stored():
@@ -174,39 +176,42 @@ class Rebalancer:
         found.update({_PROVEN.format(i): s.proven for i, s in self._sets.items() if s.proven})
         return found
 
-    def _published(self, node: str, name: str) -> int:
+    def _read_heartbeat_field(self, node: str, name: str) -> int:
         if node == self._cluster.me:
-            return self.publish().get(name, 0)
-        return self._cluster.membership.state(node).versions.get(name, 0)
+            return self.heartbeat_fields().get(name, 0)
+        return self._cluster.membership.peer_state(node).versions.get(name, 0)
 
-    def _check_all_know(self) -> None:
+    def _check_placement_propagated(self) -> None:
         """Raises QuorumLost if an online node uses an older placement, in which relocated keys are closed."""
         revision = self._cluster.topology.revision
-        for node in self._cluster.membership.alive():
-            if node in self._cluster.nodes and self._published(node, PLACEMENT) < revision:
+        for node in self._cluster.membership.online_peers():
+            if (
+                node in self._cluster.nodes
+                and self._read_heartbeat_field(node, PLACEMENT) < revision
+            ):
                 raise QuorumLost(f"{node} has not received the new placement yet")
 
-    def _nothing_older(self) -> bool:
+    def _all_use_new_placement(self) -> bool:
         """Returns whether every node is online and uses only the new placement."""
         cluster = self._cluster
-        alive = {cluster.me, *cluster.membership.alive()}
+        alive = {cluster.me, *cluster.membership.online_peers()}
         return all(
-            node in alive and self._published(node, PLACING) >= cluster.topology.revision
+            node in alive and self._read_heartbeat_field(node, PLACING) >= cluster.topology.revision
             for node in cluster.nodes
         )
 
-    def _all_proven(self) -> bool:
+    def _all_sets_rebalanced(self) -> bool:
         revision = self._cluster.topology.revision
-        return self._nothing_older() and all(
+        return self._all_use_new_placement() and all(
             any(
-                self._published(m.node, _PROVEN.format(view.index)) == revision
+                self._read_heartbeat_field(m.node, _PROVEN.format(view.index)) == revision
                 for m in view.members
             )
             for view in self._cluster.views
         )
 
-    async def _work(self, view: SetView, state: _SetState, until: float) -> None:
-        if await self._clear_due(view, state, until):
+    async def _rebalance_set(self, view: SetView, state: _SetProgress, until: float) -> None:
+        if await self._delete_due_copies(view, state, until):
             return  # a scan would find tombstones that are not yet marked as committed
         revision = self._cluster.topology.revision
         while (
@@ -219,10 +224,10 @@ class Rebalancer:
                 if state.clear:
                     return  # a scan would only find these keys again
                 now = self._clock.monotonic()
-                state.scan = _Scan(revision, self._nothing_older(), now)
-                await self._learn_uploads()
+                state.scan = _SetScan(revision, self._all_use_new_placement(), now)
+                await self._load_open_uploads()
             scan = state.scan
-            ended = await self._page(view, state, scan, until)
+            ended = await self._rebalance_page(view, state, scan, until)
             elapsed = self._clock.monotonic() - scan.began
             self.status.keys_left = max(self._expected(view) - scan.seen, 0)
             self.status.rate = scan.seen / elapsed if elapsed > 0 else 0.0
@@ -237,9 +242,11 @@ class Rebalancer:
                     self._log.info("erasure set rebalanced", set=view.index)
                 return  # the next run continues
 
-    async def _page(self, view: SetView, state: _SetState, scan: _Scan, until: float) -> bool:
+    async def _rebalance_page(
+        self, view: SetView, state: _SetProgress, scan: _SetScan, until: float
+    ) -> bool:
         """Processes one page and returns whether the scan is complete."""
-        answers = await call_slots(
+        responses = await call_slots(
             self._cluster,
             view,
             dict.fromkeys(
@@ -247,11 +254,11 @@ class Rebalancer:
             ),
             deadline=self._deadline(),
         )
-        pages = [a[0] for a in answers.values() if a and isinstance(a[0], drive_ops.RawPage)]
+        pages = [a[0] for a in responses.values() if a and isinstance(a[0], drive_ops.CatalogPage)]
         if len(pages) < view.read_quorum:
             raise QuorumLost("too few drives respond to rebalance their erasure set")
         horizon = min((p.entries[-1].key for p in pages if p.more and p.entries), default=None)
-        newest: dict[bytes, drive_ops.RawEntry] = {}
+        newest: dict[bytes, drive_ops.CatalogEntry] = {}
         for page in pages:
             for entry in page.entries:
                 if horizon is None or entry.key <= horizon:
@@ -263,21 +270,21 @@ class Rebalancer:
                         newest[entry.key] = entry
         todo = []
         for key, entry in sorted(newest.items()):
-            gone = entry.kind == Kind.TOMBSTONE
-            if not (gone and entry.decided) and self._misplaced(view, key):
+            gone = entry.kind == RecordKind.TOMBSTONE
+            if not (gone and entry.decided) and self._is_misplaced(view, key):
                 scan.misplaced += 1
                 if not gone:  # an in-doubt tombstone is resolved first
                     todo.append(key)
 
         async def move(key: bytes) -> None:
             try:
-                await self._move(view, key)
+                await self._relocate_key(view, key)
             except HoldfastError as error:  # one key must not hold up the others
-                scan.failed = f"{_shown(key)}: {error}"
+                scan.failed = f"{_format_key(key)}: {error}"
             else:
                 state.clear[key] = self._clock.monotonic() + MOVE_GRACE_S
 
-        done = await self._throttle.each(
+        done = await self._throttle.run_each(
             todo, move, concurrency=MOVE_CONCURRENCY, until=until, pause=self._pause
         )
         if len(done) < len(todo):
@@ -287,17 +294,17 @@ class Rebalancer:
         scan.after = horizon or b""
         return horizon is None
 
-    async def _move(self, view: SetView, key: bytes) -> None:
+    async def _relocate_key(self, view: SetView, key: bytes) -> None:
         name = records.split_catalog_key(key)
-        placed_by = self._placed_by(name)
+        placed_by = self._placement_key(name)
         assert placed_by is not None
-        copied = await self._relocator.migrate(
-            name, self._cluster.view(*placed_by), view, placed_by, deadline=self._deadline()
+        copied = await self._relocator.relocate(
+            name, self._cluster.set_for_key(*placed_by), view, placed_by, deadline=self._deadline()
         )
         self.status.moved += 1
         self.status.moved_bytes += copied
 
-    async def _clear_due(self, view: SetView, state: _SetState, until: float) -> bool:
+    async def _delete_due_copies(self, view: SetView, state: _SetProgress, until: float) -> bool:
         """Deletes the previous copies whose grace period has passed. Returns whether there were any."""
         now = self._clock.monotonic()
         due = [key for key, at in state.clear.items() if at <= now]
@@ -313,34 +320,38 @@ class Rebalancer:
                         if await self.is_relocated(key):
                             names.append(records.split_catalog_key(key))
                 except HoldfastError as error:
-                    state.kept = f"{_shown(key)}: {error}"
+                    state.kept = f"{_format_key(key)}: {error}"
                 state.clear.pop(key)
 
             await asyncio.gather(*map(check, group))
             deadline = self._deadline()
-            for name in await self._together.forget(view, names, _CLEARED, deadline=deadline):
+            for name in await self._group_committer.delete_unlocked(
+                view, names, _CLEARED, deadline=deadline
+            ):
                 with suppress(HoldfastError):
-                    await self._clear(view, name)
+                    await self._delete_old_copy(view, name)
 
         groups = [due[at : at + REPAIR_GROUP_KEYS] for at in range(0, len(due), REPAIR_GROUP_KEYS)]
-        await self._throttle.each(groups, clear, concurrency=1, until=until)
+        await self._throttle.run_each(groups, clear, concurrency=1, until=until)
         return bool(due)
 
     async def is_relocated(self, key: bytes) -> bool:
         """Returns whether the previous copy may be deleted. Raises QuorumLost if the new copy is not verified."""
         name = records.split_catalog_key(key)
-        placed_by = self._placed_by(name)
+        placed_by = self._placement_key(name)
         if placed_by is None:
             return False
         deadline = self._deadline()
-        home = self._cluster.view(*placed_by)
-        found = await self._lookup.find(home, key, inline=True, everywhere=True, deadline=deadline)
+        owning_set = self._cluster.set_for_key(*placed_by)
+        found = await self._lookup.find(
+            owning_set, key, inline=True, everywhere=True, deadline=deadline
+        )
         if found.record is not None:
             await verify_shards(self._cluster, found, placed_by[0])
             if name == placed_by and (
                 found.record.version_id or NULL_SORT_KEY in found.record.system
             ):
-                await self._verify_overwritten(home, name, found.record, deadline)
+                await self._verify_overwritten(owning_set, name, found.record, deadline)
             return True
         try:
             await self._buckets.get(name[0], fresh=True, deadline=deadline)
@@ -349,56 +360,66 @@ class Rebalancer:
         return False
 
     async def _verify_overwritten(
-        self, home: SetView, name: tuple[str, str], current: Record, deadline: float
+        self, owning_set: SetView, name: tuple[str, str], current: Record, deadline: float
     ) -> None:
         """If a client wrote the key meanwhile, the moved version is an older one now, with a record of its own."""
-        former = home.previous_placement(*name)
-        if former is None:
+        previous_set = owning_set.previous_placement(*name)
+        if previous_set is None:
             return
-        left = await self._lookup.freeze(former, records.catalog_key(*name), deadline=deadline)
+        left = await self._lookup.fence_previous_set(
+            previous_set, records.catalog_key(*name), deadline=deadline
+        )
         if not is_version(left.record) or sort_key_of(left.record) == sort_key_of(current):
             return
-        key = records.catalog_key(SYSTEM_BUCKET, noncurrent_name(*name, sort_key_of(left.record)))
-        found = await self._lookup.find(home, key, inline=True, everywhere=True, deadline=deadline)
+        key = records.catalog_key(
+            SYSTEM_BUCKET, noncurrent_record_name(*name, sort_key_of(left.record))
+        )
+        found = await self._lookup.find(
+            owning_set, key, inline=True, everywhere=True, deadline=deadline
+        )
         if found.record is not None:  # else a client has deleted it
             await verify_shards(self._cluster, found, name[0])
 
-    async def _clear(self, view: SetView, name: tuple[str, str]) -> None:
+    async def _delete_old_copy(self, view: SetView, name: tuple[str, str]) -> None:
         now_ns = int(self._clock.now() * 1e9)
         await self._writer.write(
-            view, name, tombstone(now_ns, _CLEARED), skip_absent=True, deadline=self._deadline()
+            view,
+            name,
+            tombstone_factory(now_ns, _CLEARED),
+            skip_absent=True,
+            deadline=self._deadline(),
         )
 
-    def _misplaced(self, view: SetView, key: bytes) -> bool:
-        placed_by = self._placed_by(records.split_catalog_key(key))
-        return placed_by is not None and self._cluster.view(*placed_by).index != view.index
+    def _is_misplaced(self, view: SetView, key: bytes) -> bool:
+        placed_by = self._placement_key(records.split_catalog_key(key))
+        return placed_by is not None and self._cluster.set_for_key(*placed_by).index != view.index
 
-    def _placed_by(self, name: tuple[str, str]) -> tuple[str, str] | None:
+    def _placement_key(self, name: tuple[str, str]) -> tuple[str, str] | None:
         """Returns the name that determines placement. Uploads, parts and noncurrent versions follow their object.
 
-        Returns None for a part whose upload has ended, which node.objects.upload_sweep deletes.
+        Returns None for a part whose upload has ended, which node.objects.upload_cleanup deletes.
         """
         bucket, key = name
         if bucket != SYSTEM_BUCKET:
             return name
         if key.startswith(UPLOAD_PREFIX):
             target = key.removeprefix(UPLOAD_PREFIX).partition("/")[0]
-            return target, split_upload(target, key.encode())[0]
+            return target, split_upload_name(target, key.encode())[0]
         if key.startswith(PART_PREFIX):
             return self._uploads.get(key.split("/")[1])
         if key.startswith(VERSION_PREFIX):
             return split_noncurrent_name(key)[:2]
         return name
 
-    async def _learn_uploads(self) -> None:
+    async def _load_open_uploads(self) -> None:
         """Loads the bucket and key of each multipart upload in progress."""
         uploads: dict[str, tuple[str, str]] = {}
         async for entry in self._lister.scan_system_bucket(UPLOAD_PREFIX, self._deadline):
             bucket = entry.key.decode().removeprefix(UPLOAD_PREFIX).partition("/")[0]
-            key, upload_id = split_upload(bucket, entry.key)
+            key, upload_id = split_upload_name(bucket, entry.key)
             uploads[upload_id] = (bucket, key)
         self._uploads = uploads
 
 
-def _shown(key: bytes) -> str:
+def _format_key(key: bytes) -> str:
     return key.decode(errors="replace").replace("\0", "/")

@@ -24,14 +24,14 @@ from node.guard.guard import Guard
 from node.guard.policy import JOBS
 from node.limits import REPLICATION_OPEN_S
 from node.model.grants import ACL
-from node.model.notifications import Event
+from node.model.notifications import NotificationEvent
+from node.model.object_lock_rules import ObjectLockState
 from node.model.objects import ObjectReader, Subresource
-from node.model.protection import Protection
 from node.model.replication import (
     LATE,
     REPLICA_HEADER,
-    Replica,
-    State,
+    ReplicaOrigin,
+    ReplicationState,
     destination_states,
     remote_ids,
     with_remote_id,
@@ -42,13 +42,18 @@ from node.model.versions import public_id, sort_key_of
 from node.object_jobs.cold_transfer import iter_bytes
 from node.object_jobs.event_delivery import DeliveryFailure
 from node.objects.store import ObjectStore
-from node.protocol.record import Kind, Part, Record
-from node.remote_s3.client import AmbiguousRefusal, Endpoints, RemoteBucket, UnknownEndpoint
+from node.protocol.record import Part, Record, RecordKind
+from node.remote_s3.client import (
+    AmbiguousRemoteError,
+    RemoteBucket,
+    RemoteTargets,
+    UnknownRemoteTarget,
+)
 from node.remote_s3.object_metadata import (
     Canned,
-    RemoteMetadata,
-    checksum_headers,
-    headers_of,
+    RemoteMetadataWriter,
+    build_checksum_headers,
+    build_put_headers,
     without_expired_retention,
 )
 from node.runtime.http_client import HttpResponse
@@ -85,7 +90,7 @@ class Replicator:
     def __init__(
         self,
         objects: ObjectStore,
-        endpoints: Endpoints,
+        endpoints: RemoteTargets,
         guard: Guard,
         clock: Clock,
         canned: Canned,
@@ -100,20 +105,20 @@ class Replicator:
         self._canned = canned
         self._failures: dict[str, str] = {}  # the last one of each destination that is failing
 
-    async def deliver(self, event: Event) -> DeliveryFailure | None:
+    async def deliver(self, event: NotificationEvent) -> DeliveryFailure | None:
         name, _, bucket = event.target.partition("/")
         try:
-            there = self._endpoints.bucket(name, bucket)
-        except UnknownEndpoint as error:
+            remote = self._endpoints.open_bucket(name, bucket)
+        except UnknownRemoteTarget as error:
             return DeliveryFailure(str(error), affects_target=True)
         policy = JOBS["replicate"]
         try:
-            await self._guard.run(
+            await self._guard.run_with_retries(
                 "job",
                 "replicate",
                 policy,
-                self._guard.target("remote", event.target, "remote"),
-                lambda _deadline: self._attempt(event, there),
+                self._guard.get_target("remote", event.target, "remote"),
+                lambda _deadline: self._try_replicate(event, remote),
                 deadline=self._clock.monotonic() + policy.total_s,
             )
         except (TargetFailed, TargetDown) as error:
@@ -128,101 +133,112 @@ class Replicator:
         self._failures.pop(event.target, None)
         return None
 
-    async def _attempt(self, event: Event, there: RemoteBucket) -> None:
+    async def _try_replicate(self, event: NotificationEvent, remote: RemoteBucket) -> None:
         try:
-            await self._replicate(event, there)
-        except AmbiguousRefusal as error:
-            await there.check()  # if the target itself is usable, only this key has to wait
+            await self._replicate(event, remote)
+        except AmbiguousRemoteError as error:
+            await (
+                remote.check_connection()
+            )  # if the target itself is usable, only this key has to wait
             raise CodedError("InvalidRequest", str(error)) from None
 
-    async def give_up(self, event: Event) -> None:
-        await self._note(event, lambda record: with_states(record, {event.target: State.FAILED}))
+    async def mark_undeliverable(self, event: NotificationEvent) -> None:
+        await self._update_status(
+            event, lambda record: with_states(record, {event.target: ReplicationState.FAILED})
+        )
 
-    async def _note(self, event: Event, note: Callable[[Record], Record]) -> None:
-        await self._objects.replicated(
-            event.bucket, event.key, _version(event), note, deadline=self._deadline()
+    async def _update_status(
+        self, event: NotificationEvent, change: Callable[[Record], Record]
+    ) -> None:
+        await self._objects.update_sync_status(
+            event.bucket, event.key, _event_version_id(event), change, deadline=self._deadline()
         )
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + REPLICATION_OPEN_S
 
-    async def _replicate(self, event: Event, there: RemoteBucket) -> None:
-        record = await self._objects.version(
-            event.bucket, event.key, _version(event), deadline=self._deadline()
+    async def _replicate(self, event: NotificationEvent, remote: RemoteBucket) -> None:
+        record = await self._objects.find_version(
+            event.bucket, event.key, _event_version_id(event), deadline=self._deadline()
         )
-        if record is None or destination_states(record).get(event.target) is State.COMPLETED:
+        if (
+            record is None
+            or destination_states(record).get(event.target) is ReplicationState.COMPLETED
+        ):
             return
         bucket = event.target.partition("/")[2]
         if not await self.may_copy(
             event.bucket, event.key, record, bucket, deadline=self._deadline()
         ):
-            await self.give_up(event)
+            await self.mark_undeliverable(event)
             return
         changes = pending_changes(record)
         is_there = event.target in changes.behind
         remote_id = remote_ids(record).get(event.target, "")
         if is_there:
-            has_place = bool(remote_id) or await self._is_current(event)
+            has_place = bool(remote_id) or await self._is_current_version(event)
         else:
-            has_place = not event.record.endswith(LATE) or not await self._is_overtaken(event)
-        if not has_place and not await there.keeps_ids():
-            await self.give_up(event)
+            has_place = not event.record.endswith(LATE) or not await self._has_newer_replica(event)
+        if not has_place and not await remote.preserves_version_ids():
+            await self.mark_undeliverable(event)
             return
-        aspects = changes.aspects
+        subresources = changes.subresources
         if not is_there:
             own_id = sort_key_of(record)[:48]
-            replica = {REPLICA_HEADER: str(Replica(own_id, record.mtime_ns))}
-            sent = await self._send_version(event, there, record, replica)
+            replica = {REPLICA_HEADER: str(ReplicaOrigin(own_id, record.mtime_ns))}
+            sent = await self._send_version(event, remote, record, replica)
             remote_id = "" if sent.version_id == own_id else sent.version_id
             # After a sender crashed, the destination may already have the version with an older ACL.
-            aspects |= {Subresource.ACL} if ACL in record.system else set()
+            subresources |= {Subresource.ACL} if ACL in record.system else set()
 
         def note_id(now: Record) -> Record:
             return with_remote_id(now, event.target, remote_id)
 
-        if aspects and not is_there:  # so that a retry does not resend the data
-            await self._note(
-                event, lambda now: mark_metadata_pending(note_id(now), event.target, aspects)
+        if subresources and not is_there:  # so that a retry does not resend the data
+            await self._update_status(
+                event, lambda now: mark_metadata_pending(note_id(now), event.target, subresources)
             )
         try:
-            if aspects:
-                await self._describe(event, there, record, remote_id, aspects)
+            if subresources:
+                await self._replicate_metadata(event, remote, record, remote_id, subresources)
         except CodedError as error:
             if error.code not in _GONE:
                 raise
-            await self.give_up(event)  # deleted at the destination; unblock newer versions
+            await self.mark_undeliverable(
+                event
+            )  # deleted at the destination; unblock newer versions
             return
-        await self._note(
+        await self._update_status(
             event, lambda now: mark_delivered(note_id(now), event.target, changes.count)
         )
 
-    async def _describe(
+    async def _replicate_metadata(
         self,
-        event: Event,
-        there: RemoteBucket,
+        event: NotificationEvent,
+        remote: RemoteBucket,
         record: Record,
         remote_id: str,
-        aspects: frozenset[str],
+        subresources: frozenset[str],
     ) -> None:
-        if not remote_id and await there.keeps_ids():
+        if not remote_id and await remote.preserves_version_ids():
             remote_id = sort_key_of(record)[:48]
-        elif Subresource.ACL in aspects and await there.is_minio():
-            aspects -= {Subresource.ACL}  # MinIO has no ACLs, and denies the request
+        elif Subresource.ACL in subresources and await remote.is_minio():
+            subresources -= {Subresource.ACL}  # MinIO has no ACLs, and denies the request
         named = (("versionId", remote_id),) if remote_id else ()
-        protection = await self._protection(event, record)
-        await RemoteMetadata(there, event.key, named).update(
-            record, protection, aspects, self._canned
+        protection = await self._get_protection(event, record)
+        await RemoteMetadataWriter(remote, event.key, named).update(
+            record, protection, subresources, self._canned
         )
 
-    async def _protection(self, event: Event, record: Record) -> Protection:
-        protection = await self._objects.protection(
+    async def _get_protection(self, event: NotificationEvent, record: Record) -> ObjectLockState:
+        protection = await self._objects.get_protection(
             event.bucket, event.key, record, deadline=self._deadline()
         )
         return without_expired_retention(protection, self._clock.now())
 
-    async def copy_to(
+    async def copy_version_to(
         self,
-        there: RemoteBucket,
+        remote: RemoteBucket,
         bucket: str,
         key: str,
         record: Record,
@@ -232,37 +248,46 @@ class Replicator:
 
         The version keeps its id if possible. `headers` are added to the request that creates the object.
         """
-        event = Event("", bucket, key, "", self._clock.now(), public_id(record))
-        replica = {REPLICA_HEADER: str(Replica(record.version_id, record.mtime_ns))}
+        event = NotificationEvent("", bucket, key, "", self._clock.now(), public_id(record))
+        replica = {REPLICA_HEADER: str(ReplicaOrigin(record.version_id, record.mtime_ns))}
         given = {**(headers or {}), **(replica if record.version_id else {})}
-        sent = await self._send_version(event, there, record, given)
+        sent = await self._send_version(event, remote, record, given)
         return sent.etag
 
     async def _send_version(
-        self, event: Event, there: RemoteBucket, record: Record, replica: Mapping[str, str]
+        self,
+        event: NotificationEvent,
+        remote: RemoteBucket,
+        record: Record,
+        replica: Mapping[str, str],
     ) -> _RemoteVersion:
-        if event.key.startswith("/") and await there.is_minio():
+        if event.key.startswith("/") and await remote.is_minio():
             raise CodedError("InvalidRequest", "MinIO would drop the leading slash of this key")
-        if record.kind == Kind.MARKER:
-            await there.call("DELETE", event.key, headers=replica)
+        if record.kind == RecordKind.MARKER:
+            await remote.request_or_raise("DELETE", event.key, headers=replica)
             return _RemoteVersion("", "")
-        headers = {**replica, **headers_of(record, await self._protection(event, record))}
+        headers = {
+            **replica,
+            **build_put_headers(record, await self._get_protection(event, record)),
+        }
         if "-" in record.etag:
-            return await self._send_parts(event, there, record, headers)
+            return await self._send_parts(event, remote, record, headers)
         # The ETag of a migrated object need not be its MD5.
         md5 = record.parts[0].etag if record.parts else record.etag
-        answer = await self._send_data(event, there, md5, record.checksums, headers)
-        return _RemoteVersion(answer.headers.get("etag", "").strip('"'), _version_id(answer))
+        response = await self._send_data(event, remote, md5, record.checksums, headers)
+        return _RemoteVersion(
+            response.headers.get("etag", "").strip('"'), _response_version_id(response)
+        )
 
-    async def _is_current(self, event: Event) -> bool:
-        current = await self._objects.version(
+    async def _is_current_version(self, event: NotificationEvent) -> bool:
+        current = await self._objects.find_version(
             event.bucket, event.key, "", deadline=self._deadline()
         )
-        return current is not None and public_id(current) == _version(event)
+        return current is not None and public_id(current) == _event_version_id(event)
 
-    async def _is_overtaken(self, event: Event) -> bool:
+    async def _has_newer_replica(self, event: NotificationEvent) -> bool:
         """Returns whether a newer version of the key has arrived at the destination."""
-        if await self._is_current(event):
+        if await self._is_current_version(event):
             return False
         after = after_version = ""
         while True:
@@ -274,28 +299,32 @@ class Replicator:
                 deadline=self._deadline(),
             )
             for one in page.versions:  # the newest first
-                if one.key != event.key or one.version_id == _version(event):
+                if one.key != event.key or one.version_id == _event_version_id(event):
                     return False
-                arrived = destination_states(one.record).get(event.target) is State.COMPLETED
+                arrived = (
+                    destination_states(one.record).get(event.target) is ReplicationState.COMPLETED
+                )
                 if arrived or event.target in pending_changes(one.record).behind:
                     return True
             if not page.next_key:
                 return False
             after, after_version = page.next_key, page.next_version
 
-    async def _open(self, event: Event, part_number: int | None) -> ObjectReader:
+    async def _open_version(
+        self, event: NotificationEvent, part_number: int | None
+    ) -> ObjectReader:
         return await self._objects.get(
             event.bucket,
             event.key,
-            version=_version(event),
+            version=_event_version_id(event),
             part_number=part_number,
             deadline=self._deadline(),
         )
 
     async def _send_data(
         self,
-        event: Event,
-        there: RemoteBucket,
+        event: NotificationEvent,
+        remote: RemoteBucket,
         md5: str,
         checksums: Mapping[str, str],
         headers: Mapping[str, str],
@@ -303,19 +332,23 @@ class Replicator:
         part_number: int | None = None,
     ) -> HttpResponse:
         """Sends an object or one part, and verifies the response."""
-        headers = {**headers, **checksum_headers(md5, checksums)}
-        reading = await self._open(event, part_number)
+        headers = {**headers, **build_checksum_headers(md5, checksums)}
+        reading = await self._open_version(event, part_number)
         try:
-            answer = await there.call(
+            response = await remote.request_or_raise(
                 "PUT", event.key, query, headers, iter_bytes(reading), reading.end - reading.start
             )
         finally:
             await reading.close()
-        _verify(answer, md5, checksums)
-        return answer
+        _check_response_digests(response, md5, checksums)
+        return response
 
     async def _send_parts(
-        self, event: Event, there: RemoteBucket, record: Record, headers: dict[str, str]
+        self,
+        event: NotificationEvent,
+        remote: RemoteBucket,
+        record: Record,
+        headers: dict[str, str],
     ) -> _RemoteVersion:
         algorithm = next(iter(record.checksums), "")
         if algorithm:
@@ -323,35 +356,37 @@ class Replicator:
             kind = "COMPOSITE" if composite else "FULL_OBJECT"
             summed = {"x-amz-checksum-algorithm": algorithm, "x-amz-checksum-type": kind}
             try:
-                begun = await there.call("POST", event.key, _BEGIN, headers | summed)
+                begun = await remote.request_or_raise("POST", event.key, _BEGIN, headers | summed)
             except CodedError:  # not every target supports every algorithm
                 algorithm = ""
         if not algorithm:
-            begun = await there.call("POST", event.key, _BEGIN, headers)
+            begun = await remote.request_or_raise("POST", event.key, _BEGIN, headers)
         match = _UPLOAD_ID.search(begun.body)
         if match is None:
             raise TargetFailed("returned no upload id")
         upload = (("uploadId", match[1].decode()),)
         try:
             parts = [
-                await self._send_part(event, there, upload, number, part, algorithm)
+                await self._send_part(event, remote, upload, number, part, algorithm)
                 for number, part in enumerate(record.parts, start=1)
             ]
             document = f"<CompleteMultipartUpload>{''.join(parts)}</CompleteMultipartUpload>"
             data = document.encode()
-            done = await there.call("POST", event.key, upload, body=data, size=len(data))
+            done = await remote.request_or_raise(
+                "POST", event.key, upload, body=data, size=len(data)
+            )
         except BaseException:
             with suppress(HoldfastError, TimeoutError):
                 async with asyncio.timeout(REPLICATION_OPEN_S):
-                    await there.call("DELETE", event.key, upload)
+                    await remote.request_or_raise("DELETE", event.key, upload)
             raise
         etag = _ETAG.search(done.body)
-        return _RemoteVersion(etag[1].decode() if etag else "", _version_id(done))
+        return _RemoteVersion(etag[1].decode() if etag else "", _response_version_id(done))
 
     async def _send_part(
         self,
-        event: Event,
-        there: RemoteBucket,
+        event: NotificationEvent,
+        remote: RemoteBucket,
         upload: tuple[tuple[str, str], ...],
         number: int,
         part: Part,
@@ -361,9 +396,9 @@ class Replicator:
         checksums = {algorithm: part.checksums[algorithm]} if algorithm in part.checksums else {}
         for attempt in range(1, REPLICATION_PART_TRIES + 1):
             try:
-                answer = await self._send_data(
+                response = await self._send_data(
                     event,
-                    there,
+                    remote,
                     part.etag,
                     checksums,
                     {},
@@ -374,31 +409,31 @@ class Replicator:
             except TargetFailed:  # retry only this part
                 if attempt == REPLICATION_PART_TRIES:
                     raise
-        etag = answer.headers.get("etag", "")
+        etag = response.headers.get("etag", "")
         elements = "".join(f"<Checksum{n}>{v}</Checksum{n}>" for n, v in checksums.items())
         return (
             f"<Part><PartNumber>{number}</PartNumber><ETag>{escape(etag)}</ETag>{elements}</Part>"
         )
 
 
-def _verify(answer: HttpResponse, md5: str, checksums: Mapping[str, str]) -> None:
+def _check_response_digests(response: HttpResponse, md5: str, checksums: Mapping[str, str]) -> None:
     """Raises CodedError if the response has digests of other data: not every server checks those of the request."""
-    etag = answer.headers.get("etag", "").strip('"')
-    encryption = answer.headers.get("x-amz-server-side-encryption", "AES256")
+    etag = response.headers.get("etag", "").strip('"')
+    encryption = response.headers.get("x-amz-server-side-encryption", "AES256")
     is_md5 = encryption == "AES256" and _MD5.fullmatch(etag)  # under SSE-KMS the ETag is opaque
     differs = any(
-        answer.headers.get(f"x-amz-checksum-{algorithm.lower()}", value) != value
+        response.headers.get(f"x-amz-checksum-{algorithm.lower()}", value) != value
         for algorithm, value in checksums.items()
     )
     if differs or (is_md5 and etag != md5):
         raise CodedError("BadDigest", "acknowledged data that differs from the upload")
 
 
-def _version_id(answer: HttpResponse) -> str:
+def _response_version_id(response: HttpResponse) -> str:
     """A "null" id names whichever version was written last while versioning was off."""
-    version_id = answer.headers.get("x-amz-version-id", "")
+    version_id = response.headers.get("x-amz-version-id", "")
     return "" if version_id == "null" else version_id
 
 
-def _version(event: Event) -> str:
+def _event_version_id(event: NotificationEvent) -> str:
     return event.record.removesuffix(LATE)

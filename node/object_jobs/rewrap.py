@@ -38,7 +38,7 @@ _BUCKETS = b"buckets/"
 _CHANGED = (NoSuchBucket, NoSuchUpload, NoSuchVersion, PreconditionFailed, LockContended)
 
 
-class KeyVersions(Protocol):
+class MasterKeyVersions(Protocol):
     """Looks up the versions of master keys in Vault. node.identity.kms.keys.VaultKeys implements it."""
 
     async def newest_version(self, key_id: str) -> int: ...
@@ -73,31 +73,31 @@ class RewrapBatchResult:
 _Entry = tuple[RewrapCursor, Mapping[str, str]]  # with the annotations of its record
 
 
-class Rewrapper:
-    def __init__(self, objects: ObjectStore, keys: KeyVersions) -> None:
+class DataKeyRewrapper:
+    def __init__(self, objects: ObjectStore, keys: MasterKeyVersions) -> None:
         self._deps = objects.deps
         self._uploads = objects.deps.uploads
         self._objects = objects
         self._keys = keys
         self._clock = objects.deps.cluster.clock
 
-    async def step(
+    async def run_batch(
         self, key_id: str, after: RewrapCursor | None, *, rewrap: bool, deadline: float
     ) -> RewrapBatchResult:
         """Continues a pass after `after` for about REWRAP_STEP_S. Without `rewrap` it only counts."""
         until = self._clock.monotonic() + REWRAP_STEP_S
         newest = await self._keys.newest_version(key_id)
-        step = RewrapBatchResult(newest, after or await self._next_bucket("", deadline))
+        step = RewrapBatchResult(newest, after or await self._find_next_bucket("", deadline))
 
         def is_over() -> bool:
             return self._clock.monotonic() >= until or len(step.failures) >= REWRAP_FAILURES
 
         while step.next is not None:
-            entries, behind = await self._page(step.next, deadline)
+            entries, behind = await self._list_page(step.next, deadline)
             wanted = [entry for entry in entries if entry[1].get(KEY_ID) == key_id]
             for first in range(0, len(wanted), REWRAP_CONCURRENCY):
                 batch = wanted[first : first + REWRAP_CONCURRENCY]
-                visits = (self._visit(step, *entry, rewrap, deadline) for entry in batch)
+                visits = (self._count_and_rewrap(step, *entry, rewrap, deadline) for entry in batch)
                 for outcome in await asyncio.gather(*visits, return_exceptions=True):
                     if outcome is not None:
                         raise outcome
@@ -109,7 +109,7 @@ class Rewrapper:
                 break
         return step
 
-    async def _visit(
+    async def _count_and_rewrap(
         self,
         step: RewrapBatchResult,
         at: RewrapCursor,
@@ -121,25 +121,27 @@ class Rewrapper:
             version = self._keys.version(base64.b64decode(system[WRAPPED]))
             step.in_use[version] += 1
             if rewrap and version != step.newest_version:
-                await self._rewrap(at, system, deadline)
+                await self._rewrap_record(at, system, deadline)
                 step.rewrapped += 1
         except _CHANGED:
             pass
         except ClientError as error:
             step.failures.append((at, str(error)))
 
-    async def _rewrap(self, at: RewrapCursor, listed: Mapping[str, str], deadline: float) -> None:
-        wrapped = (await self._deps.encrypter.with_current_master_key(listed))[WRAPPED]
+    async def _rewrap_record(
+        self, at: RewrapCursor, listed: Mapping[str, str], deadline: float
+    ) -> None:
+        wrapped = (await self._deps.encrypter.rewrap_data_key(listed))[WRAPPED]
 
         def change(record: Record) -> Record:
             if record.system.get(WRAPPED) != listed[WRAPPED]:
                 raise ConcurrentWrite()
             return records.replace(record, system={**record.system, WRAPPED: wrapped})
 
-        revise = self._uploads.revise if at.is_upload else self._objects.rewrite_record
+        revise = self._uploads.update_upload if at.is_upload else self._objects.rewrite_record
         await revise(at.bucket, at.key, at.id, change, deadline=deadline)
 
-    async def _page(
+    async def _list_page(
         self, after: RewrapCursor, deadline: float
     ) -> tuple[list[_Entry], RewrapCursor | None]:
         """Returns one page of entries and the position after them."""
@@ -160,7 +162,7 @@ class Rewrapper:
                 for each in uploads.uploads
             ]
             return entries, entries[-1][0] if uploads.next_key else RewrapCursor(bucket, False)
-        page = await self._deps.version_lister.page(
+        page = await self._deps.version_lister.list_page(
             bucket,
             prefix="",
             delimiter="",
@@ -175,12 +177,12 @@ class Rewrapper:
         ]
         if page.next_key:
             return entries, entries[-1][0]
-        return entries, await self._next_bucket(bucket, deadline)
+        return entries, await self._find_next_bucket(bucket, deadline)
 
-    async def _next_bucket(self, after: str, deadline: float) -> RewrapCursor | None:
+    async def _find_next_bucket(self, after: str, deadline: float) -> RewrapCursor | None:
         cursor: bytes | None = _BUCKETS + after.encode()
         while cursor is not None:
-            found, cursor = await self._deps.lister.entries(
+            found, cursor = await self._deps.lister.list_entries(
                 SYSTEM_BUCKET, prefix=_BUCKETS, after=cursor, limit=2, deadline=deadline
             )
             if found:

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
 from node.errors import Unavailable
-from node.model.notifications import Event
+from node.model.notifications import NotificationEvent
 from node.object_jobs.event_delivery import DeliveryFailure
 
 EVENTS_POST_S = 10.0  # response timeout
@@ -16,7 +16,7 @@ Post = Callable[[str, bytes], Awaitable[int]]
 _RETRYABLE = frozenset({408, 425, 429})  # 4xx statuses that are not about the event
 
 
-class Webhooks:
+class WebhookSender:
     """Posts events to webhook URLs. Implements `EventSender`."""
 
     def __init__(self, targets: Mapping[str, str], post: Post) -> None:
@@ -24,7 +24,7 @@ class Webhooks:
         self.targets = targets
         self._post = post
 
-    async def deliver(self, event: Event) -> DeliveryFailure | None:
+    async def deliver(self, event: NotificationEvent) -> DeliveryFailure | None:
         def failure(text: str, *, affects_target: bool = True) -> DeliveryFailure:
             return DeliveryFailure(f"the webhook {event.target} {text}", affects_target)
 
@@ -45,5 +45,5 @@ class Webhooks:
             affects_target=not 400 <= status < 500 or status in _RETRYABLE,
         )
 
-    async def give_up(self, event: Event) -> None:
+    async def mark_undeliverable(self, event: NotificationEvent) -> None:
         """Does nothing: `DeliveryJob` has logged the dropped event."""

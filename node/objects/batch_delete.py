@@ -16,15 +16,15 @@ from node.limits import GROUP_DELETE_KEYS, GROUP_LOCK_S, SINGLE_WRITE_CONCURRENC
 from node.model.buckets import BucketInfo
 from node.model.objects import DeleteResult
 from node.model.versions import NULL, VERSIONING
-from node.objects.batch_delete_entry import BatchEntry, Group, is_safe_base
+from node.objects.batch_delete_entry import BatchDeleteEntry, Group, is_safe_to_replace
 from node.objects.batch_delete_versions import VersionBatchDeleter
 from node.protocol import record as records
-from node.protocol.record import Kind
-from node.quorum.coordinator import Coordinator
+from node.protocol.record import RecordKind
+from node.quorum.coordinator import WriteCoordinator
 from node.quorum.erasure_sets import Cluster, SetView
-from node.quorum.group_commit import GroupCommitter, PlannedWrite, tombstone
-from node.quorum.key_locks import lock_resource
-from node.quorum.lookup import Lookup
+from node.quorum.group_commit import GroupCommitter, PlannedWrite, tombstone_factory
+from node.quorum.key_locks import lock_name
+from node.quorum.lookup import QuorumLookup
 
 GROUP_CONCURRENCY = 2  # per request: one group is checked while the other commits
 
@@ -33,8 +33,8 @@ class BatchDeleter:
     def __init__(
         self,
         cluster: Cluster,
-        lookup: Lookup,
-        writer: Coordinator,
+        lookup: QuorumLookup,
+        writer: WriteCoordinator,
         group_committer: GroupCommitter,
         versions: VersionBatchDeleter,
     ) -> None:
@@ -45,16 +45,16 @@ class BatchDeleter:
         self._group_committer = group_committer
         self._versions = versions
 
-    async def all(
-        self, info: BucketInfo, removals: Sequence[BatchEntry], *, deadline: float
+    async def delete_all(
+        self, info: BucketInfo, removals: Sequence[BatchDeleteEntry], *, deadline: float
     ) -> list[DeleteResult]:
         """Returns the result of each delete, in request order."""
         done: dict[int, DeleteResult] = {}
-        groups = self._groups(info, removals)
+        groups = self._group_by_set(info, removals)
 
         async def worker() -> None:
             for view, group in groups:  # a shared iterator, so groups start in its order
-                done.update(await self._remove(view, info, group, deadline))
+                done.update(await self._delete_group(view, info, group, deadline))
 
         await asyncio.gather(*(worker() for _ in range(GROUP_CONCURRENCY)))
         limit = asyncio.Semaphore(SINGLE_WRITE_CONCURRENCY)
@@ -62,15 +62,15 @@ class BatchDeleter:
         async def alone(number: int) -> None:
             async with limit:
                 try:
-                    done[number] = await removals[number].alone()
+                    done[number] = await removals[number].delete_singly()
                 except HoldfastError as error:
                     done[number] = error
 
         await asyncio.gather(*(alone(n) for n in range(len(removals)) if n not in done))
         return [done[number] for number in range(len(removals))]
 
-    def _groups(
-        self, info: BucketInfo, removals: Sequence[BatchEntry]
+    def _group_by_set(
+        self, info: BucketInfo, removals: Sequence[BatchDeleteEntry]
     ) -> Iterator[tuple[SetView, Group]]:
         """Yields groups within one erasure set, without duplicates, with each key's versions oldest first."""
         by_set: dict[int, tuple[SetView, list[int]]] = {}
@@ -78,7 +78,7 @@ class BatchDeleter:
         newest_last = sorted(range(len(removals)), key=lambda n: removals[n].version, reverse=True)
         for number in sorted(newest_last, key=lambda n: removals[n].key):
             name = removals[number].key, removals[number].version
-            view = self._cluster.view(info.name, name[0])
+            view = self._cluster.set_for_key(info.name, name[0])
             if name not in seen and view.previous_placement(info.name, name[0]) is None:
                 seen.add(name)
                 by_set.setdefault(view.index, (view, []))[1].append(number)
@@ -86,7 +86,7 @@ class BatchDeleter:
             for at in range(0, len(numbers), GROUP_DELETE_KEYS):
                 yield view, {n: removals[n] for n in numbers[at : at + GROUP_DELETE_KEYS]}
 
-    async def _remove(
+    async def _delete_group(
         self, view: SetView, info: BucketInfo, group: Group, deadline: float
     ) -> dict[int, DeleteResult]:
         """Deletes a group. Entries that are missing from the result must be deleted individually."""
@@ -97,14 +97,20 @@ class BatchDeleter:
         }
         done: dict[int, DeleteResult] = {}
         if by_id:
-            done |= await self._locked(by_id, info, self._versions.by_id, view, deadline)
+            done |= await self._run_with_locks(
+                by_id, info, self._versions.delete_by_version_id, view, deadline
+            )
         if current and versioning:
-            done |= await self._locked(current, info, self._versions.add_markers, view, deadline)
+            done |= await self._run_with_locks(
+                current, info, self._versions.add_delete_markers, view, deadline
+            )
         elif current:
-            done |= await self._locked(current, info, self._delete_unversioned, view, deadline)
+            done |= await self._run_with_locks(
+                current, info, self._delete_unversioned, view, deadline
+            )
         return done
 
-    async def _locked(
+    async def _run_with_locks(
         self,
         group: Group,
         info: BucketInfo,
@@ -114,11 +120,11 @@ class BatchDeleter:
     ) -> dict[int, DeleteResult]:
         """Runs `remove` under the group's locks. On contention, halves the group until only the contended key waits."""
         names = {(info.name, one.key) for one in group.values()}
-        resources = set(map(lock_resource, names))
+        resources = set(map(lock_name, names))
         if VERSIONING in info.settings:
             resources |= {f"versions:{bucket}/{key}" for bucket, key in names}
         try:
-            held = await self._hold(resources, deadline)
+            held = await self._acquire_locks(resources, deadline)
         except LockContended:
             numbers = list(group)
             if len(numbers) == 1:
@@ -127,7 +133,7 @@ class BatchDeleter:
             half = len(numbers) // 2
             for some in (numbers[:half], numbers[half:]):
                 part = {number: group[number] for number in some}
-                found |= await self._locked(part, info, remove, view, deadline)
+                found |= await self._run_with_locks(part, info, remove, view, deadline)
             return found
         except HoldfastError as error:  # no quorum of lock servers, which affects every key
             return dict.fromkeys(group, error)
@@ -139,13 +145,13 @@ class BatchDeleter:
         finally:
             held.release()
 
-    async def _hold(self, resources: Collection[str], deadline: float) -> HeldLock:
+    async def _acquire_locks(self, resources: Collection[str], deadline: float) -> HeldLock:
         """Takes the locks. Waits GROUP_LOCK_S for another holder, but until the deadline for a lock quorum."""
         until = min(deadline, self._clock.monotonic() + GROUP_LOCK_S)
         try:
-            return await self._locks.take_all(resources, until)
+            return await self._locks.acquire_all(resources, until)
         except QuorumLost:
-            return await self._locks.take_all(resources, deadline)
+            return await self._locks.acquire_all(resources, deadline)
 
     async def _delete_unversioned(
         self, view: SetView, info: BucketInfo, group: Group, deadline: float
@@ -160,7 +166,7 @@ class BatchDeleter:
             if found is None:
                 continue
             record = found.record
-            if record is not None and record.kind == Kind.TOMBSTONE:
+            if record is not None and record.kind == RecordKind.TOMBSTONE:
                 record = None
             try:
                 one.check(record, True)
@@ -169,7 +175,7 @@ class BatchDeleter:
                 continue
             if record is None:
                 done[number] = None
-            elif is_safe_base(found) and record.kind == Kind.OBJECT:
-                make = tombstone(now_ns, info.generation, one.system)
-                drafts[number] = PlannedWrite((info.name, one.key), make, found.highest)
-        return done | await self._group_committer.replace(view, drafts, deadline=deadline)
+            elif is_safe_to_replace(found) and record.kind == RecordKind.OBJECT:
+                make = tombstone_factory(now_ns, info.generation, one.system)
+                drafts[number] = PlannedWrite((info.name, one.key), make, found.highest_epoch)
+        return done | await self._group_committer.commit_numbered(view, drafts, deadline=deadline)

@@ -11,27 +11,28 @@ from node.quorum.lookup import LookupResult
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class BatchEntry:
+class BatchDeleteEntry:
     """One delete in a batch. An empty `version` means the current one, which may be kept behind a delete marker.
 
-    `check(existing, is_current)` raises ClientError to refuse the delete. `alone` performs it outside the batch.
+    `check(existing, is_current)` raises ClientError to refuse the delete. `delete_singly` performs it outside the
+    batch.
     """
 
     key: str
     version: str
     check: Callable[[Record | None, bool], None]
-    alone: Callable[[], Awaitable[Record | None]]
+    delete_singly: Callable[[], Awaitable[Record | None]]
     system: Mapping[str, str] = field(default_factory=dict)  # for the marker or tombstone
     bypass_governance: bool = False
 
 
-Group = Mapping[int, BatchEntry]  # keyed by position in the response
+Group = Mapping[int, BatchDeleteEntry]  # keyed by position in the response
 
 
-def is_safe_base(found: LookupResult) -> bool:
+def is_safe_to_replace(found: LookupResult) -> bool:
     """Returns whether a write based on the highest epoch found replaces exactly the record found."""
-    highest, record = found.highest, found.record
+    highest, record = found.highest_epoch, found.record
     if highest == (record.epoch if record is not None else ep.ZERO):
         return True
-    agreeing = sum(state.highest >= highest for state in found.answers.values())
+    agreeing = sum(state.highest >= highest for state in found.responses.values())
     return agreeing >= found.view.read_quorum

@@ -10,14 +10,14 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from node.buckets.listing import Lister
+from node.buckets.listing import KeyLister
 from node.buckets.registry import BucketRegistry
 from node.config import feature_levels
 from node.errors import HoldfastError
 from node.limits import MIB
 from node.model.buckets import BucketInfo
+from node.model.object_lock_rules import OBJECT_LOCK, initial_protection
 from node.model.objects import DeleteResult
-from node.model.protection import OBJECT_LOCK, initial_protection
 from node.model.versions import (
     ENABLED,
     VERSION_PREFIX,
@@ -27,29 +27,29 @@ from node.model.versions import (
     public_id,
     sort_key_of,
 )
-from node.objects.batch_delete_entry import BatchEntry, Group, is_safe_base
+from node.objects.batch_delete_entry import BatchDeleteEntry, Group, is_safe_to_replace
 from node.objects.object_lock import lock_document_name
 from node.objects.versions import (
     CLAIMED,
     is_null_sort_key,
     next_version_factory,
-    noncurrent_name,
+    noncurrent_record_name,
     split_noncurrent_name,
 )
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 from node.quorum.coordinator import RecordFactory
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
-from node.quorum.group_commit import GroupCommitter, Outcome, PlannedWrite, tombstone
-from node.quorum.lookup import Lookup, LookupResult
+from node.quorum.group_commit import GroupCommitter, Outcome, PlannedWrite, tombstone_factory
+from node.quorum.lookup import LookupResult, QuorumLookup
 
 MAX_GROUP_COPY_BYTES = 4 * MIB  # inline shard bytes that a drive copies for one group
 _PAGES = 4  # pages of noncurrent versions scanned for one group
 
 
 @dataclass(frozen=True, slots=True)
-class _Version:
+class _VersionToDelete:
     """A version to delete."""
 
     found: LookupResult
@@ -63,8 +63,8 @@ class VersionBatchDeleter:
     def __init__(
         self,
         cluster: Cluster,
-        lookup: Lookup,
-        lister: Lister,
+        lookup: QuorumLookup,
+        lister: KeyLister,
         buckets: BucketRegistry,
         group_committer: GroupCommitter,
     ) -> None:
@@ -76,7 +76,7 @@ class VersionBatchDeleter:
         self._group_committer = group_committer
 
     # ---- delete markers -------------------------------------------------------------------------
-    async def add_markers(
+    async def add_delete_markers(
         self, view: SetView, info: BucketInfo, group: Group, deadline: float
     ) -> dict[int, DeleteResult]:
         """Keeps each current version as a noncurrent one, then writes a delete marker over it."""
@@ -84,58 +84,62 @@ class VersionBatchDeleter:
         existing = await self._lookup.find_many(
             view, list(keys.values()), whole=True, deadline=deadline
         )
-        staying = {key: found for key, found in existing.items() if _is_kept(info, found.record)}
-        if info.settings.get(VERSIONING) != ENABLED:
-            staying = await self._without_null(info.name, staying, deadline)
-        existing = {
-            key: found for key, found in existing.items() if not _is_kept(info, found.record)
+        staying = {
+            key: found for key, found in existing.items() if _becomes_noncurrent(info, found.record)
         }
-        existing |= self._within_copy_limit(staying)
+        if info.settings.get(VERSIONING) != ENABLED:
+            staying = await self._skip_keys_with_null_version(info.name, staying, deadline)
+        existing = {
+            key: found
+            for key, found in existing.items()
+            if not _becomes_noncurrent(info, found.record)
+        }
+        existing |= self._apply_copy_limit(staying)
         now_ns = int(self._clock.now() * 1e9)
         done: dict[int, DeleteResult] = {}
         kept: dict[int, PlannedWrite] = {}
         markers: dict[int, PlannedWrite] = {}
         for number, one in group.items():
             found = existing.get(keys[number])
-            if found is None or not is_safe_base(found):
+            if found is None or not is_safe_to_replace(found):
                 continue
             version = found.record if is_version(found.record) else None
-            if (error := _checked(one, version, True)) is not None:
+            if (error := _precondition_error(one, version, True)) is not None:
                 done[number] = error
                 continue
-            if version is not None and _is_kept(info, version):
-                kept[number] = _copy(info.name, one.key, found, version)
-            make = tombstone(now_ns, info.generation, one.system)
+            if version is not None and _becomes_noncurrent(info, version):
+                kept[number] = _plan_noncurrent_copy(info.name, one.key, found, version)
+            make = tombstone_factory(now_ns, info.generation, one.system)
             markers[number] = PlannedWrite(
                 (info.name, one.key),
                 next_version_factory(make, info, one.key, version),
-                found.highest,
+                found.highest_epoch,
             )
-        copies = await self._group_committer.replace(view, kept, deadline=deadline)
+        copies = await self._group_committer.commit_numbered(view, kept, deadline=deadline)
         ready = {
             number: draft
             for number, draft in markers.items()
             if number not in kept or isinstance(copies.get(number), Record)
         }
-        return done | await self._group_committer.replace(view, ready, deadline=deadline)
+        return done | await self._group_committer.commit_numbered(view, ready, deadline=deadline)
 
-    async def _without_null(
+    async def _skip_keys_with_null_version(
         self, bucket: str, staying: Mapping[bytes, LookupResult], deadline: float
     ) -> dict[bytes, LookupResult]:
         """Returns the keys without a noncurrent null version, which a new null version would have to replace."""
         names = {records.split_catalog_key(key)[1]: key for key in staying}
-        older = await self._older(bucket, names, deadline)
+        older = await self._list_noncurrent(bucket, names, deadline)
         return {
             key: staying[key]
             for name, key in names.items()
             if (sort_keys := older[name]) is not None and not any(map(is_null_sort_key, sort_keys))
         }
 
-    def _within_copy_limit(
+    def _apply_copy_limit(
         self, existing: Mapping[bytes, LookupResult]
     ) -> dict[bytes, LookupResult]:
         """Returns as many entries as fit the limit on inline shards that a drive copies in one step."""
-        if not self._cluster.supports(feature_levels.COPIES):
+        if not self._cluster.supports_level(feature_levels.COPIES):
             return {}
         left_bytes = MAX_GROUP_COPY_BYTES
         chosen: dict[bytes, LookupResult] = {}
@@ -148,61 +152,65 @@ class VersionBatchDeleter:
         return chosen
 
     # ---- by version id --------------------------------------------------------------------------
-    async def by_id(
+    async def delete_by_version_id(
         self, view: SetView, info: BucketInfo, group: Group, deadline: float
     ) -> dict[int, DeleteResult]:
         """Deletes noncurrent versions first, so that none is promoted when all versions of a key are deleted."""
-        versions, absent = await self._find(view, info.name, group, deadline)
+        versions, absent = await self._find_versions(view, info.name, group, deadline)
         if absent:  # look again, because a version may have moved between current and noncurrent
-            _, still_absent = await self._find(
+            _, still_absent = await self._find_versions(
                 view, info.name, {n: group[n] for n in absent}, deadline
             )
             absent &= still_absent
         done: dict[int, DeleteResult] = {}
         for number in absent:
-            done[number] = _checked(group[number], None, False)
+            done[number] = _precondition_error(group[number], None, False)
         # Read after the versions, so that a concurrent protect finds the version deleted or touches it in time.
         info = await self._buckets.get(info.name, fresh=True, deadline=deadline)
         if OBJECT_LOCK in info.settings:
-            documented = await self._with_lock_documents(info.name, group, versions, deadline)
+            documented = await self._find_changed_protection(info.name, group, versions, deadline)
             versions = {n: one for n, one in versions.items() if n not in documented}
         for number, one in list(versions.items()):
-            error = _checked(group[number], one.record, one.current)
-            if error is None and one.record.kind != Kind.MARKER:
-                error = self._protected(one.record, bypass=group[number].bypass_governance)
+            error = _precondition_error(group[number], one.record, one.current)
+            if error is None and one.record.kind != RecordKind.MARKER:
+                error = self._object_lock_error(one.record, bypass=group[number].bypass_governance)
             if error is not None:
                 done[number] = error
                 del versions[number]
         now_ns = int(self._clock.now() * 1e9)
         older = {
             number: PlannedWrite(
-                records.split_catalog_key(one.found.key), tombstone(now_ns, 0), one.found.highest
+                records.split_catalog_key(one.found.key),
+                tombstone_factory(now_ns, 0),
+                one.found.highest_epoch,
             )
             for number, one in versions.items()
             if not one.current
         }
-        gone = await self._group_committer.replace(view, older, deadline=deadline)
+        gone = await self._group_committer.commit_numbered(view, older, deadline=deadline)
         current = {n: group[n].key for n, one in versions.items() if one.current}
-        behind = await self._older(info.name, current.values(), deadline)
+        behind = await self._list_noncurrent(info.name, current.values(), deadline)
         last = {
             number: PlannedWrite(
-                (info.name, key), tombstone(now_ns, info.generation), versions[number].found.highest
+                (info.name, key),
+                tombstone_factory(now_ns, info.generation),
+                versions[number].found.highest_epoch,
             )
             for number, key in current.items()
             if behind[key] == []
         }
-        gone |= await self._group_committer.replace(view, last, deadline=deadline)
+        gone |= await self._group_committer.commit_numbered(view, last, deadline=deadline)
         leaving = {
-            number: (versions[number].found, noncurrent_name(info.name, key, sort_keys[0]))
+            number: (versions[number].found, noncurrent_record_name(info.name, key, sort_keys[0]))
             for number, key in current.items()
             if (sort_keys := behind[key])
         }
-        gone |= await self._promote(view, info, leaving, deadline)
+        gone |= await self._promote_noncurrent(view, info, leaving, deadline)
         for number, outcome in gone.items():
             done[number] = versions[number].record if isinstance(outcome, Record) else outcome
         return done
 
-    async def _promote(
+    async def _promote_noncurrent(
         self,
         view: SetView,
         info: BucketInfo,
@@ -214,83 +222,87 @@ class VersionBatchDeleter:
         existing = await self._lookup.find_many(
             view, list(keys.values()), whole=True, deadline=deadline
         )
-        existing = self._within_copy_limit(existing)
+        existing = self._apply_copy_limit(existing)
         claims: dict[int, PlannedWrite] = {}
         versions: dict[int, Record] = {}
         for number, (_, name) in leaving.items():
             older = existing.get(keys[number])
-            if older is None or not is_version(older.record) or not is_safe_base(older):
+            if older is None or not is_version(older.record) or not is_safe_to_replace(older):
                 continue
             version = versions[number] = older.record
             if CLAIMED not in version.system:
-                claim = _same_data(version, system={**version.system, CLAIMED: ""})
+                claim = _clone_record_factory(version, system={**version.system, CLAIMED: ""})
                 source = older.key, version.epoch
-                claims[number] = PlannedWrite((SYSTEM_BUCKET, name), claim, older.highest, source)
-        claimed = await self._group_committer.replace(view, claims, deadline=deadline)
+                claims[number] = PlannedWrite(
+                    (SYSTEM_BUCKET, name), claim, older.highest_epoch, source
+                )
+        claimed = await self._group_committer.commit_numbered(view, claims, deadline=deadline)
         kept = {n: one for n, one in claimed.items() if isinstance(one, Record)}
         promotions = {
             number: PlannedWrite(
                 records.split_catalog_key(current.key),
-                _same_data(versions[number], bucket_generation=info.generation),
-                current.highest,
+                _clone_record_factory(versions[number], bucket_generation=info.generation),
+                current.highest_epoch,
                 (keys[number], kept[number].epoch),
             )
             for number, (current, _) in leaving.items()
             if number in kept
         }
-        gone = await self._group_committer.replace(view, promotions, deadline=deadline)
-        forget = tombstone(int(self._clock.now() * 1e9), 0)
+        gone = await self._group_committer.commit_numbered(view, promotions, deadline=deadline)
+        forget = tombstone_factory(int(self._clock.now() * 1e9), 0)
         twice = {
             number: PlannedWrite(claims[number].name, forget, kept[number].epoch)
             for number, outcome in gone.items()
             if isinstance(outcome, Record)
         }
-        forgotten = await self._group_committer.replace(view, twice, deadline=deadline)
+        forgotten = await self._group_committer.commit_numbered(view, twice, deadline=deadline)
         return gone | {n: one for n, one in forgotten.items() if isinstance(one, HoldfastError)}
 
-    async def _find(
+    async def _find_versions(
         self, view: SetView, bucket: str, group: Group, deadline: float
-    ) -> tuple[dict[int, _Version], set[int]]:
+    ) -> tuple[dict[int, _VersionToDelete], set[int]]:
         """Returns the versions that the group can delete, and the positions of those that do not exist."""
         keys = {n: records.catalog_key(bucket, one.key) for n, one in group.items()}
         kept = {
-            n: records.catalog_key(SYSTEM_BUCKET, noncurrent_name(bucket, one.key, one.version))
+            n: records.catalog_key(
+                SYSTEM_BUCKET, noncurrent_record_name(bucket, one.key, one.version)
+            )
             for n, one in group.items()
         }
         wanted = list(dict.fromkeys([*keys.values(), *kept.values()]))
         existing = await self._lookup.find_many(view, wanted, deadline=deadline)
-        versions: dict[int, _Version] = {}
+        versions: dict[int, _VersionToDelete] = {}
         absent: set[int] = set()
         for number, one in group.items():
             current, older = existing.get(keys[number]), existing.get(kept[number])
             if current is None or older is None:
                 continue
             if is_version(current.record) and public_id(current.record) == one.version:
-                if not is_version(older.record) and is_safe_base(current):
-                    versions[number] = _Version(current, current.record, True)
+                if not is_version(older.record) and is_safe_to_replace(current):
+                    versions[number] = _VersionToDelete(current, current.record, True)
             elif is_version(older.record):
-                if CLAIMED not in older.record.system and is_safe_base(older):
-                    versions[number] = _Version(older, older.record, False)
+                if CLAIMED not in older.record.system and is_safe_to_replace(older):
+                    versions[number] = _VersionToDelete(older, older.record, False)
             elif is_native_id(one.version):  # "null" and source ids do not give the sort key
                 absent.add(number)
         return versions, absent
 
-    def _protected(self, record: Record, *, bypass: bool) -> HoldfastError | None:
+    def _object_lock_error(self, record: Record, *, bypass: bool) -> HoldfastError | None:
         try:
             initial_protection(record).check_delete(int(self._clock.now() * 1e9), bypass=bypass)
         except HoldfastError as error:
             return error
         return None
 
-    async def _with_lock_documents(
-        self, bucket: str, group: Group, versions: Mapping[int, _Version], deadline: float
+    async def _find_changed_protection(
+        self, bucket: str, group: Group, versions: Mapping[int, _VersionToDelete], deadline: float
     ) -> set[int]:
         """Returns the positions of the versions that have, or may have, a lock document."""
         by_set: dict[int, tuple[SetView, dict[int, bytes]]] = {}
         documented = set(versions)
         for number, one in versions.items():
             name = lock_document_name(bucket, group[number].key, one.record)
-            owning_set = self._cluster.view(SYSTEM_BUCKET, name)
+            owning_set = self._cluster.set_for_key(SYSTEM_BUCKET, name)
             if owning_set.previous_placement(SYSTEM_BUCKET, name) is None:
                 names = by_set.setdefault(owning_set.index, (owning_set, {}))[1]
                 names[number] = records.catalog_key(SYSTEM_BUCKET, name)
@@ -299,20 +311,22 @@ class VersionBatchDeleter:
                 owning_set, list(names.values()), deadline=deadline
             )
             documented -= {
-                n for n, key in names.items() if key in existing and not _exists(existing[key])
+                n
+                for n, key in names.items()
+                if key in existing and not _is_live_object(existing[key])
             }
         return documented
 
-    async def _older(
+    async def _list_noncurrent(
         self, bucket: str, keys: Collection[str], deadline: float
     ) -> dict[str, list[str] | None]:
         """Returns each key's noncurrent sort keys, newest first, or None for a key that the scan did not reach."""
         found: dict[str, list[str] | None] = {key: [] for key in keys}
         if not keys:
             return found
-        after, last = noncurrent_name(bucket, min(keys), "").encode(), max(keys)
+        after, last = noncurrent_record_name(bucket, min(keys), "").encode(), max(keys)
         for _ in range(_PAGES):
-            entries, end = await self._lister.entries(
+            entries, end = await self._lister.list_entries(
                 SYSTEM_BUCKET,
                 prefix=f"{VERSION_PREFIX}{bucket}/".encode(),
                 after=after,
@@ -330,33 +344,41 @@ class VersionBatchDeleter:
         return {key: sort_keys if key < reached else None for key, sort_keys in found.items()}
 
 
-def _is_kept(info: BucketInfo, existing: Record | None) -> bool:
+def _becomes_noncurrent(info: BucketInfo, existing: Record | None) -> bool:
     """Returns whether a replaced version is kept. A null version is kept only while versioning is enabled."""
     enabled = info.settings.get(VERSIONING) == ENABLED
     return is_version(existing) and (enabled or bool(existing.version_id))
 
 
-def _same_data(version: Record, **changes: Any) -> RecordFactory:
+def _clone_record_factory(version: Record, **changes: Any) -> RecordFactory:
     """Returns a factory for a new record with the same data."""
     return lambda epoch, base: records.replace(version, epoch=epoch, base=base, **changes)
 
 
-def _copy(bucket: str, key: str, found: LookupResult, version: Record) -> PlannedWrite:
+def _plan_noncurrent_copy(
+    bucket: str, key: str, found: LookupResult, version: Record
+) -> PlannedWrite:
     """Plans the write that keeps the current version as a noncurrent one."""
-    floor = max(state.floor for state in found.answers.values())
+    floor = max(state.floor for state in found.responses.values())
     # Assume that the name was never written; otherwise the drives refuse (see node.quorum.epoch_cache).
-    base = ep.make(ep.number(floor) + 1, bytes(ep.ATTEMPT_BYTES)) if floor != ep.ZERO else floor
-    name = SYSTEM_BUCKET, noncurrent_name(bucket, key, sort_key_of(version))
+    base = (
+        ep.make_epoch(ep.epoch_number(floor) + 1, bytes(ep.ATTEMPT_BYTES))
+        if floor != ep.ZERO
+        else floor
+    )
+    name = SYSTEM_BUCKET, noncurrent_record_name(bucket, key, sort_key_of(version))
     return PlannedWrite(
-        name, _same_data(version, bucket_generation=0), base, (found.key, version.epoch)
+        name, _clone_record_factory(version, bucket_generation=0), base, (found.key, version.epoch)
     )
 
 
-def _exists(found: LookupResult) -> bool:
-    return found.record is not None and found.record.kind == Kind.OBJECT
+def _is_live_object(found: LookupResult) -> bool:
+    return found.record is not None and found.record.kind == RecordKind.OBJECT
 
 
-def _checked(one: BatchEntry, existing: Record | None, current: bool) -> HoldfastError | None:
+def _precondition_error(
+    one: BatchDeleteEntry, existing: Record | None, current: bool
+) -> HoldfastError | None:
     try:
         one.check(existing, current)
     except HoldfastError as error:

@@ -40,12 +40,12 @@ class ColdObjectReader:
         while at < self.end:
             number = at // COLD_BLOCK_BYTES
             first = number * COLD_BLOCK_BYTES
-            data = await self._block(number)
+            data = await self._read_block(number)
             until = min(first + len(data), self.end)
             yield memoryview(data)[at - first : until - first]
             at = until
 
-    async def _block(self, number: int) -> bytes:
+    async def _read_block(self, number: int) -> bytes:
         first = number * COLD_BLOCK_BYTES
         past = min(first + COLD_BLOCK_BYTES, self.record.size)
         expected = self._location.sums[number * _SUM_BYTES : (number + 1) * _SUM_BYTES]

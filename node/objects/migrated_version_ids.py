@@ -6,7 +6,7 @@ alone does not give the time, so the sort keys of the object are listed once and
 
 from __future__ import annotations
 
-from node.buckets.listing import Lister
+from node.buckets.listing import KeyLister
 from node.model.versions import sort_key_suffix, source_id_suffix
 
 _CACHED_KEYS = 8  # so that visiting every version of a key does not list the key each time
@@ -15,15 +15,15 @@ _CACHED_KEYS = 8  # so that visiting every version of a key does not list the ke
 class MigratedVersionIndex:
     """Caches where migrated versions are stored, by source version id. `prefix` names a key's noncurrent versions."""
 
-    def __init__(self, lister: Lister) -> None:
+    def __init__(self, lister: KeyLister) -> None:
         self._lister = lister
         self._sort_keys: dict[str, dict[str, str]] = {}
 
-    def remembered(self, prefix: str, source_id: str) -> str | None:
+    def get_cached_sort_key(self, prefix: str, source_id: str) -> str | None:
         """Returns the sort key from the last listing. The caller checks that the version still exists."""
         return self._sort_keys.get(prefix, {}).get(source_id_suffix(source_id))
 
-    async def listed(self, prefix: str, source_id: str, *, deadline: float) -> str | None:
+    async def find_sort_key(self, prefix: str, source_id: str, *, deadline: float) -> str | None:
         """Returns the sort key, or None if no noncurrent version has this id."""
         sort_keys: dict[str, str] = {}
         async for entry in self._lister.scan_system_bucket(prefix, lambda: deadline, markers=True):

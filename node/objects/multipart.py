@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import pairwise
 
-from node.buckets.encryption import Encrypter, check_customer_key, multipart_annotations
+from node.buckets.encryption import DataKeyManager, check_customer_key, merge_part_encryption
 from node.errors import (
     CodedError,
     EntityTooLarge,
@@ -36,21 +36,27 @@ from node.model.checksums import (
     check_algorithm,
     check_completion,
     client_checksum,
-    combine,
+    combine_checksums,
     missing_part_checksum_error,
 )
 from node.model.encryption import SEALS
 from node.model.listings import CompletedPart, PartInfo, UploadInfo
 from node.model.objects import Body, NewObject
 from node.model.versions import ORIGIN
-from node.objects.upload_records import ID_BYTES, UploadRecords, part_name, upload_info, upload_name
+from node.objects.upload_records import (
+    ID_BYTES,
+    UploadRecords,
+    part_record_name,
+    to_upload_info,
+    upload_record_name,
+)
 from node.protocol import record as records
-from node.protocol.record import Kind, Part, Record
-from node.quorum.coordinator import Coordinator
+from node.protocol.record import Part, Record, RecordKind
+from node.quorum.coordinator import WriteCoordinator
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
-from node.quorum.lookup import Lookup
+from node.quorum.lookup import QuorumLookup
 from node.repair.multipart_repair import PartRepairer
-from node.repair.relocate import Relocator
+from node.repair.relocate import KeyRelocator
 from node.runtime.interfaces import Rng
 from node.shards.body_writer import BodyWriter
 
@@ -58,7 +64,7 @@ Write = Callable[[SetView, Callable[[bytes, bytes], Record], float], Awaitable[R
 _UPLOAD_ONLY = frozenset({"generation", "checksum_algorithm"})  # not kept by the object
 
 
-def check_size(size: int, expected: int | None) -> None:
+def check_declared_size(size: int, expected: int | None) -> None:
     """Raises CodedError if the total size of the parts differs from the size that the client declared."""
     if expected is not None and size != expected:
         raise CodedError(
@@ -68,18 +74,18 @@ def check_size(size: int, expected: int | None) -> None:
         )
 
 
-class Multipart:
+class MultipartUploader:
     def __init__(
         self,
         cluster: Cluster,
-        lookup: Lookup,
-        writer: Coordinator,
+        lookup: QuorumLookup,
+        writer: WriteCoordinator,
         body_writer: BodyWriter,
         uploads: UploadRecords,
         rng: Rng,
         part_repairer: PartRepairer,
-        relocator: Relocator,
-        encrypter: Encrypter,
+        relocator: KeyRelocator,
+        encrypter: DataKeyManager,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -97,12 +103,12 @@ class Multipart:
         self, info: BucketInfo, key: str, new: NewObject, *, deadline: float
     ) -> UploadInfo:
         algorithm = new.checksum_algorithm
-        if algorithm and not self._cluster.supports(ALGORITHMS[algorithm].level):
+        if algorithm and not self._cluster.supports_level(ALGORITHMS[algorithm].level):
             raise CodedError(
                 "NotImplemented",
                 f"{algorithm} requires feature level {ALGORITHMS[algorithm].level} on every node",
             )
-        view = self._cluster.view(info.name, key)
+        view = self._cluster.set_for_key(info.name, key)
         self._body_writer.check_writable(view, view.system_geometry)
         now_ns = int(self._clock.now() * 1e9)
         # The time prefix makes a key's uploads list in the order of their creation.
@@ -113,16 +119,16 @@ class Multipart:
             "checksum_algorithm": algorithm,
             "checksum_type": new.checksum_type,
         }
-        object_key = await self._encrypter.new_key(info, new.encryption)
-        if object_key is not None:
-            system |= object_key.system
+        data_key = await self._encrypter.create_data_key(info, new.encryption)
+        if data_key is not None:
+            system |= data_key.system
         geometry = view.system_geometry
 
         def make(epoch: bytes, base: bytes) -> Record:
             return Record(
                 epoch=epoch,
                 base=base,
-                kind=Kind.OBJECT,
+                kind=RecordKind.OBJECT,
                 mtime_ns=now_ns,
                 k=geometry.k,
                 n=geometry.n,
@@ -135,7 +141,7 @@ class Multipart:
                 system=system,
             )
 
-        name = upload_name(info.name, key, upload_id)
+        name = upload_record_name(info.name, key, upload_id)
         written = await self._writer.write(
             view,
             (SYSTEM_BUCKET, name),
@@ -145,7 +151,7 @@ class Multipart:
             deadline=deadline,
         )
         assert written is not None
-        return upload_info(key, upload_id, written)
+        return to_upload_info(key, upload_id, written)
 
     async def upload_part(
         self,
@@ -162,30 +168,30 @@ class Multipart:
         upload = await self._uploads.find(bucket, key, upload_id, deadline)
         algorithm = upload.system.get("checksum_algorithm", "")
         check_algorithm(algorithm, body.checksum)
-        body.want(algorithm or DEFAULT)
+        body.add_checksum(algorithm or DEFAULT)
         check_customer_key(upload, customer_key, writes=True)
-        await self._encrypter.verify(upload)
-        object_key = await self._encrypter.key_of(upload, customer_key)
-        sealing = None if object_key is None else self._encrypter.sealing(body, object_key)
-        view = self._cluster.view(bucket, key)
+        await self._encrypter.check_master_key(upload)
+        data_key = await self._encrypter.unwrap_data_key(upload, customer_key)
+        encrypting = None if data_key is None else self._encrypter.encrypt_body(body, data_key)
+        view = self._cluster.set_for_key(bucket, key)
         geometry = view.geometry_for(bucket)
         stored = await self._body_writer.store(
             view,
             geometry,
-            self._cluster.rotation(view, bucket, key),
-            sealing or body,
+            self._cluster.shard_rotation(view, bucket, key),
+            encrypting or body,
             number=number,
             may_inline=False,
             budget_s=budget_s,
         )
         now_ns = int(self._clock.now() * 1e9)
-        system = {} if sealing is None else {SEALS: sealing.seal()}
+        system = {} if encrypting is None else {SEALS: encrypting.finish_encryption()}
 
         def make(epoch: bytes, base: bytes) -> Record:
             return Record(
                 epoch=epoch,
                 base=base,
-                kind=Kind.OBJECT,
+                kind=RecordKind.OBJECT,
                 mtime_ns=now_ns,
                 k=geometry.k,
                 n=geometry.n,
@@ -200,7 +206,7 @@ class Multipart:
 
         written = await self._writer.write(
             view,
-            (SYSTEM_BUCKET, part_name(upload_id, number)),
+            (SYSTEM_BUCKET, part_record_name(upload_id, number)),
             make,
             shards=stored.shards,
             staged=stored.staged,
@@ -214,7 +220,7 @@ class Multipart:
             etag=written.etag,
             mtime_ns=now_ns,
             checksums=client_checksum(written.checksums),
-            encryption=object_key.system if object_key is not None else {},
+            encryption=data_key.system if data_key is not None else {},
         )
 
     # ---- completion -----------------------------------------------------------------------------
@@ -232,11 +238,11 @@ class Multipart:
         customer_key: bytes = b"",
         deadline: float,
     ) -> Record:
-        view = self._cluster.view(info.name, key)
+        view = self._cluster.set_for_key(info.name, key)
         try:
             upload = await self._uploads.find(info.name, key, upload_id, deadline)
         except NoSuchUpload:
-            return await self._completed_before(view, info.name, key, upload_id, deadline)
+            return await self._find_completed_object(view, info.name, key, upload_id, deadline)
         if customer_key:
             check_customer_key(upload, customer_key, writes=True)
         algorithm = upload.system.get("checksum_algorithm", "")
@@ -245,22 +251,22 @@ class Multipart:
         # A migration keeps the parts that the source has, and some servers accept smaller ones than S3.
         least_bytes = 0 if ORIGIN in upload.system else MIN_PART_BYTES
         try:
-            existing = await self._uploads.parts(upload_id, deadline)
-            self._chosen(parts, existing, least_bytes)
+            existing = await self._uploads.read_part_records(upload_id, deadline)
+            self._validate_parts(parts, existing, least_bytes)
             await self._relocate_parts(view, info.name, key, upload_id, parts, existing, deadline)
-            found = self._chosen(parts, existing, least_bytes)
+            found = self._validate_parts(parts, existing, least_bytes)
         except InvalidPart:
             # A repeated request may find the cleanup in progress, or interrupted by a power failure.
             with suppress(NoSuchUpload):
-                done = await self._completed_before(view, info.name, key, upload_id, deadline)
-                await self._uploads.end(view, info.name, key, upload_id, deadline)
+                done = await self._find_completed_object(view, info.name, key, upload_id, deadline)
+                await self._uploads.delete_upload(view, info.name, key, upload_id, deadline)
                 return done
             raise
-        check_size(sum(part.size for part in found), size)
-        encrypted = await self._encrypter.with_current_master_key(
-            multipart_annotations(upload, (existing[part.number] for part in parts))
+        check_declared_size(sum(part.size for part in found), size)
+        encrypted = await self._encrypter.rewrap_data_key(
+            merge_part_encryption(upload, (existing[part.number] for part in parts))
         )
-        combined = upload.checksums or combine(algorithm, made_for, found, checksums)
+        combined = upload.checksums or combine_checksums(algorithm, made_for, found, checksums)
         kept = tuple(
             records.replace(
                 part, checksums={n: v for n, v in part.checksums.items() if n in combined}
@@ -277,12 +283,12 @@ class Multipart:
             return Record(
                 epoch=epoch,
                 base=base,
-                kind=Kind.OBJECT,
+                kind=RecordKind.OBJECT,
                 mtime_ns=now_ns,
                 bucket_generation=info.generation,
                 k=geometry.k,
                 n=geometry.n,
-                rotation=self._cluster.rotation(view, info.name, key),
+                rotation=self._cluster.shard_rotation(view, info.name, key),
                 size=sum(part.size for part in found),
                 etag=f"{etag}-{len(found)}",
                 parts=kept,
@@ -300,12 +306,17 @@ class Multipart:
             )
 
         try:
-            written = await self._part_repairer.commit(
+            written = await self._part_repairer.commit_with_repair(
                 view,
                 records.catalog_key(info.name, key),
                 geometry.k,
                 [
-                    (records.catalog_key(SYSTEM_BUCKET, part_name(upload_id, part.number)), part)
+                    (
+                        records.catalog_key(
+                            SYSTEM_BUCKET, part_record_name(upload_id, part.number)
+                        ),
+                        part,
+                    )
                     for part in found
                 ],
                 lambda: write(view, make, deadline),
@@ -314,11 +325,13 @@ class Multipart:
         except PreconditionFailed:
             # The conflicting object may be the result of an earlier attempt of this request.
             with suppress(NoSuchUpload):
-                written = await self._completed_before(view, info.name, key, upload_id, deadline)
-                await self._uploads.end(view, info.name, key, upload_id, deadline)
+                written = await self._find_completed_object(
+                    view, info.name, key, upload_id, deadline
+                )
+                await self._uploads.delete_upload(view, info.name, key, upload_id, deadline)
                 return written
             raise
-        await self._uploads.end(view, info.name, key, upload_id, deadline)
+        await self._uploads.delete_upload(view, info.name, key, upload_id, deadline)
         return written
 
     async def _relocate_parts(
@@ -334,17 +347,19 @@ class Multipart:
         """Moves parts from the key's previous erasure set to its owning set, and updates their records in
         `existing`.
         """
-        former = view.previous_placement(bucket, key)
-        if former is None:
+        previous_set = view.previous_placement(bucket, key)
+        if previous_set is None:
             return
         limit = asyncio.Semaphore(PART_REPAIR_CONCURRENCY)
 
         async def migrate(number: int) -> None:
             async with limit:
-                name = (SYSTEM_BUCKET, part_name(upload_id, number))
-                await self._relocator.migrate(name, view, former, (bucket, key), deadline=deadline)
+                name = (SYSTEM_BUCKET, part_record_name(upload_id, number))
+                await self._relocator.relocate(
+                    name, view, previous_set, (bucket, key), deadline=deadline
+                )
                 found = await self._lookup.find(view, records.catalog_key(*name), deadline=deadline)
-                if found.record is None or found.record.kind != Kind.OBJECT:
+                if found.record is None or found.record.kind != RecordKind.OBJECT:
                     raise InvalidPart(part=str(number))
                 existing[number] = found.record
 
@@ -355,10 +370,10 @@ class Multipart:
             if outcome is not None:
                 raise outcome
 
-    async def _completed_before(
+    async def _find_completed_object(
         self, view: SetView, bucket: str, key: str, upload_id: str, deadline: float
     ) -> Record:
-        found = await self._lookup.locate(
+        found = await self._lookup.find_in_either_set(
             view,
             records.catalog_key(bucket, key),
             view.previous_placement(bucket, key),
@@ -367,14 +382,14 @@ class Multipart:
         record = found.record
         if (
             record is None
-            or record.kind != Kind.OBJECT
+            or record.kind != RecordKind.OBJECT
             or record.system.get("upload_id") != upload_id
         ):
             raise NoSuchUpload(upload=upload_id)
         return record
 
     @staticmethod
-    def _chosen(
+    def _validate_parts(
         parts: tuple[CompletedPart, ...], existing: dict[int, Record], least_bytes: int
     ) -> list[Part]:
         if not parts:
@@ -405,5 +420,5 @@ class Multipart:
 
     async def abort(self, bucket: str, key: str, upload_id: str, *, deadline: float) -> None:
         await self._uploads.find(bucket, key, upload_id, deadline)
-        view = self._cluster.view(bucket, key)
-        await self._uploads.end(view, bucket, key, upload_id, deadline)
+        view = self._cluster.set_for_key(bucket, key)
+        await self._uploads.delete_upload(view, bucket, key, upload_id, deadline)

@@ -16,13 +16,13 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
-from node.buckets.listing import Lister
-from node.buckets.system_documents import Document, DocumentConflict, Documents
+from node.buckets.listing import KeyLister
+from node.buckets.system_documents import DocumentConflict, DocumentStore, SystemDocument
 from node.errors import LockContended, NoSuchVersion
 from node.limits import COMMIT_ATTEMPTS
 from node.model.listings import ListedVersion
-from node.model.protection import Protection, initial_protection, parse_protection
-from node.protocol.record import Kind, Record
+from node.model.object_lock_rules import ObjectLockState, initial_protection, parse_protection
+from node.protocol.record import Record, RecordKind
 from node.quorum.erasure_sets import SYSTEM_BUCKET
 from node.runtime.interfaces import Clock
 
@@ -34,25 +34,27 @@ def lock_document_name(bucket: str, key: str, record: Record) -> str:
     return f"{_PREFIX}{bucket}/{key}\0{record.version_id or record.mtime_ns}"
 
 
-def _effective_protection(record: Record, document: Document | None) -> Protection:
+def _effective_protection(record: Record, document: SystemDocument | None) -> ObjectLockState:
     return parse_protection(document.data.decode()) if document else initial_protection(record)
 
 
 class ObjectLock:
     """Reads, changes and enforces the retention and legal hold of versions."""
 
-    def __init__(self, clock: Clock, documents: Documents) -> None:
+    def __init__(self, clock: Clock, documents: DocumentStore) -> None:
         self._clock = clock
         self._documents = documents
 
-    async def read(self, bucket: str, key: str, record: Record, *, deadline: float) -> Protection:
+    async def read_protection(
+        self, bucket: str, key: str, record: Record, *, deadline: float
+    ) -> ObjectLockState:
         document = await self._documents.read(
             lock_document_name(bucket, key, record), deadline=deadline
         )
         return _effective_protection(record, document)
 
-    async def with_lock_documents(
-        self, lister: Lister, bucket: str, versions: Sequence[ListedVersion], *, deadline: float
+    async def find_changed_protection(
+        self, lister: KeyLister, bucket: str, versions: Sequence[ListedVersion], *, deadline: float
     ) -> list[ListedVersion]:
         """Returns those of `versions` (sorted by key) that have a lock document, using one scan."""
         if not versions:
@@ -62,22 +64,22 @@ class ObjectLock:
         last = f"{root}{versions[-1].key}\0".encode() + b"\xff"
         names: set[str] = set()
         while cursor is not None and cursor < last:
-            entries, cursor = await lister.entries(
+            entries, cursor = await lister.list_entries(
                 SYSTEM_BUCKET, prefix=root.encode(), after=cursor, limit=1000, deadline=deadline
             )
             names.update(entry.key.decode() for entry in entries)
         return [one for one in versions if lock_document_name(bucket, one.key, one.record) in names]
 
-    async def change(
+    async def update_protection(
         self,
         bucket: str,
         key: str,
         find: Callable[[], Awaitable[Record]],
         touch: Callable[[Record], Awaitable[object]],
-        change: Callable[[Protection], Protection],
+        change: Callable[[ObjectLockState], ObjectLockState],
         *,
         deadline: float,
-    ) -> Protection:
+    ) -> ObjectLockState:
         """Writes the new protection, then touches the version. Raises NoSuchVersion or the error of `change`."""
         for _attempt in range(COMMIT_ATTEMPTS):
             record = await find()
@@ -105,12 +107,14 @@ class ObjectLock:
         self, bucket: str, key: str, record: Record, *, bypass: bool, deadline: float
     ) -> None:
         """Raises Protected if the version is locked. Call it after reading the version and before deleting it."""
-        if record.kind == Kind.MARKER:
+        if record.kind == RecordKind.MARKER:
             return
-        protection = await self.read(bucket, key, record, deadline=deadline)
+        protection = await self.read_protection(bucket, key, record, deadline=deadline)
         protection.check_delete(int(self._clock.now() * 1e9), bypass=bypass)
 
-    async def forget(self, bucket: str, key: str, record: Record, *, deadline: float) -> None:
+    async def delete_protection(
+        self, bucket: str, key: str, record: Record, *, deadline: float
+    ) -> None:
         """Deletes the lock document of a deleted version."""
         await self._documents.delete(
             lock_document_name(bucket, key, record), expected=None, deadline=deadline

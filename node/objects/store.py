@@ -14,7 +14,7 @@ from node.objects.use_cases.base import StoreDependencies
 from node.objects.use_cases.buckets import BucketOperations
 from node.objects.use_cases.cold_storage import ColdStorageOperations
 from node.objects.use_cases.deleting import DeleteOperations
-from node.objects.use_cases.events import EventQueue
+from node.objects.use_cases.events import EventOperations
 from node.objects.use_cases.multipart_uploads import MultipartOperations
 from node.objects.use_cases.reading import ReadOperations
 from node.objects.use_cases.writing import WriteOperations
@@ -27,9 +27,9 @@ class ObjectStore(
     MultipartOperations,
     DeleteOperations,
     ColdStorageOperations,
-    EventQueue,
+    EventOperations,
 ):
-    """Serves the buckets and objects that this cluster stores. Clients use the subclass ReadThrough.
+    """Serves the buckets and objects that this cluster stores. Clients use the subclass ReadThroughStore.
 
     Each base class adds one group of operations; none overrides another.
 
@@ -42,9 +42,9 @@ class ObjectStore(
         super().__init__(deps)
         self.access_log = access_log
 
-    async def require(self, level: int, *, deadline: float) -> None:
+    async def require_feature_level(self, level: int, *, deadline: float) -> None:
         """Raises CodedError unless every node supports the feature level."""
-        if not self.deps.cluster.supports(level):
+        if not self.deps.cluster.supports_level(level):
             raise CodedError(
                 "InvalidRequest",
                 f"This operation requires feature level {level} on every node. Upgrade all nodes first.",
@@ -52,6 +52,6 @@ class ObjectStore(
 
     def log_access(self, bucket: str, line: Callable[[BucketInfo], str]) -> None:
         """Records a finished request. Calls `line` only if the bucket has access logging enabled."""
-        info = self.deps.buckets.remembered(bucket)
+        info = self.deps.buckets.get_cached(bucket)
         if info is not None and info.settings:
-            self.access_log.note(info, line)
+            self.access_log.record_request(info, line)

@@ -11,19 +11,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from node.buckets.encryption import key_metadata
-from node.buckets.listing import Lister, common_prefix, decode_entry_record
+from node.buckets.encryption import get_data_key_metadata
+from node.buckets.listing import KeyLister, common_prefix, decode_entry_record
 from node.errors import HoldfastError, NoSuchUpload
 from node.limits import MAX_PARTS
 from node.model.checksums import client_checksum
-from node.model.conditions import if_unchanged
+from node.model.conditions import unchanged_condition
 from node.model.listings import PartInfo, PartListing, UploadInfo, UploadListing
 from node.protocol import record as records
-from node.protocol.record import Kind, Record
-from node.quorum.coordinator import Coordinator
+from node.protocol.record import Record, RecordKind
+from node.quorum.coordinator import WriteCoordinator
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.quorum.group_commit import GroupCommitter
-from node.quorum.lookup import Lookup
+from node.quorum.lookup import QuorumLookup
 
 SWEEP_CONCURRENCY = 8  # concurrent cleanup writes
 SWEEP_DEADLINE_S = 30.0
@@ -38,9 +38,9 @@ class UploadRecords:
     def __init__(
         self,
         cluster: Cluster,
-        lookup: Lookup,
-        writer: Coordinator,
-        lister: Lister,
+        lookup: QuorumLookup,
+        writer: WriteCoordinator,
+        lister: KeyLister,
         group_committer: GroupCommitter,
     ) -> None:
         self._group_committer = group_committer
@@ -52,21 +52,21 @@ class UploadRecords:
 
     async def find(self, bucket: str, key: str, upload_id: str, deadline: float) -> Record:
         """Returns the upload's record, or raises NoSuchUpload."""
-        if not _valid_id(upload_id):
+        if not _is_valid_upload_id(upload_id):
             raise NoSuchUpload(upload=upload_id)
-        view = self._cluster.view(bucket, key)
-        name = upload_name(bucket, key, upload_id)
-        found = await self._lookup.locate(
+        view = self._cluster.set_for_key(bucket, key)
+        name = upload_record_name(bucket, key, upload_id)
+        found = await self._lookup.find_in_either_set(
             view,
             records.catalog_key(SYSTEM_BUCKET, name),
             view.previous_placement(bucket, key),
             deadline=deadline,
         )
-        if found.record is None or found.record.kind != Kind.OBJECT:
+        if found.record is None or found.record.kind != RecordKind.OBJECT:
             raise NoSuchUpload(upload=upload_id)
         return found.record
 
-    async def revise(
+    async def update_upload(
         self,
         bucket: str,
         key: str,
@@ -77,27 +77,27 @@ class UploadRecords:
     ) -> None:
         """Rewrites the record of an open upload. Raises ConcurrentWrite if it was completed or aborted meanwhile."""
         read = await self.find(bucket, key, upload_id, deadline)
-        view = self._cluster.view(bucket, key)
+        view = self._cluster.set_for_key(bucket, key)
         revised = records.replace(change(read), k=view.system_geometry.k, n=view.system_geometry.n)
         await self._writer.write(
             view,
-            (SYSTEM_BUCKET, upload_name(bucket, key, upload_id)),
+            (SYSTEM_BUCKET, upload_record_name(bucket, key, upload_id)),
             lambda epoch, base: records.replace(revised, epoch=epoch, base=base),
             shards=dict.fromkeys(range(view.n), b""),
-            condition=if_unchanged(read),
+            condition=unchanged_condition(read),
             former=view.previous_placement(bucket, key),
             deadline=deadline,
         )
 
-    async def parts(
+    async def read_part_records(
         self, upload_id: str, deadline: float, *, after: int = 0, limit: int = MAX_PARTS
     ) -> dict[int, Record]:
         """Returns the part records with numbers above `after`, keyed by number."""
         found: dict[int, Record] = {}
         prefix = f"part/{upload_id}/".encode()
-        cursor = part_name(upload_id, after).encode() if after else b""
+        cursor = part_record_name(upload_id, after).encode() if after else b""
         while len(found) < limit:
-            live, end = await self._lister.entries(
+            live, end = await self._lister.list_entries(
                 SYSTEM_BUCKET,
                 prefix=prefix,
                 after=cursor,
@@ -113,68 +113,80 @@ class UploadRecords:
         return found
 
     # ---- cleanup --------------------------------------------------------------------------------
-    async def end(
+    async def delete_upload(
         self, view: SetView, bucket: str, key: str, upload_id: str, deadline: float
     ) -> None:
         """Deletes the upload's record before returning, and its part records in the background."""
-        former = view.previous_placement(bucket, key)
+        previous_set = view.previous_placement(bucket, key)
         try:
-            await self.forget(view, former, upload_name(bucket, key, upload_id), deadline)
+            await self._delete_record(
+                view, previous_set, upload_record_name(bucket, key, upload_id), deadline
+            )
         except BaseException:
-            self._cluster.spawn(self.clean_up(view, bucket, key, upload_id))
+            self._cluster.spawn_task(self.delete_parts_and_upload(view, bucket, key, upload_id))
             raise
-        self._cluster.spawn(self.clean_up_parts(view, former, upload_id))
+        self._cluster.spawn_task(self.delete_parts(view, previous_set, upload_id))
 
-    async def clean_up(self, view: SetView, bucket: str, key: str, upload_id: str) -> None:
-        """Deletes the part records, then the upload's. node.objects.upload_sweep finishes an interrupted cleanup."""
-        former = view.previous_placement(bucket, key)
-        if await self.clean_up_parts(view, former, upload_id):
-            name = upload_name(bucket, key, upload_id)
-            await self.forget(view, former, name, self._clock.monotonic() + SWEEP_DEADLINE_S)
+    async def delete_parts_and_upload(
+        self, view: SetView, bucket: str, key: str, upload_id: str
+    ) -> None:
+        """Deletes the part records, then the upload's. node.objects.upload_cleanup finishes an interrupted cleanup."""
+        previous_set = view.previous_placement(bucket, key)
+        if await self.delete_parts(view, previous_set, upload_id):
+            name = upload_record_name(bucket, key, upload_id)
+            await self._delete_record(
+                view, previous_set, name, self._clock.monotonic() + SWEEP_DEADLINE_S
+            )
 
-    async def clean_up_parts(self, view: SetView, former: SetView | None, upload_id: str) -> bool:
+    async def delete_parts(
+        self, view: SetView, previous_set: SetView | None, upload_id: str
+    ) -> bool:
         """Returns whether all part records were deleted."""
         limit = asyncio.Semaphore(SWEEP_CONCURRENCY)
 
-        async def forget(name: str) -> None:
+        async def delete(name: str) -> None:
             async with limit:
-                await self.forget(view, former, name, self._clock.monotonic() + SWEEP_DEADLINE_S)
+                await self._delete_record(
+                    view, previous_set, name, self._clock.monotonic() + SWEEP_DEADLINE_S
+                )
 
-        existing = await self.parts(upload_id, self._clock.monotonic() + SWEEP_DEADLINE_S)
-        names = [part_name(upload_id, number) for number in existing]
-        if former is None and len(names) > SWEEP_CONCURRENCY:
-            left = await self._group_committer.forget(
+        existing = await self.read_part_records(
+            upload_id, self._clock.monotonic() + SWEEP_DEADLINE_S
+        )
+        names = [part_record_name(upload_id, number) for number in existing]
+        if previous_set is None and len(names) > SWEEP_CONCURRENCY:
+            left = await self._group_committer.delete_unlocked(
                 view,
                 [(SYSTEM_BUCKET, name) for name in names],
                 deadline=self._clock.monotonic() + SWEEP_DEADLINE_S,
             )
             names = [name for _, name in left]
-        outcomes = await asyncio.gather(*map(forget, names), return_exceptions=True)
+        outcomes = await asyncio.gather(*map(delete, names), return_exceptions=True)
         for outcome in outcomes:
             if isinstance(outcome, BaseException) and not isinstance(outcome, HoldfastError):
                 raise outcome
         return not any(isinstance(outcome, BaseException) for outcome in outcomes)
 
-    async def forget(
-        self, view: SetView, former: SetView | None, name: str, deadline: float
+    async def _delete_record(
+        self, view: SetView, previous_set: SetView | None, name: str, deadline: float
     ) -> None:
         now_ns = int(self._clock.now() * 1e9)
         await self._writer.write(
             view,
             (SYSTEM_BUCKET, name),
-            lambda epoch, base: records.tombstone(epoch, base, now_ns, 0),
+            lambda epoch, base: records.new_tombstone(epoch, base, now_ns, 0),
             skip_absent=True,
-            former=former,
+            former=previous_set,
             deadline=deadline,
         )
 
-    async def sweep_bucket(self, bucket: str, generation: int) -> None:
+    async def abort_bucket_uploads(self, bucket: str, generation: int) -> None:
         """Aborts the uploads of a deleted bucket, but not those of a newer bucket with the same name."""
         cursor = b""
         prefix = f"multipart/{bucket}/".encode()
         while True:
             deadline = self._clock.monotonic() + SWEEP_DEADLINE_S
-            live, end = await self._lister.entries(
+            live, end = await self._lister.list_entries(
                 SYSTEM_BUCKET,
                 prefix=prefix,
                 after=cursor,
@@ -184,9 +196,9 @@ class UploadRecords:
             )
             for entry in live:
                 if int(decode_entry_record(entry).system.get("generation", 0)) <= generation:
-                    key, upload_id = split_upload(bucket, entry.key)
-                    view = self._cluster.view(bucket, key)
-                    await self.end(view, bucket, key, upload_id, deadline)
+                    key, upload_id = split_upload_name(bucket, entry.key)
+                    view = self._cluster.set_for_key(bucket, key)
+                    await self.delete_upload(view, bucket, key, upload_id, deadline)
             if end is None:
                 return
             cursor = end
@@ -203,11 +215,11 @@ class UploadRecords:
         deadline: float,
     ) -> PartListing:
         upload = await self.find(bucket, key, upload_id, deadline)
-        existing = await self.parts(upload_id, deadline, after=after, limit=limit + 1)
+        existing = await self.read_part_records(upload_id, deadline, after=after, limit=limit + 1)
         numbers = sorted(existing)
         shown = numbers[:limit]
         return PartListing(
-            upload=upload_info(key, upload_id, upload),
+            upload=to_upload_info(key, upload_id, upload),
             parts=tuple(
                 PartInfo(
                     number=number,
@@ -242,7 +254,7 @@ class UploadRecords:
         prefixes: list[str] = []
         last: tuple[str, str | None] = ("", None)
         while True:
-            live, end = await self._lister.entries(
+            live, end = await self._lister.list_entries(
                 SYSTEM_BUCKET,
                 prefix=(root + prefix).encode(),
                 after=cursor,
@@ -251,7 +263,7 @@ class UploadRecords:
                 deadline=deadline,
             )
             for entry in live:
-                key, upload_id = split_upload(bucket, entry.key)
+                key, upload_id = split_upload_name(bucket, entry.key)
                 rolled = common_prefix(key, prefix, delimiter)
                 if rolled is not None and (prefixes[-1:] == [rolled] or rolled == after_key):
                     continue
@@ -266,7 +278,7 @@ class UploadRecords:
                     prefixes.append(rolled)
                     last = (rolled, None)
                 else:
-                    uploads.append(upload_info(key, upload_id, decode_entry_record(entry)))
+                    uploads.append(to_upload_info(key, upload_id, decode_entry_record(entry)))
                     last = (key, upload_id)
             if end is None:
                 return UploadListing(
@@ -278,28 +290,28 @@ class UploadRecords:
             cursor = end
 
 
-def upload_name(bucket: str, key: str, upload_id: str) -> str:
+def upload_record_name(bucket: str, key: str, upload_id: str) -> str:
     return f"multipart/{bucket}/{key}\0{upload_id}"
 
 
-def split_upload(bucket: str, name: bytes) -> tuple[str, str]:
+def split_upload_name(bucket: str, name: bytes) -> tuple[str, str]:
     """Returns (key, upload id)."""
     key, _, upload_id = name.decode().removeprefix(f"multipart/{bucket}/").rpartition("\0")
     return key, upload_id
 
 
-def part_name(upload_id: str, number: int) -> str:
+def part_record_name(upload_id: str, number: int) -> str:
     return f"part/{upload_id}/{number:05d}"
 
 
-def _valid_id(upload_id: str) -> bool:
+def _is_valid_upload_id(upload_id: str) -> bool:
     try:
         return len(bytes.fromhex(upload_id)) == ID_BYTES
     except ValueError:
         return False
 
 
-def upload_info(key: str, upload_id: str, record: Record) -> UploadInfo:
+def to_upload_info(key: str, upload_id: str, record: Record) -> UploadInfo:
     return UploadInfo(
         key=key,
         upload_id=upload_id,
@@ -307,5 +319,5 @@ def upload_info(key: str, upload_id: str, record: Record) -> UploadInfo:
         owner=record.owner,
         checksum_algorithm=record.system.get("checksum_algorithm", ""),
         checksum_type=record.system.get("checksum_type", ""),
-        encryption=key_metadata(record),
+        encryption=get_data_key_metadata(record),
     )

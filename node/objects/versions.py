@@ -21,13 +21,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
-from node.buckets.listing import Lister, decode_entry_record
+from node.buckets.listing import KeyLister, decode_entry_record
 from node.errors import LockContended, PreconditionFailed
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
-from node.model.conditions import ConcurrentWrite, Condition, if_unchanged
-from node.model.protection import with_default
-from node.model.replication import Replica, as_replica, mark_pending, replica_of
+from node.model.conditions import ConcurrentWrite, Condition, unchanged_condition
+from node.model.object_lock_rules import with_default_retention
+from node.model.replication import ReplicaOrigin, as_replica, mark_pending, replica_of
 from node.model.versions import (
     ENABLED,
     NULL,
@@ -38,19 +38,19 @@ from node.model.versions import (
     has_id,
     is_source_id,
     is_version,
-    next_id,
+    next_version_id,
     public_id,
     sort_key_of,
 )
-from node.objects.metadata_commits import MetadataCommitter, Shards
+from node.objects.metadata_committer import MetadataCommitter, Shards
 from node.objects.migrated_version_ids import MigratedVersionIndex
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from node.protocol.record import Kind, Record
-from node.quorum.coordinator import Coordinator, RecordFactory
+from node.protocol.record import Record, RecordKind
+from node.quorum.coordinator import RecordFactory, WriteCoordinator
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
-from node.quorum.lookup import Lookup, LookupResult
-from node.repair.relocate import Relocator
+from node.quorum.lookup import LookupResult, QuorumLookup
+from node.repair.relocate import KeyRelocator
 
 CLAIMED = "claimed"  # annotates a noncurrent version that is being promoted
 # Takes (version, is_current) and raises ClientError if the version must not be deleted.
@@ -66,7 +66,7 @@ def next_version_factory(
     info: BucketInfo,
     key: str,
     existing: Record | None,
-    replica: Replica | None = None,
+    replica: ReplicaOrigin | None = None,
 ) -> RecordFactory:
     """Wraps `make` to build the version that follows `existing`. A tombstone becomes a delete marker."""
     enabled = info.settings.get(VERSIONING) == ENABLED
@@ -74,11 +74,11 @@ def next_version_factory(
     def made(epoch: bytes, base: bytes) -> Record:
         record = make(epoch, base)
         if replica is None or not replica.exact:
-            record = with_default(record, info.settings)
-        sort_key = next_id(epoch, record.mtime_ns, existing)
+            record = with_default_retention(record, info.settings)
+        sort_key = next_version_id(epoch, record.mtime_ns, existing)
         record = records.replace(
             record,
-            kind=Kind.MARKER if record.kind == Kind.TOMBSTONE else record.kind,
+            kind=RecordKind.MARKER if record.kind == RecordKind.TOMBSTONE else record.kind,
             version_id=sort_key if enabled else "",
             system=record.system if enabled else {**record.system, NULL_SORT_KEY: sort_key},
             bucket_generation=info.generation,
@@ -90,7 +90,7 @@ def next_version_factory(
     return made
 
 
-def noncurrent_name(bucket: str, key: str, sort_key: str) -> str:
+def noncurrent_record_name(bucket: str, key: str, sort_key: str) -> str:
     return f"{VERSION_PREFIX}{bucket}/{key}\0{sort_key}"
 
 
@@ -114,32 +114,32 @@ class PlacedKey:
         return records.catalog_key(self.bucket, self.key)
 
     @property
-    def former(self) -> SetView | None:
+    def previous_set(self) -> SetView | None:
         return self.view.previous_placement(self.bucket, self.key)
 
 
-class Versions:
+class VersionStore:
     """Writes, deletes and finds versions in buckets whose versioning is enabled or suspended."""
 
     def __init__(
         self,
         cluster: Cluster,
-        lookup: Lookup,
-        writer: Coordinator,
-        lister: Lister,
+        lookup: QuorumLookup,
+        writer: WriteCoordinator,
+        lister: KeyLister,
         shared_data: MetadataCommitter,
-        relocator: Relocator,
+        relocator: KeyRelocator,
     ) -> None:
         self._clock = cluster.clock
         self._lookup = lookup
         self._writer = writer
         self._lister = lister
-        self._shared_data = shared_data
+        self._metadata_committer = shared_data
         self._relocator = relocator
         self._source_ids = MigratedVersionIndex(lister)
 
     # ---- writing --------------------------------------------------------------------------------
-    async def replace(
+    async def write_new_version(
         self,
         placed: PlacedKey,
         info: BucketInfo,
@@ -154,7 +154,7 @@ class Versions:
         replica = replica_of(make(ep.ZERO, ep.ZERO))
         # A replica has its own version id, even if versioning has been suspended since.
         enabled = info.settings.get(VERSIONING) == ENABLED or replica is not None
-        async with self._locked(placed, deadline):
+        async with self._lock_key(placed, deadline):
             if replica is not None:
                 known = await self.find(placed, replica.public_id, inline=False, deadline=deadline)
                 if known is not None and known.record is not None:
@@ -180,14 +180,14 @@ class Versions:
                         made,
                         shards=shards,
                         staged=staged,
-                        condition=if_unchanged(existing),
-                        former=placed.former,
+                        condition=unchanged_condition(existing),
+                        former=placed.previous_set,
                         deadline=deadline,
                     )
                 except ConcurrentWrite:
                     continue
                 if not enabled and existing is not None and existing.version_id:
-                    await self._delete_null(placed, deadline)
+                    await self._delete_null_version(placed, deadline)
                 assert written is not None
                 return written
         raise LockContended("too many concurrent writes to the key")
@@ -196,7 +196,7 @@ class Versions:
         self,
         placed: PlacedKey,
         made: RecordFactory,
-        replica: Replica,
+        replica: ReplicaOrigin,
         shards: Mapping[int, bytes] | None,
         staged: Collection[int] | None,
         deadline: float,
@@ -208,13 +208,13 @@ class Versions:
             lambda epoch, base: records.replace(made(epoch, base), bucket_generation=0),
             shards=shards,
             staged=staged,
-            former=placed.former,
+            former=placed.previous_set,
             deadline=deadline,
         )
         assert written is not None
         return written
 
-    async def rewrite(
+    async def rewrite_version(
         self,
         placed: PlacedKey,
         old: Record,
@@ -228,10 +228,13 @@ class Versions:
 
         The version exists throughout. Raises PreconditionFailed if it was deleted or overwritten meanwhile.
         """
-        async with self._locked(placed, deadline):
+        async with self._lock_key(placed, deadline):
             found = await self._find_in_owning_set(placed, deadline)
             if not is_version(found.record) or public_id(found.record) != public_id(old):
-                name = SYSTEM_BUCKET, noncurrent_name(placed.bucket, placed.key, sort_key_of(old))
+                name = (
+                    SYSTEM_BUCKET,
+                    noncurrent_record_name(placed.bucket, placed.key, sort_key_of(old)),
+                )
                 found = await self._find_in_owning_set(placed, deadline, name)
             stored = found.record
             if not is_version(stored) or (stored.mtime_ns, stored.etag) != (old.mtime_ns, old.etag):
@@ -245,8 +248,8 @@ class Versions:
                     lambda epoch, base: make(epoch, base, stored),
                     shards=shards,
                     staged=staged,
-                    condition=if_unchanged(stored),
-                    former=placed.former,
+                    condition=unchanged_condition(stored),
+                    former=placed.previous_set,
                     deadline=deadline,
                 )
             except ConcurrentWrite:
@@ -268,7 +271,7 @@ class Versions:
         Each of its records is deleted only if it is still the one that `check` accepted.
         """
         looked_again = False
-        async with self._locked(placed, deadline):
+        async with self._lock_key(placed, deadline):
             for _attempt in range(COMMIT_ATTEMPTS):
                 existing = (await self._find_in_owning_set(placed, deadline)).record
                 current = is_version(existing) and has_id(existing, version_id)
@@ -285,62 +288,62 @@ class Versions:
                         await self.cancel_promotion(placed, version, deadline=deadline)
                     if kept is not None:
                         await self._delete_record(
-                            placed, kept.key, deadline, if_unchanged(kept.record)
+                            placed, kept.key, deadline, unchanged_condition(kept.record)
                         )
                     if current:
-                        await self._promote(placed, info, version, deadline)
+                        await self._promote_noncurrent(placed, info, version, deadline)
                 except ConcurrentWrite:
                     continue
                 return version
         raise LockContended("too many concurrent writes to the key")
 
     @asynccontextmanager
-    async def _locked(self, placed: PlacedKey, deadline: float) -> AsyncIterator[None]:
+    async def _lock_key(self, placed: PlacedKey, deadline: float) -> AsyncIterator[None]:
         """Serializes the multi-step changes of a key's versions.
 
         Without the lock no data is lost, but a version that is deleted during an overwrite could reappear.
         """
         resource = f"versions:{placed.bucket}/{placed.key}"
-        held = await self._writer.locks.wait_in_queue(resource, "object", deadline=deadline)
+        held = await self._writer.locks.acquire_queued(resource, "object", deadline=deadline)
         try:
             yield
         finally:
             held.release()
 
-    async def _promote(
+    async def _promote_noncurrent(
         self, placed: PlacedKey, info: BucketInfo, existing: Record, deadline: float
     ) -> None:
         """Replaces `existing` with the newest noncurrent version or a tombstone. Raises ConcurrentWrite."""
         name = (placed.bucket, placed.key)
-        older = await self._newest_noncurrent(placed, deadline)
+        older = await self._find_newest_noncurrent(placed, deadline)
         if older is None:
             now_ns = int(self._clock.now() * 1e9)
             await self._writer.write(
                 placed.view,
                 name,
-                lambda epoch, base: records.tombstone(epoch, base, now_ns, info.generation),
-                condition=if_unchanged(existing),
-                former=placed.former,
+                lambda epoch, base: records.new_tombstone(epoch, base, now_ns, info.generation),
+                condition=unchanged_condition(existing),
+                former=placed.previous_set,
                 deadline=deadline,
             )
             return
         assert older.record is not None
         claim = {**older.record.system, CLAIMED: ""}
-        kept = await self._write_same_data(
-            placed, older, older.key, if_unchanged(older.record), deadline, system=claim
+        kept = await self._clone_record(
+            placed, older, older.key, unchanged_condition(older.record), deadline, system=claim
         )
         system = {name: text for name, text in claim.items() if name != CLAIMED}
-        await self._write_same_data(
+        await self._clone_record(
             placed,
             older,
             placed.catalog_key,
-            if_unchanged(existing),
+            unchanged_condition(existing),
             deadline,
             system=system,
             bucket_generation=info.generation,
         )
         with suppress(ConcurrentWrite):  # a newer write has made it noncurrent again
-            await self._delete_record(placed, older.key, deadline, if_unchanged(kept))
+            await self._delete_record(placed, older.key, deadline, unchanged_condition(kept))
 
     async def cancel_promotion(self, placed: PlacedKey, kept: Record, *, deadline: float) -> None:
         """Cancels a promotion of a noncurrent version before it is changed or deleted. Raises ConcurrentWrite."""
@@ -351,16 +354,16 @@ class Versions:
             return
         if public_id(found.record) == public_id(kept):
             raise ConcurrentWrite()
-        await self._write_same_data(
+        await self._clone_record(
             placed,
             found,
             placed.catalog_key,
-            if_unchanged(found.record),
+            unchanged_condition(found.record),
             deadline,
             bucket_generation=found.record.bucket_generation,
         )
 
-    async def _write_same_data(
+    async def _clone_record(
         self,
         placed: PlacedKey,
         found: LookupResult,
@@ -389,25 +392,33 @@ class Versions:
                 ),
                 shards=shards,
                 condition=condition,
-                former=placed.former,
+                former=placed.previous_set,
                 deadline=deadline,
             )
             assert written is not None
             return written
 
-        return await self._shared_data.commit(found, key, commit, deadline=deadline)
+        return await self._metadata_committer.commit(found, key, commit, deadline=deadline)
 
     async def _find_in_owning_set(
         self, placed: PlacedKey, deadline: float, name: tuple[str, str] | None = None
     ) -> LookupResult:
         """Returns the key's record, or the record `name`, with inline shards, after moving it to the owning set."""
         name = name or (placed.bucket, placed.key)
-        key, former = records.catalog_key(*name), placed.former
-        found = await self._lookup.locate(placed.view, key, former, inline=True, deadline=deadline)
-        if former is None or found.view.index == placed.view.index or not is_version(found.record):
+        key, previous_set = records.catalog_key(*name), placed.previous_set
+        found = await self._lookup.find_in_either_set(
+            placed.view, key, previous_set, inline=True, deadline=deadline
+        )
+        if (
+            previous_set is None
+            or found.view.index == placed.view.index
+            or not is_version(found.record)
+        ):
             return found
         placed_by = (placed.bucket, placed.key)
-        await self._relocator.migrate(name, placed.view, former, placed_by, deadline=deadline)
+        await self._relocator.relocate(
+            name, placed.view, previous_set, placed_by, deadline=deadline
+        )
         return await self._lookup.find(placed.view, key, inline=True, deadline=deadline)
 
     async def _save_noncurrent(
@@ -415,7 +426,7 @@ class Versions:
     ) -> None:
         """Saves the current version as a noncurrent record. Idempotent."""
         assert found.record is not None
-        await self._write_same_data(
+        await self._clone_record(
             placed, found, _noncurrent_key(placed, sort_key_of(found.record)), None, deadline
         )
 
@@ -426,16 +437,16 @@ class Versions:
         await self._writer.write(
             placed.view,
             records.split_catalog_key(key),
-            lambda epoch, base: records.tombstone(epoch, base, now_ns, 0),
+            lambda epoch, base: records.new_tombstone(epoch, base, now_ns, 0),
             condition=condition,
             skip_absent=True,
-            former=placed.former,
+            former=placed.previous_set,
             deadline=deadline,
         )
 
-    async def _delete_null(self, placed: PlacedKey, deadline: float) -> None:
+    async def _delete_null_version(self, placed: PlacedKey, deadline: float) -> None:
         """Deletes the noncurrent null version, which a new null version replaces."""
-        key = await self._null_key(placed, deadline)
+        key = await self._find_null_version_key(placed, deadline)
         if key is not None:
             await self._delete_record(placed, key, deadline)
 
@@ -445,8 +456,12 @@ class Versions:
     ) -> LookupResult | None:
         """Returns the current or noncurrent version with this id, or None."""
         for _pass in range(2):
-            found = await self._lookup.locate(
-                placed.view, placed.catalog_key, placed.former, inline=inline, deadline=deadline
+            found = await self._lookup.find_in_either_set(
+                placed.view,
+                placed.catalog_key,
+                placed.previous_set,
+                inline=inline,
+                deadline=deadline,
             )
             existing = found.record
             if is_version(existing) and has_id(existing, version_id):
@@ -463,11 +478,11 @@ class Versions:
             return await self._find_by_source_id(placed, version_id, inline, deadline)
         key: bytes | None = _noncurrent_key(placed, version_id)
         if version_id == NULL:
-            key = await self._null_key(placed, deadline)
+            key = await self._find_null_version_key(placed, deadline)
         if key is None:
             return None
-        found = await self._lookup.locate(
-            placed.view, key, placed.former, inline=inline, deadline=deadline
+        found = await self._lookup.find_in_either_set(
+            placed.view, key, placed.previous_set, inline=inline, deadline=deadline
         )
         return found if is_version(found.record) else None
 
@@ -482,29 +497,31 @@ class Versions:
             )
             return found if found and found.record and has_id(found.record, source_id) else None
 
-        prefix = noncurrent_name(placed.bucket, placed.key, "")
-        return await at(self._source_ids.remembered(prefix, source_id)) or await at(
-            await self._source_ids.listed(prefix, source_id, deadline=deadline)
+        prefix = noncurrent_record_name(placed.bucket, placed.key, "")
+        return await at(self._source_ids.get_cached_sort_key(prefix, source_id)) or await at(
+            await self._source_ids.find_sort_key(prefix, source_id, deadline=deadline)
         )
 
-    async def _null_key(self, placed: PlacedKey, deadline: float) -> bytes | None:
-        async for name, _record in self.noncurrent(placed, deadline=deadline):
+    async def _find_null_version_key(self, placed: PlacedKey, deadline: float) -> bytes | None:
+        async for name, _record in self._list_noncurrent(placed, deadline=deadline):
             if name.endswith(NULL_SUFFIX):
                 return records.catalog_key(SYSTEM_BUCKET, name)
         return None
 
-    async def _newest_noncurrent(self, placed: PlacedKey, deadline: float) -> LookupResult | None:
-        async for name, _record in self.noncurrent(placed, deadline=deadline, page=1):
+    async def _find_newest_noncurrent(
+        self, placed: PlacedKey, deadline: float
+    ) -> LookupResult | None:
+        async for name, _record in self._list_noncurrent(placed, deadline=deadline, page=1):
             found = await self._find_in_owning_set(placed, deadline, (SYSTEM_BUCKET, name))
             if is_version(found.record):
                 return found
         return None
 
-    async def noncurrent(
+    async def _list_noncurrent(
         self, placed: PlacedKey, *, deadline: float, page: int = 1000
     ) -> AsyncIterator[tuple[str, Record]]:
         """Yields (name, record) for each noncurrent version of a key, newest first."""
-        prefix = noncurrent_name(placed.bucket, placed.key, "")
+        prefix = noncurrent_record_name(placed.bucket, placed.key, "")
         async for entry in self._lister.scan_system_bucket(
             prefix, lambda: deadline, limit=page, with_records=True, markers=True
         ):
@@ -512,4 +529,6 @@ class Versions:
 
 
 def _noncurrent_key(placed: PlacedKey, sort_key: str) -> bytes:
-    return records.catalog_key(SYSTEM_BUCKET, noncurrent_name(placed.bucket, placed.key, sort_key))
+    return records.catalog_key(
+        SYSTEM_BUCKET, noncurrent_record_name(placed.bucket, placed.key, sort_key)
+    )

@@ -15,7 +15,7 @@ import msgspec
 import msgspec.yaml
 
 from node.observe.metrics import Metrics
-from node.observe.promql import Query, parse_duration
+from node.observe.promql import PromQuery, parse_duration
 from node.observe.samples import FINE_S, Labels, SampleWindow, collect_samples
 from node.runtime.interfaces import Clock
 
@@ -23,26 +23,26 @@ EVALUATION_INTERVAL_S = 15.0
 _PROMETHEUS_ONLY = "AllNodesDown"  # a node cannot report that no node is running
 
 
-class Rule(NamedTuple):
+class AlertRule(NamedTuple):
     """A compiled alert rule. It fires when `query` has returned a series for `hold_s`."""
 
     name: str
     severity: str
     hold_s: float
     summary: str
-    query: Query
+    query: PromQuery
 
 
 @cache
-def load_rules() -> tuple[Rule, ...]:
+def load_rules() -> tuple[AlertRule, ...]:
     document = msgspec.yaml.decode((Path(__file__).with_name("static") / "alerts.yml").read_bytes())
     return tuple(
-        Rule(
+        AlertRule(
             rule["alert"],
             rule["labels"]["severity"],
             parse_duration(rule.get("for", "0s")),
             rule["annotations"]["summary"],
-            Query(rule["expr"]),
+            PromQuery(rule["expr"]),
         )
         for group in document["groups"]
         for rule in group["rules"]
@@ -72,7 +72,7 @@ class RuleEvaluator:
     def __init__(self, instance: str) -> None:
         self._instance = instance
         self._rules = load_rules()
-        self._since: dict[tuple[Rule, Labels], float] = {}
+        self._since: dict[tuple[AlertRule, Labels], float] = {}
         reads = [each for rule in self._rules for each in rule.query.lookback_s.items()]
         self.metric_names = {name for name, _ in reads}
         self.window = SampleWindow({name for name, seconds in reads if seconds > FINE_S})
@@ -88,17 +88,17 @@ class RuleEvaluator:
         pending: list[Alert] = []
         for (rule, labels), value in results.items():
             age_s = now - self._since[rule, labels]
-            summary = self._summary(rule, labels, value)
+            summary = self._render_summary(rule, labels, value)
             alert = Alert(rule.name, rule.severity, summary, self.window.time_s - age_s)
             (firing if age_s >= rule.hold_s else pending).append(alert)
         return EvaluationResult(tuple(firing), tuple(pending))
 
-    def _summary(self, rule: Rule, labels: Labels, value: float) -> str:
+    def _render_summary(self, rule: AlertRule, labels: Labels, value: float) -> str:
         fields = dict(labels, instance=self._instance, value=f"{value:.0f}")
         return re.sub(r"{{ \$(?:labels\.)?(\w+) }}", lambda m: fields.get(m[1], ""), rule.summary)
 
 
-class Alerts:
+class AlertMonitor:
     """The alerts of one node. `active` and `pending` hold the result of the latest evaluation."""
 
     def __init__(self, instance: str, metrics: Metrics, clock: Clock) -> None:

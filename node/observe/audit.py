@@ -83,7 +83,7 @@ def encode_line(entry: AuditRecord) -> bytes:
         line = msgspec.json.encode(entry)
         if len(line) <= AUDIT_FIELD_CHARACTERS and line.isascii() and b"\x7f" not in line:
             return line + b"\n"  # fast path for nearly every line
-    return _truncated(msgspec.to_builtins(entry)) + b"\n"
+    return _encode_truncated(msgspec.to_builtins(entry)) + b"\n"
 
 
 def truncate_line(line: bytes) -> bytes:
@@ -94,10 +94,10 @@ def truncate_line(line: bytes) -> bytes:
         record = msgspec.to_builtins(msgspec.json.decode(line, type=AuditRecord))
     except (msgspec.DecodeError, UnicodeDecodeError):
         record = {"unreadable": line.decode("latin-1")}
-    return _truncated(record)
+    return _encode_truncated(record)
 
 
-def _truncated(record: dict[str, Any]) -> bytes:
+def _encode_truncated(record: dict[str, Any]) -> bytes:
     """Applies the limit of each field, then shortens the longest ones until the line fits."""
     texts = {name: value for name, value in record.items() if isinstance(value, str)}
     texts |= {f"on.{name}": value for name, value in record.get("on", {}).items()}

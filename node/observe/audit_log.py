@@ -48,23 +48,23 @@ class AuditFile:
 
     def append(self, data: bytes) -> None:
         """Appends and syncs `data`. Raises OSError on failure."""
-        _append(self._path, data)
+        _append_and_sync(self._path, data)
 
 
-class Outbox:
+class AuditOutbox:
     """A durable queue of undelivered lines, stored as numbered segment files. Not thread-safe."""
 
     def __init__(self, folder: Path, max_bytes: int = AUDIT_OUTBOX_BYTES) -> None:
         self._folder = folder
         self._max_bytes = max_bytes
         folder.mkdir(parents=True, exist_ok=True)
-        there = self.segments()
+        there = self.list_segments()
         self.waiting_bytes = sum(path.stat().st_size for path in there)
         # Always start a new segment, because a power failure may have truncated the last one.
         self._number = 1 + max((int(path.stem) for path in there), default=0)
         self._written = 0  # bytes in the current segment
 
-    def segments(self) -> list[Path]:
+    def list_segments(self) -> list[Path]:
         return sorted(path for path in self._folder.glob(f"*{_SUFFIX}") if path.stem.isdigit())
 
     def append(self, data: bytes) -> None:
@@ -73,23 +73,23 @@ class Outbox:
             raise OSError("the outbox is full")
         if self._written >= AUDIT_BATCH_BYTES:
             self._start_segment()
-        _append(self._path(self._number), data)
+        _append_and_sync(self._segment_path(self._number), data)
         self._written += len(data)
         self.waiting_bytes += len(data)
 
-    def take(self) -> bytes:
+    def read_oldest(self) -> bytes:
         """Closes the oldest segment and returns its complete lines, or b"" if there is no segment."""
-        oldest = next(iter(self.segments()), None)
+        oldest = next(iter(self.list_segments()), None)
         if oldest is None:
             return b""
-        if oldest == self._path(self._number):
+        if oldest == self._segment_path(self._number):
             self._start_segment()
         data = oldest.read_bytes()
         return data[: data.rfind(b"\n") + 1] or b"\n"
 
-    def forget(self) -> None:
+    def delete_oldest(self) -> None:
         """Deletes the oldest segment after its delivery."""
-        oldest = self.segments()[0]
+        oldest = self.list_segments()[0]
         self.waiting_bytes -= oldest.stat().st_size
         oldest.unlink()
 
@@ -97,11 +97,11 @@ class Outbox:
         self._number += 1
         self._written = 0
 
-    def _path(self, number: int) -> Path:
+    def _segment_path(self, number: int) -> Path:
         return self._folder / f"{number:020d}{_SUFFIX}"
 
 
-def _append(path: Path, data: bytes) -> None:
+def _append_and_sync(path: Path, data: bytes) -> None:
     """Appends and syncs all of `data`, or leaves the file unchanged."""
     is_new = not path.exists()
     descriptor = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
@@ -126,7 +126,7 @@ def _append(path: Path, data: bytes) -> None:
 
 
 # ---- delivery ----
-def webhook_sender(address: str, post: Callable[[str, bytes], Awaitable[int]]) -> Send:
+def create_webhook_sender(address: str, post: Callable[[str, bytes], Awaitable[int]]) -> Send:
     async def send(lines: bytes) -> None:
         status = await post(address, lines)
         if not 200 <= status < 300:
@@ -135,7 +135,7 @@ def webhook_sender(address: str, post: Callable[[str, bytes], Awaitable[int]]) -
     return send
 
 
-def syslog_sender(address: str) -> Send:
+def create_syslog_sender(address: str) -> Send:
     """Returns a sender that writes RFC 5424 messages over TCP, with octet-counting framing (RFC 6587)."""
     parts = urlsplit(address)
     host, port, name = parts.hostname or "", parts.port or 601, socket.gethostname()
@@ -161,11 +161,11 @@ def syslog_sender(address: str) -> Send:
 
 # ---- audit log ----
 class AuditLog:
-    """Buffers, stores and delivers audit lines. If `refuses` is set, requests are rejected while the log is `full`."""
+    """Buffers, stores and delivers audit lines. If `refuses` is set, requests are rejected while the log is full."""
 
     def __init__(
         self,
-        storage: AuditFile | Outbox,
+        storage: AuditFile | AuditOutbox,
         send: Send | None,
         *,
         refuses: bool,
@@ -187,84 +187,84 @@ class AuditLog:
         self._thread = ThreadPoolExecutor(1, "audit")
 
     @property
-    def full(self) -> bool:
+    def is_full(self) -> bool:
         return self._size_bytes >= AUDIT_WAITING_BYTES
 
-    def note(self, line: bytes) -> None:
-        if self.full:
-            self._observer.audit_dropped(1)
+    def append(self, line: bytes) -> None:
+        if self.is_full:
+            self._observer.count_dropped_lines(1)
             return
         self._lines.append(line)
         self._size_bytes += len(line)
 
     async def run(self) -> None:
         """Stores and delivers lines until cancelled."""
-        await asyncio.gather(self._store_loop(), self._deliver_loop())
+        await asyncio.gather(self._flush_loop(), self._deliver_loop())
 
     async def stop(self) -> None:
         """Flushes buffered lines to disk, within a short timeout."""
         try:
             async with asyncio.timeout(AUDIT_FLUSH_TIMEOUT_S):
-                await self._store()  # the write in progress
-                await self._store()  # lines added since it began
+                await self._flush()  # the write in progress
+                await self._flush()  # lines added since it began
         except TimeoutError:
             self._log.warning("audit log flush timed out; last lines not on disk")
         self._thread.shutdown(wait=False)
 
-    async def _store_loop(self) -> None:
+    async def _flush_loop(self) -> None:
         while True:
             await self._clock.sleep(AUDIT_SYNC_S)
-            await self._store()
+            await self._flush()
 
-    async def _store(self) -> None:
+    async def _flush(self) -> None:
         """Writes the buffered lines. The write is shielded from cancellation, so that no line is stored twice."""
         if self._storing is None or self._storing.done():
-            self._storing = asyncio.ensure_future(self._store_now())
+            self._storing = asyncio.ensure_future(self._write_buffered())
         await asyncio.shield(self._storing)
 
-    async def _store_now(self) -> None:
+    async def _write_buffered(self) -> None:
         lines = self._lines
         if not lines:
             return
         self._lines = []
         data = b"".join(lines)
         try:
-            await self._in_thread(lambda: self._storage.append(data))
+            await self._run_in_thread(lambda: self._storage.append(data))
         except OSError as error:
             self._lines = lines + self._lines
-            self._report(f"cannot store lines: {error}")
+            self._log_problem(f"cannot store lines: {error}")
             return
         self._size_bytes -= len(data)
         if self._send is None:
-            self._report("")
+            self._log_problem("")
 
     async def _deliver_loop(self) -> None:
         storage, send = self._storage, self._send
-        if send is None or not isinstance(storage, Outbox):
+        if send is None or not isinstance(storage, AuditOutbox):
             return
         backoff_s = AUDIT_BACKOFF_S
         while True:
-            self._observer.audit_waiting(storage.waiting_bytes)
+            self._observer.set_backlog_bytes(storage.waiting_bytes)
             try:
-                data = await self._in_thread(storage.take)
+                data = await self._run_in_thread(storage.read_oldest)
                 if data:
                     async with asyncio.timeout(AUDIT_SEND_TIMEOUT_S):
                         await send(data)
-                    await self._in_thread(storage.forget)
+                    await self._run_in_thread(storage.delete_oldest)
             except (Unavailable, TimeoutError, OSError) as error:
-                self._report(f"cannot deliver lines: {error or 'timed out'}")
+                self._log_problem(f"cannot deliver lines: {error or 'timed out'}")
                 backoff_s = min(2 * backoff_s, MAX_AUDIT_BACKOFF_S)
             else:
-                self._report("")
+                self._log_problem("")
                 backoff_s = AUDIT_BACKOFF_S
                 if data:
                     continue
             await self._clock.sleep(backoff_s)
 
-    async def _in_thread(self, work: Callable[[], T]) -> T:
+    async def _run_in_thread(self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
-    def _report(self, problem: str) -> None:
+    def _log_problem(self, problem: str) -> None:
         """Logs the start and the end of a problem, once each."""
         if problem and not self._problem:
             self._log.warning("audit log blocked", reason=problem)

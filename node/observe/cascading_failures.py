@@ -49,7 +49,7 @@ class CascadeDetector:
         self._last: dict[FailureEvent, float] = {}
         self._until: dict[str, float] = {}
 
-    def note(self, event: FailureEvent, now: float) -> tuple[str, ...]:
+    def record_event(self, event: FailureEvent, now: float) -> tuple[str, ...]:
         """Records an event and returns the patterns that it activated."""
         began = []
         for pattern in PATTERNS:
@@ -68,5 +68,5 @@ class CascadeDetector:
         until = self._until.get(pattern)
         return until is not None and now <= until
 
-    def active(self, now: float) -> tuple[str, ...]:
+    def active_patterns(self, now: float) -> tuple[str, ...]:
         return tuple(p.name for p in PATTERNS if self.is_active(p.name, now))

@@ -44,7 +44,7 @@ class AvoidanceLevel(enum.IntEnum):
 
 
 @dataclass(slots=True)
-class MemberCondition:
+class HealthStats:
     """The latency and error statistics of one drive or peer."""
 
     total: float = 0.0  # sum of log2(seconds) in the current window
@@ -79,21 +79,21 @@ class MemberCondition:
         return "slower than usual for hours"
 
 
-class ConditionGroup:
+class FailurePredictor:
     """Scores a node's drives, or its peers, against each other; fewer than three only against their own past."""
 
     def __init__(self) -> None:
-        self.members: dict[str, MemberCondition] = {}
+        self.members: dict[str, HealthStats] = {}
         self._closes_at: float | None = None
 
-    def member(self, name: str) -> MemberCondition:
+    def get_member(self, name: str) -> HealthStats:
         found = self.members.get(name)
         if found is None:
-            found = self.members[name] = MemberCondition()
+            found = self.members[name] = HealthStats()
         return found
 
-    def took(self, name: str, seconds: float, now: float) -> None:
-        member = self.member(name)
+    def record_latency(self, name: str, seconds: float, now: float) -> None:
+        member = self.get_member(name)
         member.total += math.log2(max(seconds, FASTEST_S))
         member.count += 1
         if self._closes_at is None:
@@ -102,26 +102,26 @@ class ConditionGroup:
             self._closes_at = now + WINDOW_S
             self.close_window()
 
-    def failed(self, name: str, weight: float = 1.0) -> None:
+    def record_error(self, name: str, weight: float = 1.0) -> None:
         """Records an error, such as a hang or a corrupt block."""
-        member = self.member(name)
+        member = self.get_member(name)
         member.errors += weight
-        _evaluate(member)
+        _update_rating(member)
 
     def set_out_of_service(self, name: str, out: bool) -> None:
         """Records whether the member is out of service. Each transition to out of service counts as an error."""
-        member = self.member(name)
+        member = self.get_member(name)
         if out and member.out is False:
             member.errors += 1.0
         member.out = out
-        _evaluate(member)
+        _update_rating(member)
 
-    def set_warned(self, name: str, warned: bool) -> None:
-        member = self.member(name)
+    def set_smart_warning(self, name: str, warned: bool) -> None:
+        member = self.get_member(name)
         member.warned = warned
-        _evaluate(member)
+        _update_rating(member)
 
-    def notices(self) -> list[str]:
+    def list_warnings(self) -> list[str]:
         """Returns warnings about failing and avoided members, except those that are out of service."""
         notices = []
         for name, member in self.members.items():
@@ -139,11 +139,11 @@ class ConditionGroup:
         for name, member in self.members.items():
             member.errors *= decay
             if name in measured:
-                _learn(member, measured[name] - middle)
-            _evaluate(member)
+                _update_latency_stats(member, measured[name] - middle)
+            _update_rating(member)
 
 
-def _learn(member: MemberCondition, distance: float) -> None:
+def _update_latency_stats(member: HealthStats, distance: float) -> None:
     member.total, member.count = 0.0, 0
     member.windows += 1
     if member.baseline is None:
@@ -158,7 +158,7 @@ def _learn(member: MemberCondition, distance: float) -> None:
     member.drift = min(member.drift, 2 * DRIFT_ALARM)  # capped so that the alarm can clear
 
 
-def _evaluate(member: MemberCondition) -> None:
+def _update_rating(member: HealthStats) -> None:
     ease = {step: HYSTERESIS if member.step >= step else 1.0 for step in AvoidanceLevel}
     if member.out:
         member.step = AvoidanceLevel.OUT

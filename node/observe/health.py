@@ -37,13 +37,13 @@ class SetLayout:
         return max(self.k, self.n // 2 + 1)
 
     @property
-    def margin_wanted(self) -> int:
+    def required_spare_shards(self) -> int:
         """The number of spare shards needed to tolerate the loss of any one node."""
         return max(self.drives.values())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Snapshot:
+class ClusterSnapshot:
     """One node's view of the cluster. `alive` holds the reachable nodes, including this one.
 
     `offline` maps (node, set) to the number of failed or rebuilding drives, which count for no quorum; unreachable
@@ -75,12 +75,16 @@ class SetHealth:
     write_tolerance: int
 
 
-def set_health(snapshot: Snapshot, *, without: Collection[str] = ()) -> tuple[SetHealth, ...]:
+def evaluate_sets(
+    snapshot: ClusterSnapshot, *, without: Collection[str] = ()
+) -> tuple[SetHealth, ...]:
     """Returns the health of every erasure set, as if the nodes in `without` were offline."""
-    return tuple(_set_health(snapshot, shape, without) for shape in snapshot.sets)
+    return tuple(_evaluate_set(snapshot, shape, without) for shape in snapshot.sets)
 
 
-def _set_health(snapshot: Snapshot, shape: SetLayout, without: Collection[str]) -> SetHealth:
+def _evaluate_set(
+    snapshot: ClusterSnapshot, shape: SetLayout, without: Collection[str]
+) -> SetHealth:
     online = sum(
         max(0, count - snapshot.offline.get((node, shape.index), 0))
         for node, count in shape.drives.items()
@@ -94,7 +98,7 @@ def _set_health(snapshot: Snapshot, shape: SetLayout, without: Collection[str]) 
     )
 
 
-def lock_tolerance(snapshot: Snapshot, *, without: Collection[str] = ()) -> int:
+def lock_tolerance(snapshot: ClusterSnapshot, *, without: Collection[str] = ()) -> int:
     """Returns how many more lock servers may fail. The result is negative if the quorum is lost."""
     servers = snapshot.nodes if snapshot.lock_nodes is None else snapshot.lock_nodes
     serving = len(snapshot.alive.difference(without).intersection(servers))
@@ -104,67 +108,73 @@ def lock_tolerance(snapshot: Snapshot, *, without: Collection[str] = ()) -> int:
     return serving - (len(servers) // 2 + 1)
 
 
-class Health:
+class HealthChecks:
     """Evaluates the health checks, each on a new snapshot."""
 
-    def __init__(self, snapshot: Callable[[], Snapshot]) -> None:
+    def __init__(self, snapshot: Callable[[], ClusterSnapshot]) -> None:
         self._snapshot = snapshot
 
-    def live(self) -> HealthResult:
+    def check_live(self) -> HealthResult:
         """Always succeeds, because a restart would fix none of the problems that the other checks report."""
         return True, {"status": "live", "node": self._snapshot().me}
 
-    def ready(self) -> HealthResult:
+    def check_ready(self) -> HealthResult:
         """Checks that this node can serve reads."""
         snapshot = self._snapshot()
-        return _details("ready", snapshot, _own_reasons(snapshot) + _read_reasons(snapshot))
+        return _build_result(
+            "ready", snapshot, _local_problems(snapshot) + _read_quorum_problems(snapshot)
+        )
 
-    def ready_write(self) -> HealthResult:
+    def check_write_ready(self) -> HealthResult:
         """Checks that this node reaches a write quorum of every erasure set and of the lock servers."""
         snapshot = self._snapshot()
-        return _details("ready", snapshot, _own_reasons(snapshot) + _write_reasons(snapshot, ()))
+        return _build_result(
+            "ready", snapshot, _local_problems(snapshot) + _write_quorum_problems(snapshot, ())
+        )
 
-    def cluster(self, maintenance: bool) -> HealthResult:
+    def check_cluster(self, maintenance: bool) -> HealthResult:
         """Checks that every erasure set has a write quorum; with `maintenance`, that it would without this node."""
         snapshot = self._snapshot()
         without = (snapshot.me,) if maintenance else ()
-        reasons = _bootstrap_reasons(snapshot) + _write_reasons(snapshot, without)
-        return _details("healthy", snapshot, reasons, without)
+        reasons = _bootstrap_problems(snapshot) + _write_quorum_problems(snapshot, without)
+        return _build_result("healthy", snapshot, reasons, without)
 
-    def cluster_read(self) -> HealthResult:
+    def check_cluster_read(self) -> HealthResult:
         """Checks that every erasure set has a read quorum."""
         snapshot = self._snapshot()
-        return _details("healthy", snapshot, _bootstrap_reasons(snapshot) + _read_reasons(snapshot))
+        return _build_result(
+            "healthy", snapshot, _bootstrap_problems(snapshot) + _read_quorum_problems(snapshot)
+        )
 
 
 # ---- reasons -------------------------------------------------------------------------------------------
-def _bootstrap_reasons(snapshot: Snapshot) -> list[str]:
+def _bootstrap_problems(snapshot: ClusterSnapshot) -> list[str]:
     return (
         [] if snapshot.sets else [snapshot.not_ready_reason or "the cluster is not initialized yet"]
     )
 
 
-def _own_reasons(snapshot: Snapshot) -> list[str]:
+def _local_problems(snapshot: ClusterSnapshot) -> list[str]:
     reasons = (
-        [snapshot.not_ready_reason] if snapshot.not_ready_reason else _bootstrap_reasons(snapshot)
+        [snapshot.not_ready_reason] if snapshot.not_ready_reason else _bootstrap_problems(snapshot)
     )
     if not snapshot.identity_ready:
         reasons.append("identities are not loaded yet")
     return reasons
 
 
-def _read_reasons(snapshot: Snapshot) -> list[str]:
+def _read_quorum_problems(snapshot: ClusterSnapshot) -> list[str]:
     return [
         f"set {health.index} needs {-health.read_tolerance} more drives for reads"
-        for health in set_health(snapshot)
+        for health in evaluate_sets(snapshot)
         if health.read_tolerance < 0
     ]
 
 
-def _write_reasons(snapshot: Snapshot, without: Collection[str]) -> list[str]:
+def _write_quorum_problems(snapshot: ClusterSnapshot, without: Collection[str]) -> list[str]:
     reasons = [
         f"set {health.index} needs {-health.write_tolerance} more drives for writes"
-        for health in set_health(snapshot, without=without)
+        for health in evaluate_sets(snapshot, without=without)
         if health.write_tolerance < 0
     ]
     locks = lock_tolerance(snapshot, without=without)
@@ -173,8 +183,8 @@ def _write_reasons(snapshot: Snapshot, without: Collection[str]) -> list[str]:
     return reasons
 
 
-def _details(
-    fine: str, snapshot: Snapshot, reasons: list[str], without: Collection[str] = ()
+def _build_result(
+    fine: str, snapshot: ClusterSnapshot, reasons: list[str], without: Collection[str] = ()
 ) -> HealthResult:
     return not reasons, {
         "status": fine if not reasons else f"not {fine}",
@@ -188,6 +198,6 @@ def _details(
                 "read_tolerance": health.read_tolerance,
                 "write_tolerance": health.write_tolerance,
             }
-            for health in set_health(snapshot, without=without)
+            for health in evaluate_sets(snapshot, without=without)
         ],
     }

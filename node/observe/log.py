@@ -84,38 +84,38 @@ def configure(level: str = "info", stream: TextIO | None = None, *, node: str = 
             name_source,
             structlog.processors.format_exc_info,
             hide_secrets,
-            _render,
+            _render_json,
         ],
         wrapper_class=structlog.make_filtering_bound_logger(LEVELS[level]),
-        logger_factory=lambda *names: _Sink(out, *names),
+        logger_factory=lambda *names: _LogSink(out, *names),
         cache_logger_on_first_use=False,
     )
-    _adopt_standard_logging(LEVELS[level])
+    _redirect_stdlib_logging(LEVELS[level])
 
 
 def hide_secrets(_: Any, __: str, event: Event) -> Event:
     for key in event:
-        event[key] = HIDDEN if _names_secret(key) else _hidden_below(event[key], _MAX_DEPTH)
+        event[key] = HIDDEN if _is_secret_key(key) else _redact_nested(event[key], _MAX_DEPTH)
     return event
 
 
-def _names_secret(key: object) -> bool:
+def _is_secret_key(key: object) -> bool:
     if not isinstance(key, str):
         return False
     name = key.lower().replace("-", "_")
     return any(word in name for word in _SECRET_WORDS)
 
 
-def _hidden_below(value: Any, depth: int) -> Any:
+def _redact_nested(value: Any, depth: int) -> Any:
     if depth == 0:
         return "..."
     if isinstance(value, Mapping):
         return {  # JSON requires string keys
-            str(k): HIDDEN if _names_secret(k) else _hidden_below(v, depth - 1)
+            str(k): HIDDEN if _is_secret_key(k) else _redact_nested(v, depth - 1)
             for k, v in value.items()
         }
     if isinstance(value, list | tuple):
-        return [_hidden_below(v, depth - 1) for v in value]
+        return [_redact_nested(v, depth - 1) for v in value]
     if value is None or isinstance(value, bool | int | float):
         return value
     # Use repr for other objects: serializing a dataclass field by field would expose what its repr hides.
@@ -127,13 +127,13 @@ def _hidden_below(value: Any, depth: int) -> Any:
 _FIRST_KEYS = ("timestamp", "level", "logger", "event", "node", "request_id")
 
 
-def _render(_: Any, __: str, event: Event) -> str:
+def _render_json(_: Any, __: str, event: Event) -> str:
     ordered = {key: event.pop(key) for key in _FIRST_KEYS if key in event}
     ordered.update(event)
     return msgspec.json.encode(ordered).decode()
 
 
-class _Sink:
+class _LogSink:
     """The structlog sink, which writes each line to the stream and to `recent`."""
 
     def __init__(self, stream: TextIO, name: str = "holdfast") -> None:
@@ -163,7 +163,7 @@ class _StdlibLogHandler(logging.Handler):
         write(record.getMessage(), **extra)
 
 
-def _adopt_standard_logging(level: int) -> None:
+def _redirect_stdlib_logging(level: int) -> None:
     root = logging.getLogger()
     for handler in [h for h in root.handlers if isinstance(h, _StdlibLogHandler)]:
         root.removeHandler(handler)

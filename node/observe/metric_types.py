@@ -65,7 +65,7 @@ class HistogramCell:
         return list(zip(bounds, map(float, accumulate(self.counts)), strict=True))
 
 
-class Family(Collector, Generic[C]):
+class MetricFamily(Collector, Generic[C]):
     """All series of one metric name. `known` lists the values of a single label to export as 0 from the start.
 
     `cell` looks up or creates a series; hot paths cache the result.
@@ -92,7 +92,7 @@ class Family(Collector, Generic[C]):
             self.cell(value)
         registry.register(self)
 
-    def _make(self) -> C:
+    def _create_cell(self) -> C:
         raise NotImplementedError
 
     def cell(self, *values: str) -> C:
@@ -101,7 +101,7 @@ class Family(Collector, Generic[C]):
             assert len(values) == len(self.labels), (self.name, self.labels, values)
             if len(self._cells) >= METRIC_CHILDREN:
                 values = (OTHER,) * len(self.labels)
-            found = self._cells.setdefault(values, self._make())
+            found = self._cells.setdefault(values, self._create_cell())
         return found
 
     def cells(self) -> Iterable[tuple[tuple[str, ...], C]]:
@@ -114,10 +114,10 @@ class Family(Collector, Generic[C]):
         return len(self._cells)
 
 
-class _ValueFamily(Family[ValueCell]):
+class _ValueFamily(MetricFamily[ValueCell]):
     exposition: type[CounterMetricFamily | GaugeMetricFamily]
 
-    def _make(self) -> ValueCell:
+    def _create_cell(self) -> ValueCell:
         return ValueCell()
 
     def collect(self) -> Iterable[Metric]:
@@ -127,11 +127,11 @@ class _ValueFamily(Family[ValueCell]):
         yield family
 
 
-class Counters(_ValueFamily):
+class CounterFamily(_ValueFamily):
     exposition = CounterMetricFamily  # appends `_total` to the name
 
 
-class Gauges(_ValueFamily):
+class GaugeFamily(_ValueFamily):
     exposition = GaugeMetricFamily
 
 
@@ -162,7 +162,7 @@ class ComputedGauge(Collector):
         yield family
 
 
-class Histograms(Family[HistogramCell]):
+class HistogramFamily(MetricFamily[HistogramCell]):
     exposition = HistogramMetricFamily
 
     def __init__(
@@ -179,7 +179,7 @@ class Histograms(Family[HistogramCell]):
         self._bounds = tuple(bounds)
         super().__init__(registry, name, documentation, labels, known=known)
 
-    def _make(self) -> HistogramCell:
+    def _create_cell(self) -> HistogramCell:
         return HistogramCell(self._bounds)
 
     def collect(self) -> Iterable[Metric]:

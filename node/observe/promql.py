@@ -41,7 +41,7 @@ def parse_duration(text: str) -> float:
     return float(text[:-1]) * _UNIT_S[text[-1]]
 
 
-class Query:
+class PromQuery:
     """A compiled expression. The constructor raises ValueError for syntax outside the supported subset.
 
     `lookback_s` maps each metric that the expression reads to the age of the oldest sample that it needs.
@@ -50,98 +50,102 @@ class Query:
     def __init__(self, text: str) -> None:
         self.lookback_s: dict[str, float] = {}
         self._tokens = deque([*_TOKEN.findall(text), "<end>"])
-        self._root = self._binary()
-        self._expect("<end>")
+        self._root = self._parse_binary()
+        self._expect_token("<end>")
 
     def evaluate(self, window: SampleWindow) -> Vector:
-        return _vector(self._root(window))
+        return _as_vector(self._root(window))
 
-    def _accept(self, token: str) -> bool:
+    def _accept_token(self, token: str) -> bool:
         return self._tokens[0] == token and bool(self._tokens.popleft())
 
-    def _expect(self, token: str) -> None:
-        if not self._accept(token):
+    def _expect_token(self, token: str) -> None:
+        if not self._accept_token(token):
             raise ValueError(f"unsupported PromQL: expected {token}, found {self._tokens[0]}")
 
-    def _binary(self, level: int = 0) -> Expression:
+    def _parse_binary(self, level: int = 0) -> Expression:
         if level == len(_PRECEDENCE):
-            return self._operand()
-        left = self._binary(level + 1)
+            return self._parse_operand()
+        left = self._parse_binary(level + 1)
         while self._tokens[0] in _PRECEDENCE[level]:
-            left = _combine(left, self._tokens.popleft(), self._binary(level + 1))
+            left = _build_binary_op(left, self._tokens.popleft(), self._parse_binary(level + 1))
         return left
 
-    def _parenthesized(self) -> Expression:
-        self._expect("(")
-        inner = self._binary()
-        self._expect(")")
+    def _parse_parenthesized(self) -> Expression:
+        self._expect_token("(")
+        inner = self._parse_binary()
+        self._expect_token(")")
         return inner
 
-    def _operand(self) -> Expression:
+    def _parse_operand(self) -> Expression:
         if self._tokens[0] == "(":
-            return self._parenthesized()
+            return self._parse_parenthesized()
         name = self._tokens.popleft()
         if name[0].isdigit():
             return lambda _: float(name)
         if name in _AGGREGATES:
-            return self._aggregate(_AGGREGATES[name])
-        if self._accept("("):
-            call = self._function(name)
-            self._expect(")")
+            return self._parse_aggregate(_AGGREGATES[name])
+        if self._accept_token("("):
+            call = self._parse_function(name)
+            self._expect_token(")")
             return call
-        select = self._selector(name)
-        offset_s = self._duration(name) if self._accept("offset") else 0.0
-        return lambda window: select(window.since(name, offset_s)[0][1])
+        select = self._parse_selector(name)
+        offset_s = self._parse_lookback(name) if self._accept_token("offset") else 0.0
+        return lambda window: select(window.recent_samples(name, offset_s)[0][1])
 
-    def _aggregate(self, fold: Callable[[list[float]], float]) -> Expression:
+    def _parse_aggregate(self, fold: Callable[[list[float]], float]) -> Expression:
         by = []
-        if self._accept("by"):
-            self._expect("(")
-            while not self._accept(")"):
+        if self._accept_token("by"):
+            self._expect_token("(")
+            while not self._accept_token(")"):
                 by.append(self._tokens.popleft())
-                self._accept(",")
-        inner = self._parenthesized()
+                self._accept_token(",")
+        inner = self._parse_parenthesized()
 
         def aggregate(window: SampleWindow) -> Vector:
             groups: dict[Labels, list[float]] = {}
-            for labels, value in _vector(inner(window)).items():
+            for labels, value in _as_vector(inner(window)).items():
                 groups.setdefault(tuple(each for each in labels if each[0] in by), []).append(value)
             return {labels: fold(values) for labels, values in groups.items()}
 
         return aggregate
 
-    def _function(self, name: str) -> Expression:
+    def _parse_function(self, name: str) -> Expression:
         if name == "time":
             return lambda window: window.time_s
         if name in ("rate", "increase", "max_over_time"):
             metric = self._tokens.popleft()
-            select = self._selector(metric)
-            self._expect("[")
-            seconds = self._duration(metric)
-            self._expect("]")
-            return lambda window: _over_time(name, window.since(metric, seconds), select)
-        first = self._binary()
+            select = self._parse_selector(metric)
+            self._expect_token("[")
+            seconds = self._parse_lookback(metric)
+            self._expect_token("]")
+            return lambda window: _apply_range_function(
+                name, window.recent_samples(metric, seconds), select
+            )
+        first = self._parse_binary()
         if name == "histogram_quantile":
-            self._expect(",")
-            buckets = self._binary()
-            return lambda window: _quantiles(_vector(buckets(window)), _vector(first(window))[()])
+            self._expect_token(",")
+            buckets = self._parse_binary()
+            return lambda window: _histogram_quantiles(
+                _as_vector(buckets(window)), _as_vector(first(window))[()]
+            )
         if name == "timestamp":
-            return lambda window: dict.fromkeys(_vector(first(window)), window.time_s)
+            return lambda window: dict.fromkeys(_as_vector(first(window)), window.time_s)
         if name in ("abs", "floor"):
             apply = math.fabs if name == "abs" else math.floor
-            return lambda window: {key: apply(x) for key, x in _vector(first(window)).items()}
+            return lambda window: {key: apply(x) for key, x in _as_vector(first(window)).items()}
         raise ValueError(f"unsupported PromQL function {name}")
 
-    def _selector(self, metric: str) -> Callable[[Vector], Vector]:
+    def _parse_selector(self, metric: str) -> Callable[[Vector], Vector]:
         """Parses optional label matchers, and returns the filter that applies them."""
         self.lookback_s.setdefault(metric, 0.0)
         matchers: list[tuple[str, str, bool]] = []
-        if self._accept("{"):
-            while not self._accept("}"):
+        if self._accept_token("{"):
+            while not self._accept_token("}"):
                 label, op, quoted = (self._tokens.popleft() for _ in range(3))
                 pattern = quoted[1:-1] if "~" in op else re.escape(quoted[1:-1])
                 matchers.append((label, pattern, "!" not in op))
-                self._accept(",")
+                self._accept_token(",")
 
         def matches(labels: dict[str, str]) -> bool:
             return all(
@@ -151,7 +155,7 @@ class Query:
 
         return lambda series: {key: value for key, value in series.items() if matches(dict(key))}
 
-    def _duration(self, metric: str) -> float:
+    def _parse_lookback(self, metric: str) -> float:
         seconds = parse_duration(self._tokens.popleft())
         if seconds > LONG_S:
             raise ValueError(f"a node keeps samples of {metric} for only {LONG_S:.0f} s")
@@ -159,11 +163,11 @@ class Query:
         return seconds
 
 
-def _vector(value: Value) -> Vector:
+def _as_vector(value: Value) -> Vector:
     return value if isinstance(value, dict) else {(): value}
 
 
-def _combine(left: Expression, op: str, right: Expression) -> Expression:
+def _build_binary_op(left: Expression, op: str, right: Expression) -> Expression:
     """Returns the expression `left op right`. Series match if all their labels are equal."""
 
     def evaluate(window: SampleWindow) -> Value:
@@ -186,7 +190,7 @@ def _combine(left: Expression, op: str, right: Expression) -> Expression:
     return evaluate
 
 
-def _over_time(
+def _apply_range_function(
     function: str, samples: list[tuple[float, Vector]], select: Callable[[Vector], Vector]
 ) -> Vector:
     if function == "max_over_time":
@@ -199,7 +203,7 @@ def _over_time(
     return {key: (x - first.get(key, 0.0)) / seconds for key, x in select(last).items() if seconds}
 
 
-def _quantiles(buckets: Vector, fraction: float) -> Vector:
+def _histogram_quantiles(buckets: Vector, fraction: float) -> Vector:
     groups: dict[Labels, list[tuple[float, float]]] = {}
     for labels, count in buckets.items():
         group = tuple(each for each in labels if each[0] != "le")

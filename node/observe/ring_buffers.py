@@ -43,7 +43,7 @@ class RingBuffer(Generic[T]):
         self._kept.append(item)
         self._added += 1
 
-    def page(
+    def read_page(
         self, after: int | None, wanted: Callable[[T], bool], limit: int
     ) -> tuple[tuple[T, ...], int]:
         """Returns up to `limit` matching items, oldest first, and the cursor for the next page.
@@ -82,8 +82,8 @@ class LogBuffer(RingBuffer[bytes]):
                 self._free_bytes += len(self._kept.popleft())
             super().add(item)
 
-    def page(
+    def read_page(
         self, after: int | None, wanted: Callable[[bytes], bool], limit: int
     ) -> tuple[tuple[bytes, ...], int]:
         with self._lock:
-            return super().page(after, wanted, limit)
+            return super().read_page(after, wanted, limit)

@@ -44,7 +44,7 @@ class SampleWindow:
         while self._coarse[0][0] < now - LONG_S:
             self._coarse.popleft()
 
-    def since(self, name: str, seconds: float) -> list[tuple[float, Vector]]:
+    def recent_samples(self, name: str, seconds: float) -> list[tuple[float, Vector]]:
         """Returns a metric's samples of the last `seconds`, oldest first. The newest is always included."""
         newest = self._fine[-1]
         kept = self._fine if seconds <= FINE_S else (*self._coarse, newest)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
-from node.observe.metric_types import Counters, Gauges, Histograms
+from node.observe.metric_types import CounterFamily, GaugeFamily, HistogramFamily
 from node.observe.metrics import Metrics
 
 _MAIN_PROCESS_ONLY = frozenset(
@@ -39,14 +39,14 @@ class MetricsReporter:
     """Computes the metric changes that a worker process sends to the main process."""
 
     def __init__(self, metrics: Metrics) -> None:
-        families = [each for each in metrics.families() if each.name not in _MAIN_PROCESS_ONLY]
-        self._counters = [each for each in families if isinstance(each, Counters)]
-        self._histograms = [each for each in families if isinstance(each, Histograms)]
-        self._gauges = [g for g in families if isinstance(g, Gauges) and g.name in _SUMMED]
+        families = [each for each in metrics.list_families() if each.name not in _MAIN_PROCESS_ONLY]
+        self._counters = [each for each in families if isinstance(each, CounterFamily)]
+        self._histograms = [each for each in families if isinstance(each, HistogramFamily)]
+        self._gauges = [g for g in families if isinstance(g, GaugeFamily) and g.name in _SUMMED]
         self._numbers: dict[Cell, float] = {}
         self._reported_histograms: dict[Cell, tuple[list[int], float]] = {}
 
-    def take(self) -> MetricsReport:
+    def build_report(self) -> MetricsReport:
         numbers, histograms = [], []
         for counter in self._counters:
             for values, number in counter.cells():
@@ -74,29 +74,29 @@ class MetricsMerger:
 
     def __init__(self, metrics: Metrics) -> None:
         self._metrics = metrics
-        families = metrics.families()
-        self._plain = {f.name: f for f in families if isinstance(f, Counters | Gauges)}
-        self._histograms = {f.name: f for f in families if isinstance(f, Histograms)}
+        families = metrics.list_families()
+        self._plain = {f.name: f for f in families if isinstance(f, CounterFamily | GaugeFamily)}
+        self._histograms = {f.name: f for f in families if isinstance(f, HistogramFamily)}
         self._levels: dict[Cell, float] = {}
 
-    def add(self, share: MetricsReport) -> None:
+    def merge_report(self, share: MetricsReport) -> None:
         for (name, values), more in share.numbers:
             self._plain[name].cell(*values).value += more
             if name == self._metrics.requests.completed.name:
                 operation, status = values
-                self._metrics.requests.completed_by_worker(operation, status, int(more))
+                self._metrics.requests.record_worker_requests(operation, status, int(more))
         for (name, values), counts, total in share.histograms:
             buckets = self._histograms[name].cell(*values)
             buckets.counts = [a + b for a, b in zip(buckets.counts, counts, strict=True)]
             buckets.sum += total
         for cell, level in share.levels:
-            self._level(cell, level)
+            self._set_gauge(cell, level)
 
-    def forget(self) -> None:
+    def reset_gauges(self) -> None:
         for cell in self._levels:
-            self._level(cell, 0.0)
+            self._set_gauge(cell, 0.0)
 
-    def _level(self, cell: Cell, level: float) -> None:
+    def _set_gauge(self, cell: Cell, level: float) -> None:
         name, values = cell
         self._plain[name].cell(*values).value += level - self._levels.get(cell, 0.0)
         self._levels[cell] = level

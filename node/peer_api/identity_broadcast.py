@@ -7,14 +7,14 @@ from collections.abc import Awaitable, Callable
 
 from node.cluster.membership import Membership
 from node.errors import HoldfastError
-from node.identity.interfaces import Broadcaster
+from node.identity.interfaces import VersionBroadcaster
 from node.identity.replica import confirms_version, encode_announcement
 from node.quorum.fan_out import FanOut
 from node.rpc.client import PeerClient
-from node.rpc.methods import Method
+from node.rpc.methods import RpcMethod
 
 
-class PeerBroadcast:
+class PeerIdentityBroadcaster:
     """Broadcasts an identity version with Method.IDENTITY and counts the peers that applied it."""
 
     def __init__(self, peers: PeerClient, membership: Membership) -> None:
@@ -24,23 +24,25 @@ class PeerBroadcast:
     async def broadcast(self, version: int, *, needed: int, deadline: float) -> int:
         payload = encode_announcement(version)
         fan_out: FanOut[str, bytes] = FanOut()
-        for peer in self._membership.alive():
-            fan_out.add(peer, self._peers.call(peer, Method.IDENTITY, payload, deadline=deadline))
+        for peer in self._membership.online_peers():
+            fan_out.add(
+                peer, self._peers.call(peer, RpcMethod.IDENTITY, payload, deadline=deadline)
+            )
 
         def count() -> int:
-            return sum([_has_applied(answer, version) for answer in fan_out.results.values()])
+            return sum([_has_applied(response, version) for response in fan_out.results.values()])
 
-        await fan_out.until_only_quiet_pending(
+        await fan_out.wait_for_responsive(
             lambda peer: count() >= needed and self._membership.is_quiet(peer)
         )
         return count()
 
 
-class PeerAndWorkerBroadcast:
+class PeerAndWorkerBroadcaster:
     """Broadcasts to the peers and, concurrently, to this node's other processes through `notify`."""
 
     def __init__(
-        self, peers: Broadcaster, notify: Callable[[bytes, float], Awaitable[object]]
+        self, peers: VersionBroadcaster, notify: Callable[[bytes, float], Awaitable[object]]
     ) -> None:
         self._peers = peers
         self._notify = notify
@@ -53,8 +55,8 @@ class PeerAndWorkerBroadcast:
         return count
 
 
-def _has_applied(answer: bytes, version: int) -> bool:
+def _has_applied(response: bytes, version: int) -> bool:
     try:
-        return confirms_version(answer, version)
+        return confirms_version(response, version)
     except HoldfastError:
         return False

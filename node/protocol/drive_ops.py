@@ -95,7 +95,7 @@ class MarkCommitted(msgspec.Struct, array_like=True, frozen=True, tag=4):
     also: tuple[CommitNotice, ...] = ()
 
     @classmethod
-    def of(cls, marks: Sequence[CommitNotice]) -> MarkCommitted:
+    def from_notices(cls, marks: Sequence[CommitNotice]) -> MarkCommitted:
         first = marks[0]
         return cls(first.key, first.epoch, first.missed, tuple(marks[1:]))
 
@@ -310,7 +310,7 @@ class ShardCheck(msgspec.Struct, array_like=True, frozen=True, tag=25):
 
 
 class ShardScan(msgspec.Struct, array_like=True, frozen=True, tag=26):
-    """Verifies `max_bytes` (at least one block) from `block`. Returns ShardScanned, CORRUPT or NOT_FOUND."""
+    """Verifies `max_bytes` (at least one block) from `block`. Returns ShardScanProgress, CORRUPT or NOT_FOUND."""
 
     data_id: bytes
     size: int
@@ -433,7 +433,7 @@ _LABELS = {
 }  # fmt: skip
 
 
-def label(kind: type) -> str:
+def metric_label(kind: type) -> str:
     """Returns the name of a drive operation in metrics and in node.guard.policy."""
     return _LABELS.get(kind.__name__, kind.__name__)
 
@@ -479,7 +479,7 @@ class CommitVote(msgspec.Struct, array_like=True, frozen=True, tag=103):
 
 
 class RepairDone(msgspec.Struct, array_like=True, frozen=True, tag=104):
-    verdict: int  # node.protocol.register.RepairTransition
+    verdict: int  # node.protocol.register.RepairOutcome
 
 
 class ListingEntry(msgspec.Struct, array_like=True, frozen=True):
@@ -498,7 +498,7 @@ class ListingEntry(msgspec.Struct, array_like=True, frozen=True):
     storage_class: str = ""  # set for objects in cold storage
 
 
-class Page(msgspec.Struct, array_like=True, frozen=True, tag=105):
+class ListingPage(msgspec.Struct, array_like=True, frozen=True, tag=105):
     entries: tuple[ListingEntry, ...]
     more: bool
 
@@ -507,7 +507,7 @@ class DigestMatch(msgspec.Struct, array_like=True, frozen=True, tag=116):
     """The drive's page has the same writes, committed or not, as the digest in the request."""
 
 
-class RawEntry(msgspec.Struct, array_like=True, frozen=True):
+class CatalogEntry(msgspec.Struct, array_like=True, frozen=True):
     key: bytes
     highest: bytes
     newest: bytes
@@ -517,8 +517,8 @@ class RawEntry(msgspec.Struct, array_like=True, frozen=True):
     data: tuple[tuple[bytes, int], ...] = ()  # (data_id, shard file bytes) of the newest record
 
 
-class RawPage(msgspec.Struct, array_like=True, frozen=True, tag=106):
-    entries: tuple[RawEntry, ...]
+class CatalogPage(msgspec.Struct, array_like=True, frozen=True, tag=106):
+    entries: tuple[CatalogEntry, ...]
     floor: bytes
     more: bool
     same: bool = False  # the entries match the request's digest and are omitted
@@ -539,7 +539,7 @@ class PendingPage(msgspec.Struct, array_like=True, frozen=True, tag=107):
     depth_repair: int
 
 
-class Count(msgspec.Struct, array_like=True, frozen=True, tag=108):
+class ByteCount(msgspec.Struct, array_like=True, frozen=True, tag=108):
     count: int
 
 
@@ -602,7 +602,7 @@ class ScrubPage(msgspec.Struct, array_like=True, frozen=True, tag=114):
     size_bytes: int
 
 
-class ShardScanned(msgspec.Struct, array_like=True, frozen=True, tag=115):
+class ShardScanProgress(msgspec.Struct, array_like=True, frozen=True, tag=115):
     """The progress of a ShardScan. `next_block` is 0 at the end of the file."""
 
     next_block: int
@@ -624,7 +624,7 @@ class BucketUsages(msgspec.Struct, array_like=True, frozen=True, tag=117):
     tallies: tuple[UsageCounts, ...]
 
 
-class Recounted(msgspec.Struct, array_like=True, frozen=True, tag=118):
+class RecountProgress(msgspec.Struct, array_like=True, frozen=True, tag=118):
     """The progress of a recount. When `done`, `corrected` is the number of buckets whose counters were wrong."""
 
     done: bool
@@ -632,7 +632,7 @@ class Recounted(msgspec.Struct, array_like=True, frozen=True, tag=118):
     corrected: int = 0
 
 
-class Blob(msgspec.Struct, array_like=True, frozen=True, tag=110):
+class FileContents(msgspec.Struct, array_like=True, frozen=True, tag=110):
     data: bytes
 
 
@@ -651,9 +651,9 @@ class BatchReply(msgspec.Struct, array_like=True, frozen=True, tag=120):
 
 
 Reply = (
-    Failed | Done | KeyState | CommitVote | RepairDone | Page | RawPage | PendingPage
-    | Count | DriveUsage | Blob | FenceState | TombstoneStates | TombstonePage
-    | ScrubPage | ShardScanned | DigestMatch | BucketUsages | Recounted | RollbackStatus | BatchReply
+    Failed | Done | KeyState | CommitVote | RepairDone | ListingPage | CatalogPage | PendingPage
+    | ByteCount | DriveUsage | FileContents | FenceState | TombstoneStates | TombstonePage
+    | ScrubPage | ShardScanProgress | DigestMatch | BucketUsages | RecountProgress | RollbackStatus | BatchReply
 )  # fmt: skip
 
 # Bound methods, not wrappers, because they run for every key on every drive. Decoders raise msgspec.MsgspecError.
@@ -662,7 +662,7 @@ decode_op: Callable[[bytes | memoryview], DriveOp] = msgspec.msgpack.Decoder(Dri
 decode_reply: Callable[[bytes | memoryview], Reply] = msgspec.msgpack.Decoder(Reply).decode
 
 
-def listing_digest(page: Page) -> bytes:
+def listing_digest(page: ListingPage) -> bytes:
     """Returns the digest for Scan.known, over each key or common prefix and its newest epoch."""
     names = [
         entry.key + entry.epoch if entry.kind else entry.key + b"\xff" + entry.epoch
@@ -671,7 +671,7 @@ def listing_digest(page: Page) -> bytes:
     return page_digest(names, more=page.more)
 
 
-def entries_digest(page: RawPage) -> bytes:
+def entries_digest(page: CatalogPage) -> bytes:
     """Returns the digest for ListEntries.known."""
     return page_digest([entry.key + entry.newest for entry in page.entries], more=page.more)
 

@@ -17,30 +17,32 @@ ZERO = bytes(EPOCH_BYTES)
 _REVISION_SHIFT = 40
 
 
-def make(number: int, attempt: bytes) -> bytes:
+def make_epoch(number: int, attempt: bytes) -> bytes:
     assert len(attempt) == ATTEMPT_BYTES and number >= 0
     return number.to_bytes(8, "big") + attempt
 
 
-def number(epoch: bytes) -> int:
+def epoch_number(epoch: bytes) -> int:
     """Returns the epoch's number, which is 0 for ZERO."""
     assert len(epoch) == EPOCH_BYTES
     return int.from_bytes(epoch[:8], "big")
 
 
-def revision(epoch: bytes) -> int:
+def placement_revision(epoch: bytes) -> int:
     """Returns the epoch's placement revision."""
-    return number(epoch) >> _REVISION_SHIFT
+    return epoch_number(epoch) >> _REVISION_SHIFT
 
 
 def fence_epoch(revision: int) -> bytes:
     """Returns an epoch above all writes before `revision`, used to fence the set that keys are leaving."""
-    return make(revision << _REVISION_SHIFT, bytes(ATTEMPT_BYTES))
+    return make_epoch(revision << _REVISION_SHIFT, bytes(ATTEMPT_BYTES))
 
 
-def initial_base(revision: int) -> bytes:
+def initial_base_epoch(revision: int) -> bytes:
     """Returns the lowest base in a set that receives keys: above the horizon and the cleanup that follows it."""
-    return make((revision << _REVISION_SHIFT) + (1 << _REVISION_SHIFT - 1), bytes(ATTEMPT_BYTES))
+    return make_epoch(
+        (revision << _REVISION_SHIFT) + (1 << _REVISION_SHIFT - 1), bytes(ATTEMPT_BYTES)
+    )
 
 
 class AttemptIdGenerator:
@@ -54,7 +56,7 @@ class AttemptIdGenerator:
         self._prefix = node_bytes + (incarnation & (1 << 48) - 1).to_bytes(6, "big")
         self._counter = 0
 
-    def next(self) -> bytes:
+    def next_id(self) -> bytes:
         """Returns a new attempt id."""
         self._counter += 1
         return self._prefix + self._counter.to_bytes(6, "big")

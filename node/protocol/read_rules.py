@@ -44,7 +44,7 @@ class DriveResponse:
 
 
 @dataclass(slots=True)
-class Verdict:
+class ReadResult:
     """What a quorum read found out about a key's current version."""
 
     outcome: ReadOutcome
@@ -57,15 +57,15 @@ class Verdict:
 
 
 def evaluate_responses(
-    answers: Mapping[int, DriveResponse],
+    responses: Mapping[int, DriveResponse],
     *,
     n: int,
     cleared: Mapping[int, bytes] | None = None,
-) -> Verdict:
+) -> ReadResult:
     """Applies the rules to responses by slot. `cleared` gives the epoch up to which a slot's floor is ignored."""
-    unanswered = n - len(answers)
+    unanswered = n - len(responses)
     clear = cleared or {}
-    entries = {h.epoch: h for a in answers.values() for h in a.held}
+    entries = {h.epoch: h for a in responses.values() for h in a.held}
     dead: list[bytes] = []
     for epoch in sorted(entries, reverse=True):
         write_quorum = entries[epoch].write_quorum
@@ -74,26 +74,26 @@ def evaluate_responses(
         floor = max(
             (
                 a.floor
-                for slot, a in answers.items()
+                for slot, a in responses.items()
                 if (not a.held or a.held[0].epoch > epoch) and clear.get(slot, b"") < epoch
             ),
             default=b"",
         )
         if epoch <= floor:
-            return Verdict(ReadOutcome.STALE, epoch, unanswered=unanswered, dead=tuple(dead))
+            return ReadResult(ReadOutcome.STALE, epoch, unanswered=unanswered, dead=tuple(dead))
         holders = frozenset(
-            slot for slot, a in answers.items() if any(h.epoch == epoch for h in a.held)
+            slot for slot, a in responses.items() if any(h.epoch == epoch for h in a.held)
         )
-        flagged = any(h.decided for a in answers.values() for h in a.held if h.epoch == epoch)
+        flagged = any(h.decided for a in responses.values() for h in a.held if h.epoch == epoch)
         if flagged or len(holders) >= write_quorum:
-            return Verdict(
+            return ReadResult(
                 ReadOutcome.VERSION, epoch, holders, 0, unanswered, tuple(dead), decided=flagged
             )
         acceptors = sum(
-            1 for slot, a in answers.items() if slot not in holders and a.highest <= base
+            1 for slot, a in responses.items() if slot not in holders and a.highest <= base
         )
         if len(holders) + acceptors + unanswered < write_quorum:
             dead.append(epoch)
             continue
-        return Verdict(ReadOutcome.UNKNOWN, epoch, holders, acceptors, unanswered, tuple(dead))
-    return Verdict(ReadOutcome.ABSENT, unanswered=unanswered, dead=tuple(dead))
+        return ReadResult(ReadOutcome.UNKNOWN, epoch, holders, acceptors, unanswered, tuple(dead))
+    return ReadResult(ReadOutcome.ABSENT, unanswered=unanswered, dead=tuple(dead))

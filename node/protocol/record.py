@@ -23,7 +23,7 @@ class RecordError(Exception):
     """A record that is corrupt or has an unknown format."""
 
 
-class Kind(enum.IntEnum):
+class RecordKind(enum.IntEnum):
     OBJECT = 1
     TOMBSTONE = 2
     MARKER = 3  # a delete marker in a versioned bucket
@@ -88,7 +88,7 @@ def decode(data: bytes) -> Record:
         raise RecordError("record fails its checksum")
     try:
         if data[0] != FORMAT:
-            return _decoder.decode(_migrated(data[0], data[1:-8]))
+            return _decoder.decode(_upgrade_body(data[0], data[1:-8]))
         return _decoder.decode(memoryview(data)[1:-8])
     except msgspec.MsgspecError as error:
         raise RecordError(f"invalid record: {error}") from error
@@ -99,15 +99,15 @@ def decode_for_drive(data: bytes) -> Record | RecordHead:
     body = data[:-8]
     if body.startswith(_HEAD) and xxhash.xxh3_64_digest(body) == data[-8:]:
         try:
-            measure = _measures.decode(body[1:])
+            head = _head_decoder.decode(body[1:])
         except msgspec.MsgspecError as error:
             raise RecordError(f"invalid record: {error}") from error
-        if measure.inline or measure.kind != _OBJECT:
-            return measure
+        if head.inline or head.kind != _OBJECT:
+            return head
     return decode(data)
 
 
-def _migrated(version: int, body: bytes) -> bytes:
+def _upgrade_body(version: int, body: bytes) -> bytes:
     if version > FORMAT:
         raise RecordError(f"record format {version} is newer than the supported format {FORMAT}")
     for each in range(version, FORMAT):
@@ -132,8 +132,8 @@ def split_catalog_key(name: bytes) -> tuple[str, str]:
 
 
 # A version's contribution to its bucket's usage: objects and bytes.
-Counted = tuple[int, int]
-NOTHING: Counted = (0, 0)
+UsageDelta = tuple[int, int]
+NOTHING: UsageDelta = (0, 0)
 
 
 class RecordHead(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -154,16 +154,16 @@ class RecordHead(msgspec.Struct, array_like=True, frozen=True, gc=False):
     inline: bool
 
 
-_measures = msgspec.msgpack.Decoder(RecordHead)
-_OBJECT, _TOMBSTONE = int(Kind.OBJECT), int(Kind.TOMBSTONE)  # enum lookups are slow
+_head_decoder = msgspec.msgpack.Decoder(RecordHead)
+_OBJECT, _TOMBSTONE = int(RecordKind.OBJECT), int(RecordKind.TOMBSTONE)  # enum lookups are slow
 
 
-def head_of(data: bytes) -> Record | RecordHead:
+def decode_head(data: bytes) -> Record | RecordHead:
     """Decodes the head of a record from a verified row. Raises RecordError."""
-    return decode(data) if data[0] != FORMAT else _measures.decode(data[1:-8])
+    return decode(data) if data[0] != FORMAT else _head_decoder.decode(data[1:-8])
 
 
-def usage_contribution(record: Record | RecordHead) -> Counted:
+def usage_contribution(record: Record | RecordHead) -> UsageDelta:
     """Returns the record's contribution to usage. Tombstones and delete markers count as nothing."""
     return (1, record.size) if record.kind == _OBJECT else NOTHING
 
@@ -181,18 +181,18 @@ def is_tombstone(data: bytes) -> bool:
 
 def has_shard_files(data: bytes) -> bool:
     """Returns whether a record from a verified row refers to shard files. Raises RecordError."""
-    measure = head_of(data)
-    return measure.kind == _OBJECT and not measure.inline
+    head = decode_head(data)
+    return head.kind == _OBJECT and not head.inline
 
 
-def encoded_usage_contribution(data: bytes) -> Counted:
+def encoded_usage_contribution(data: bytes) -> UsageDelta:
     """Like `usage_contribution`, for an encoded record from a verified row. Raises RecordError."""
     if data.startswith(_HEAD) and data[_KIND_AT] != _OBJECT:
         return NOTHING
-    return usage_contribution(head_of(data))
+    return usage_contribution(decode_head(data))
 
 
-class Summary(RecordHead, array_like=True, frozen=True, gc=False):
+class ListingFields(RecordHead, array_like=True, frozen=True, gc=False):
     """The fields of a record that listings need. The others are not decoded."""
 
     parts: msgspec.Raw
@@ -202,18 +202,18 @@ class Summary(RecordHead, array_like=True, frozen=True, gc=False):
     owner: str = ""
 
 
-_summaries = msgspec.msgpack.Decoder(Summary)
+_listing_decoder = msgspec.msgpack.Decoder(ListingFields)
 
 
-def summary_of(data: bytes) -> Record | Summary:
+def decode_listing_fields(data: bytes) -> Record | ListingFields:
     """Decodes the listing fields of a record from a verified row. Raises RecordError."""
-    return decode(data) if data[0] != FORMAT else _summaries.decode(memoryview(data)[1:-8])
+    return decode(data) if data[0] != FORMAT else _listing_decoder.decode(memoryview(data)[1:-8])
 
 
 CLASS_HEADER = "x-amz-storage-class"  # stored only if the class is not STANDARD
 
 
-def storage_class_of(record: Record | Summary) -> str:
+def storage_class_of(record: Record | ListingFields) -> str:
     """Returns the object's storage class, or "" for STANDARD."""
     headers = record.headers
     if isinstance(headers, msgspec.Raw):
@@ -236,13 +236,13 @@ def usage_bucket(name: bytes) -> tuple[bytes, bool] | None:
 _SYSTEM, _VERSION = SYSTEM_BUCKET.encode(), VERSION_PREFIX.encode()
 
 
-def tombstone(epoch: bytes, base: bytes, mtime_ns: int, bucket_generation: int) -> Record:
+def new_tombstone(epoch: bytes, base: bytes, mtime_ns: int, bucket_generation: int) -> Record:
     """Creates the record of a delete."""
     assert len(epoch) == ep.EPOCH_BYTES
     return Record(
         epoch=epoch,
         base=base,
-        kind=Kind.TOMBSTONE,
+        kind=RecordKind.TOMBSTONE,
         mtime_ns=mtime_ns,
         bucket_generation=bucket_generation,
     )

@@ -28,10 +28,10 @@ class EntryRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
     epoch: bytes
     base: bytes
     record: bytes
-    shard: bytes  # see node.storage_engine.catalog.row_format.shard_field
+    shard: bytes  # see node.storage_engine.catalog.row_format.encode_shard_field
 
 
-class Entry(msgspec.Struct, frozen=True, gc=False):
+class RegisterEntry(msgspec.Struct, frozen=True, gc=False):
     """One accepted version. `payload` is the drive's stored form of it."""
 
     epoch: bytes
@@ -39,13 +39,13 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
     payload: EntryRow
 
 
-class Register(msgspec.Struct, frozen=True, gc=False):
+class KeyRegister(msgspec.Struct, frozen=True, gc=False):
     """The state of one key on one drive. `entries` is sorted by epoch."""
 
     highest: bytes = ep.ZERO
-    entries: tuple[Entry, ...] = ()
+    entries: tuple[RegisterEntry, ...] = ()
 
-    def find(self, epoch: bytes) -> Entry | None:
+    def find_entry(self, epoch: bytes) -> RegisterEntry | None:
         if epoch > self.highest:
             return None
         for entry in self.entries:
@@ -54,69 +54,83 @@ class Register(msgspec.Struct, frozen=True, gc=False):
         return None
 
 
-class RepairTransition(enum.IntEnum):
+class RepairOutcome(enum.IntEnum):
     ADDED = 1
     PRESENT = 2
     BELOW_FLOOR = 3
     SUPERSEDED = 4
 
 
-def reported_epoch(register: Register, floor: bytes) -> bytes:
+def reported_epoch(register: KeyRegister, floor: bytes) -> bytes:
     """Returns the highest epoch to report, which is at least the floor if the register has no entries."""
     return register.highest if register.entries else max(register.highest, floor)
 
 
-def commit(register: Register, floor: bytes, base: bytes, entry: Entry) -> tuple[Register, bool]:
+def apply_commit(
+    register: KeyRegister, floor: bytes, base: bytes, entry: RegisterEntry
+) -> tuple[KeyRegister, bool]:
     """Accepts `entry` if nothing newer than its base was accepted or promised."""
     assert entry.epoch > base and not entry.decided
     if reported_epoch(register, floor) > base:  # also true if the entry is already present
-        return register, register.find(entry.epoch) is not None
+        return register, register.find_entry(entry.epoch) is not None
     # The epoch is above the base and therefore above every entry, so the order is kept.
-    return Register(entry.epoch, (*register.entries, entry)), True
+    return KeyRegister(entry.epoch, (*register.entries, entry)), True
 
 
-def fence(register: Register, epoch: bytes) -> Register:
+def apply_fence(register: KeyRegister, epoch: bytes) -> KeyRegister:
     """Promises not to accept a commit whose base is below `epoch`."""
-    return register if register.highest >= epoch else Register(epoch, register.entries)
+    return register if register.highest >= epoch else KeyRegister(epoch, register.entries)
 
 
-def decided(register: Register, epoch: bytes) -> tuple[Register, tuple[Entry, ...]]:
+def mark_committed(
+    register: KeyRegister, epoch: bytes
+) -> tuple[KeyRegister, tuple[RegisterEntry, ...]]:
     """Flags an epoch as committed. Returns the new state and the dropped older entries."""
     entries = register.entries
-    for place, entry in enumerate(entries):
+    for index, entry in enumerate(entries):
         if entry.epoch == epoch:
-            kept = (Entry(epoch, True, entry.payload), *entries[place + 1 :])
-            return Register(register.highest, kept), entries[:place]
+            kept = (RegisterEntry(epoch, True, entry.payload), *entries[index + 1 :])
+            return KeyRegister(register.highest, kept), entries[:index]
     return register, ()
 
 
-def discard(register: Register, epoch: bytes) -> tuple[Register, tuple[Entry, ...]]:
+def discard_entry(
+    register: KeyRegister, epoch: bytes
+) -> tuple[KeyRegister, tuple[RegisterEntry, ...]]:
     """Drops an epoch that can never commit. The highest epoch is unchanged."""
-    gone = tuple(e for e in register.entries if e.epoch == epoch)
-    return Register(register.highest, tuple(e for e in register.entries if e.epoch != epoch)), gone
+    dropped = tuple(e for e in register.entries if e.epoch == epoch)
+    return KeyRegister(
+        register.highest, tuple(e for e in register.entries if e.epoch != epoch)
+    ), dropped
 
 
-def repair(
-    register: Register, floor: bytes, entry: Entry
-) -> tuple[Register, tuple[Entry, ...], RepairTransition]:
+def apply_repair(
+    register: KeyRegister, floor: bytes, entry: RegisterEntry
+) -> tuple[KeyRegister, tuple[RegisterEntry, ...], RepairOutcome]:
     """Adds a committed version that this drive missed. Returns the state, the dropped entries and the result."""
     assert entry.decided
-    if entry.epoch <= floor and register.find(entry.epoch) is None:
-        return register, (), RepairTransition.BELOW_FLOOR
+    if entry.epoch <= floor and register.find_entry(entry.epoch) is None:
+        return register, (), RepairOutcome.BELOW_FLOOR
     if any(e.decided and e.epoch > entry.epoch for e in register.entries):
-        return register, (), RepairTransition.SUPERSEDED
-    if register.find(entry.epoch) is not None:
+        return register, (), RepairOutcome.SUPERSEDED
+    if register.find_entry(entry.epoch) is not None:
         # The drive has this version. Only the commit flag, and possibly lost data, is new.
         others = tuple(e for e in register.entries if e.epoch != entry.epoch)
-        state = Register(register.highest, tuple(sorted((*others, entry), key=lambda e: e.epoch)))
-        state, gone = decided(state, entry.epoch)
-        return state, gone, RepairTransition.PRESENT
+        state = KeyRegister(
+            register.highest, tuple(sorted((*others, entry), key=lambda e: e.epoch))
+        )
+        state, dropped = mark_committed(state, entry.epoch)
+        return state, dropped, RepairOutcome.PRESENT
     entries = tuple(sorted((*register.entries, entry), key=lambda e: e.epoch))
-    state, gone = decided(Register(max(register.highest, entry.epoch), entries), entry.epoch)
-    return state, gone, RepairTransition.ADDED
+    state, dropped = mark_committed(
+        KeyRegister(max(register.highest, entry.epoch), entries), entry.epoch
+    )
+    return state, dropped, RepairOutcome.ADDED
 
 
-def collect(register: Register, floor: bytes, epoch: bytes) -> tuple[Register | None, bytes]:
+def collect_tombstone(
+    register: KeyRegister, floor: bytes, epoch: bytes
+) -> tuple[KeyRegister | None, bytes]:
     """Removes a committed tombstone that is the only entry. Returns the register (None if removed) and the floor."""
     if len(register.entries) == 1:
         only = register.entries[0]

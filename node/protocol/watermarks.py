@@ -18,9 +18,9 @@ class Watermarks:
 
     def __init__(self, marks: Iterable[Watermark] = ()) -> None:
         self._numbers: dict[bytes, dict[int, int]] = {}
-        self.learn_all(marks)
+        self.add_all(marks)
 
-    def learn(self, mark: Watermark) -> bool:
+    def add(self, mark: Watermark) -> bool:
         """Records a watermark and returns whether it was new."""
         if not self.is_new(mark):
             return False
@@ -30,11 +30,11 @@ class Watermarks:
         numbers[mark.incarnation] = mark.number
         return True
 
-    def learn_all(self, marks: Iterable[Watermark]) -> int:
+    def add_all(self, marks: Iterable[Watermark]) -> int:
         """Records watermarks and returns how many were new."""
-        return sum(map(self.learn, marks))
+        return sum(map(self.add, marks))
 
-    def forget(self, drives: Iterable[bytes]) -> None:
+    def remove_drives(self, drives: Iterable[bytes]) -> None:
         for drive in drives:
             self._numbers.pop(drive, None)
 
@@ -47,7 +47,7 @@ class Watermarks:
     def drives(self) -> Mapping[bytes, object]:
         return self._numbers
 
-    def beyond(self, other: Watermarks) -> tuple[Watermark, ...]:
+    def newer_than(self, other: Watermarks) -> tuple[Watermark, ...]:
         """Returns the watermarks that would be new to `other`."""
         differing = [
             Watermark(drive, *item)

@@ -72,23 +72,23 @@ class CommitAttempt:
         self._encoded = records.encode(record)
         self._usual_yes = drive_ops.encode(drive_ops.CommitVote(True, record.epoch))
         # Fixed at the first message: votes from two views do not add up to a quorum.
-        self._view_number = cluster.view_number_of(view)
+        self._view_number = cluster.current_view_number(view)
         self._shards = shards
         self._staged = staged
         self.source: tuple[bytes, bytes] | None = None  # see drive_ops.CommitCopy; groups only
         self._round: Round | None = None
         self._locks: list[tuple[str, bytes]] = []  # lock replies not yet given to the round
         self._regardless_until: float | None = None  # set once the lock no longer matters
-        self.asked = 0  # distinct drives contacted
-        self._asked: dict[str, tuple[SetMember, tuple[int, ...]]] = {}
+        self.contacted = 0  # distinct drives contacted
+        self._requests: dict[str, tuple[SetMember, tuple[int, ...]]] = {}
         self._latest: dict[str, tuple[int, ...]] = {}  # by node: slots of its latest request
-        self._silent: set[int] = set()  # slots whose node responded without their vote
+        self._missing_votes: set[int] = set()  # slots whose node responded without their vote
         self._fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(
-            partial(cluster.latencies.note, RequestKind.COMMIT), cluster.clock.monotonic
+            partial(cluster.latencies.record_latency, RequestKind.COMMIT), cluster.clock.monotonic
         )
         self.pending = self._fan_out.pending  # nodes that have not responded yet
 
-    def slots_of(self, member: SetMember) -> tuple[int, ...]:
+    def writable_slots(self, member: SetMember) -> tuple[int, ...]:
         """Returns the member's slots that have the data for this commit."""
         if self._staged is None:
             return member.slots
@@ -96,93 +96,95 @@ class CommitAttempt:
 
     def send(self, members: Iterable[SetMember], *, deadline: float) -> None:
         for member in members:
-            slots = self.slots_of(member)
+            slots = self.writable_slots(member)
             if slots:
-                self._send(member, slots, b"", deadline)
+                self._send_to_member(member, slots, b"", deadline)
 
-    def send_locking(self, members: Sequence[SetMember], lock: bytes, *, deadline: float) -> None:
+    def send_with_lock(self, members: Sequence[SetMember], lock: bytes, *, deadline: float) -> None:
         """Sends the commit with a lock request. A node contacts its drives only if its lock server grants `lock`."""
         for member in members:
-            self._send(
+            self._send_to_member(
                 member,
-                member.slots if self._staged is None else self.slots_of(member),
+                member.slots if self._staged is None else self.writable_slots(member),
                 lock,
                 deadline,
             )
 
-    def attach_round(self, round_: Round) -> None:
+    def attach_lock_round(self, round_: Round) -> None:
         """Passes past and future lock replies to `round_`."""
         self._round = round_
-        self.take()
+        self.process_responses()
 
-    def send_skipped(self, *, deadline: float) -> None:
+    def send_to_skipped(self, *, deadline: float) -> None:
         """Sends the commit to drives that were skipped for lack of the lock, including those of later responses."""
         self._regardless_until = deadline
         if self.skipped:
             skipped, self.skipped = self.skipped, []
             self.send(skipped, deadline=deadline)
 
-    def send_again(self, lock: bytes, *, deadline: float) -> None:
+    def resend_lost(self, lock: bytes, *, deadline: float) -> None:
         """Resends to online drives whose vote was lost. Drives and lock servers reply identically to a duplicate."""
-        for member, slots in self._lost_votes():
+        for member, slots in self._find_lost_votes():
             self._fan_out.errors.pop(member.node, None)
-            self._send(member, slots, lock, deadline)
+            self._send_to_member(member, slots, lock, deadline)
 
-    def _lost_votes(self) -> list[tuple[SetMember, tuple[int, ...]]]:
+    def _find_lost_votes(self) -> list[tuple[SetMember, tuple[int, ...]]]:
         """Returns the slots whose response was lost, or that lagged behind the other drives of their node."""
-        if not self._silent and not self._fan_out.errors:
+        if not self._missing_votes and not self._fan_out.errors:
             return []
         found = []
         for member in self._cluster.online_members(self.view):
-            _, slots = self._asked.get(member.node, (member, ()))
+            _, slots = self._requests.get(member.node, (member, ()))
             if member.node not in self._fan_out.errors:
-                slots = tuple(slot for slot in slots if slot in self._silent)
+                slots = tuple(slot for slot in slots if slot in self._missing_votes)
             if slots and member.node not in self._fan_out.pending:
                 found.append((member, slots))
         return found
 
-    def _send(
+    def _send_to_member(
         self, member: SetMember, slots: tuple[int, ...], lock: bytes, deadline: float
     ) -> None:
         drive_of, shards = self.view.drive_of, self._shards
-        self._note_asked(member, slots)
-        answer: ReadOnlyFuture[tuple[bytes, ...] | bytes]
+        self._record_request(member, slots)
+        response: ReadOnlyFuture[tuple[bytes, ...] | bytes]
         if self.source is None:
             drives = tuple([(drive_of[s], b"" if shards is None else shards[s]) for s in slots])
-            ask = messages.CommitRequest(self.key, self._encoded, drives, self._view_number, lock)
-            answer = self._cluster.commit(member, ask, deadline=deadline)
+            request = messages.CommitRequest(
+                self.key, self._encoded, drives, self._view_number, lock
+            )
+            response = self._cluster.send_commit(member, request, deadline=deadline)
         else:
-            items = tuple([(drive_of[slot], self.encoded_op()) for slot in slots])
-            answer = self._cluster.run_ops(member, items, deadline=deadline)
-        self._fan_out.add(member.node, answer)
+            items = tuple([(drive_of[slot], self.encode_op()) for slot in slots])
+            response = self._cluster.run_ops(member, items, deadline=deadline)
+        self._fan_out.add(member.node, response)
 
-    def _note_asked(self, member: SetMember, slots: tuple[int, ...]) -> None:
-        if member.node not in self._asked:
-            self._asked[member.node] = member, slots
-            self.asked += len(slots)
+    def _record_request(self, member: SetMember, slots: tuple[int, ...]) -> None:
+        if member.node not in self._requests:
+            self._requests[member.node] = member, slots
+            self.contacted += len(slots)
         self._latest[member.node] = slots
 
     # ---- group commit (node.quorum.group_commit) -------------------------------------------------
-    def encoded_op(self) -> bytes:
+    def encode_op(self) -> bytes:
         """Returns the encoded operation for every drive. A group commit carries no shards."""
         key, record, view = self.key, self._encoded, self._view_number
         if self.source is None:
             return drive_ops.encode(drive_ops.Commit(key, record, b"", view))
         return drive_ops.encode(drive_ops.CommitCopy(key, record, self.source, view))
 
-    def sent_to(self, member: SetMember) -> None:
+    def mark_sent(self, member: SetMember) -> None:
         """Records that `encode_op` was sent to each of the member's slots."""
-        self._note_asked(member, member.slots)
+        self._record_request(member, member.slots)
 
-    def response_lost(self, node: str, error: BaseException) -> None:
+    def mark_response_lost(self, node: str, error: BaseException) -> None:
         """Records a lost response, so that `resend_lost` retries it."""
         self._fan_out.errors[node] = error
 
     # ---- votes ---------------------------------------------------------------------------------------
 
-    def waits_for_any(self, quiet: Callable[[str], bool]) -> bool:
+    def has_responsive_pending(self, is_straggler: Callable[[str], bool]) -> bool:
         """Returns whether a response is pending from a node that is not a straggler."""
-        return not all(map(quiet, self._fan_out.pending))
+        return not all(map(is_straggler, self._fan_out.pending))
 
     def survives_site_loss(self) -> bool:
         """Returns whether the object stays readable after the loss of any one site that parity can cover."""
@@ -193,29 +195,29 @@ class CommitAttempt:
         )
 
     @property
-    def refused(self) -> bool:
+    def is_refused(self) -> bool:
         known = len(self.no) + len(self.gone)
         if known > self.view.n - self.quorum:
             return True
         # If no drive accepted it from this coordinator, no reader saw it, so none can have completed it.
-        none_accepted = known + len(self.uncertain) == self.asked
+        none_accepted = known + len(self.uncertain) == self.contacted
         return none_accepted and not self.pending and not self.skipped
 
     @property
-    def bucket_gone(self) -> bool:
+    def is_bucket_deleted(self) -> bool:
         return len(self.gone) > self.view.n - self.quorum
 
     @property
-    def untouched(self) -> bool:
+    def reached_no_drive(self) -> bool:
         """Whether every lock server refused, so that no drive received the commit."""
-        return len(self.skipped) == sum(bool(slots) for _, slots in self._asked.values())
+        return len(self.skipped) == sum(bool(slots) for _, slots in self._requests.values())
 
     @property
-    def votes(self) -> int:
+    def vote_count(self) -> int:
         return len(self.yes) + len(self.no) + len(self.gone) + len(self.uncertain)
 
     @property
-    def missed(self) -> tuple[int, ...]:
+    def missed_slots(self) -> tuple[int, ...]:
         """Slots that did not vote yes."""
         if len(self.yes) == self.view.n:
             return ()
@@ -223,60 +225,60 @@ class CommitAttempt:
 
     @property
     def is_decided(self) -> bool:
-        return self.accepted or self.refused
+        return self.accepted or self.is_refused
 
     @property
-    def lacks_votes(self) -> bool:
+    def has_lost_votes(self) -> bool:
         """Whether the attempt is in doubt and a lost vote might decide it."""
-        return bool(self._lost_votes()) and not self.is_decided
+        return bool(self._find_lost_votes()) and not self.is_decided
 
     @property
     def has_unstaged_members(self) -> bool:
         """Whether online drives were left out because they do not have the data."""
         return self._staged is not None and any(
-            self.slots_of(member) != member.slots
+            self.writable_slots(member) != member.slots
             for member in self._cluster.online_members(self.view)
         )
 
-    def until(self, enough: Callable[[], bool], timeout_s: float) -> Awaitable[bool]:
+    def wait_until(self, enough: Callable[[], bool], timeout_s: float) -> Awaitable[bool]:
         """Waits until `enough()` holds after a response, the timeout expires or no response is pending."""
-        return self._fan_out.until(self._counting(enough), timeout_s)
+        return self._fan_out.wait_until(self._with_vote_counting(enough), timeout_s)
 
-    def until_accepted_or_disturbed(self, timeout_s: float) -> Awaitable[bool]:
+    def wait_while_unanimous(self, timeout_s: float) -> Awaitable[bool]:
         """Waits until the attempt is accepted or anything other than a yes arrives."""
-        return self._fan_out.until(self.take, timeout_s)
+        return self._fan_out.wait_until(self.process_responses, timeout_s)
 
-    def until_only_quiet_pending(
-        self, quiet: Callable[[str], bool], enough: Callable[[], bool]
+    def wait_for_responsive(
+        self, is_straggler: Callable[[str], bool], enough: Callable[[], bool]
     ) -> Awaitable[None]:
         """Waits until `enough()` holds after a response or only stragglers are pending."""
-        return self._fan_out.until_only_quiet_pending(quiet, self._counting(enough))
+        return self._fan_out.wait_for_responsive(is_straggler, self._with_vote_counting(enough))
 
-    def _counting(self, enough: Callable[[], bool]) -> Callable[[], bool]:
+    def _with_vote_counting(self, enough: Callable[[], bool]) -> Callable[[], bool]:
         def evaluated() -> bool:
-            self.take()
+            self.process_responses()
             return enough()
 
         return evaluated
 
-    def take(self) -> bool:
+    def process_responses(self) -> bool:
         """Counts the responses received. Returns whether the attempt is accepted or no longer unanimous."""
         results = self._fan_out.results
         while results:
             node = next(iter(results))
             raw, slots = results.pop(node), self._latest[node]
-            answer = (
+            response = (
                 messages.decode_replies(raw) if isinstance(raw, bytes) else messages.Replies(raw)
             )
-            if answer.lock:
-                self._locks.append((node, answer.lock))
-                if slots and not answer.replies:
-                    member = self._asked[node][0]
+            if response.lock:
+                self._locks.append((node, response.lock))
+                if slots and not response.replies:
+                    member = self._requests[node][0]
                     if self._regardless_until is None:
                         self.skipped.append(member)
                     else:
-                        self._send(member, slots, b"", self._regardless_until)
-            self.count(slots, answer.replies)
+                        self._send_to_member(member, slots, b"", self._regardless_until)
+            self.count_votes(slots, response.replies)
         if self._round is not None:
             for node, raw in self._locks:
                 self._round.on_reply(node, decode_lock(raw))  # type: ignore[arg-type]
@@ -285,11 +287,11 @@ class CommitAttempt:
                 self._round.on_error(node)
         return self.accepted or not self.is_unanimous or bool(self._fan_out.errors)
 
-    def count(self, slots: tuple[int, ...], replies: tuple[bytes, ...]) -> None:
+    def count_votes(self, slots: tuple[int, ...], replies: tuple[bytes, ...]) -> None:
         """Counts the votes of one node's drives, given in the order of `slots`."""
         if slots and replies.count(self._usual_yes) == len(slots):
             self.yes.update(slots)
-            self._silent.difference_update(slots)
+            self._missing_votes.difference_update(slots)
             self.highest = max(self.highest, self.record.epoch)
             self.accepted = len(self.yes) >= self.quorum
             return
@@ -299,9 +301,9 @@ class CommitAttempt:
             raw.setdefault(data, []).append(slot)
         for data, alike in raw.items():
             reply = drive_ops.decode_reply(data)
-            self._silent.difference_update(alike)
+            self._missing_votes.difference_update(alike)
             if isinstance(reply, drive_ops.CommitVote):
-                votes = self.yes if reply.accepted else self._refusals(reply)
+                votes = self.yes if reply.accepted else self._refusal_set(reply)
                 votes.update(alike)
                 self.highest = max(self.highest, reply.highest)
             elif isinstance(reply, drive_ops.Failed):
@@ -310,32 +312,32 @@ class CommitAttempt:
                 elif reply.fault == drive_ops.DriveFault.NO_SPACE:
                     self.full.update(alike)
                 elif reply.fault == drive_ops.DriveFault.IO:
-                    self._silent.update(alike)
+                    self._missing_votes.update(alike)
                 self._faults |= dict.fromkeys(alike, f"{reply.fault} {reply.detail}")
         self.accepted = len(self.yes) >= self.quorum
 
-    def _refusals(self, vote: drive_ops.CommitVote) -> set[int]:
+    def _refusal_set(self, vote: drive_ops.CommitVote) -> set[int]:
         if vote.bucket_gone:
             return self.gone
         age_ms = (self._cluster.clock.monotonic() - self.began) * 1000
         forgot = vote.recalls_ms and vote.recalls_ms <= age_ms + _CLOCKS_DIFFER_MS
         return self.uncertain if forgot else self.no
 
-    def unknown(self) -> OutcomeUnknown:
+    def in_doubt_error(self) -> OutcomeUnknown:
         """Returns the error for an attempt that is neither accepted nor refused."""
         message = (
             f"write outcome unknown: {len(self.yes)} drives confirmed, {self.quorum} needed "
-            f"({self.first_fault()})"
+            f"({self.describe_failure()})"
         )
         if len(self.yes) + len(self.unstaged) < self.quorum:
             unknown = OutcomeUnknown(message)
             unknown.drives_full = len(self.yes) + len(self.full) >= self.quorum
             return unknown
-        answered = len(self.unstaged) + self.votes - len(self.yes)
+        answered = len(self.unstaged) + self.vote_count - len(self.yes)
         slots = tuple(sorted(self.unstaged))
-        return ShardsMissing(message, self.record.epoch, slots, answered == self.asked)
+        return ShardsMissing(message, self.record.epoch, slots, answered == self.contacted)
 
-    def first_fault(self) -> str:
+    def describe_failure(self) -> str:
         for fault in self._faults.values():
             return fault
         for node, error in self._fan_out.errors.items():

@@ -32,11 +32,11 @@ from node.limits import (
     STRAGGLER_TIMEOUT_S,
     UNLOCK_DELAY_S,
 )
-from node.model.conditions import Condition, DestinationOccupied, if_vacant
+from node.model.conditions import Condition, DestinationOccupied, absent_condition
 from node.observe.metrics.quorum import QuorumMetrics
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 from node.quorum import messages
 from node.quorum.commit_attempt import CommitAttempt
 from node.quorum.epoch_cache import EpochCache, PredictedBaseEpoch
@@ -45,10 +45,10 @@ from node.quorum.key_locks import (
     KeyLocks,
     LockedKey,
     lock_metric_label,
-    lock_resource,
+    lock_name,
     new_lock_round,
 )
-from node.quorum.lookup import Lookup, LookupResult
+from node.quorum.lookup import LookupResult, QuorumLookup
 
 COMMIT_RESEND_DELAYS_S = (0.1, 0.2, 0.4)  # before resending a commit whose response was lost
 COMMIT_RESEND_WINDOW_S = 5.0  # lost votes are requested again for this long
@@ -58,13 +58,13 @@ _UNNUMBERED = ("multipart/", "part/", records.VERSION_PREFIX)
 RecordFactory = Callable[[bytes, bytes], Record]  # builds the record from (epoch, base)
 
 
-class Coordinator:
+class WriteCoordinator:
     """Commits records to a write quorum of drives."""
 
     def __init__(
         self,
         cluster: Cluster,
-        lookup: Lookup,
+        lookup: QuorumLookup,
         locks: KeyLocks,
         epochs: EpochCache,
         attempts: ep.AttemptIdGenerator,
@@ -101,28 +101,32 @@ class Coordinator:
         key = key or records.catalog_key(*name)
         if (
             former is not None
-            and self.epochs.began(view.index, key, view.revision)
-            and condition is not if_vacant
+            and self.epochs.was_written_here(view.index, key, view.revision)
+            and condition is not absent_condition
         ):
             former = None  # the key has already moved
-        guess = self._guess(view, name, key, condition, skip_absent) if former is None else None
+        guess = (
+            self._predict_base_epoch(view, name, key, condition, skip_absent)
+            if former is None
+            else None
+        )
         attempt: CommitAttempt | None = None
         locked: LockedKey | None = None
         if guess is not None and guess.likely:
-            if self._cluster.all_responsive(view):
+            if self._cluster.is_set_responsive(view):
                 # 1. The base can be guessed: lock and commit in one round.
-                attempt = self.attempt(view, key, make, guess.base, shards, staged)
+                attempt = self.new_attempt(view, key, make, guess.base, shards, staged)
                 locked = await self._lock_and_commit(attempt, name, deadline)
                 attempt = None if locked is None else attempt
             elif not skip_absent:
                 # 2. The base can be guessed, but a node is unresponsive: lock first. Two concurrent writers could
                 #    otherwise split the remaining votes so that neither is accepted or refused.
-                locked = await self.locks.take(view, key, name, False, deadline)
+                locked = await self.locks.acquire(view, key, name, False, deadline)
                 locked.highest = guess.base
         if locked is None:
             # 3. Lock and read the highest epochs in one round, then commit.
             epochs = former is None and (condition is None or skip_absent)
-            locked = await self.locks.take(view, key, name, epochs, deadline)
+            locked = await self.locks.acquire(view, key, name, epochs, deadline)
             if guess is not None:
                 self.epochs.record_outcome(guess, locked.highest <= guess.base)
                 guess = None
@@ -130,23 +134,23 @@ class Coordinator:
         try:
             for _attempt in range(COMMIT_ATTEMPTS):
                 if attempt is None:
-                    base = await self._base(
+                    base = await self._find_base_epoch(
                         view, key, former, condition, skip_absent, locked, deadline
                     )
                     if base is None:
                         return None
-                    attempt = self.attempt(view, key, make, base, shards, staged)
-                    self._send(attempt, deadline)
-                finished = await self.conclude(attempt, locked, deadline)
+                    attempt = self.new_attempt(view, key, make, base, shards, staged)
+                    self._send_commit(attempt, deadline)
+                finished = await self.await_outcome(attempt, locked, deadline)
                 if guess is not None:
                     self.epochs.record_outcome(guess, finished)
                     guess = None
                 if finished:
                     record = attempt.record
-                    is_object = record.kind == Kind.OBJECT
-                    self.epochs.wrote(view.index, key, record.epoch, is_object=is_object)
+                    is_object = record.kind == RecordKind.OBJECT
+                    self.epochs.record_write(view.index, key, record.epoch, is_object=is_object)
                     return record
-                if former is None and (skip_absent or attempt.votes < view.read_quorum):
+                if former is None and (skip_absent or attempt.vote_count < view.read_quorum):
                     await self.locks.read_epochs(view, key, locked, deadline)
                 else:  # the refusals carry the same epochs as a read
                     locked.highest = max(locked.highest, attempt.highest)
@@ -154,10 +158,10 @@ class Coordinator:
             raise LockContended("too many concurrent writes to this key")
         finally:
             if not finished:
-                self.epochs.forget(view.index, key)
-                self._finish(view, locked, deadline)
+                self.epochs.invalidate(view.index, key)
+                self._notify_and_unlock(view, locked, deadline)
 
-    async def _base(
+    async def _find_base_epoch(
         self,
         view: SetView,
         key: bytes,
@@ -169,14 +173,16 @@ class Coordinator:
     ) -> bytes | None:
         """Returns the base epoch of the next attempt, or None if there is nothing to delete."""
         if former is not None:
-            return await self._base_after_move(view, former, key, condition, skip_absent, deadline)
+            return await self._find_relocated_base(
+                view, former, key, condition, skip_absent, deadline
+            )
         if skip_absent and not any(s.entries for s in locked.states.values()):
             return None
         if condition is not None:
             return await self._check_condition(view, key, condition, deadline)
         return locked.highest
 
-    def _guess(
+    def _predict_base_epoch(
         self,
         view: SetView,
         name: tuple[str, str],
@@ -189,11 +195,11 @@ class Coordinator:
             return None
         if name[0] == SYSTEM_BUCKET and not name[1].startswith(_UNNUMBERED):
             return None
-        if skip_absent and not self.epochs.holds_object(view.index, key):
+        if skip_absent and not self.epochs.has_object(view.index, key):
             return None
-        return self.epochs.guess(view.index, name[0], key)
+        return self.epochs.predict_base(view.index, name[0], key)
 
-    def attempt(
+    def new_attempt(
         self,
         view: SetView,
         key: bytes,
@@ -203,7 +209,7 @@ class Coordinator:
         staged: Collection[int] | None,
     ) -> CommitAttempt:
         self._cluster.check_placement(base, view)
-        epoch = ep.make(ep.number(base) + 1, self._attempts.next())
+        epoch = ep.make_epoch(ep.epoch_number(base) + 1, self._attempts.next_id())
         return CommitAttempt(self._cluster, view, key, make(epoch, base), shards, staged)
 
     # ---- lock and commit in one round ------------------------------------------------------------
@@ -218,25 +224,27 @@ class Coordinator:
         view = attempt.view
         # Drives remember accepted commits for longer than this. Later votes would prove nothing.
         deadline = min(deadline, self._clock.monotonic() + ATTEMPT_LIFE_S)
-        reach = self._cluster.reach(view)
-        able = sum(map(len, map(attempt.slots_of, reach.lock_servers)))
+        reach = self._cluster.reachability(view)
+        able = sum(map(len, map(attempt.writable_slots, reach.lock_servers)))
         if not reach.can_lock or able < attempt.quorum:
             return None
-        resource = lock_resource(name)
-        acquire, release = self.locks.requests(resource, deadline)
-        attempt.send_locking(reach.lock_servers, acquire, deadline=deadline)
+        resource = lock_name(name)
+        acquire, release = self.locks.encode_requests(resource, deadline)
+        attempt.send_with_lock(reach.lock_servers, acquire, deadline=deadline)
         if able == view.n:
             try:
-                await attempt.until_accepted_or_disturbed(deadline - self._clock.monotonic())
+                await attempt.wait_while_unanimous(deadline - self._clock.monotonic())
             except asyncio.CancelledError:
                 self.locks.unlock(LockedKey(resource, release))
                 raise
         if attempt.accepted:
-            attempt.send_skipped(deadline=deadline)
+            attempt.send_to_skipped(deadline=deadline)
             return LockedKey(resource, release)
-        return await self._contend(attempt, name, new_lock_round(reach), acquire, release, deadline)
+        return await self._resolve_contention(
+            attempt, name, new_lock_round(reach), acquire, release, deadline
+        )
 
-    async def _contend(
+    async def _resolve_contention(
         self,
         attempt: CommitAttempt,
         name: tuple[str, str],
@@ -246,16 +254,16 @@ class Coordinator:
         deadline: float,
     ) -> LockedKey | None:
         """Continues `_lock_and_commit` when the votes are not unanimous, so the holder of the lock matters."""
-        view, resource = attempt.view, lock_resource(name)
-        attempt.attach_round(round_)
+        view, resource = attempt.view, lock_name(name)
+        attempt.attach_lock_round(round_)
 
         def enough() -> bool:
             if attempt.accepted:
                 return True
-            if attempt.refused:  # the next attempt needs the lock
+            if attempt.is_refused:  # the next attempt needs the lock
                 return round_.state is not RoundState.PENDING
             if round_.state is RoundState.WON:
-                return attempt.lacks_votes  # `_await_votes` requests them again
+                return attempt.has_lost_votes  # `_await_votes` requests them again
             return round_.state is RoundState.LOST
 
         try:
@@ -264,32 +272,32 @@ class Coordinator:
             )
             if not enough() and round_.contended and attempt.pending:
                 left = deadline - self._clock.monotonic()
-                await attempt.until(enough, min(left, LOCK_LATE_S))  # as in KeyLocks.acquire
+                await attempt.wait_until(enough, min(left, LOCK_LATE_S))  # as in KeyLocks.acquire
         except asyncio.CancelledError:
-            self.locks.release(round_.close(), release, deadline)
+            self.locks.send_release(round_.close(), release, deadline)
             raise
         if attempt.accepted or round_.state is RoundState.WON:
-            if not attempt.refused:
-                attempt.send_skipped(deadline=deadline)
+            if not attempt.is_refused:
+                attempt.send_to_skipped(deadline=deadline)
             return LockedKey(resource, release)
-        self.locks.release(round_.close(), release, deadline)
-        if attempt.untouched:
+        self.locks.send_release(round_.close(), release, deadline)
+        if attempt.reached_no_drive:
             return None
-        if attempt.refused and not attempt.bucket_gone:
-            return await self.locks.take_in_queue(
+        if attempt.is_refused and not attempt.is_bucket_deleted:
+            return await self.locks.acquire_and_read(
                 view, attempt.key, name, True, deadline, taken=round_.contended
             )
-        if not attempt.skipped or attempt.bucket_gone:
+        if not attempt.skipped or attempt.is_bucket_deleted:
             return LockedKey(resource, b"")
         try:
-            held = await self.locks.wait_in_queue(
+            held = await self.locks.acquire_queued(
                 resource, lock_metric_label(name), taken=True, deadline=deadline
             )
         except (LockContended, QuorumLost) as error:
             raise OutcomeUnknown(
                 "write outcome unknown: some drives accepted it, but another writer holds the lock"
             ) from error
-        attempt.send_skipped(deadline=deadline)
+        attempt.send_to_skipped(deadline=deadline)
         return LockedKey(resource, b"", held)
 
     async def _check_condition(
@@ -300,16 +308,16 @@ class Coordinator:
         for _attempt in range(COMMIT_ATTEMPTS):
             found: LookupResult = await self._lookup.find(view, key, fence=fence, deadline=deadline)
             record = found.record
-            condition(_live_record(record))
+            condition(_unless_tombstone(record))
             checked = record.epoch if record is not None else ep.ZERO
-            base = found.highest
-            agreeing = sum(state.highest >= base for state in found.answers.values())
+            base = found.highest_epoch
+            agreeing = sum(state.highest >= base for state in found.responses.values())
             if base == checked or agreeing >= view.read_quorum:
                 return base
             fence = base
         raise LockContended("too many concurrent writes to this key")
 
-    async def _base_after_move(
+    async def _find_relocated_base(
         self,
         view: SetView,
         former: SetView,
@@ -323,32 +331,32 @@ class Coordinator:
         Returns None if a delete finds nothing in either set.
         """
         if skip_absent:
-            found = await self._lookup.locate(view, key, former, deadline=deadline)
-            if _live_record(found.record) is None:
+            found = await self._lookup.find_in_either_set(view, key, former, deadline=deadline)
+            if _unless_tombstone(found.record) is None:
                 return None
         fence = b""
         for _attempt in range(COMMIT_ATTEMPTS):
             found = await self._lookup.find(view, key, fence=fence, deadline=deadline)
             if found.record is not None:
-                if condition is if_vacant:
+                if condition is absent_condition:
                     raise DestinationOccupied()
                 if condition is None:
-                    return found.highest
+                    return found.highest_epoch
                 return await self._check_condition(view, key, condition, deadline)
-            left = await self._lookup.freeze(former, key, deadline=deadline)
-            base = max(found.highest, ep.initial_base(view.revision))
+            left = await self._lookup.fence_previous_set(former, key, deadline=deadline)
+            base = max(found.highest_epoch, ep.initial_base_epoch(view.revision))
             if condition is None:
                 return base
-            if sum(state.highest >= base for state in found.answers.values()) >= view.read_quorum:
-                condition(_live_record(left.record))
+            if sum(state.highest >= base for state in found.responses.values()) >= view.read_quorum:
+                condition(_unless_tombstone(left.record))
                 return base
             fence = base  # block commits below the base, then read again
         raise LockContended("too many concurrent writes to this key")
 
     # ---- commit and after -----------------------------------------------------------------------
-    def _send(self, attempt: CommitAttempt, deadline: float) -> None:
-        reachable = self._cluster.reachable(attempt.view)
-        able = sum(len(attempt.slots_of(member)) for member in reachable)
+    def _send_commit(self, attempt: CommitAttempt, deadline: float) -> None:
+        reachable = self._cluster.preferred_members(attempt.view)
+        able = sum(len(attempt.writable_slots(member)) for member in reachable)
         view, k, quorum = attempt.view, attempt.record.k, attempt.quorum
         # Drives without the data receive it while the write is in doubt (`_complete_by_lookup`).
         if able < quorum and not self._cluster.can_reconstruct(view, able, k, quorum):
@@ -357,41 +365,46 @@ class Coordinator:
             )
         attempt.send(reachable, deadline=deadline)
 
-    async def conclude(self, attempt: CommitAttempt, locked: LockedKey, deadline: float) -> bool:
+    async def await_outcome(
+        self, attempt: CommitAttempt, locked: LockedKey, deadline: float
+    ) -> bool:
         """Returns True if the attempt is committed and False if it is permanently dead. Raises if it is in doubt."""
         view = attempt.view
         if not attempt.accepted:
             await self._await_votes(attempt, lambda: attempt.is_decided, b"", deadline)
         if attempt.accepted or (
-            not attempt.refused and await self._completed_by_lookup(attempt, deadline)
+            not attempt.is_refused and await self._complete_by_lookup(attempt, deadline)
         ):
-            wanted = min(attempt.record.k + view.drives_per_node, attempt.asked)
-            full = self._cluster.reach(view).slots == view.n
+            wanted = min(attempt.record.k + view.drives_per_node, attempt.contacted)
+            full = self._cluster.reachability(view).slots == view.n
 
-            def comfortable() -> bool:
+            def has_spare_shards() -> bool:
                 return full and len(attempt.yes) >= wanted and attempt.survives_site_loss()
 
-            attempt.take()
-            if attempt.pending and not comfortable():
-                await attempt.until(
-                    lambda: comfortable() or not attempt.waits_for_any(self._cluster.is_quiet),
+            attempt.process_responses()
+            if attempt.pending and not has_spare_shards():
+                await attempt.wait_until(
+                    lambda: (
+                        has_spare_shards()
+                        or not attempt.has_responsive_pending(self._cluster.is_straggler)
+                    ),
                     STRAGGLER_TIMEOUT_S,
                 )
-                if attempt.pending and not comfortable():
+                if attempt.pending and not has_spare_shards():
                     # A node is unresponsive. The client's next write of this key must not wait for it.
                     self.locks.unlock(locked)
-            self._observer.stripe_margin(view.index, len(attempt.yes) - attempt.record.k)
+            self._observer.record_spare_shards(view.index, len(attempt.yes) - attempt.record.k)
             if attempt.pending:
-                self._observer.straggler("commit")
-                self._cluster.spawn(self._finish_later(attempt, locked))
+                self._observer.count_straggler("commit")
+                self._cluster.spawn_task(self._notify_after_late_votes(attempt, locked))
             else:
-                self._finish(view, locked, deadline, attempt)
+                self._notify_and_unlock(view, locked, deadline, attempt)
             return True
-        if attempt.bucket_gone:
+        if attempt.is_bucket_deleted:
             raise NoSuchBucket()
-        if attempt.refused:
+        if attempt.is_refused:
             return False
-        raise attempt.unknown()
+        raise attempt.in_doubt_error()
 
     async def _await_votes(
         self, attempt: CommitAttempt, enough: Callable[[], bool], lock: bytes, deadline: float
@@ -400,29 +413,31 @@ class Coordinator:
         clock = self._clock
         until = min(deadline, attempt.began + COMMIT_RESEND_WINDOW_S)
         for pause_s in COMMIT_RESEND_DELAYS_S:
-            await self._wait(attempt, lambda: enough() or attempt.lacks_votes, deadline)
+            await self._wait_for_responses(
+                attempt, lambda: enough() or attempt.has_lost_votes, deadline
+            )
             if enough():
                 return
             again_at = clock.monotonic() + pause_s
-            if not attempt.lacks_votes or again_at >= until:
+            if not attempt.has_lost_votes or again_at >= until:
                 break
-            await attempt.until(enough, pause_s)
+            await attempt.wait_until(enough, pause_s)
             if enough():
                 return
             await clock.sleep(again_at - clock.monotonic())
-            attempt.send_again(lock, deadline=until)
-        await self._wait(attempt, enough, deadline)
+            attempt.resend_lost(lock, deadline=until)
+        await self._wait_for_responses(attempt, enough, deadline)
 
-    async def _wait(
+    async def _wait_for_responses(
         self, attempt: CommitAttempt, enough: Callable[[], bool], deadline: float
     ) -> None:
         """Waits until `enough()`. Waits for quiet nodes only if the upload left out no online drive."""
         if attempt.has_unstaged_members:
-            await attempt.until_only_quiet_pending(self._cluster.is_quiet, enough)
+            await attempt.wait_for_responsive(self._cluster.is_straggler, enough)
         else:
-            await attempt.until(enough, deadline - self._clock.monotonic())
+            await attempt.wait_until(enough, deadline - self._clock.monotonic())
 
-    async def _completed_by_lookup(self, attempt: CommitAttempt, deadline: float) -> bool:
+    async def _complete_by_lookup(self, attempt: CommitAttempt, deadline: float) -> bool:
         """Returns whether a lookup completes an in-doubt write by rebuilding its data on the drives left out."""
         if not attempt.has_unstaged_members:
             return False
@@ -434,20 +449,20 @@ class Coordinator:
             return found.record is not None and found.record.epoch == attempt.record.epoch
         return False
 
-    async def _finish_later(self, attempt: CommitAttempt, locked: LockedKey) -> None:
+    async def _notify_after_late_votes(self, attempt: CommitAttempt, locked: LockedKey) -> None:
         """Waits for late votes, because the commit notification lists the missed slots. Releases the lock earlier."""
         if locked.is_held:
-            self.locks.linger(locked)
-            await attempt.until(lambda: not attempt.pending, UNLOCK_DELAY_S)
+            self.locks.defer_unlock(locked)
+            await attempt.wait_until(lambda: not attempt.pending, UNLOCK_DELAY_S)
             if attempt.pending:
                 self.locks.unlock(locked)
         if attempt.pending:
-            await attempt.until(lambda: not attempt.pending, FINISH_TIMEOUT_S)
-        attempt.take()
+            await attempt.wait_until(lambda: not attempt.pending, FINISH_TIMEOUT_S)
+        attempt.process_responses()
         deadline = self._clock.monotonic() + FINISH_TIMEOUT_S
-        self._finish(attempt.view, locked, deadline, attempt)
+        self._notify_and_unlock(attempt.view, locked, deadline, attempt)
 
-    def _finish(
+    def _notify_and_unlock(
         self,
         view: SetView,
         locked: LockedKey,
@@ -462,18 +477,18 @@ class Coordinator:
             notification = messages.CommitNotification(
                 decided.key,
                 record.epoch,
-                decided.missed,
+                decided.missed_slots,
                 release=locked.release,
                 set_index=view.index,
-                is_object=record.kind == Kind.OBJECT,
+                is_object=record.kind == RecordKind.OBJECT,
             )
         if notification.epoch or notification.release:
-            self._cluster.finish(
-                self._cluster.reach(view).not_offline, notification, deadline=deadline
+            self._cluster.send_notification(
+                self._cluster.reachability(view).not_offline, notification, deadline=deadline
             )
-        self.locks.let_go(locked)
+        self.locks.release_locally(locked)
 
 
-def _live_record(record: Record | None) -> Record | None:
+def _unless_tombstone(record: Record | None) -> Record | None:
     """Returns the record as a condition sees it: None for a tombstone."""
-    return None if record is None or record.kind == Kind.TOMBSTONE else record
+    return None if record is None or record.kind == RecordKind.TOMBSTONE else record

@@ -47,9 +47,9 @@ class EpochCache:
         # Keyed by set as well: a key that is being relocated has a register in each.
         self._written: OrderedDict[tuple[int, bytes], _LastWrite] = OrderedDict()
         self._floors: dict[int, bytes] = {}
-        self._shares: dict[tuple[str, bool], float] = {}
+        self._hit_rates: dict[tuple[str, bool], float] = {}
 
-    def guess(self, set_index: int, bucket: str, key: bytes) -> PredictedBaseEpoch:
+    def predict_base(self, set_index: int, bucket: str, key: bytes) -> PredictedBaseEpoch:
         written = self._written.get((set_index, key))
         kind = (bucket, written is not None)
         if written is not None:
@@ -57,51 +57,55 @@ class EpochCache:
         else:
             base = self._floors.get(set_index, ep.ZERO)
             if base != ep.ZERO:
-                base = ep.make(ep.number(base) + 1, bytes(ep.ATTEMPT_BYTES))
-        return PredictedBaseEpoch(base, kind, self._shares.get(kind, 1.0) >= EPOCHS_GUESS_SHARE)
+                base = ep.make_epoch(ep.epoch_number(base) + 1, bytes(ep.ATTEMPT_BYTES))
+        return PredictedBaseEpoch(base, kind, self._hit_rates.get(kind, 1.0) >= EPOCHS_GUESS_SHARE)
 
-    def holds_object(self, set_index: int, key: bytes) -> bool:
+    def has_object(self, set_index: int, key: bytes) -> bool:
         """Returns whether the key's last known write in this set stored an object."""
         written = self._written.get((set_index, key))
         return written is not None and written.is_object
 
-    def began(self, set_index: int, key: bytes, revision: int) -> bool:
+    def was_written_here(self, set_index: int, key: bytes, revision: int) -> bool:
         """Returns whether this node made the key's last write in this set, at this placement revision or later."""
         written = self._written.get((set_index, key))
-        return written is not None and written.here and ep.revision(written.epoch) >= revision
+        return (
+            written is not None
+            and written.here
+            and ep.placement_revision(written.epoch) >= revision
+        )
 
     def record_outcome(self, guess: PredictedBaseEpoch, right: bool) -> None:
         """Updates the hit rate, whether or not the guess was used."""
-        share = self._shares.get(guess.kind)
+        share = self._hit_rates.get(guess.kind)
         if share is None:
             if right:
                 return  # a missing entry means a hit rate of 1
-            if len(self._shares) >= _SHARES:
-                self._shares.clear()
+            if len(self._hit_rates) >= _SHARES:
+                self._hit_rates.clear()
             share = 1.0
-        self._shares[guess.kind] = share + ((1.0 if right else 0.0) - share) * _WEIGHT
+        self._hit_rates[guess.kind] = share + ((1.0 if right else 0.0) - share) * _WEIGHT
 
-    def floor(self, set_index: int, floor: bytes) -> None:
+    def record_floor(self, set_index: int, floor: bytes) -> None:
         """Records the floor that a drive of the set reported."""
         if floor > self._floors.get(set_index, ep.ZERO):
             self._floors[set_index] = floor
 
-    def wrote(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
+    def record_write(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
         """Records an acknowledged write of this node."""
-        self._remember((set_index, key), _LastWrite(epoch, is_object, here=True))
+        self._cache_write((set_index, key), _LastWrite(epoch, is_object, here=True))
 
     def observe_commit(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
         """Records a commit notification from any coordinator."""
         known = self._written.get((set_index, key))
         if known is None or epoch > known.epoch:
-            self._remember((set_index, key), _LastWrite(epoch, is_object, here=False))
+            self._cache_write((set_index, key), _LastWrite(epoch, is_object, here=False))
 
-    def _remember(self, at: tuple[int, bytes], written: _LastWrite) -> None:
+    def _cache_write(self, at: tuple[int, bytes], written: _LastWrite) -> None:
         self._written[at] = written
         self._written.move_to_end(at)
         if len(self._written) > EPOCH_CACHE_KEYS:
             self._written.popitem(last=False)
 
-    def forget(self, set_index: int, key: bytes) -> None:
+    def invalidate(self, set_index: int, key: bytes) -> None:
         """Drops the key after a write that was not acknowledged."""
         self._written.pop((set_index, key), None)

@@ -27,9 +27,9 @@ from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.quorum import messages
 from node.quorum.latency_tracker import LatencyTracker
-from node.quorum.local_member import LocalMember
+from node.quorum.local_member import LocalSetMember
 from node.rpc.client import PeerClient
-from node.rpc.methods import Method
+from node.rpc.methods import RpcMethod
 from node.runtime.interfaces import Clock
 
 SYSTEM_BUCKET = records.SYSTEM_BUCKET
@@ -98,7 +98,7 @@ class SetView:
         # Indexed by a record's rotation, then by slot: the shard number.
         self.shards = _shards_by_rotation(self.drives_per_node, self.n)
         self.read_quorum = self.n - self.n // 2
-        self.moving = topology.former_weights is not None  # keys may be in a previous set
+        self.is_rebalancing = topology.former_weights is not None  # keys may be in a previous set
         self.reach: tuple[int, Topology, Reachability] | None = None  # cached by Cluster
         sites = [topology.sites.get(node, "") for node in self.node_of]
         self.slots_by_site = tuple(
@@ -108,9 +108,9 @@ class SetView:
 
     def previous_placement(self, bucket: str, key: str) -> SetView | None:
         """Returns the previous erasure set that may still hold a key of this set."""
-        if not self.moving:
+        if not self.is_rebalancing:
             return None
-        found = self._topology.previous_placement(bucket, key)
+        found = self._topology.previous_set_for_key(bucket, key)
         return None if found is None else SetView(found, self._topology)
 
     def geometry_for(self, bucket: str) -> Geometry:
@@ -139,7 +139,7 @@ class Cluster:
     def __init__(
         self,
         topology: Topology,
-        member: LocalMember,
+        member: LocalSetMember,
         peers: PeerClient,
         membership: Membership,
         clock: Clock,
@@ -149,7 +149,7 @@ class Cluster:
         self.cluster_id = topology.cluster_id
         self._earlier: list[weakref.ref[SetView]] = []
         self.views: tuple[SetView, ...] = ()
-        self.update(topology)
+        self.update_topology(topology)
         self.member = member
         self.peers = peers
         self.membership = membership
@@ -163,7 +163,7 @@ class Cluster:
         self.worker_revisions = local.worker_revisions
         self._tasks: set[asyncio.Task[object]] = set()
 
-    def update(self, topology: Topology) -> None:
+    def update_topology(self, topology: Topology) -> None:
         """Applies a drive replacement or pool change to all requests that start from now on."""
         self._earlier = [seen for seen in self._earlier if seen() is not None]
         self._earlier += [weakref.ref(view) for view in self.views]
@@ -171,17 +171,19 @@ class Cluster:
         self.lock_servers = topology.lock_servers
         self.topology = topology
         # A pool that is waiting for its share or was drained owns no keys, and its nodes may be offline.
-        self.views = tuple(SetView(s, topology) for s in topology.sets if topology.holds(s.pool))
+        self.views = tuple(
+            SetView(s, topology) for s in topology.sets if topology.pool_holds_keys(s.pool)
+        )
         self._by_index = {view.index: view for view in self.views}
 
-    def view(self, bucket: str, key: str) -> SetView:
+    def set_for_key(self, bucket: str, key: str) -> SetView:
         """Returns the erasure set that owns a key."""
         if len(self.views) == 1:
             return self.views[0]
-        return self._by_index[self.topology.home(bucket, key).index]
+        return self._by_index[self.topology.set_for_key(bucket, key).index]
 
     @property
-    def moving(self) -> bool:
+    def is_rebalancing(self) -> bool:
         """Whether keys may still be in a previous erasure set."""
         return self.topology.former_weights is not None
 
@@ -193,7 +195,7 @@ class Cluster:
         )
         return min(own, self.worker_revisions()[1])
 
-    def view_number_of(self, view: SetView) -> int:
+    def current_view_number(self, view: SetView) -> int:
         """Returns the current number of drive replacements in a set, as far as this node knows."""
         return self._by_index.get(view.index, view).number
 
@@ -204,38 +206,38 @@ class Cluster:
 
     def is_leader(self) -> bool:
         """Returns whether this is the first online node, which runs cluster-wide jobs. Two may briefly both be."""
-        alive = {self.me, *self.membership.alive()}
+        alive = {self.me, *self.membership.online_peers()}
         return next(node for node in self.nodes if node in alive) == self.me
 
-    def rotation(self, view: SetView, bucket: str, key: str) -> int:
+    def shard_rotation(self, view: SetView, bucket: str, key: str) -> int:
         return compute_rotation(self.cluster_id, bucket, key, len(view.members))
 
-    def view_of_drive(self, drive_id: bytes) -> SetView | None:
+    def set_for_drive(self, drive_id: bytes) -> SetView | None:
         for view in self.views:
             if drive_id in view.drive_of:
                 return view
         return None
 
-    def supports(self, level: int) -> bool:
+    def supports_level(self, level: int) -> bool:
         """Returns whether this node and every node it has ever seen support a feature level."""
         if level <= OLDEST:
             return True
-        published = [state.versions for state in self.membership.states() if state.versions]
-        mine = self.membership.published(LEVEL)
+        published = [state.versions for state in self.membership.peer_states() if state.versions]
+        mine = self.membership.local_value(LEVEL)
         return min([mine, *(versions.get(LEVEL, OLDEST) for versions in published)]) >= level
 
-    def reach(self, view: SetView) -> Reachability:
+    def reachability(self, view: SetView) -> Reachability:
         """Returns the members of a set that can be reached now."""
         known, changes = view.reach, self.membership.changes
         if known is None or known[0] != changes or known[1] is not self.topology:
-            known = view.reach = changes, self.topology, self._reach(view)
+            known = view.reach = changes, self.topology, self._compute_reachability(view)
         return known[2]
 
-    def _reach(self, view: SetView) -> Reachability:
+    def _compute_reachability(self, view: SetView) -> Reachability:
         def members(nodes: Iterable[str]) -> tuple[SetMember, ...]:
             return tuple(view.by_node.get(node) or SetMember(node, (), ()) for node in nodes)
 
-        alive, is_far = {self.me, *self.membership.alive()}, self.topology.is_at_other_site
+        alive, is_far = {self.me, *self.membership.online_peers()}, self.topology.is_at_other_site
         online_members = members(node for node in view.by_node if node in alive)
         lock_servers = members(node for node in self.lock_servers if node in alive)
         return Reachability(
@@ -247,30 +249,30 @@ class Cluster:
             all_lock_servers=self.lock_servers,
             lock_servers=lock_servers,
             can_lock=len(lock_servers) > len(self.lock_servers) // 2,
-            not_offline=members(self.not_offline()),
+            not_offline=members(self.non_offline_nodes()),
         )
 
     def online_members(self, view: SetView) -> list[SetMember]:
         """Returns the online members in set order."""
-        return list(self.reach(view).online_members)
+        return list(self.reachability(view).online_members)
 
-    def reachable(self, view: SetView) -> list[SetMember]:
+    def preferred_members(self, view: SetView) -> list[SetMember]:
         """Returns the online members by preference: this node, its site, the rest; quiet and slow ones last."""
-        found = list(self.reach(view).nearest)
+        found = list(self.reachability(view).nearest)
         if last := self._deprioritized_nodes():
             found.sort(key=lambda member: member.node in last)
         return found
 
-    def all_responsive(self, view: SetView) -> bool:
+    def is_set_responsive(self, view: SetView) -> bool:
         """Returns whether every member is online and none is unresponsive."""
-        all_live = self.reach(view).slots == view.n
-        return all_live and view.by_node.keys().isdisjoint(self.membership.quiet())
+        all_live = self.reachability(view).slots == view.n
+        return all_live and view.by_node.keys().isdisjoint(self.membership.quiet_peers())
 
-    def not_offline(self) -> tuple[str, ...]:
+    def non_offline_nodes(self) -> tuple[str, ...]:
         """Returns the nodes that are not declared offline, which receive one-way messages."""
         return tuple(n for n in self.nodes if n == self.me or not self.membership.is_dead(n))
 
-    def is_quiet(self, node: str) -> bool:
+    def is_straggler(self, node: str) -> bool:
         """Returns whether requests should not wait for a node, because it is unresponsive, slow or degraded."""
         if self.latencies.is_slow(node):
             return True
@@ -282,27 +284,27 @@ class Cluster:
 
     def _deprioritized_nodes(self) -> frozenset[str]:
         """Returns the nodes that reads avoid."""
-        return self.latencies.slow.union(self.membership.quiet(), self.avoided_for_reads())
+        return self.latencies.slow.union(self.membership.quiet_peers(), self.avoided_for_reads())
 
     def deprioritized_slots(self, view: SetView) -> frozenset[int]:
         """Returns the slots that reads avoid while others suffice, because the drive or its node is degraded."""
-        found = self._masked(view, DRIVES_AVOIDED, self.own_avoided)
+        found = self._slots_in_mask(view, DRIVES_AVOIDED, self.own_avoided)
         last = self._deprioritized_nodes()
         return found.union(*(m.slots for m in view.members if m.node in last))
 
     def can_reconstruct(self, view: SetView, held: int, k: int, needed: int) -> bool:
         """Returns whether data on `held` drives can be rebuilt from k shards onto `needed` drives."""
-        return held >= k and len(self.online(view)) >= needed
+        return held >= k and len(self.online_slots(view)) >= needed
 
-    def online(self, view: SetView) -> frozenset[int]:
+    def online_slots(self, view: SetView) -> frozenset[int]:
         """Returns the slots whose drive is online, according to heartbeats."""
-        return self._masked(view, DRIVES_ONLINE, self.own_drives)
+        return self._slots_in_mask(view, DRIVES_ONLINE, self.own_drives)
 
     def rebuilding_slots(self, view: SetView) -> frozenset[int]:
         """Returns the slots whose drive is being rebuilt, according to heartbeats."""
-        return self._masked(view, DRIVES_REBUILDING, self.own_rebuilding)
+        return self._slots_in_mask(view, DRIVES_REBUILDING, self.own_rebuilding)
 
-    def current(self, view: SetView) -> SetView:
+    def latest_view(self, view: SetView) -> SetView:
         """Returns the latest view of the same set, or `view` itself if its pool was removed."""
         return self._by_index.get(view.index, view)
 
@@ -316,54 +318,58 @@ class Cluster:
         """The number of drive replacements that every process of this node knows of."""
         return min(self.view_number, self.worker_revisions()[0])
 
-    def views_agree(self) -> bool:
+    def do_views_agree(self) -> bool:
         """Returns whether every online node knows of every drive replacement that this one does."""
         if self.node_view_number < self.view_number:
             return False
-        alive = set(self.membership.alive())
-        states = [self.membership.state(node) for node in self.nodes if node in alive]
+        alive = set(self.membership.online_peers())
+        states = [self.membership.peer_state(node) for node in self.nodes if node in alive]
         return all(state.versions.get(VIEW, 0) >= self.view_number for state in states)
 
-    def _masked(self, view: SetView, name: str, own: Callable[[], int]) -> frozenset[int]:
+    def _slots_in_mask(self, view: SetView, name: str, own: Callable[[], int]) -> frozenset[int]:
         found: set[int] = set()
         for member in self.online_members(view):
             if member.node == self.me:
                 mask = own()
             else:
-                mask = self.membership.published_by(member.node, name)
+                mask = self.membership.peer_value(member.node, name)
             for slot in member.slots:
                 if mask >> view.slots[slot].drive & 1:
                     found.add(slot)
         return frozenset(found)
 
-    def spawn(self, work: Coroutine[object, None, T]) -> asyncio.Future[T]:
+    def spawn_task(self, work: Coroutine[object, None, T]) -> asyncio.Future[T]:
         """Runs `work` as a background task. An exception that is never awaited is not logged."""
         task = asyncio.ensure_future(work)
         self._tasks.add(task)
-        task.add_done_callback(self._finished)
+        task.add_done_callback(self._on_task_done)
         return task
 
-    def _finished(self, task: asyncio.Task[object]) -> None:
+    def _on_task_done(self, task: asyncio.Task[object]) -> None:
         self._tasks.discard(task)
         ignore_result(task)
 
     # ---- requests to one member, as futures -----------------------------------------------------
-    def prepare(
+    def send_prepare(
         self, member: SetMember, key: bytes, lock: bytes, *, epochs: bool = True, deadline: float
     ) -> asyncio.Future[bytes]:
         """Sends PREPARE and returns an encoded PrepareResponse. `epochs`: also read the highest epochs."""
-        ask = messages.PrepareRequest(lock, key, member.drives if epochs else ())
+        request = messages.PrepareRequest(lock, key, member.drives if epochs else ())
         if member.node == self.me:
-            return self.member.prepare(ask, deadline=deadline)
-        return self.peers.call(member.node, Method.PREPARE, messages.encode(ask), deadline=deadline)
+            return self.member.handle_prepare(request, deadline=deadline)
+        return self.peers.call(
+            member.node, RpcMethod.PREPARE, messages.encode(request), deadline=deadline
+        )
 
-    def commit(
-        self, member: SetMember, ask: messages.CommitRequest, *, deadline: float
+    def send_commit(
+        self, member: SetMember, request: messages.CommitRequest, *, deadline: float
     ) -> asyncio.Future[bytes]:
         """Sends COMMIT and returns encoded Replies."""
         if member.node == self.me:
-            return self.member.commit(ask, deadline=deadline)
-        return self.peers.call(member.node, Method.COMMIT, messages.encode(ask), deadline=deadline)
+            return self.member.handle_commit(request, deadline=deadline)
+        return self.peers.call(
+            member.node, RpcMethod.COMMIT, messages.encode(request), deadline=deadline
+        )
 
     def run_ops(
         self, member: SetMember, items: tuple[tuple[bytes, bytes], ...], *, deadline: float
@@ -372,12 +378,12 @@ class Cluster:
             return self.member.run_ops(items, tuple, deadline=deadline)
         return self.peers.call(  # type: ignore[return-value]
             member.node,
-            Method.DRIVE_OPS,
+            RpcMethod.DRIVE_OPS,
             messages.encode(messages.DriveOpsRequest(items)),
             deadline=deadline,
         )
 
-    def finish(
+    def send_notification(
         self,
         members: Iterable[SetMember],
         notification: messages.CommitNotification,
@@ -386,18 +392,18 @@ class Cluster:
     ) -> None:
         """Sends the commit notification and lock release to each member, addressed to its own drives."""
         for member in members:
-            ask = msgspec.structs.replace(notification, drives=member.drives)
+            request = msgspec.structs.replace(notification, drives=member.drives)
             if member.node == self.me:
-                self.member.finish(ask, deadline=deadline)
+                self.member.handle_notification(request, deadline=deadline)
             else:
-                self.peers.notify(member.node, Method.FINISH, messages.encode(ask))
+                self.peers.notify(member.node, RpcMethod.FINISH, messages.encode(request))
 
     def notify_slots(
         self, view: SetView, slots: Collection[int], *ops: drive_ops.DriveOp, deadline: float
     ) -> None:
         """Sends operations and ignores their replies. Background jobs recover from a lost one."""
         encoded = [drive_ops.encode(op) for op in ops]
-        for member in self.reachable(view):
+        for member in self.preferred_members(view):
             drives = [view.drive_of[slot] for slot in member.slots if slot in slots]
             items = tuple((drive, op) for drive in drives for op in encoded)
             if items:
@@ -412,8 +418,8 @@ def _shards_by_rotation(drives_per_node: int, n: int) -> tuple[tuple[int, ...], 
     )
 
 
-def replies(answer: tuple[bytes, ...] | bytes) -> tuple[bytes, ...]:
-    return messages.decode_replies(answer).replies if isinstance(answer, bytes) else answer
+def unpack_replies(response: tuple[bytes, ...] | bytes) -> tuple[bytes, ...]:
+    return messages.decode_replies(response).replies if isinstance(response, bytes) else response
 
 
 def ignore_result(future: asyncio.Future[T]) -> None:

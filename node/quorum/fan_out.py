@@ -19,7 +19,7 @@ T_co = TypeVar("T_co", covariant=True)
 _LOOK_S = 0.05  # how often `wait_for_responsive` checks for unresponsive nodes
 
 
-def _never() -> bool:
+def _always_false() -> bool:
     return False
 
 
@@ -47,7 +47,7 @@ class FanOut(Generic[K, T]):
         self._monotonic = monotonic
         self._loop = asyncio.get_running_loop()
         self._waiter: asyncio.Future[bool] | None = None
-        self._enough: Callable[[], bool] = _never
+        self._enough: Callable[[], bool] = _always_false
 
     def add(self, key: K, future: ReadOnlyFuture[T]) -> None:
         """Adds a future. Its key must not be pending."""
@@ -62,7 +62,7 @@ class FanOut(Generic[K, T]):
         for key, future in futures.items():
             self.add(key, future)
 
-    async def until(self, enough: Callable[[], bool], timeout_s: float) -> bool:
+    async def wait_until(self, enough: Callable[[], bool], timeout_s: float) -> bool:
         """Waits until `enough()` holds or nothing is pending, and returns `enough()`. Returns False on timeout."""
         if enough():
             return True
@@ -73,21 +73,21 @@ class FanOut(Generic[K, T]):
         assert self._waiter is None
         waiter: asyncio.Future[bool] = self._loop.create_future()
         self._waiter, self._enough = waiter, enough
-        timer = self._loop.call_later(timeout_s, self._time_is_up)
+        timer = self._loop.call_later(timeout_s, self._on_timeout)
         try:
             return await waiter
         finally:
             timer.cancel()
-            self._waiter, self._enough = None, _never  # `enough` may refer to this object
+            self._waiter, self._enough = None, _always_false  # `enough` may refer to this object
 
-    async def until_only_quiet_pending(
-        self, silent: Callable[[K], bool], enough: Callable[[], bool] = _never
+    async def wait_for_responsive(
+        self, is_straggler: Callable[[K], bool], enough: Callable[[], bool] = _always_false
     ) -> None:
         """Waits until `enough()` holds or only stragglers are pending. The futures must have deadlines."""
-        while not enough() and not all(map(silent, self.pending)):
-            await self.until(enough, _LOOK_S)
+        while not enough() and not all(map(is_straggler, self.pending)):
+            await self.wait_until(enough, _LOOK_S)
 
-    def _time_is_up(self) -> None:
+    def _on_timeout(self) -> None:
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(False)
 

@@ -30,13 +30,13 @@ from node.model.buckets import NO_SETTINGS
 from node.model.conditions import ConcurrentWrite
 from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 from node.quorum.commit_attempt import CommitAttempt, ShardsMissing
-from node.quorum.coordinator import Coordinator, RecordFactory
-from node.quorum.erasure_sets import Cluster, SetView, replies
+from node.quorum.coordinator import RecordFactory, WriteCoordinator
+from node.quorum.erasure_sets import Cluster, SetView, unpack_replies
 from node.quorum.fan_out import FanOut
 from node.quorum.key_locks import LockedKey
-from node.quorum.lookup import Lookup
+from node.quorum.lookup import QuorumLookup
 
 Name = tuple[str, str]  # bucket and key
 
@@ -57,88 +57,90 @@ Outcome = Record | HoldfastError
 class GroupCommitter:
     """Commits many records with shared messages."""
 
-    def __init__(self, cluster: Cluster, lookup: Lookup, writer: Coordinator) -> None:
+    def __init__(self, cluster: Cluster, lookup: QuorumLookup, writer: WriteCoordinator) -> None:
         self._cluster = cluster
         self._lookup = lookup
         self._clock = cluster.clock
         self._writer = writer
 
     async def commit(
-        self, view: SetView, drafts: Sequence[PlannedWrite], *, deadline: float
+        self, view: SetView, writes: Sequence[PlannedWrite], *, deadline: float
     ) -> list[Outcome]:
         """Returns for each write its record, Overtaken if it is permanently dead, or another error."""
-        if not drafts:
+        if not writes:
             return []
-        attempts = [self._attempt(view, draft) for draft in drafts]
-        able = self._cluster.reach(view).slots
+        attempts = [self._new_attempt(view, write) for write in writes]
+        able = self._cluster.reachability(view).slots
         needed = max(attempt.quorum for attempt in attempts)
         if able < needed:
             return [
                 QuorumLost(f"no write quorum: {able} of {view.n} drives available, {needed} needed")
             ] * len(attempts)
-        votes = _Votes(self._cluster, view, attempts, deadline)
-        await votes.until(lambda: all(attempt.is_decided for attempt in attempts), deadline)
-        await votes.stragglers()
+        votes = _GroupVotes(self._cluster, view, attempts, deadline)
+        await votes.wait_until(lambda: all(attempt.is_decided for attempt in attempts), deadline)
+        await votes.wait_for_stragglers()
         left_open = [attempt for attempt in attempts if not attempt.is_decided]
         accepted = [attempt for attempt in attempts if attempt.accepted]
-        if votes.pending:
-            self._cluster.spawn(self._decide_later(view, accepted, votes))
+        if votes.has_pending:
+            self._cluster.spawn_task(self._notify_after_late_votes(view, accepted, votes))
         else:
-            self._decide(view, accepted)
-        late = dict(zip(left_open, await self._concluded(left_open, deadline), strict=True))
+            self._notify_committed(view, accepted)
+        late = dict(zip(left_open, await self._await_outcomes(left_open, deadline), strict=True))
         return [
             late.get(attempt) or (attempt.record if attempt.accepted else ConcurrentWrite())
             for attempt in attempts
         ]
 
-    def _attempt(self, view: SetView, draft: PlannedWrite) -> CommitAttempt:
-        key = records.catalog_key(*draft.name)
-        attempt = self._writer.attempt(view, key, draft.make, draft.base, None, None)
-        attempt.source = draft.source
+    def _new_attempt(self, view: SetView, write: PlannedWrite) -> CommitAttempt:
+        key = records.catalog_key(*write.name)
+        attempt = self._writer.new_attempt(view, key, write.make, write.base, None, None)
+        attempt.source = write.source
         return attempt
 
-    async def replace(
-        self, view: SetView, drafts: Mapping[int, PlannedWrite], *, deadline: float
+    async def commit_numbered(
+        self, view: SetView, writes: Mapping[int, PlannedWrite], *, deadline: float
     ) -> dict[int, Outcome]:
         """Runs `commit` on numbered writes. Omits those that are permanently dead."""
-        outcomes = await self.commit(view, list(drafts.values()), deadline=deadline)
+        outcomes = await self.commit(view, list(writes.values()), deadline=deadline)
         return {
             number: outcome
-            for number, outcome in zip(drafts, outcomes, strict=True)
+            for number, outcome in zip(writes, outcomes, strict=True)
             if not isinstance(outcome, ConcurrentWrite)
         }
 
-    async def forget(
+    async def delete_unlocked(
         self, view: SetView, names: Sequence[Name], generation: int = 0, *, deadline: float
     ) -> list[Name]:
         """Deletes keys that have no other writer, without locks. Returns the names that need a single write."""
         left: list[Name] = []
-        make = tombstone(int(self._clock.now() * 1e9), generation)
+        make = tombstone_factory(int(self._clock.now() * 1e9), generation)
         for at in range(0, len(names), GROUP_DELETE_KEYS):
             keys = {name: records.catalog_key(*name) for name in names[at : at + GROUP_DELETE_KEYS]}
             there = await self._lookup.find_many(view, list(keys.values()), deadline=deadline)
             left += [name for name, key in keys.items() if key not in there]
-            drafts = [
-                PlannedWrite(name, make, there[key].highest)
+            writes = [
+                PlannedWrite(name, make, there[key].highest_epoch)
                 for name, key in keys.items()
-                if key in there and not _is_gone(there[key].record)
+                if key in there and not _is_deleted(there[key].record)
             ]
-            outcomes = await self.commit(view, drafts, deadline=deadline)
+            outcomes = await self.commit(view, writes, deadline=deadline)
             left += [
-                draft.name
-                for draft, outcome in zip(drafts, outcomes, strict=True)
+                write.name
+                for write, outcome in zip(writes, outcomes, strict=True)
                 if not isinstance(outcome, Record)
             ]
         return left
 
-    async def _concluded(self, attempts: Sequence[CommitAttempt], deadline: float) -> list[Outcome]:
+    async def _await_outcomes(
+        self, attempts: Sequence[CommitAttempt], deadline: float
+    ) -> list[Outcome]:
         """Concludes in-doubt attempts as single writes."""
         limit = asyncio.Semaphore(SINGLE_WRITE_CONCURRENCY)
 
         async def conclude(attempt: CommitAttempt) -> Outcome:
             async with limit:
                 try:
-                    acknowledged = await self._writer.conclude(
+                    acknowledged = await self._writer.await_outcome(
                         attempt, LockedKey("", b""), deadline
                     )
                 except ShardsMissing as error:
@@ -149,47 +151,47 @@ class GroupCommitter:
 
         return await asyncio.gather(*map(conclude, attempts))
 
-    async def _decide_later(
-        self, view: SetView, accepted: Sequence[CommitAttempt], votes: _Votes
+    async def _notify_after_late_votes(
+        self, view: SetView, accepted: Sequence[CommitAttempt], votes: _GroupVotes
     ) -> None:
         """Waits for late votes first, because the commit notification lists the slots that missed a write."""
-        await votes.until(lambda: False, self._clock.monotonic() + FINISH_TIMEOUT_S)
-        self._decide(view, accepted)
+        await votes.wait_until(lambda: False, self._clock.monotonic() + FINISH_TIMEOUT_S)
+        self._notify_committed(view, accepted)
 
-    def _decide(self, view: SetView, accepted: Sequence[CommitAttempt]) -> None:
+    def _notify_committed(self, view: SetView, accepted: Sequence[CommitAttempt]) -> None:
         """Sends the commit notifications. The resolver finds any that a power failure prevents."""
         if not accepted:
             return
         marks = []
         for attempt in accepted:
             record = attempt.record
-            marks.append(drive_ops.CommitNotice(attempt.key, record.epoch, attempt.missed))
-            self._writer.epochs.wrote(
-                view.index, attempt.key, record.epoch, is_object=record.kind == Kind.OBJECT
+            marks.append(drive_ops.CommitNotice(attempt.key, record.epoch, attempt.missed_slots))
+            self._writer.epochs.record_write(
+                view.index, attempt.key, record.epoch, is_object=record.kind == RecordKind.OBJECT
             )
         deadline = self._clock.monotonic() + FINISH_TIMEOUT_S
         self._cluster.notify_slots(
-            view, range(view.n), drive_ops.MarkCommitted.of(marks), deadline=deadline
+            view, range(view.n), drive_ops.MarkCommitted.from_notices(marks), deadline=deadline
         )
 
 
-def tombstone(
+def tombstone_factory(
     now_ns: int, generation: int, system: Mapping[str, str] = NO_SETTINGS
 ) -> RecordFactory:
     """Returns a factory of tombstones with the annotations `system`."""
 
     def make(epoch: bytes, base: bytes) -> Record:
-        gone = records.tombstone(epoch, base, now_ns, generation)
+        gone = records.new_tombstone(epoch, base, now_ns, generation)
         return records.replace(gone, system=dict(system)) if system else gone
 
     return make
 
 
-def _is_gone(record: Record | None) -> bool:
-    return record is None or record.kind == Kind.TOMBSTONE
+def _is_deleted(record: Record | None) -> bool:
+    return record is None or record.kind == RecordKind.TOMBSTONE
 
 
-class _Votes:
+class _GroupVotes:
     """Sends the commits of all `attempts` in one message per node and collects the votes."""
 
     def __init__(
@@ -199,43 +201,45 @@ class _Votes:
         self._view = view
         self._attempts = attempts
         self._fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
-        commits = [attempt.encoded_op() for attempt in attempts]
-        for member in cluster.reachable(view):
+        commits = [attempt.encode_op() for attempt in attempts]
+        for member in cluster.preferred_members(view):
             items = product(member.drives, commits)
             for attempt in attempts:
-                attempt.sent_to(member)
-            answer = cluster.run_ops(member, tuple(items), deadline=deadline)
-            self._fan_out.add(member.node, answer)
+                attempt.mark_sent(member)
+            response = cluster.run_ops(member, tuple(items), deadline=deadline)
+            self._fan_out.add(member.node, response)
 
     @property
-    def pending(self) -> bool:
+    def has_pending(self) -> bool:
         return bool(self._fan_out.pending)
 
-    async def until(self, enough: Callable[[], bool], deadline: float) -> None:
+    async def wait_until(self, enough: Callable[[], bool], deadline: float) -> None:
         """Waits until `enough()` holds after a response, no response is pending or the deadline passes."""
 
         def evaluated() -> bool:
-            self._take()
+            self._count_responses()
             return enough()
 
-        if not await self._fan_out.until(evaluated, deadline - self._cluster.clock.monotonic()):
+        if not await self._fan_out.wait_until(
+            evaluated, deadline - self._cluster.clock.monotonic()
+        ):
             for node, error in self._fan_out.errors.items():
                 for attempt in self._attempts:
-                    attempt.response_lost(node, error)
+                    attempt.mark_response_lost(node, error)
 
-    async def stragglers(self) -> None:
+    async def wait_for_stragglers(self) -> None:
         """Waits briefly for responsive nodes before the acknowledgement, so that fewer drives miss a write."""
-        quiet, fan_out = self._cluster.is_quiet, self._fan_out
-        await self.until(
+        quiet, fan_out = self._cluster.is_straggler, self._fan_out
+        await self.wait_until(
             lambda: all(map(quiet, fan_out.pending)),
             self._cluster.clock.monotonic() + STRAGGLER_TIMEOUT_S,
         )
 
-    def _take(self) -> None:
+    def _count_responses(self) -> None:
         results, count = self._fan_out.results, len(self._attempts)
         while results:
             node = next(iter(results))
-            answers = replies(results.pop(node))
+            answers = unpack_replies(results.pop(node))
             slots = self._view.by_node[node].slots
             for number, attempt in enumerate(self._attempts):
-                attempt.count(slots, answers[number::count])
+                attempt.count_votes(slots, answers[number::count])

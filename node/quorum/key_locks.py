@@ -27,7 +27,7 @@ from node.quorum import messages
 from node.quorum.epoch_cache import EpochCache
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, Reachability, SetMember, SetView
 from node.quorum.fan_out import FanOut
-from node.quorum.lookup import Lookup
+from node.quorum.lookup import QuorumLookup
 
 
 class LockedKey(msgspec.Struct):
@@ -50,7 +50,7 @@ class KeyLocks:
     def __init__(
         self,
         cluster: Cluster,
-        lookup: Lookup,
+        lookup: QuorumLookup,
         locks: LockService,
         epochs: EpochCache,
         incarnation: int,
@@ -66,11 +66,11 @@ class KeyLocks:
         self._incarnation = incarnation
         self._observer = observer
         self._owner_count = first_owner
-        self._lingering: dict[str, LockedKey] = {}  # acknowledged, waiting for late votes
+        self._deferred: dict[str, LockedKey] = {}  # acknowledged, waiting for late votes
 
-    def requests(self, resource: str, deadline: float) -> tuple[bytes, bytes]:
+    def encode_requests(self, resource: str, deadline: float) -> tuple[bytes, bytes]:
         """Returns encoded (acquire, release) requests for a new lock owner."""
-        if self._lingering and (before := self._lingering.get(resource)) is not None:
+        if self._deferred and (before := self._deferred.get(resource)) is not None:
             self.unlock(before)  # the release travels ahead of the new request
         self._owner_count += 1
         owner = Owner(self._cluster.me, self._incarnation, self._owner_count)
@@ -80,52 +80,52 @@ class KeyLocks:
         return encode_lock(acquire), encode_lock(Release(resources, owner))
 
     # ---- lock and highest epochs --------------------------------------------------------------------------
-    async def take(
+    async def acquire(
         self, view: SetView, key: bytes, name: tuple[str, str], epochs: bool, deadline: float
     ) -> LockedKey:
         """Locks a key and, with `epochs`, reads its highest epochs. Conditional writers read after locking."""
         if not view.by_node.keys() <= set(self._cluster.lock_servers):
             # Nodes of a pool that is joining or draining grant no locks, so the epochs are read after locking.
-            return await self.take_in_queue(view, key, name, epochs, deadline)
-        bound = min(LOCK_ATTEMPT_S, deadline - self._clock.monotonic())
-        resource = lock_resource(name)
-        request, release = self.requests(resource, deadline)
+            return await self.acquire_and_read(view, key, name, epochs, deadline)
+        wait_s = min(LOCK_ATTEMPT_S, deadline - self._clock.monotonic())
+        resource = lock_name(name)
+        request, release = self.encode_requests(resource, deadline)
         fan_out: FanOut[str, bytes] = FanOut()
         states: dict[int, drive_ops.KeyState] = {}
-        reach = self._cluster.reach(view)
+        reach = self._cluster.reachability(view)
         members, round_ = reach.lock_servers, new_lock_round(reach)
         wanted = view.read_quorum if epochs else 0
         for member in members:
             fan_out.add(
                 member.node,
-                self._cluster.prepare(
-                    member, key, request, epochs=epochs, deadline=self._clock.monotonic() + bound
+                self._cluster.send_prepare(
+                    member, key, request, epochs=epochs, deadline=self._clock.monotonic() + wait_s
                 ),
             )
 
         def enough() -> bool:
-            self._take_prepared(view, fan_out, round_, states)
+            self._process_responses(view, fan_out, round_, states)
             return round_.state is RoundState.LOST or (
                 round_.state is RoundState.WON and len(states) >= wanted
             )
 
         try:
-            won = await fan_out.until(lambda: enough() or round_.contended, bound)
+            won = await fan_out.wait_until(lambda: enough() or round_.contended, wait_s)
             if won and round_.state is RoundState.PENDING:
                 # The lock is contended. Healthy servers respond immediately, and waiting for an offline one would
                 # cost both writers the whole attempt.
-                won = await fan_out.until(enough, min(bound, LOCK_LATE_S))
+                won = await fan_out.wait_until(enough, min(wait_s, LOCK_LATE_S))
         except asyncio.CancelledError:
-            self.release(round_.close(), release, deadline)
+            self.send_release(round_.close(), release, deadline)
             raise
         if won and round_.state is RoundState.WON:
-            return self._with_epochs(view, LockedKey(resource, release), states)
+            return self._record_epochs(view, LockedKey(resource, release), states)
         cause = round_.cause
         lost_to_others = round_.state is RoundState.LOST and cause in (
             LossCause.TAKEN,
             LossCause.DEADLOCK,
         )
-        self.release(round_.close(), release, deadline)
+        self.send_release(round_.close(), release, deadline)
         drives = sum(len(member.drives) for member in members)
         reachable = len(members) >= round_.quorum and drives >= view.read_quorum
         if not lost_to_others and not reachable:
@@ -135,15 +135,15 @@ class KeyLocks:
                 f"{round_.quorum} needed; {len(states)} drives responded, {view.read_quorum} "
                 "needed"
             )
-        return await self.take_in_queue(view, key, name, epochs, deadline, taken=lost_to_others)
+        return await self.acquire_and_read(view, key, name, epochs, deadline, taken=lost_to_others)
 
-    async def wait_in_queue(
+    async def acquire_queued(
         self, resource: str, cls: str, *, taken: bool = False, deadline: float
     ) -> HeldLock:
         """Queues for a lock, with retries. `taken`: it is known to be held. Raises QuorumLost or LockContended."""
-        return await self._wait_in_queue((resource,), cls, taken=taken, deadline=deadline)
+        return await self._acquire_queued((resource,), cls, taken=taken, deadline=deadline)
 
-    async def _wait_in_queue(
+    async def _acquire_queued(
         self, resources: Collection[str], cls: str, *, taken: bool, deadline: float
     ) -> HeldLock:
         try:
@@ -153,13 +153,13 @@ class KeyLocks:
         except LockError as error:
             raise LockContended("the key is locked by other writers") from error
 
-    async def take_all(self, resources: Collection[str], deadline: float) -> HeldLock:
+    async def acquire_all(self, resources: Collection[str], deadline: float) -> HeldLock:
         """Takes many locks; each server grants all or none. Raises QuorumLost or LockContended."""
-        for resource in self._lingering.keys() & set(resources):
-            self.unlock(self._lingering[resource])
-        return await self._wait_in_queue(resources, "object", taken=False, deadline=deadline)
+        for resource in self._deferred.keys() & set(resources):
+            self.unlock(self._deferred[resource])
+        return await self._acquire_queued(resources, "object", taken=False, deadline=deadline)
 
-    async def take_in_queue(
+    async def acquire_and_read(
         self,
         view: SetView,
         key: bytes,
@@ -170,10 +170,10 @@ class KeyLocks:
         taken: bool = False,
     ) -> LockedKey:
         """Queues for a lock that is held (`taken`) or that timed out, then reads the highest epochs if `epochs`."""
-        held = await self.wait_in_queue(
-            lock_resource(name), lock_metric_label(name), taken=taken, deadline=deadline
+        held = await self.acquire_queued(
+            lock_name(name), lock_metric_label(name), taken=taken, deadline=deadline
         )
-        locked = LockedKey(lock_resource(name), b"", held)
+        locked = LockedKey(lock_name(name), b"", held)
         try:
             if epochs:
                 await self.read_epochs(view, key, locked, deadline)
@@ -182,7 +182,7 @@ class KeyLocks:
             raise
         return locked
 
-    def _take_prepared(
+    def _process_responses(
         self,
         view: SetView,
         fan_out: FanOut[str, bytes],
@@ -191,54 +191,54 @@ class KeyLocks:
     ) -> None:
         while fan_out.results:
             node = next(iter(fan_out.results))
-            answer = messages.decode_prepared(fan_out.results.pop(node))
-            if answer.lock:
-                round_.on_reply(node, decode_lock(answer.lock))  # type: ignore[arg-type]
+            response = messages.decode_prepared(fan_out.results.pop(node))
+            if response.lock:
+                round_.on_reply(node, decode_lock(response.lock))  # type: ignore[arg-type]
             member = view.by_node.get(node)
             if member is not None:
-                _take_states(states, member, answer.states)
+                _collect_key_states(states, member, response.states)
         for node in fan_out.errors:
             round_.on_error(node)
 
-    def release(self, servers: tuple[str, ...], release: bytes, deadline: float) -> None:
+    def send_release(self, servers: tuple[str, ...], release: bytes, deadline: float) -> None:
         members = [SetMember(node, (), ()) for node in servers]
-        self._cluster.finish(
+        self._cluster.send_notification(
             members, messages.CommitNotification(release=release), deadline=deadline
         )
 
     async def read_epochs(
         self, view: SetView, key: bytes, locked: LockedKey, deadline: float
     ) -> None:
-        states = await self._lookup.states(view, key, deadline=deadline)
-        self._with_epochs(view, locked, states)
+        states = await self._lookup.read_key_states(view, key, deadline=deadline)
+        self._record_epochs(view, locked, states)
 
-    def _with_epochs(
+    def _record_epochs(
         self, view: SetView, locked: LockedKey, states: dict[int, drive_ops.KeyState]
     ) -> LockedKey:
         locked.states = states
         for state in states.values():
             locked.highest = max(locked.highest, state.highest)
-            self._epochs.floor(view.index, state.floor)
+            self._epochs.record_floor(view.index, state.floor)
         return locked
 
     def unlock(self, locked: LockedKey) -> None:
         """Releases the lock ahead of the commit notification."""
         if locked.release:
             deadline = self._clock.monotonic() + FINISH_TIMEOUT_S
-            self.release(self._cluster.not_offline(), locked.release, deadline)
-        self.let_go(locked)
+            self.send_release(self._cluster.non_offline_nodes(), locked.release, deadline)
+        self.release_locally(locked)
 
-    def linger(self, locked: LockedKey) -> None:
+    def defer_unlock(self, locked: LockedKey) -> None:
         """Defers the unlock of an acknowledged write. This node's next write of the key releases it immediately."""
-        self._lingering[locked.resource] = locked
+        self._deferred[locked.resource] = locked
 
-    def let_go(self, locked: LockedKey) -> None:
+    def release_locally(self, locked: LockedKey) -> None:
         locked.release = b""
         if locked.held is not None:
             locked.held.release()
             locked.held = None
-        if self._lingering.get(locked.resource) is locked:
-            del self._lingering[locked.resource]
+        if self._deferred.get(locked.resource) is locked:
+            del self._deferred[locked.resource]
 
 
 def new_lock_round(reach: Reachability) -> Round:
@@ -251,7 +251,7 @@ def new_lock_round(reach: Reachability) -> Round:
     return round_
 
 
-def lock_resource(name: tuple[str, str]) -> str:
+def lock_name(name: tuple[str, str]) -> str:
     return f"object:{name[0]}/{name[1]}"
 
 
@@ -265,7 +265,7 @@ def lock_metric_label(name: tuple[str, str]) -> str:
     return "bucket" if key.startswith("buckets/") else "config"
 
 
-def _take_states(
+def _collect_key_states(
     states: dict[int, drive_ops.KeyState], member: SetMember, answers: tuple[bytes, ...]
 ) -> None:
     for slot, data in zip(member.slots, answers, strict=False):

@@ -58,7 +58,7 @@ CEILINGS_S = {
 _FLOORS_S = dict.fromkeys(RequestKind, SLOW_FLOOR_S) | {RequestKind.READ: HEDGE_FLOOR_S}
 
 
-class _Samples:
+class _LatencySamples:
     """The newest latencies of one node and request kind."""
 
     __slots__ = ("count", "evaluated", "seconds", "streak")
@@ -74,63 +74,65 @@ class LatencyTracker:
     def __init__(self, clock: Clock, site_of: Callable[[str], str] = lambda _node: "") -> None:
         self._clock = clock
         self._site_of = site_of
-        self._answers = {work: defaultdict[str, _Samples](_Samples) for work in RequestKind}
+        self._samples = {
+            kind: defaultdict[str, _LatencySamples](_LatencySamples) for kind in RequestKind
+        }
         # The adaptive timeouts by request kind and site.
-        self._bounds_s: dict[RequestKind, dict[str, float]] = {work: {} for work in RequestKind}
+        self._timeouts_s: dict[RequestKind, dict[str, float]] = {kind: {} for kind in RequestKind}
         self._slow_until: dict[tuple[str, RequestKind], float] = {}
         self.slow: frozenset[str] = frozenset()  # as of the last evaluation
 
-    def note(self, work: RequestKind, node: str, seconds: float) -> None:
-        answers = self._answers[work][node]
-        answers.seconds.append(seconds)
-        answers.count += 1
+    def record_latency(self, kind: RequestKind, node: str, seconds: float) -> None:
+        samples = self._samples[kind][node]
+        samples.seconds.append(seconds)
+        samples.count += 1
 
     def is_slow(self, node: str) -> bool:
         return node in self.slow
 
-    def late_after_s(self, work: RequestKind, nodes: Iterable[str] | None = None) -> float:
+    def adaptive_timeout_s(self, kind: RequestKind, nodes: Iterable[str] | None = None) -> float:
         """Returns how long to wait for `nodes` (None: any) before hedging or giving up. The farthest site counts."""
-        known = self._bounds_s[work]
-        sites, ceiling_s = known if nodes is None else map(self._site_of, nodes), CEILINGS_S[work]
+        known = self._timeouts_s[kind]
+        sites, ceiling_s = known if nodes is None else map(self._site_of, nodes), CEILINGS_S[kind]
         return max(map(known.get, sites, repeat(ceiling_s)), default=ceiling_s)
 
-    def evaluate(self, observer: QuorumMetrics) -> None:
+    def update_slow_nodes(self, observer: QuorumMetrics) -> None:
         """Updates the timeouts and the set of slow nodes. Called twice a second."""
         now = self._clock.monotonic()
-        for work, by_node in self._answers.items():
+        for kind, by_node in self._samples.items():
             usual = {n: statistics.median(a.seconds) for n, a in by_node.items() if a.seconds}
             if len(usual) < 2:
                 continue
             others_s = statistics.median_low(usual.values())
             for site in dict.fromkeys(map(self._site_of, usual)):
                 there = {node: s for node, s in usual.items() if self._site_of(node) == site}
-                self._evaluate_site(work, site, there, others_s, now)
-            observer.late_after(work, self.late_after_s(work))
+                self._evaluate_site(kind, site, there, others_s, now)
+            observer.set_hedge_delay(kind, self.adaptive_timeout_s(kind))
             for node, usual_s in usual.items():
-                observer.answer_time(node, work, usual_s)
+                observer.set_response_time(node, kind, usual_s)
         self.slow = frozenset(n for (n, _), until in self._slow_until.items() if until > now)
-        for node in set().union(*self._answers.values()):
-            observer.peer_slow(node, node in self.slow)
+        for node in set().union(*self._samples.values()):
+            observer.set_peer_slow(node, node in self.slow)
 
     def _evaluate_site(
-        self, work: RequestKind, site: str, usual: Mapping[str, float], others_s: float, now: float
+        self, kind: RequestKind, site: str, usual: Mapping[str, float], others_s: float, now: float
     ) -> None:
         """`usual` has the median of each node of the site; `others_s` is the typical median of all nodes."""
-        by_node = self._answers[work]
+        by_node = self._samples[kind]
         typical_s = statistics.median_low(usual.values())
         slowest = statistics.median_low(max(by_node[node].seconds) for node in usual)
-        timeout_s = min(CEILINGS_S[work], max(_FLOORS_S[work], _LATE_FACTOR * slowest))
-        self._bounds_s[work][site] = timeout_s
+        timeout_s = min(CEILINGS_S[kind], max(_FLOORS_S[kind], _LATE_FACTOR * slowest))
+        self._timeouts_s[kind][site] = timeout_s
         for node, usual_s in usual.items():
-            answers = by_node[node]
-            if answers.count - answers.evaluated < _FEWEST:
+            samples = by_node[node]
+            if samples.count - samples.evaluated < _FEWEST:
                 continue
-            answers.evaluated = answers.count
+            samples.evaluated = samples.count
             # The typical node may be this one, whose responses need no round trip.
             if usual_s <= max(typical_s + SLOW_FLOOR_S, SLOW_FACTOR * typical_s, others_s):
-                answers.streak = 0
-                self._slow_until.pop((node, work), None)
+                samples.streak = 0
+                self._slow_until.pop((node, kind), None)
                 continue
-            answers.streak += 1
-            if answers.streak >= _STREAK:
-                self._slow_until[node, work] = now + SLOW_KEEP_S
+            samples.streak += 1
+            if samples.streak >= _STREAK:
+                self._slow_until[node, kind] = now + SLOW_KEEP_S

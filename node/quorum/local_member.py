@@ -17,7 +17,7 @@ from locks.messages import Granted
 from locks.messages import Reply as LockReply
 from locks.messages import encode as encode_lock
 from node.cluster.lock_server import LockServer
-from node.drives.gate import DriveGate, operation_name_from_tag
+from node.drives.dispatcher import DriveDispatcher, operation_name_from_tag
 from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.epoch_cache import EpochCache
@@ -38,44 +38,46 @@ _UNKNOWN_OP = drive_ops.encode(
 )
 
 
-class LocalMember:
+class LocalSetMember:
     """This node's side of the commit protocol, as a member of its erasure sets."""
 
-    def __init__(self, gate: DriveGate, locks: LockServer, epochs: EpochCache) -> None:
-        self._gate = gate
+    def __init__(self, dispatcher: DriveDispatcher, locks: LockServer, epochs: EpochCache) -> None:
+        self._drives = dispatcher
         self._locks = locks
         self._epochs = epochs
         self._waiting: set[asyncio.Task[object]] = set()
-        self._decided: dict[tuple[bytes, ...], list[drive_ops.CommitNotice]] = {}  # by drives
-        self._decided_until = 0.0
-        self._decided_timer: asyncio.TimerHandle | None = None
-        self._decided_due = False  # the notifications go with the next commit
+        self._notices: dict[tuple[bytes, ...], list[drive_ops.CommitNotice]] = {}  # by drives
+        self._notify_deadline = 0.0
+        self._notify_timer: asyncio.TimerHandle | None = None
+        self._notify_due = False  # the notifications go with the next commit
 
-    def prepare(
-        self, ask: messages.PrepareRequest, lock: LockReply | None = None, *, deadline: float
+    def handle_prepare(
+        self, request: messages.PrepareRequest, lock: LockReply | None = None, *, deadline: float
     ) -> asyncio.Future[bytes]:
         """Locks the key and then reads it, so the read is not older than the grant. Returns a PrepareResponse.
 
         `lock` is the lock server's reply, once it has arrived.
         """
         lock_reply = b""
-        if ask.lock:
-            answer = lock or self._locks.answer(ask.lock)
+        if request.lock:
+            answer = lock or self._locks.handle_encoded(request.lock)
             if isinstance(answer, asyncio.Future):
-                return self._after_lock(answer, partial(self.prepare, ask, deadline=deadline))
+                return self._resume_after_lock(
+                    answer, partial(self.handle_prepare, request, deadline=deadline)
+                )
             lock_reply = encode_lock(answer)
             if type(answer) is not Granted:
-                return _completed(messages.PrepareResponse(lock_reply))
-        read = drive_ops.encode(drive_ops.Read(ask.key))
-        return self._gate.call_group(
-            [(drive, read) for drive in ask.drives],
+                return _completed_response(messages.PrepareResponse(lock_reply))
+        read = drive_ops.encode(drive_ops.Read(request.key))
+        return self._drives.call_group(
+            [(drive, read) for drive in request.drives],
             lambda states: messages.encode(messages.PrepareResponse(lock_reply, states)),
             operation="Read",
             deadline=deadline,
         )
 
-    def commit(
-        self, ask: messages.CommitRequest, lock: LockReply | None = None, *, deadline: float
+    def handle_commit(
+        self, request: messages.CommitRequest, lock: LockReply | None = None, *, deadline: float
     ) -> asyncio.Future[bytes]:
         """Commits on this node's drives and returns encoded Replies.
 
@@ -83,26 +85,33 @@ class LocalMember:
         with its data; the coordinator sends it again.
         """
         lock_reply = b""
-        if ask.lock:
-            answer = lock or self._locks.answer(ask.lock)
+        if request.lock:
+            answer = lock or self._locks.handle_encoded(request.lock)
             if isinstance(answer, asyncio.Future):
-                return self._after_lock(answer, partial(self.commit, ask, deadline=deadline))
+                return self._resume_after_lock(
+                    answer, partial(self.handle_commit, request, deadline=deadline)
+                )
             lock_reply = encode_lock(answer)
             if type(answer) is not Granted:
-                return _completed(messages.Replies((), lock_reply))
-        if self._decided_due:
+                return _completed_response(messages.Replies((), lock_reply))
+        if self._notify_due:
             self._flush_notifications()  # the drives are woken anyway
-        return self._gate.call_group(
+        return self._drives.call_group(
             [
-                (drive, drive_ops.encode(drive_ops.Commit(ask.key, ask.record, shard, ask.view)))
-                for drive, shard in ask.drives
+                (
+                    drive,
+                    drive_ops.encode(
+                        drive_ops.Commit(request.key, request.record, shard, request.view)
+                    ),
+                )
+                for drive, shard in request.drives
             ],
             lambda answers: messages.encode(messages.Replies(answers, lock_reply)),
             operation="Commit",
             deadline=deadline,
         )
 
-    def _after_lock(
+    def _resume_after_lock(
         self,
         answer: asyncio.Future[LockReply],
         resume: Callable[[LockReply], asyncio.Future[bytes]],
@@ -123,15 +132,15 @@ class LocalMember:
         alike = len({op[1:2] for _, op in items}) == 1  # compares the type tags
         name = operation_name_from_tag(items[0][1]) if alike else None
         if name in _BATCHABLE and len(dict(items)) < len(items):
-            return self._several(items, made, name, deadline)
+            return self._run_batched(items, made, name, deadline)
         if name is not None:
-            return self._gate.call_group(items, made, operation=name, deadline=deadline)
-        task = asyncio.get_running_loop().create_task(self._mixed(items, made, deadline))
+            return self._drives.call_group(items, made, operation=name, deadline=deadline)
+        task = asyncio.get_running_loop().create_task(self._run_mixed_ops(items, made, deadline))
         self._waiting.add(task)
         task.add_done_callback(self._waiting.discard)
         return task
 
-    def _several(
+    def _run_batched(
         self,
         items: Sequence[tuple[bytes, bytes]],
         made: Callable[[Replies], T],
@@ -143,7 +152,7 @@ class LocalMember:
         for index, (drive, _) in enumerate(items):
             places.setdefault(drive, []).append(index)
 
-        def apart(answers: Replies) -> T:
+        def split_replies(answers: Replies) -> T:
             found = [b""] * len(items)
             for which, answer in zip(places.values(), answers, strict=True):
                 reply = drive_ops.decode_reply(answer)
@@ -159,11 +168,15 @@ class LocalMember:
             )
             for drive, which in places.items()
         ]
-        return self._gate.call_group(
-            calls, apart, operation=name, deadline=deadline, late_s=BATCH_STRAGGLER_TIMEOUT_S
+        return self._drives.call_group(
+            calls,
+            split_replies,
+            operation=name,
+            deadline=deadline,
+            late_s=BATCH_STRAGGLER_TIMEOUT_S,
         )
 
-    async def _mixed(
+    async def _run_mixed_ops(
         self, items: Sequence[tuple[bytes, bytes]], made: Callable[[Replies], T], deadline: float
     ) -> T:
         """Runs operations of several kinds, each under its own timeout policy."""
@@ -174,7 +187,7 @@ class LocalMember:
             if name is not None:
                 kinds.setdefault(name, []).append(index)
         asked = [
-            self._gate.call_group(
+            self._drives.call_group(
                 [items[i] for i in which], tuple, operation=name, deadline=deadline
             )
             for name, which in kinds.items()
@@ -185,51 +198,55 @@ class LocalMember:
         return made(tuple(found))
 
     # ---- commit notifications --------------------------------------------------------------------
-    def finish(self, ask: messages.CommitNotification, *, deadline: float) -> None:
+    def handle_notification(self, request: messages.CommitNotification, *, deadline: float) -> None:
         """Handles a one-way FINISH message. The resolver recovers a lost one.
 
         The lock is released immediately. Notifications are batched for a few milliseconds into one operation per
         drive, and travel with a commit if one arrives soon.
         """
-        if ask.release:
-            self._locks.notify_encoded(ask.release)
-        if ask.epoch:
-            self._epochs.observe_commit(ask.set_index, ask.key, ask.epoch, is_object=ask.is_object)
-        if not ask.epoch or not ask.drives:
+        if request.release:
+            self._locks.handle_one_way(request.release)
+        if request.epoch:
+            self._epochs.observe_commit(
+                request.set_index, request.key, request.epoch, is_object=request.is_object
+            )
+        if not request.epoch or not request.drives:
             return
-        marks = self._decided.setdefault(ask.drives, [])
-        marks.append(drive_ops.CommitNotice(ask.key, ask.epoch, ask.missed))
-        self._decided_until = max(self._decided_until, deadline)
+        marks = self._notices.setdefault(request.drives, [])
+        marks.append(drive_ops.CommitNotice(request.key, request.epoch, request.missed))
+        self._notify_deadline = max(self._notify_deadline, deadline)
         if len(marks) >= NOTIFY_BATCH_SIZE:
             self._flush_notifications()
-        elif self._decided_timer is None:
-            self._decided_timer = asyncio.get_running_loop().call_later(
-                NOTIFY_BATCH_DELAY_S, self._now_due
+        elif self._notify_timer is None:
+            self._notify_timer = asyncio.get_running_loop().call_later(
+                NOTIFY_BATCH_DELAY_S, self._mark_notifications_due
             )
 
-    def _now_due(self) -> None:
-        self._decided_due = True
-        self._decided_timer = asyncio.get_running_loop().call_later(
+    def _mark_notifications_due(self) -> None:
+        self._notify_due = True
+        self._notify_timer = asyncio.get_running_loop().call_later(
             NOTIFY_PIGGYBACK_S, self._flush_notifications
         )
 
     def _flush_notifications(self) -> None:
-        self._decided_due = False
-        if self._decided_timer is not None:
-            self._decided_timer.cancel()
-            self._decided_timer = None
-        gathered, self._decided = self._decided, {}
+        self._notify_due = False
+        if self._notify_timer is not None:
+            self._notify_timer.cancel()
+            self._notify_timer = None
+        gathered, self._notices = self._notices, {}
         for drives, marks in gathered.items():
-            op = drive_ops.encode(drive_ops.MarkCommitted.of(marks))
-            self._gate.call_group(
+            op = drive_ops.encode(drive_ops.MarkCommitted.from_notices(marks))
+            self._drives.call_group(
                 [(drive, op) for drive in drives],
                 len,
                 operation="Decided",
-                deadline=self._decided_until,
+                deadline=self._notify_deadline,
             )
 
 
-def _completed(answer: messages.PrepareResponse | messages.Replies) -> asyncio.Future[bytes]:
+def _completed_response(
+    answer: messages.PrepareResponse | messages.Replies,
+) -> asyncio.Future[bytes]:
     future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
     future.set_result(messages.encode(answer))
     return future

@@ -26,23 +26,23 @@ from node.protocol import record as records
 from node.protocol.read_rules import (
     DriveResponse,
     ReadOutcome,
+    ReadResult,
     ReportedEntry,
-    Verdict,
     evaluate_responses,
 )
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 from node.quorum import messages
-from node.quorum.batches import SkipNode, call_slots
 from node.quorum.erasure_sets import Cluster, SetMember, SetView
 from node.quorum.fan_out import FanOut
 from node.quorum.latency_tracker import RequestKind
+from node.quorum.slot_requests import SkipNode, call_slots
 
 _highest = attrgetter("highest")
 
 _RESOLVE_ROUNDS = 6
 _ROUNDS_BEFORE_WAITING = 2  # evaluations without stragglers before waiting for them again
-_TIMES_AGAIN = 3  # retries of unresponsive drives when the others do not suffice
-_AGAIN_S = 1.0  # timeout of each retry
+_MAX_RETRIES = 3  # retries of unresponsive drives when the others do not suffice
+_RETRY_TIMEOUT_S = 1.0  # timeout of each retry
 
 
 @dataclass(slots=True)
@@ -53,20 +53,20 @@ class LookupResult:
     key: bytes
     record: Record | None
     encoded: bytes
-    answers: dict[int, drive_ops.KeyState]
+    responses: dict[int, drive_ops.KeyState]
     holders: frozenset[int] = frozenset()
     decided: bool = False
     dead: tuple[bytes, ...] = ()
 
     @property
-    def highest(self) -> bytes:
+    def highest_epoch(self) -> bytes:
         """The highest epoch in any response, which is the base for a write on top of this result."""
-        return max(map(_highest, self.answers.values()), default=ep.ZERO)
+        return max(map(_highest, self.responses.values()), default=ep.ZERO)
 
-    def shards(self) -> dict[int, drive_ops.Shard]:
+    def inline_shards(self) -> dict[int, drive_ops.Shard]:
         """Returns the framed inline shards that the holders sent, by slot."""
         assert self.record is not None
-        epoch, answers = self.record.epoch, self.answers
+        epoch, answers = self.record.epoch, self.responses
         return {
             slot: entry.shard
             for slot in self.holders
@@ -75,10 +75,12 @@ class LookupResult:
         }
 
 
-class CommitForwarder(Protocol):
+class InDoubtCompleter(Protocol):
     """Completes in-doubt writes on drives that missed them (node.repair.key_repair)."""
 
-    async def forward(self, found: LookupResult, slots: frozenset[int], *, deadline: float) -> None:
+    async def resend_commit(
+        self, found: LookupResult, slots: frozenset[int], *, deadline: float
+    ) -> None:
         """Rebuilds the shards of an in-doubt version at `slots` and resends its original commit."""
         ...
 
@@ -94,7 +96,7 @@ class _Responses(msgspec.Struct):
     decoded: dict[bytes, Record] = {}
     cleared: dict[int, bytes] = {}  # rule 0 of node.protocol.read_rules
 
-    def take(self, answers: Iterable[tuple[int, drive_ops.Reply]]) -> None:
+    def add_replies(self, answers: Iterable[tuple[int, drive_ops.Reply]]) -> None:
         """Adds (slot, reply) pairs."""
         for slot, state in answers:
             if not isinstance(state, drive_ops.KeyState):
@@ -107,7 +109,7 @@ class _Responses(msgspec.Struct):
                     self.quorums[entry.epoch] = max(record.k, self.view.n // 2 + 1)
                     self.encoded[entry.epoch] = entry.record
 
-    def clear(self, epoch: bytes) -> list[int]:
+    def reset_stale(self, epoch: bytes) -> list[int]:
         """Applies rule 0: returns the slots to query again, and clears the floors of the others up to `epoch`."""
         again = [
             slot
@@ -120,7 +122,7 @@ class _Responses(msgspec.Struct):
             del self.states[slot]
         return again
 
-    def evaluate(self) -> Verdict:
+    def evaluate(self) -> ReadResult:
         quorums = self.quorums
         if len(quorums) == 1:
             # Fast path: nearly always, all drives hold the same committed version.
@@ -128,7 +130,7 @@ class _Responses(msgspec.Struct):
             if len(flags) == len(self.states) and any(flags):
                 (epoch,), unanswered = quorums, self.view.n - len(flags)
                 holders = frozenset(self.states)
-                return Verdict(ReadOutcome.VERSION, epoch, holders, 0, unanswered, decided=True)
+                return ReadResult(ReadOutcome.VERSION, epoch, holders, 0, unanswered, decided=True)
         answers = {
             slot: DriveResponse(
                 state.highest,
@@ -145,18 +147,18 @@ class _Responses(msgspec.Struct):
         return evaluate_responses(answers, n=self.view.n, cleared=self.cleared)
 
 
-class Lookup:
+class QuorumLookup:
     """Performs quorum reads of keys."""
 
     def __init__(
         self,
         cluster: Cluster,
-        forwarder: Callable[[], CommitForwarder],
+        forwarder: Callable[[], InDoubtCompleter],
         hedged: Callable[[str], None],
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
-        self._took = partial(cluster.latencies.note, RequestKind.READ)
+        self._took = partial(cluster.latencies.record_latency, RequestKind.READ)
         self._forwarder = forwarder  # set later: the repairer needs this Lookup
         self.hedged = hedged  # counts hedged reads
 
@@ -176,59 +178,59 @@ class Lookup:
         `inline`: also collect k inline shards. `everywhere`: wait for all reachable members. `fence`: first raise
         the highest epoch of every responding drive to this epoch, for a conditional write.
         """
-        asked = _Responses(view, key)
+        collected = _Responses(view, key)
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
-        queue = self._cluster.reachable(view)
-        if self._cluster.reach(view).slots < view.read_quorum:
+        queue = self._cluster.preferred_members(view)
+        if self._cluster.reachability(view).slots < view.read_quorum:
             raise QuorumLost(
-                f"no read quorum: {self._cluster.reach(view).slots} of {view.n} drives reachable, "
+                f"no read quorum: {self._cluster.reachability(view).slots} of {view.n} drives reachable, "
                 f"{view.read_quorum} needed"
             )
-        question = drive_ops.Fence(key, fence) if fence else drive_ops.Read(key, inline)
-        op = drive_ops.encode(question)
+        request = drive_ops.Fence(key, fence) if fence else drive_ops.Read(key, inline)
+        op = drive_ops.encode(request)
         wanted = view.n if everywhere else view.read_quorum
-        resolving_rounds = late_rounds = asked_again = 0
+        resolving_rounds = late_rounds = retries = 0
         forwarded: set[bytes] = set()
         while True:
             wait_for_slow = late_rounds >= _ROUNDS_BEFORE_WAITING
-            await self._query(
-                asked, fan_out, queue, op, wanted, deadline, wait_for_slow=wait_for_slow
+            await self._query_members(
+                collected, fan_out, queue, op, wanted, deadline, wait_for_slow=wait_for_slow
             )
-            if len(asked.states) < view.read_quorum:
-                if asked_again < _TIMES_AGAIN and await self._retry_missing(
-                    asked, question, deadline
+            if len(collected.states) < view.read_quorum:
+                if retries < _MAX_RETRIES and await self._retry_missing(
+                    collected, request, deadline
                 ):
-                    asked_again += 1
+                    retries += 1
                     continue
-                self._check_quorum(asked)
-            verdict = asked.evaluate()
+                self._check_quorum(collected)
+            verdict = collected.evaluate()
             if verdict.outcome is ReadOutcome.VERSION:
-                found = self._found(asked, verdict)
-                if inline and not self._readable(found):
+                found = self._build_result(collected, verdict)
+                if inline and not self._has_enough_shards(found):
                     if (queue or fan_out.pending) and self._clock.monotonic() < deadline:
                         wanted = view.n
                         # Their shards are needed, so wait for quiet nodes too. Otherwise this would loop forever.
                         late_rounds = max(late_rounds, _ROUNDS_BEFORE_WAITING)
                         continue
-                    if not found.shards():
+                    if not found.inline_shards():
                         # The response to a fence carries no shards.
                         await self._query_slots(
-                            asked, sorted(found.holders), drive_ops.Read(key, True), deadline
+                            collected, sorted(found.holders), drive_ops.Read(key, True), deadline
                         )
-                    elif asked_again < _TIMES_AGAIN and await self._retry_missing(
-                        asked, question, deadline
+                    elif retries < _MAX_RETRIES and await self._retry_missing(
+                        collected, request, deadline
                     ):
-                        asked_again += 1
+                        retries += 1
                         continue
-                self._cluster.check_placement(found.highest, view)
+                self._cluster.check_placement(found.highest_epoch, view)
                 return found
             if verdict.outcome is ReadOutcome.ABSENT:
-                found = LookupResult(view, key, None, b"", asked.states, dead=verdict.dead)
-                self._cluster.check_placement(found.highest, view)
+                found = LookupResult(view, key, None, b"", collected.states, dead=verdict.dead)
+                self._cluster.check_placement(found.highest_epoch, view)
                 return found
             if verdict.outcome is ReadOutcome.STALE:
-                again = asked.clear(verdict.epoch)
-                await self._query_slots(asked, again, drive_ops.Read(key, True), deadline)
+                again = collected.reset_stale(verdict.epoch)
+                await self._query_slots(collected, again, drive_ops.Read(key, True), deadline)
                 continue
             if self._clock.monotonic() >= deadline:
                 raise DeadlineExceeded("timed out resolving an in-doubt write of this key")
@@ -238,26 +240,26 @@ class Lookup:
             if fan_out.pending:
                 # The stragglers may be offline, and then nothing arrives until the failure detector declares it.
                 late_rounds += 1
-                await self._try_without_stragglers(
-                    asked, verdict, forwarded, resolve and late_rounds > 1, deadline
+                await self._retry_without_stragglers(
+                    collected, verdict, forwarded, resolve and late_rounds > 1, deadline
                 )
                 wanted = view.read_quorum if late_rounds <= _ROUNDS_BEFORE_WAITING else view.n
                 continue
             resolving_rounds += 1
             if not resolve or resolving_rounds > _RESOLVE_ROUNDS:
                 raise Undecided("the latest write of this key is in doubt")
-            await self.resolve(asked, verdict, forwarded, deadline)
+            await self.resolve_in_doubt(collected, verdict, forwarded, deadline)
 
-    async def find_plain(
+    async def find_committed(
         self, view: SetView, keys: Sequence[bytes], *, deadline: float
     ) -> dict[bytes, LookupResult]:
         """Returns the versions of many keys, without data, using one request per online drive.
 
         Omits keys that need `find`: too few responses, an in-doubt write or a placement change.
         """
-        asked = {key: _Responses(view, key) for key in keys}
-        await self._query_many(view, asked, self._cluster.online_members(view), deadline)
-        return self._resolved(asked.values())
+        collected = {key: _Responses(view, key) for key in keys}
+        await self._query_many(view, collected, self._cluster.online_members(view), deadline)
+        return self._conclusive_results(collected.values())
 
     async def find_many(
         self, view: SetView, keys: Sequence[bytes], *, whole: bool = False, deadline: float
@@ -266,17 +268,19 @@ class Lookup:
 
         `whole`: return only versions that k drives were seen to hold.
         """
-        asked = {key: _Responses(view, key) for key in keys}
-        members, first, promised = self._cluster.reachable(view), 0, 0
+        collected = {key: _Responses(view, key) for key in keys}
+        members, first, promised = self._cluster.preferred_members(view), 0, 0
         while first < len(members) and promised < view.read_quorum:
             promised += len(members[first].slots)
             first += 1
         found: dict[bytes, LookupResult] = {}
         for some in (members[:first], members[first:]):
-            left = {key: one for key, one in asked.items() if key not in found}
+            left = {key: one for key, one in collected.items() if key not in found}
             if left and some:
-                await self._query_many(view, left, some, deadline, without=self._cluster.is_quiet)
-                for key, one in self._resolved(left.values()).items():
+                await self._query_many(
+                    view, left, some, deadline, without=self._cluster.is_straggler
+                )
+                for key, one in self._conclusive_results(left.values()).items():
                     if not whole or one.record is None or len(one.holders) >= one.record.k:
                         found[key] = one
         return found
@@ -284,61 +288,67 @@ class Lookup:
     async def _query_many(
         self,
         view: SetView,
-        asked: Mapping[bytes, _Responses],
+        collected: Mapping[bytes, _Responses],
         members: Sequence[SetMember],
         deadline: float,
         *,
         without: SkipNode = None,
     ) -> None:
-        questions = [drive_ops.Read(key) for key in asked]
+        questions = [drive_ops.Read(key) for key in collected]
         slots = [slot for member in members for slot in member.slots]
         wanted = dict.fromkeys(slots, questions)
         responses = await call_slots(
             self._cluster, view, wanted, deadline=deadline, without=without
         )
         for slot, answers in responses.items():
-            for one, state in zip(asked.values(), answers, strict=True):
-                one.take([(slot, state)])
+            for one, state in zip(collected.values(), answers, strict=True):
+                one.add_replies([(slot, state)])
 
-    def _resolved(self, every: Iterable[_Responses]) -> dict[bytes, LookupResult]:
+    def _conclusive_results(self, every: Iterable[_Responses]) -> dict[bytes, LookupResult]:
         """Returns the results of the keys whose responses are conclusive."""
         found: dict[bytes, LookupResult] = {}
-        for asked in every:
-            view, key = asked.view, asked.key
-            if len(asked.states) < view.read_quorum:
+        for collected in every:
+            view, key = collected.view, collected.key
+            if len(collected.states) < view.read_quorum:
                 continue
-            verdict = asked.evaluate()
+            verdict = collected.evaluate()
             if verdict.outcome is ReadOutcome.VERSION:
-                one = self._found(asked, verdict)
+                one = self._build_result(collected, verdict)
             elif verdict.outcome is ReadOutcome.ABSENT:
-                one = LookupResult(view, key, None, b"", asked.states, dead=verdict.dead)
+                one = LookupResult(view, key, None, b"", collected.states, dead=verdict.dead)
             else:
                 continue
             with contextlib.suppress(PlacementChanged):
-                self._cluster.check_placement(one.highest, view)
+                self._cluster.check_placement(one.highest_epoch, view)
                 found[key] = one
         return found
 
-    async def states(
+    async def read_key_states(
         self, view: SetView, key: bytes, *, deadline: float
     ) -> dict[int, drive_ops.KeyState]:
         """Returns the raw register states of a key from at least R drives. Raises QuorumLost."""
-        asked = _Responses(view, key)
+        collected = _Responses(view, key)
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
-        question, wanted = drive_ops.Read(key), view.read_quorum
-        queue = self._cluster.reachable(view)
-        await self._query(
-            asked, fan_out, queue, drive_ops.encode(question), wanted, deadline, wait_for_slow=False
+        request, wanted = drive_ops.Read(key), view.read_quorum
+        queue = self._cluster.preferred_members(view)
+        await self._query_members(
+            collected,
+            fan_out,
+            queue,
+            drive_ops.encode(request),
+            wanted,
+            deadline,
+            wait_for_slow=False,
         )
-        for _ in range(_TIMES_AGAIN):
-            if len(asked.states) >= wanted or not await self._retry_missing(
-                asked, question, deadline
+        for _ in range(_MAX_RETRIES):
+            if len(collected.states) >= wanted or not await self._retry_missing(
+                collected, request, deadline
             ):
                 break
-        self._check_quorum(asked)
-        return asked.states
+        self._check_quorum(collected)
+        return collected.states
 
-    async def locate(
+    async def find_in_either_set(
         self,
         view: SetView,
         key: bytes,
@@ -352,12 +362,12 @@ class Lookup:
         if found.record is not None or former is None:
             return found
         left = await self.find(former, key, inline=inline, deadline=deadline)
-        if left.record is not None and left.record.kind != Kind.TOMBSTONE:
+        if left.record is not None and left.record.kind != RecordKind.TOMBSTONE:
             return left
         # It may have been relocated between the two reads.
         return await self.find(view, key, inline=inline, deadline=deadline)
 
-    async def freeze(
+    async def fence_previous_set(
         self, former: SetView, key: bytes, *, inline: bool = False, deadline: float
     ) -> LookupResult:
         """Returns a key's version in its previous erasure set, and fences it there against older writes.
@@ -368,7 +378,7 @@ class Lookup:
         found = await self.find(
             former, key, inline=inline, everywhere=True, fence=horizon, deadline=deadline
         )
-        frozen = sum(state.highest >= horizon for state in found.answers.values())
+        frozen = sum(state.highest >= horizon for state in found.responses.values())
         if frozen <= former.n - former.read_quorum:
             raise QuorumLost(
                 f"cannot fence the key in its previous erasure set: {frozen} of {former.n} drives "
@@ -376,9 +386,9 @@ class Lookup:
             )
         return found
 
-    async def _query(
+    async def _query_members(
         self,
-        asked: _Responses,
+        collected: _Responses,
         fan_out: FanOut[str, tuple[bytes, ...] | bytes],
         queue: list[SetMember],
         op: bytes,
@@ -391,81 +401,81 @@ class Lookup:
 
         `wait_for_slow`: beyond the quorum, wait for quiet and slow nodes like any other.
         """
-        view = asked.view
+        view = collected.view
 
         def enough() -> bool:
             while fan_out.results:
                 node = next(iter(fan_out.results))
                 raw = fan_out.results.pop(node)
                 responses = messages.decode_in_place(raw).replies if isinstance(raw, bytes) else raw
-                asked.take(
+                collected.add_replies(
                     zip(
                         view.by_node[node].slots,
                         map(drive_ops.decode_reply, responses),
                         strict=False,
                     )
                 )
-            return len(asked.states) >= wanted
+            return len(collected.states) >= wanted
 
         def or_only_quiet_left() -> bool:
             if enough():
                 return True
-            has_quorum = len(asked.states) >= view.read_quorum
-            return has_quorum and all(map(self._cluster.is_quiet, fan_out.pending))
+            has_quorum = len(collected.states) >= view.read_quorum
+            return has_quorum and all(map(self._cluster.is_straggler, fan_out.pending))
 
         done = enough if wait_for_slow or wanted <= view.read_quorum else or_only_quiet_left
         while not enough():
-            promised = len(asked.states)
+            promised = len(collected.states)
             for node in fan_out.pending:
                 promised += len(view.by_node[node].slots)
             while queue and promised < wanted:
                 member = queue.pop(0)
-                self._send(fan_out, member, op, deadline)
+                self._send_to_member(fan_out, member, op, deadline)
                 promised += len(member.slots) if member.node in fan_out.pending else 0
             if not fan_out.pending:
                 return
             left = deadline - self._clock.monotonic()
-            late_s = self._cluster.latencies.late_after_s(RequestKind.READ, fan_out.pending)
-            bound = min(left, late_s) if queue else left
+            late_s = self._cluster.latencies.adaptive_timeout_s(RequestKind.READ, fan_out.pending)
+            wait_s = min(left, late_s) if queue else left
             # The quorum is enough to evaluate. The rest of `wanted` gets only the adaptive timeout.
-            if len(asked.states) >= view.read_quorum:
-                bound = min(left, late_s)
-            if await fan_out.until(done, bound):
+            if len(collected.states) >= view.read_quorum:
+                wait_s = min(left, late_s)
+            if await fan_out.wait_until(done, wait_s):
                 return
             if queue and fan_out.pending:
                 self.hedged("lookup")
-                self._send(fan_out, queue.pop(0), op, deadline)
-            elif left <= bound or len(asked.states) >= view.read_quorum:
+                self._send_to_member(fan_out, queue.pop(0), op, deadline)
+            elif left <= wait_s or len(collected.states) >= view.read_quorum:
                 return
 
     @staticmethod
-    def _check_quorum(asked: _Responses) -> None:
-        view = asked.view
-        if len(asked.states) < view.read_quorum:
+    def _check_quorum(collected: _Responses) -> None:
+        view = collected.view
+        if len(collected.states) < view.read_quorum:
             raise QuorumLost(
-                f"no read quorum: {len(asked.states)} of {view.n} drives responded, {view.read_quorum} needed"
+                f"no read quorum: {len(collected.states)} of {view.n} drives responded, {view.read_quorum} needed"
             )
 
     async def _retry_missing(
-        self, asked: _Responses, op: drive_ops.DriveOp, deadline: float
+        self, collected: _Responses, op: drive_ops.DriveOp, deadline: float
     ) -> bool:
         """Queries the drives that did not respond again. Returns whether there were any.
 
         A node omits a busy drive that lags behind its other drives (node.quorum.local_member). Queried alone, the
         drive has none to lag behind.
         """
-        silent = [
+        missing = [
             slot
-            for member in self._cluster.reachable(asked.view)
+            for member in self._cluster.preferred_members(collected.view)
             for slot in member.slots
-            if slot not in asked.states
+            if slot not in collected.states
         ]
-        if silent:
-            again_by = min(deadline, self._clock.monotonic() + _AGAIN_S)
-            await self._query_slots(asked, silent, op, again_by, wait_for_slow=True)
-        return bool(silent)
+        if missing:
+            again_by = min(deadline, self._clock.monotonic() + _RETRY_TIMEOUT_S)
+            await self._query_slots(collected, missing, op, again_by, wait_for_slow=True)
+        return bool(missing)
 
-    def _send(
+    def _send_to_member(
         self,
         fan_out: FanOut[str, tuple[bytes, ...] | bytes],
         member: SetMember,
@@ -475,28 +485,33 @@ class Lookup:
         items = tuple(zip(member.drives, repeat(op)))
         fan_out.add(member.node, self._cluster.run_ops(member, items, deadline=deadline))
 
-    def _found(self, asked: _Responses, verdict: Verdict) -> LookupResult:
+    def _build_result(self, collected: _Responses, verdict: ReadResult) -> LookupResult:
         return LookupResult(
-            asked.view,
-            asked.key,
-            asked.decoded[verdict.epoch],
-            asked.encoded[verdict.epoch],
-            asked.states,
+            collected.view,
+            collected.key,
+            collected.decoded[verdict.epoch],
+            collected.encoded[verdict.epoch],
+            collected.states,
             verdict.holders,
             verdict.decided,
             verdict.dead,
         )
 
     @staticmethod
-    def _readable(found: LookupResult) -> bool:
+    def _has_enough_shards(found: LookupResult) -> bool:
         record = found.record
-        if record is None or record.kind != Kind.OBJECT or not record.inline or not record.size:
+        if (
+            record is None
+            or record.kind != RecordKind.OBJECT
+            or not record.inline
+            or not record.size
+        ):
             return True
-        return len(found.shards()) >= record.k
+        return len(found.inline_shards()) >= record.k
 
     async def _query_slots(
         self,
-        asked: _Responses,
+        collected: _Responses,
         slots: list[int],
         op: drive_ops.DriveOp,
         deadline: float,
@@ -507,14 +522,14 @@ class Lookup:
         wanted = dict.fromkeys(slots, (op,))
         without = None if wait_for_slow else self._cluster.is_unresponsive
         responses = await call_slots(
-            self._cluster, asked.view, wanted, deadline=deadline, without=without
+            self._cluster, collected.view, wanted, deadline=deadline, without=without
         )
-        asked.take((slot, reply) for slot, (reply,) in responses.items())
+        collected.add_replies((slot, reply) for slot, (reply,) in responses.items())
 
-    async def _try_without_stragglers(
+    async def _retry_without_stragglers(
         self,
-        asked: _Responses,
-        verdict: Verdict,
+        collected: _Responses,
+        verdict: ReadResult,
         forwarded: set[bytes],
         resolve: bool,
         deadline: float,
@@ -522,46 +537,55 @@ class Lookup:
         """Takes a resolution step if `resolve`. Otherwise rereads the drives: a write may have been in flight."""
         if resolve:
             with contextlib.suppress(Undecided):  # the stragglers may still decide it
-                await self.resolve(asked, verdict, forwarded, deadline)
+                await self.resolve_in_doubt(collected, verdict, forwarded, deadline)
                 return
         await self._query_slots(
-            asked, sorted(asked.states), drive_ops.Read(asked.key, True), deadline
+            collected, sorted(collected.states), drive_ops.Read(collected.key, True), deadline
         )
 
-    async def resolve(
-        self, asked: _Responses, verdict: Verdict, forwarded: set[bytes], deadline: float
+    async def resolve_in_doubt(
+        self, collected: _Responses, verdict: ReadResult, forwarded: set[bytes], deadline: float
     ) -> None:
         """Takes one step to resolve `verdict.epoch`; the caller then evaluates again. Raises Undecided if stuck.
 
         `forwarded` has the epochs that were already resent. Drives that refused one for a reason other than its
         base (deleted bucket, no space) would refuse it again, so only a fence can resolve it.
         """
-        record = asked.decoded[verdict.epoch]
-        quorum = asked.quorums[verdict.epoch]
-        needed = record.k if record.kind == Kind.OBJECT and record.size else 1
+        record = collected.decoded[verdict.epoch]
+        quorum = collected.quorums[verdict.epoch]
+        needed = record.k if record.kind == RecordKind.OBJECT and record.size else 1
         held = len(verdict.holders)
         if held >= needed and held + verdict.acceptors >= quorum and verdict.epoch not in forwarded:
             forwarded.add(verdict.epoch)
-            if record.inline and record.size and not self._readable(self._found(asked, verdict)):
+            if (
+                record.inline
+                and record.size
+                and not self._has_enough_shards(self._build_result(collected, verdict))
+            ):
                 holders = sorted(verdict.holders)
-                await self._query_slots(asked, holders, drive_ops.Read(asked.key, True), deadline)
+                await self._query_slots(
+                    collected, holders, drive_ops.Read(collected.key, True), deadline
+                )
             acceptors = frozenset(
                 slot
-                for slot, state in asked.states.items()
+                for slot, state in collected.states.items()
                 if slot not in verdict.holders and state.highest <= record.base
             )
-            found = self._found(asked, verdict)
+            found = self._build_result(collected, verdict)
             with contextlib.suppress(QuorumLost):  # too few intact shards: fence it next
-                await self._forwarder().forward(found, acceptors, deadline=deadline)
+                await self._forwarder().resend_commit(found, acceptors, deadline=deadline)
             await self._query_slots(
-                asked, sorted(asked.states), drive_ops.Read(asked.key, True), deadline
+                collected, sorted(collected.states), drive_ops.Read(collected.key, True), deadline
             )
             return
-        if held + verdict.unanswered < quorum and len(asked.states) >= asked.view.read_quorum:
-            slots = sorted(asked.states)
-            asked.states.clear()
+        if (
+            held + verdict.unanswered < quorum
+            and len(collected.states) >= collected.view.read_quorum
+        ):
+            slots = sorted(collected.states)
+            collected.states.clear()
             await self._query_slots(
-                asked, slots, drive_ops.Fence(asked.key, verdict.epoch), deadline
+                collected, slots, drive_ops.Fence(collected.key, verdict.epoch), deadline
             )
             return
         raise Undecided("the latest write of this key is in doubt")

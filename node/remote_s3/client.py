@@ -66,7 +66,7 @@ _TARGET_ERRORS = _WRONG_REGION | {
 _AMBIGUOUS_ERRORS = frozenset({"AccessDenied", "NotImplemented", "SignatureDoesNotMatch"})
 
 _TRANSIENT_STATUSES = frozenset({408, 429, 500, 502, 503, 504})  # includes SlowDown
-_ASPECTS = frozenset(Subresource)
+_SUBRESOURCES = frozenset(Subresource)
 _NO_KEYS = (("max-keys", "0"),)
 # Every version of Holdfast refuses this query parameter by name, before it checks permissions. Other servers ignore it.
 _PROBE_PARAMETER = "holdfast"
@@ -75,19 +75,19 @@ _ADMIN = "/minio/admin/v3/"  # also served by RustFS and Holdfast
 _EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 
 
-class AmbiguousRefusal(TargetFailed):
+class AmbiguousRemoteError(TargetFailed):
     """A remote server's error that may concern one request or all of them. A connection check determines which."""
 
 
-def response_error(response: HttpResponse, query: Pairs = ()) -> TargetFailed | CodedError:
+def error_from_response(response: HttpResponse, query: Pairs = ()) -> TargetFailed | CodedError:
     """Returns the error of a failed response: TargetFailed if other requests may fail too, else CodedError."""
     match = _CODE.search(response.body)
     code = match[1].decode() if match else ""
-    text = f"answered {response.status} {code}".rstrip() + _explanation(response, code)
-    if code in ("AccessDenied", "NotImplemented") and query and query[0][0] in _ASPECTS:
+    text = f"answered {response.status} {code}".rstrip() + _describe_error(response, code)
+    if code in ("AccessDenied", "NotImplemented") and query and query[0][0] in _SUBRESOURCES:
         return CodedError(code, text)  # the key may still be allowed to write objects
     if code in _AMBIGUOUS_ERRORS:
-        return AmbiguousRefusal(text)
+        return AmbiguousRemoteError(text)
     if (
         code in _TARGET_ERRORS
         or not 400 <= response.status < 500
@@ -97,7 +97,7 @@ def response_error(response: HttpResponse, query: Pairs = ()) -> TargetFailed | 
     return CodedError(code or "InvalidRequest", text)
 
 
-def _explanation(response: HttpResponse, code: str) -> str:
+def _describe_error(response: HttpResponse, code: str) -> str:
     region = response.headers.get("x-amz-bucket-region", "")
     if code in _WRONG_REGION and _REGION.fullmatch(region):
         return f" (the bucket is in the region {region}: the target needs ?region={region})"
@@ -105,7 +105,7 @@ def _explanation(response: HttpResponse, code: str) -> str:
     return f" ({html.unescape(message[1].decode(errors='replace'))})" if message else ""
 
 
-class _Upload:
+class _UploadStream:
     """A streamed request body that distinguishes a failure to read it from a connection failure."""
 
     def __init__(self, chunks: AsyncIterator[bytes]) -> None:
@@ -113,7 +113,7 @@ class _Upload:
         self.began = False
         self.failed = False
 
-    async def chunks(self) -> AsyncIterator[bytes]:
+    async def iter_chunks(self) -> AsyncIterator[bytes]:
         self.began = True
         try:
             async for chunk in self._chunks:
@@ -124,7 +124,7 @@ class _Upload:
 
 
 @dataclass(frozen=True, slots=True)
-class RequestPolicy:
+class RemoteRetryPolicy:
     """Applies the timeout, retries and circuit breaker of the policy JOBS[`row`] to each request."""
 
     guard: Guard
@@ -135,9 +135,9 @@ class RequestPolicy:
         self, attempt: Callable[[float], Awaitable[HttpResponse]], now: float
     ) -> HttpResponse:
         policy = JOBS[self.row]
-        target = self.guard.target("remote", f"{self.name} (read)", "remote")
+        target = self.guard.get_target("remote", f"{self.name} (read)", "remote")
         try:
-            return await self.guard.run(
+            return await self.guard.run_with_retries(
                 "job", self.row, policy, target, attempt, deadline=now + policy.total_s
             )
         except TargetDown:
@@ -159,29 +159,29 @@ class RemoteBucket:
         bucket: str,
         send: Send,
         clock: Clock,
-        request_policy: RequestPolicy | None = None,
+        request_policy: RemoteRetryPolicy | None = None,
         renewed: Callable[[RemoteTargetConfig], Awaitable[RemoteTargetConfig]] | None = None,
     ) -> None:
         """`request_policy` is None if the caller applies its own timeouts. `renewed` returns current credentials."""
-        self._renewed = renewed
+        self._refresh_credentials = renewed
         self._remote = remote
         self._bucket = bucket  # "" addresses the endpoint itself
         self._send = send
         self._clock = clock
         self._policy = request_policy
 
-    async def check(self) -> None:
+    async def check_connection(self) -> None:
         """Raises TargetFailed if the address, region or credentials are wrong. The key needs no permission for it."""
-        _raise_if_target_error(await self._probe("GET", _NO_KEYS))
+        _raise_if_target_error(await self._send_probe("GET", _NO_KEYS))
 
-    async def keeps_ids(self) -> bool:
+    async def preserves_version_ids(self) -> bool:
         """Returns whether the server is Holdfast, which preserves version ids and orders late versions correctly.
 
         This works behind a proxy that replaces the Server header, and the key needs no permission for it.
         """
-        if (await self._server()).startswith("Holdfast"):
+        if (await self._get_server_header()).startswith("Holdfast"):
             return True
-        response = await self._probe("GET", (*_NO_KEYS, (_PROBE_PARAMETER, "")))
+        response = await self._send_probe("GET", (*_NO_KEYS, (_PROBE_PARAMETER, "")))
         if _REFUSAL in response.body:
             return True
         _raise_if_target_error(response)
@@ -189,24 +189,24 @@ class RemoteBucket:
 
     async def is_minio(self) -> bool:
         """Returns whether the server is a MinIO. Behind a proxy, the JSON of its administration API identifies it."""
-        server = await self._server()
-        if server.startswith(("MinIO", "AmazonS3")) or await self.keeps_ids():
+        server = await self._get_server_header()
+        if server.startswith(("MinIO", "AmazonS3")) or await self.preserves_version_ids():
             return server.startswith("MinIO")
         return (await self.admin_request("get-bucket-quota")).body.startswith(b"{")
 
-    async def _server(self) -> str:
+    async def _get_server_header(self) -> str:
         """Returns the Server header, which error responses also have."""
-        return (await self._probe("HEAD", ())).headers.get("server", "")
+        return (await self._send_probe("HEAD", ())).headers.get("server", "")
 
-    async def _probe(self, method: str, query: Pairs) -> HttpResponse:
-        path = f"/{_segment(self._bucket)}"
+    async def _send_probe(self, method: str, query: Pairs) -> HttpResponse:
+        path = f"/{_encode_segment(self._bucket)}"
         try:
             async with asyncio.timeout(PROBE_TIMEOUT_S):
-                return await self._request(method, path, query, {}, b"", MAX_RESPONSE_BYTES)
+                return await self._sign_and_send(method, path, query, {}, b"", MAX_RESPONSE_BYTES)
         except TimeoutError:
             raise TargetFailed(f"did not respond within {PROBE_TIMEOUT_S:.0f} s") from None
 
-    async def call(
+    async def request_or_raise(
         self,
         method: str,
         key: str,
@@ -222,7 +222,7 @@ class RemoteBucket:
         failed_late = method != "GET" and _ERROR_DOCUMENT.match(response.body)
         if 200 <= response.status < 300 and not failed_late:
             return response
-        error = response_error(response, query)
+        error = error_from_response(response, query)
         if self._policy is None:
             raise error
         text = f"{self._policy.name} {error}"
@@ -240,15 +240,15 @@ class RemoteBucket:
     ) -> HttpResponse:
         """Sends a request and returns any response. With a request policy, transient errors raise TargetFailed."""
         parts = f"{self._bucket}/{key}".split("/") if key else [self._bucket]
-        path = "/" + "/".join(_segment(part) for part in parts)
+        path = "/" + "/".join(_encode_segment(part) for part in parts)
         given = dict(headers or {})
         if method in ("PUT", "POST"):
             given["content-length"] = str(size)
 
         async def attempt(_deadline: float = 0.0) -> HttpResponse:
-            response = await self._request(method, path, query, given, body, max_bytes)
+            response = await self._sign_and_send(method, path, query, given, body, max_bytes)
             if self._policy is not None and response.status in _TRANSIENT_STATUSES:
-                raise response_error(response)
+                raise error_from_response(response)
             return response
 
         if self._policy is None:
@@ -258,11 +258,11 @@ class RemoteBucket:
     async def admin_request(self, what: str) -> HttpResponse:
         """Sends a MinIO admin API request about this bucket. Raises TargetFailed if there is no response."""
         query = (("bucket", self._bucket),)
-        return await self._request(
+        return await self._sign_and_send(
             "GET", _ADMIN + what, query, {}, b"", MAX_RESPONSE_BYTES, region="", payload=_EMPTY_SHA256
         )  # fmt: skip
 
-    async def _request(
+    async def _sign_and_send(
         self,
         method: str,
         path: str,
@@ -274,8 +274,8 @@ class RemoteBucket:
         region: str | None = None,
         payload: str = UNSIGNED_PAYLOAD,
     ) -> HttpResponse:
-        if self._renewed is not None:
-            self._remote = await self._renewed(self._remote)
+        if self._refresh_credentials is not None:
+            self._remote = await self._refresh_credentials(self._remote)
         remote = self._remote
         token = remote.session_token.value if remote.session_token else ""
         given = {"host": remote.endpoint.partition("://")[2], **headers}
@@ -292,8 +292,8 @@ class RemoteBucket:
             session_token=token,
         )
         url = remote.endpoint + path + (f"?{encode_pairs(query)}" if query else "")
-        upload = None if isinstance(body, bytes) else _Upload(body)
-        sent = body if upload is None else upload.chunks()
+        upload = None if isinstance(body, bytes) else _UploadStream(body)
+        sent = body if upload is None else upload.iter_chunks()
         try:
             response = await self._send(method, url, given | signature, sent, max_bytes=max_bytes)
         except Unavailable as error:
@@ -302,8 +302,8 @@ class RemoteBucket:
             if upload.failed:
                 raise
             # A server that refuses a large upload resets the connection, and its response is lost.
-            await self.check()
-            raise AmbiguousRefusal(
+            await self.check_connection()
+            raise AmbiguousRemoteError(
                 "closed the connection during an upload: check that the bucket exists and that the access key "
                 "may write this object"
             ) from None
@@ -316,16 +316,16 @@ def _raise_if_target_error(probed: HttpResponse) -> None:
     """Raises TargetFailed for a target-wide error. A target that accepts objects may still refuse listings."""
     if probed.status in (200, 501):
         return
-    error = response_error(probed)
+    error = error_from_response(probed)
     if isinstance(error, TargetFailed) and b"<Code>AccessDenied</Code>" not in probed.body:
         raise TargetFailed(str(error))
 
 
-class UnknownEndpoint(TargetDown):
+class UnknownRemoteTarget(TargetDown):
     """The remote target is not configured on this node, although it may be on others."""
 
 
-class Endpoints:
+class RemoteTargets:
     """The remote targets configured on this node, by name."""
 
     def __init__(
@@ -344,18 +344,18 @@ class Endpoints:
         self._guard = guard
         self._clock = clock
 
-    def bucket(self, name: str, bucket: str = "", *, row: str = "") -> RemoteBucket:
-        """Returns a bucket client. Raises UnknownEndpoint. `row` names the job policy for each request, if any."""
+    def open_bucket(self, name: str, bucket: str = "", *, row: str = "") -> RemoteBucket:
+        """Returns a bucket client. Raises UnknownRemoteTarget. `row` names the job policy for each request, if any."""
         remote = self._remotes.get(name)
         if remote is None:
-            raise UnknownEndpoint(
+            raise UnknownRemoteTarget(
                 f"the target {name} is not in HOLDFAST_REPLICATION_TARGETS of this node"
             )
-        request_policy = RequestPolicy(self._guard, row, f"{name}/{bucket}") if row else None
+        request_policy = RemoteRetryPolicy(self._guard, row, f"{name}/{bucket}") if row else None
         renewed = None if self._file is None else partial(self._file.with_current_credentials, name)
         return RemoteBucket(remote, bucket, self._send, self._clock, request_policy, renewed)
 
 
-def _segment(part: str) -> str:
+def _encode_segment(part: str) -> str:
     """Encodes a path segment. "." and ".." are escaped, so that no proxy or client normalizes them."""
     return part.replace(".", "%2E") if part in (".", "..") else quote(part, safe="-_.~")

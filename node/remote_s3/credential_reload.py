@@ -33,12 +33,12 @@ class CredentialReloader:
         Its address stays the one that the node started with: an upload must not change servers half-way.
         """
         if self._clock.monotonic() >= self._read_at + REMOTE_CREDENTIALS_S:
-            await self._read()
+            await self._reload_file()
             self._read_at = self._clock.monotonic()
         current = self._remotes.get(name, remote)
         return current if current.endpoint == remote.endpoint else remote
 
-    async def _read(self) -> None:
+    async def _reload_file(self) -> None:
         try:
             (data,) = await self._file.read()
             self._remotes = {

@@ -12,8 +12,8 @@ from urllib.parse import urlencode
 from node.errors import CodedError
 from node.model.cold_storage import headers_without_storage_state
 from node.model.grants import ACL
+from node.model.object_lock_rules import ObjectLockState
 from node.model.objects import Subresource
-from node.model.protection import Protection
 from node.protocol.record import Record
 from node.remote_s3.client import Pairs, RemoteBucket
 from node.xml_writer import EMPTY, Xml, element, fields
@@ -24,33 +24,33 @@ Canned = Callable[[str], str]  # maps a stored ACL to the closest canned ACL
 _NO_ACLS = frozenset({"AccessControlListNotSupported", "NotImplemented"})
 
 
-def without_expired_retention(protection: Protection, now_s: float) -> Protection:
+def without_expired_retention(protection: ObjectLockState, now_s: float) -> ObjectLockState:
     """Returns the protection without a retention that has ended: S3 servers refuse a date in the past."""
-    if protection.retains(int(now_s * 1e9)):
+    if protection.is_retained(int(now_s * 1e9)):
         return protection
     return replace(protection, mode=None, until_ns=0)
 
 
-def headers_of(record: Record, protection: Protection) -> dict[str, str]:
+def build_put_headers(record: Record, protection: ObjectLockState) -> dict[str, str]:
     """Returns the headers for a PUT of the object. The ACL is omitted, because a target without ACLs rejects it."""
     found = {
-        name: original_header_text(value)
+        name: decode_stored_header(value)
         for name, value in headers_without_storage_state(record).items()
     }
     found |= {
-        f"x-amz-meta-{name}": original_header_text(value) for name, value in record.metadata.items()
+        f"x-amz-meta-{name}": decode_stored_header(value) for name, value in record.metadata.items()
     }
     if record.tags:
         found["x-amz-tagging"] = urlencode(record.tags)
     if protection.mode is not None:
         found["x-amz-object-lock-mode"] = protection.mode
-        found["x-amz-object-lock-retain-until-date"] = _date(protection.until_ns)
+        found["x-amz-object-lock-retain-until-date"] = _format_date(protection.until_ns)
     if protection.legal_hold:
         found["x-amz-object-lock-legal-hold"] = "ON"
     return found
 
 
-def checksum_headers(etag: str, checksums: Mapping[str, str]) -> dict[str, str]:
+def build_checksum_headers(etag: str, checksums: Mapping[str, str]) -> dict[str, str]:
     """Returns the headers with which the target verifies the data: its MD5 and, if present, a checksum."""
     found = {"content-md5": base64.b64encode(bytes.fromhex(etag)).decode()}
     for algorithm, value in list(checksums.items())[:1]:
@@ -58,7 +58,7 @@ def checksum_headers(etag: str, checksums: Mapping[str, str]) -> dict[str, str]:
     return found
 
 
-class RemoteMetadata:
+class RemoteMetadataWriter:
     """Updates the subresources of one remote object version. `version` is the query that selects it."""
 
     def __init__(self, bucket: RemoteBucket, key: str, version: Pairs) -> None:
@@ -67,66 +67,72 @@ class RemoteMetadata:
         self._version = version
 
     async def update(
-        self, record: Record, protection: Protection, aspects: Collection[str], canned: Canned
+        self,
+        record: Record,
+        protection: ObjectLockState,
+        subresources: Collection[str],
+        canned: Canned,
     ) -> None:
         """Writes the given subresources. Idempotent. Raises CodedError if the target rejects one."""
-        if Subresource.TAGS in aspects:
-            await self._tags(record.tags)
-        if Subresource.RETENTION in aspects:
-            await self._retention(protection)
-        if Subresource.LEGAL_HOLD in aspects and protection.legal_hold is not None:
+        if Subresource.TAGS in subresources:
+            await self._put_tags(record.tags)
+        if Subresource.RETENTION in subresources:
+            await self._put_retention(protection)
+        if Subresource.LEGAL_HOLD in subresources and protection.legal_hold is not None:
             status = "ON" if protection.legal_hold else "OFF"
-            await self._put(Subresource.LEGAL_HOLD, fields(LegalHold=fields(Status=status)))
-        if Subresource.ACL in aspects:
+            await self._put_subresource(
+                Subresource.LEGAL_HOLD, fields(LegalHold=fields(Status=status))
+            )
+        if Subresource.ACL in subresources:
             try:
-                await self._put(
+                await self._put_subresource(
                     Subresource.ACL, EMPTY, {"x-amz-acl": canned(record.system.get(ACL, ""))}
                 )
             except CodedError as error:
                 if error.code not in _NO_ACLS:
                     raise
 
-    async def _tags(self, tags: Mapping[str, str]) -> None:
+    async def _put_tags(self, tags: Mapping[str, str]) -> None:
         """An empty set removes the tags without the permission that DeleteObjectTagging needs."""
         listed = [element("Tag", fields(Key=name, Value=value)) for name, value in tags.items()]
-        await self._put(Subresource.TAGS, fields(Tagging=fields(TagSet=listed)))
+        await self._put_subresource(Subresource.TAGS, fields(Tagging=fields(TagSet=listed)))
 
-    async def _retention(self, protection: Protection) -> None:
+    async def _put_retention(self, protection: ObjectLockState) -> None:
         until = None
         if protection.mode is not None:
-            until = fields(Mode=protection.mode, RetainUntilDate=_date(protection.until_ns))
+            until = fields(Mode=protection.mode, RetainUntilDate=_format_date(protection.until_ns))
         document = element("Retention", until)
         try:
-            await self._put(Subresource.RETENTION, document)
+            await self._put_subresource(Subresource.RETENTION, document)
         except CodedError as error:
             if error.code not in ("AccessDenied", "InvalidRequest"):  # the codes of AWS and MinIO
                 raise
             # An authorized user has weakened a GOVERNANCE retention locally.
-            await self._put(
+            await self._put_subresource(
                 Subresource.RETENTION, document, {"x-amz-bypass-governance-retention": "true"}
             )
 
-    async def _put(
-        self, aspect: Subresource, document: Xml, headers: Mapping[str, str] | None = None
+    async def _put_subresource(
+        self, subresource: Subresource, document: Xml, headers: Mapping[str, str] | None = None
     ) -> None:
         data = document.encode("")
         digest = base64.b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
-        await self._bucket.call(
+        await self._bucket.request_or_raise(
             "PUT",
             self._key,
-            ((aspect, ""), *self._version),
+            ((subresource, ""), *self._version),
             {"content-md5": digest, **(headers or {})},
             data,
             len(data),
         )
 
 
-def _date(time_ns: int) -> str:
+def _format_date(time_ns: int) -> str:
     seconds, rest_ns = divmod(time_ns, 1_000_000_000)
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{rest_ns // 1_000_000:03}Z"
 
 
-def original_header_text(value: str) -> str:
+def decode_stored_header(value: str) -> str:
     """Returns the text that the client sent. Headers are stored decoded as Latin-1, and form fields as UTF-8."""
     try:
         return value.encode("latin-1").decode("utf-8")

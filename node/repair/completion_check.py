@@ -14,8 +14,8 @@ from node.limits import REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
 from node.observe.log import Log
 from node.observe.metrics.repair import RepairMetrics
 from node.protocol import drive_ops
-from node.quorum.batches import call_slots
 from node.quorum.erasure_sets import Cluster
+from node.quorum.slot_requests import call_slots
 from node.repair.queue import RepairQueue
 from node.repair.redundancy_scan import DegradedKey, RedundancyReport, RedundancyScanner
 
@@ -24,7 +24,7 @@ SCAN_INTERVAL_FACTOR = 9.0  # times the last scan's duration: at most a tenth of
 CAUGHT_UP_AGE_S = 10.0  # repair has caught up when no queue entry is older
 
 
-class CompletionCheck:
+class RepairCompletionCheck:
     """Starts redundancy scans after repair and queues the degraded keys that they find."""
 
     def __init__(
@@ -32,49 +32,49 @@ class CompletionCheck:
         cluster: Cluster,
         census: RedundancyScanner,
         repairs: RepairQueue,
-        filling: Callable[[], bool],
+        rebuilding: Callable[[], bool],
         observer: RepairMetrics,
         log: Log,
     ) -> None:
         """`rebuilding` returns whether any node is known to be rebuilding a drive."""
         self._cluster = cluster
         self._clock = cluster.clock
-        self._census = census
+        self._scanner = census
         self._repairs = repairs
-        self._rebuilding = filling
+        self._rebuilding = rebuilding
         self._observer = observer
         self._log = log
         self._wanted = False
-        self._all_there = True
+        self._all_online = True
         self._repaired = 0
         self._not_before = 0.0
 
     async def run_once(self, until: float) -> None:
         """Requests a scan if one is due, and continues the running one."""
-        self._note_changes()
-        if self._wanted and self._may_scan():
+        self._detect_changes()
+        if self._wanted and self._can_start_scan():
             self._wanted = False
-            self._census.request()
-        census = await self._census.run_once(until)
+            self._scanner.request_scan()
+        census = await self._scanner.run_once(until)
         if census is not None:
             await self._handle_report(census)
 
-    def _note_changes(self) -> None:
+    def _detect_changes(self) -> None:
         status = self._repairs.status
-        there = all(len(self._cluster.online(v)) == v.n for v in self._cluster.views)
-        back = there and not self._all_there
+        there = all(len(self._cluster.online_slots(v)) == v.n for v in self._cluster.views)
+        back = there and not self._all_online
         if status.queue or status.repaired != self._repaired or back or self._rebuilding():
             self._wanted = True
-        self._repaired, self._all_there = status.repaired, there
+        self._repaired, self._all_online = status.repaired, there
 
-    def _may_scan(self) -> bool:
+    def _can_start_scan(self) -> bool:
         status = self._repairs.status
         return (
             self._cluster.is_leader()
-            and self._all_there
+            and self._all_online
             and not self._repairs.pause.paused
             and not self._rebuilding()
-            and not self._census.running
+            and not self._scanner.is_running
             and (not status.queue or status.oldest_s < CAUGHT_UP_AGE_S)
             and self._clock.monotonic() >= self._not_before
         )
@@ -84,30 +84,30 @@ class CompletionCheck:
         self._not_before = self._clock.monotonic() + max(
             MIN_SCAN_INTERVAL_S, took_s * SCAN_INTERVAL_FACTOR
         )
-        if census.whole:
+        if census.is_healthy:
             self._log.info("redundancy scan found all objects healthy", objects=census.objects)
             return
         self._wanted = True
-        if not census.lacking:
+        if not census.degraded:
             return  # a drive did not respond
-        self._observer.completion_failures(len(census.lacking))
+        self._observer.count_incomplete_repairs(len(census.degraded))
         self._log.warning(
             "redundancy scan found degraded objects; queueing repairs",
-            lacking=len(census.lacking),
+            lacking=len(census.degraded),
             unreadable=sum(each.unreadable for each in census.sets),
         )
-        for begin in range(0, len(census.lacking), REDUNDANCY_SCAN_PAGE):
-            await self._enqueue(census.lacking[begin : begin + REDUNDANCY_SCAN_PAGE])
+        for begin in range(0, len(census.degraded), REDUNDANCY_SCAN_PAGE):
+            await self._enqueue_repairs(census.degraded[begin : begin + REDUNDANCY_SCAN_PAGE])
 
-    async def _enqueue(self, lacking: list[DegradedKey]) -> None:
+    async def _enqueue_repairs(self, degraded: list[DegradedKey]) -> None:
         for view in self._cluster.views:
             wanted: dict[int, list[drive_ops.DriveOp]] = {}
-            for short in lacking:
-                if short.set_index == view.index and short.holders:
+            for degraded_key in degraded:
+                if degraded_key.set_index == view.index and degraded_key.holders:
                     entry = drive_ops.EnqueueRepair(
-                        short.key, short.epoch, tuple(sorted(short.missed))
+                        degraded_key.key, degraded_key.epoch, tuple(sorted(degraded_key.missed))
                     )
-                    for slot in short.holders:
+                    for slot in degraded_key.holders:
                         wanted.setdefault(slot, []).append(entry)
             if wanted:
                 deadline = self._clock.monotonic() + REPAIR_DEADLINE_S

@@ -12,14 +12,14 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass
 
-from node.drives.gate import DriveGate
+from node.drives.dispatcher import DriveDispatcher
 from node.errors import HoldfastError
 from node.limits import REPAIR_CONCURRENCY, RESOLVE_AFTER_S
 from node.observe.metrics.repair import RepairMetrics
 from node.protocol import drive_ops
 from node.quorum.erasure_sets import Cluster, SetView
 from node.repair.key_repair import KeyRepairer
-from node.repair.work_assignment import PendingQueue, QueuePage
+from node.repair.work_assignment import DriveQueueReader, QueuePage
 
 RESOLVE_DEADLINE_S = 10.0  # per key
 
@@ -39,37 +39,43 @@ class InDoubtResolver:
     """Resolves this node's share of the in-doubt writes."""
 
     def __init__(
-        self, cluster: Cluster, gate: DriveGate, repairer: KeyRepairer, observer: RepairMetrics
+        self,
+        cluster: Cluster,
+        dispatcher: DriveDispatcher,
+        repairer: KeyRepairer,
+        observer: RepairMetrics,
     ) -> None:
         self._clock = cluster.clock
-        self._pending = PendingQueue(cluster, gate, writes=True)
+        self._pending = DriveQueueReader(cluster, dispatcher, writes=True)
         self._repairer = repairer
         self._observer = observer
         self.status = ResolverStatus()
 
-    async def round(self) -> None:
+    async def run_once(self) -> None:
         """Makes one pass over the in-doubt writes on this node's drives."""
         depth, oldest_s = 0, 0.0
         seen: set[tuple[bytes, bytes]] = set()
-        for first in await self._pending.first():
+        for first in await self._pending.read_first_pages():
             page = first
             while True:
                 depth = max(depth, page.depth)
                 oldest_s = max([oldest_s, *map(self._pending.age_s, page.entries)])
                 due = [
-                    e for e in page.entries if (e.key, e.epoch) not in seen and self._due(page, e)
+                    e
+                    for e in page.entries
+                    if (e.key, e.epoch) not in seen and self._is_due(page, e)
                 ]
                 seen.update((entry.key, entry.epoch) for entry in due)
                 if due:
                     await self._resolve_all(page.view, due)
-                following = await self._pending.after(page)
+                following = await self._pending.read_next_page(page)
                 if following is None:
                     break
                 page = following
         self.status.undecided, self.status.oldest_s = depth, oldest_s if depth else 0.0
-        self._observer.undecided(depth, self.status.oldest_s)
+        self._observer.set_in_doubt_writes(depth, self.status.oldest_s)
 
-    def _due(self, page: QueuePage, entry: drive_ops.PendingEntry) -> bool:
+    def _is_due(self, page: QueuePage, entry: drive_ops.PendingEntry) -> bool:
         if self._pending.age_s(entry) < RESOLVE_AFTER_S:
             return False  # the usual case: its coordinator is still working
         return self._pending.is_due(page, entry, RESOLVE_AFTER_S)
@@ -80,22 +86,22 @@ class InDoubtResolver:
         async def one(entry: drive_ops.PendingEntry) -> None:
             async with limit:
                 try:
-                    await self._resolve(view, entry)
+                    await self._resolve_entry(view, entry)
                 except HoldfastError as error:
                     # The row stays for the next round, and the age metric reveals it.
                     self.status.failed += 1
                     self.status.last_error = f"{type(error).__name__}: {error}"
-                    self._observer.resolve_failed()
+                    self._observer.count_resolve_failure()
 
         await asyncio.gather(*map(one, entries))
 
-    async def _resolve(self, view: SetView, entry: drive_ops.PendingEntry) -> None:
+    async def _resolve_entry(self, view: SetView, entry: drive_ops.PendingEntry) -> None:
         deadline = self._clock.monotonic() + RESOLVE_DEADLINE_S
-        found = await self._repairer.resolve(view, entry.key, deadline=deadline)
+        found = await self._repairer.resolve_in_doubt(view, entry.key, deadline=deadline)
         self.status.settled += 1
         if found.record is not None and found.record.epoch == entry.epoch:
-            self._observer.settled("forward")
+            self._observer.count_resolved_write("forward")
         elif found.record is not None and found.record.epoch > entry.epoch:
-            self._observer.settled("superseded")
+            self._observer.count_resolved_write("superseded")
         else:
-            self._observer.settled("back")
+            self._observer.count_resolved_write("back")

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from erasure.errors import NotEnoughShards
 from erasure.frame import verify_frames
 from erasure.stripe import StripeLayout
-from node.buckets.repair_pause import PauseSwitch
+from node.buckets.repair_pause import RepairPauseFlag
 from node.buckets.throttle import Throttle
-from node.drives.gate import DriveGate
+from node.drives.dispatcher import DriveDispatcher
 from node.errors import DataCorrupt, HoldfastError, QuorumLost
 from node.limits import (
     BUFFER_WAIT_S,
@@ -27,16 +27,16 @@ from node.limits import (
 )
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
-from node.protocol.record import Kind, Part, Record
-from node.protocol.register import RepairTransition
-from node.quorum.batches import SkipNode, call_slots
+from node.protocol.record import Part, Record, RecordKind
+from node.protocol.register import RepairOutcome
 from node.quorum.erasure_sets import Cluster, SetView
-from node.quorum.lookup import Lookup, LookupResult
+from node.quorum.lookup import LookupResult, QuorumLookup
+from node.quorum.slot_requests import SkipNode, call_slots
 from node.runtime.arena import Arena, SlabQuota
 from node.shards import stripes
-from node.shards.staging import ShardAssignment, ShardWriters, Stripe
-from node.shards.streams import ShardSources
+from node.shards.download_streams import ShardStreamFactory
 from node.shards.stripe_reader import StripeReader, skip_read_repair
+from node.shards.upload_writers import ShardAssignment, ShardWriters, Stripe
 
 BUSY_REPAIR_GROUP_KEYS = 2  # group size while clients are active
 REPAIR_GROUP_BYTES = 4 * MIB  # object data per group; the rest is repaired singly
@@ -56,8 +56,8 @@ class RepairTask:
 class RepairResult:
     """The slots that have the version after a repair, and those that are still missing it."""
 
-    whole: frozenset[int]
-    lacking: frozenset[int]
+    repaired: frozenset[int]
+    missing: frozenset[int]
     below_floor: frozenset[int] = frozenset()
     unreachable: frozenset[int] = frozenset()  # those in `missing` on offline nodes
 
@@ -68,30 +68,32 @@ class KeyRepairer:
     def __init__(
         self,
         cluster: Cluster,
-        lookup: Lookup,
-        sources: ShardSources,
-        gate: DriveGate,
+        lookup: QuorumLookup,
+        sources: ShardStreamFactory,
+        dispatcher: DriveDispatcher,
         arena: Arena,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._lookup = lookup
         self._sources = sources
-        self._gate = gate
+        self._drives = dispatcher
         self._arena = arena
 
     # ---- forwarding ------------------------------------------------------------------------------
-    async def forward(self, found: LookupResult, slots: frozenset[int], *, deadline: float) -> None:
+    async def resend_commit(
+        self, found: LookupResult, slots: frozenset[int], *, deadline: float
+    ) -> None:
         """Resends an in-doubt version's original commit to `slots`. The drives apply the usual checks."""
         record = found.record
         assert record is not None
-        shards = self.inline_shards(found, slots)
-        number = self._cluster.view_number_of(found.view)
+        shards = self.rebuild_inline_shards(found, slots)
+        number = self._cluster.current_view_number(found.view)
         commits = {
             slot: drive_ops.Commit(found.key, found.encoded, shards.get(slot, b""), number)
             for slot in slots
         }
-        answers = await self.ask(
+        answers = await self.request_slots(
             found.view, commits, deadline, without=self._cluster.is_unresponsive
         )
         unstaged = {
@@ -102,7 +104,9 @@ class KeyRepairer:
         if unstaged and record.parts and not record.inline:
             staged = await self._rebuild_files(found, unstaged, set(found.holders))
             again = {slot: commits[slot] for slot in staged}
-            await self.ask(found.view, again, deadline, without=self._cluster.is_unresponsive)
+            await self.request_slots(
+                found.view, again, deadline, without=self._cluster.is_unresponsive
+            )
 
     # ---- repair ---------------------------------------------------------------------------------
     async def repair(
@@ -125,23 +129,25 @@ class KeyRepairer:
         found = await self.find_resolved(view, key, deadline=deadline)
         self._notify_holders(found)
         try:
-            plan = self._plan(found, missed, adopted)
-            if _has_files(found.record):
+            plan = self._plan_ops(found, missed, adopted)
+            if _has_shard_files(found.record):
                 staged = await self._rebuild_files(
                     found, plan.keys(), set(found.holders) - plan.keys()
                 )
                 plan = {slot: plan[slot] for slot in staged}
         except (QuorumLost, DataCorrupt):
-            if not bare or not self._not_rebuilding(view) - set(missed) <= found.answers.keys():
+            if not bare or not self._intact_slots(view) - set(missed) <= found.responses.keys():
                 raise
-            plan = self._plan(found, missed, adopted, bare=True)
-        return self._result(found, missed, plan, await self.ask(view, plan, deadline))
+            plan = self._plan_ops(found, missed, adopted, bare=True)
+        return self._build_result(
+            found, missed, plan, await self.request_slots(view, plan, deadline)
+        )
 
     async def repair_all(
         self,
-        lacks: Sequence[RepairTask],
+        tasks: Sequence[RepairTask],
         throttle: Throttle,
-        pause: PauseSwitch,
+        pause: RepairPauseFlag,
         *,
         adopted: Collection[int] | None = None,
         bare: bool = False,
@@ -155,37 +161,39 @@ class KeyRepairer:
         """
         done: dict[bytes, RepairResult | HoldfastError] = {}
 
-        async def together(piece: Sequence[RepairTask]) -> None:
-            view, missed = piece[0].view, piece[0].missed
+        async def repair_batch(batch: Sequence[RepairTask]) -> None:
+            view, missed = batch[0].view, batch[0].missed
             done.update(
-                await self._repair_group(view, [lack.key for lack in piece], missed, adopted)
+                await self._repair_group(view, [task.key for task in batch], missed, adopted)
             )
 
-        async def alone(lack: RepairTask) -> None:
+        async def repair_one(task: RepairTask) -> None:
             deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
             try:
-                done[lack.key] = await self.repair(
-                    lack.view,
-                    lack.key,
-                    lack.missed,
+                done[task.key] = await self.repair(
+                    task.view,
+                    task.key,
+                    task.missed,
                     adopted=adopted,
                     bare=bare,
                     deadline=deadline,
                 )
             except HoldfastError as error:
-                done[lack.key] = error
+                done[task.key] = error
 
         alike: dict[tuple[int, frozenset[int]], list[RepairTask]] = {}
-        for lack in lacks:
-            alike.setdefault((lack.view.index, lack.missed), []).append(lack)
-        most = BUSY_REPAIR_GROUP_KEYS if throttle.busy() else REPAIR_GROUP_KEYS
-        size = min(most, -(-len(lacks) // concurrency))
-        pieces = [
+        for task in tasks:
+            alike.setdefault((task.view.index, task.missed), []).append(task)
+        most = BUSY_REPAIR_GROUP_KEYS if throttle.has_active_clients() else REPAIR_GROUP_KEYS
+        size = min(most, -(-len(tasks) // concurrency))
+        batches = [
             some[at : at + size] for some in alike.values() for at in range(0, len(some), size)
         ]
-        await throttle.each(pieces, together, concurrency=concurrency, until=until, pause=pause)
-        rest = [lack for lack in lacks if lack.key not in done]
-        await throttle.each(rest, alone, concurrency=concurrency, until=until, pause=pause)
+        await throttle.run_each(
+            batches, repair_batch, concurrency=concurrency, until=until, pause=pause
+        )
+        rest = [task for task in tasks if task.key not in done]
+        await throttle.run_each(rest, repair_one, concurrency=concurrency, until=until, pause=pause)
         return done
 
     async def _repair_group(
@@ -198,10 +206,10 @@ class KeyRepairer:
         """Repairs the keys that qualify for a group and returns their results."""
         soon = self._clock.monotonic() + REPAIR_GROUP_TIMEOUT_S
         plans: list[tuple[LookupResult, dict[int, drive_ops.DriveOp]]] = []
-        plain = await self._lookup.find_plain(view, keys, deadline=soon)
-        for found in await self._with_shards(view, plain, missed, soon):
+        plain = await self._lookup.find_committed(view, keys, deadline=soon)
+        for found in await self._fetch_inline_shards(view, plain, missed, soon):
             with contextlib.suppress(HoldfastError):  # a single repair has more fallbacks
-                plans.append((found, self._plan(found, missed, adopted)))
+                plans.append((found, self._plan_ops(found, missed, adopted)))
         wanted: dict[int, list[drive_ops.DriveOp]] = {}
         for _, plan in plans:
             for slot, op in plan.items():
@@ -212,12 +220,12 @@ class KeyRepairer:
         done: dict[bytes, RepairResult] = {}
         for found, plan in plans:
             mine = {slot: next(answers[slot]) for slot in plan if slot in answers}
-            healed = done[found.key] = self._result(found, missed, plan, mine)
-            if not _is_tidy(found, healed):
+            result = done[found.key] = self._build_result(found, missed, plan, mine)
+            if not _is_fully_committed(found, result):
                 self._notify_holders(found)
         return done
 
-    async def _with_shards(
+    async def _fetch_inline_shards(
         self,
         view: SetView,
         plain: Mapping[bytes, LookupResult],
@@ -228,10 +236,12 @@ class KeyRepairer:
         ready: list[LookupResult] = []
         fetched: list[tuple[LookupResult, list[int]]] = []
         room = REPAIR_GROUP_BYTES
-        near = [s for m in self._cluster.reachable(view) for s in m.slots if s not in missed]
+        near = [
+            s for m in self._cluster.preferred_members(view) for s in m.slots if s not in missed
+        ]
         for found in plain.values():
             record = found.record
-            if record is None or record.kind != Kind.OBJECT or not record.size:
+            if record is None or record.kind != RecordKind.OBJECT or not record.size:
                 ready.append(found)
             elif record.inline and record.size <= room:
                 room -= record.size
@@ -249,13 +259,13 @@ class KeyRepairer:
                 state = next(answers.get(slot, iter(())), None)
                 if (
                     isinstance(state, drive_ops.KeyState)
-                    and state.highest == found.answers[slot].highest
+                    and state.highest == found.responses[slot].highest
                 ):
-                    found.answers[slot] = state  # otherwise it was overwritten meanwhile
+                    found.responses[slot] = state  # otherwise it was overwritten meanwhile
             ready.append(found)
         return ready
 
-    def _plan(
+    def _plan_ops(
         self,
         found: LookupResult,
         missed: Collection[int],
@@ -265,8 +275,8 @@ class KeyRepairer:
     ) -> dict[int, drive_ops.DriveOp]:
         """Returns the operation for each slot. Shard files must be staged before it is sent. Raises QuorumLost."""
         record = found.record
-        highest = _promised(
-            found, set(missed), adopted, self._not_rebuilding(found.view) - set(missed)
+        highest = _highest_promised_epoch(
+            found, set(missed), adopted, self._intact_slots(found.view) - set(missed)
         )
         if record is None:
             promise = drive_ops.RestoreFence(found.key, highest)
@@ -276,7 +286,7 @@ class KeyRepairer:
         # A replacement drive does not respond for keys that it is missing, so its response is not required.
         there = {slot for m in self._cluster.online_members(found.view) for slot in m.slots}
         wanted = there.intersection(missed)
-        shards = {} if bare else self.inline_shards(found, wanted)
+        shards = {} if bare else self.rebuild_inline_shards(found, wanted)
         refill = adopted is not None
         return {
             slot: drive_ops.Repair(
@@ -285,11 +295,11 @@ class KeyRepairer:
             for slot in wanted
         }
 
-    def _not_rebuilding(self, view: SetView) -> frozenset[int]:
+    def _intact_slots(self, view: SetView) -> frozenset[int]:
         """Returns the slots that are not being rebuilt, including offline ones."""
         return frozenset(range(view.n)) - self._cluster.rebuilding_slots(view)
 
-    def _result(
+    def _build_result(
         self,
         found: LookupResult,
         missed: Collection[int],
@@ -307,23 +317,24 @@ class KeyRepairer:
         below: set[int] = set()
         for slot, reply in answers.items():
             if isinstance(reply, drive_ops.RepairDone):
-                refused = reply.verdict == RepairTransition.BELOW_FLOOR and not self._gone(
-                    found, slot
+                refused = (
+                    reply.verdict == RepairOutcome.BELOW_FLOOR
+                    and not self._is_tombstone_collected(found, slot)
                 )
                 (below if refused else whole).add(slot)
-        lacking = everyone - whole - below
+        missing = everyone - whole - below
         online_members = {
             slot for m in self._cluster.online_members(found.view) for slot in m.slots
         }
-        return RepairResult(frozenset(whole), lacking, frozenset(below), lacking - online_members)
+        return RepairResult(frozenset(whole), missing, frozenset(below), missing - online_members)
 
     @staticmethod
-    def _gone(found: LookupResult, slot: int) -> bool:
+    def _is_tombstone_collected(found: LookupResult, slot: int) -> bool:
         """Returns whether a tombstone counts as collected on a slot: it holds nothing and its floor covers it."""
         assert found.record is not None
-        state = found.answers.get(slot)
+        state = found.responses.get(slot)
         return (
-            found.record.kind == Kind.TOMBSTONE
+            found.record.kind == RecordKind.TOMBSTONE
             and state is not None
             and not state.entries
             and state.floor >= found.record.epoch
@@ -344,7 +355,7 @@ class KeyRepairer:
         for dead in found.dead:
             holders = [
                 slot
-                for slot, state in found.answers.items()
+                for slot, state in found.responses.items()
                 if any(entry.epoch == dead for entry in state.entries)
             ]
             self._cluster.notify_slots(
@@ -358,23 +369,23 @@ class KeyRepairer:
         """Returns the resolved version from all reachable members, with its inline shards."""
         return await self._lookup.find(view, key, inline=True, everywhere=True, deadline=deadline)
 
-    async def resolve(self, view: SetView, key: bytes, *, deadline: float) -> LookupResult:
+    async def resolve_in_doubt(self, view: SetView, key: bytes, *, deadline: float) -> LookupResult:
         """Looks the key up on all drives, resolves in-doubt writes and notifies the drives of the verdict."""
         found = await self._lookup.find(view, key, everywhere=True, deadline=deadline)
         self._notify_holders(found)
         return found
 
     @staticmethod
-    def inline_shards(found: LookupResult, slots: Iterable[int]) -> dict[int, bytes]:
+    def rebuild_inline_shards(found: LookupResult, slots: Iterable[int]) -> dict[int, bytes]:
         """Returns the framed shards for `slots`, or {} if the version has no inline data. Raises QuorumLost."""
         record = found.record
         assert record is not None
-        if record.kind != Kind.OBJECT or not record.inline or not record.size:
+        if record.kind != RecordKind.OBJECT or not record.inline or not record.size:
             return {}
         view, part = found.view, record.parts[0]
         good = {
             view.shard_at(slot, record.rotation): bytes(shard)
-            for slot, shard in found.shards().items()
+            for slot, shard in found.inline_shards().items()
         }
         whole = verify_frames(good, data_id=part.data_id, block=0)
         wanted = {slot: view.shard_at(slot, record.rotation) for slot in slots}
@@ -384,7 +395,7 @@ class KeyRepairer:
             data = stripes.decode_single_stripe(whole, record.size, record.k, record.n)
         except NotEnoughShards as error:
             raise QuorumLost(f"too few intact shards: {error}") from error
-        frames = stripes.inline_frames(data, part.data_id, record.k, record.n)
+        frames = stripes.encode_inline_shards(data, part.data_id, record.k, record.n)
         return {slot: frames[shard] for slot, shard in wanted.items()}
 
     # ---- shard files ----------------------------------------------------------------------------
@@ -405,19 +416,23 @@ class KeyRepairer:
         layout = StripeLayout(part.size, record.k, part.stripe_bytes)
         check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
         deadline = self._clock.monotonic() + SYNC_BUDGET_S
-        checked = await self.ask(view, dict.fromkeys(slots, check), deadline)
-        present = {slot for slot, reply in checked.items() if isinstance(reply, drive_ops.Count)}
-        lacking = sorted(slots - present, key=lambda slot: view.shard_at(slot, record.rotation))
-        if not lacking:
+        checked = await self.request_slots(view, dict.fromkeys(slots, check), deadline)
+        present = {
+            slot for slot, reply in checked.items() if isinstance(reply, drive_ops.ByteCount)
+        }
+        missing = sorted(slots - present, key=lambda slot: view.shard_at(slot, record.rotation))
+        if not missing:
             return present
         rows = [
             ShardAssignment(row, view.shard_at(slot, record.rotation), slot)
-            for row, slot in enumerate(lacking)
+            for row, slot in enumerate(missing)
         ]
-        staged = await self._stage(view, record, part, layout, rows, holders | present)
+        staged = await self._stage_rebuilt_shards(
+            view, record, part, layout, rows, holders | present
+        )
         return present | staged
 
-    async def _stage(
+    async def _stage_rebuilt_shards(
         self,
         view: SetView,
         record: Record,
@@ -428,7 +443,7 @@ class KeyRepairer:
     ) -> set[int]:
         writers = ShardWriters(
             self._cluster,
-            self._gate,
+            self._drives,
             self._arena,
             view,
             layout,
@@ -459,7 +474,7 @@ class KeyRepairer:
                     share=SlabQuota.CLIENT,
                 )
                 try:
-                    payloads, held = await reader.next(shards)
+                    payloads, held = await reader.next_stripe(shards)
                     try:
                         for row in rows:
                             begin = row.row * size
@@ -480,7 +495,7 @@ class KeyRepairer:
             writers.close()
 
     # ---- requests --------------------------------------------------------------------------------
-    async def ask(
+    async def request_slots(
         self,
         view: SetView,
         wanted: Mapping[int, drive_ops.DriveOp],
@@ -496,43 +511,43 @@ class KeyRepairer:
         return {slot: reply for slot, (reply,) in responses.items()}
 
 
-def _has_files(record: Record | None) -> bool:
+def _has_shard_files(record: Record | None) -> bool:
     """Returns whether a version's shards are files, which must be staged before its record."""
-    if record is None or record.kind != Kind.OBJECT:
+    if record is None or record.kind != RecordKind.OBJECT:
         return False
     return not record.inline and bool(record.parts)
 
 
-def _is_tidy(found: LookupResult, healed: RepairResult) -> bool:
+def _is_fully_committed(found: LookupResult, result: RepairResult) -> bool:
     """Returns whether no notification is needed, because every drive has only this version, marked committed."""
     if found.record is None or found.dead:
         return not found.dead
-    entries = [found.answers[slot].entries for slot in found.holders]
-    there = found.holders | healed.whole
+    entries = [found.responses[slot].entries for slot in found.holders]
+    there = found.holders | result.repaired
     return len(there) == found.view.n and all(len(e) == 1 and e[0].decided for e in entries)
 
 
-def _promised(
-    found: LookupResult, missed: set[int], adopted: Collection[int] | None, sound: frozenset[int]
+def _highest_promised_epoch(
+    found: LookupResult, missed: set[int], adopted: Collection[int] | None, intact: frozenset[int]
 ) -> bytes:
     """Returns the highest epoch of the other drives. With too few responses: b"", or QuorumLost if `adopted`.
 
-    `sound` has every drive of the set that has not lost its registers. If there are fewer than W, all of them
+    `intact` has every drive of the set that has not lost its registers. If there are fewer than W, all of them
     suffice, because the others refuse every commit that was sent before their replacement.
     """
     view = found.view
     others = set(range(view.n) if adopted is None else adopted) - missed
-    epochs = {slot: state.highest for slot, state in found.answers.items() if slot in others}
-    if len(epochs) >= promises_needed(view) or (adopted is not None and sound <= epochs.keys()):
+    epochs = {slot: state.highest for slot, state in found.responses.items() if slot in others}
+    if len(epochs) >= rebuild_quorum(view) or (adopted is not None and intact <= epochs.keys()):
         return max(epochs.values())
     if adopted is not None:
         raise QuorumLost(
             f"cannot restore the promises of a replacement drive: {len(epochs)} drives responded, "
-            f"{promises_needed(view)} needed"
+            f"{rebuild_quorum(view)} needed"
         )
     return b""
 
 
-def promises_needed(view: SetView) -> int:
+def rebuild_quorum(view: SetView) -> int:
     """Returns how many other drives must respond to cover a lost drive's promises: W, or all if there are fewer."""
     return min(max(view.geometry.write_quorum, view.system_geometry.write_quorum), view.n - 1)

@@ -18,7 +18,7 @@ from node.protocol import drive_ops
 from node.protocol.record import Part, Record
 from node.quorum.commit_attempt import ShardsMissing
 from node.quorum.erasure_sets import Cluster, SetView
-from node.quorum.lookup import Lookup
+from node.quorum.lookup import QuorumLookup
 from node.repair.key_repair import KeyRepairer
 
 StoredPart = tuple[bytes, Part]  # (catalog key of the part's record, part)
@@ -27,12 +27,12 @@ StoredPart = tuple[bytes, Part]  # (catalog key of the part's record, part)
 class PartRepairer:
     """Commits a record that refers to separately stored parts, repairing them if necessary."""
 
-    def __init__(self, cluster: Cluster, lookup: Lookup, repairer: KeyRepairer) -> None:
+    def __init__(self, cluster: Cluster, lookup: QuorumLookup, repairer: KeyRepairer) -> None:
         self._clock = cluster.clock
         self._lookup = lookup
         self._repairer = repairer
 
-    async def commit(
+    async def commit_with_repair(
         self,
         view: SetView,
         key: bytes,
@@ -72,14 +72,16 @@ class PartRepairer:
                 layout = StripeLayout(part.size, k, part.stripe_bytes)
                 check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes)
                 until = min(deadline, self._clock.monotonic() + SYNC_BUDGET_S)
-                there = await self._repairer.ask(view, dict.fromkeys(failed.slots, check), until)
-                lacking = [
+                there = await self._repairer.request_slots(
+                    view, dict.fromkeys(failed.slots, check), until
+                )
+                missing = [
                     slot
                     for slot in failed.slots
-                    if not isinstance(there.get(slot), drive_ops.Count)
+                    if not isinstance(there.get(slot), drive_ops.ByteCount)
                 ]
-                if lacking:
-                    await self._repairer.repair(view, key, lacking, deadline=deadline)
+                if missing:
+                    await self._repairer.repair(view, key, missing, deadline=deadline)
 
         outcomes = await asyncio.gather(
             *(one(stored) for stored in parts if stored[1].size), return_exceptions=True

@@ -15,10 +15,10 @@ from dataclasses import dataclass
 
 from node import limits
 from node.buckets.registry import BucketRegistry, write_with_bucket_retry
-from node.buckets.repair_pause import PauseSwitch
+from node.buckets.repair_pause import RepairPauseFlag
 from node.buckets.system_documents import DocumentConflict
 from node.buckets.throttle import Throttle
-from node.drives.gate import DriveGate
+from node.drives.dispatcher import DriveDispatcher
 from node.errors import HoldfastError
 from node.limits import REPAIR_CONCURRENCY, REPAIR_DEADLINE_S, REPAIR_GROUP_KEYS, REPAIR_RUN_S
 from node.model.conditions import Condition
@@ -26,11 +26,11 @@ from node.observe.log import Log
 from node.observe.metrics.repair import RepairMetrics
 from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol.record import Kind, Record
-from node.quorum.coordinator import Coordinator
+from node.protocol.record import Record, RecordKind
+from node.quorum.coordinator import WriteCoordinator
 from node.quorum.erasure_sets import Cluster, SetView
 from node.repair.key_repair import KeyRepairer, RepairResult, RepairTask
-from node.repair.work_assignment import PendingQueue, QueuePage
+from node.repair.work_assignment import DriveQueueReader, QueuePage
 from node.runtime.interfaces import Clock
 
 # Minimum time for which a failed repair ranks behind all untried ones.
@@ -64,17 +64,17 @@ class _RetryBackoff:
         self._clock = clock
         self._failing: dict[bytes, tuple[float, float]] = {}  # (first, last) failure time
 
-    def note(self, key: bytes) -> None:
+    def record_failure(self, key: bytes) -> None:
         now = self._clock.monotonic()
         since, _ = self._failing.pop(key, (now, now))
         self._failing[key] = (since, now)
         if len(self._failing) > MAX_BACKOFF_ENTRIES:
             del self._failing[next(iter(self._failing))]
 
-    def forget(self, key: bytes) -> None:
+    def reset(self, key: bytes) -> None:
         self._failing.pop(key, None)
 
-    def waits(self, key: bytes) -> bool:
+    def is_backing_off(self, key: bytes) -> bool:
         if key not in self._failing:
             return False
         since, last = self._failing[key]
@@ -86,8 +86,8 @@ class _RetryBackoff:
 class DueRepair:
     """A queue entry that is due. `in_backoff` means that its repair failed recently."""
 
-    waits: bool
-    margin: int
+    in_backoff: bool
+    spare_shards: int
     since_s: float
     view: SetView
     entry: drive_ops.PendingEntry
@@ -99,18 +99,18 @@ class RepairQueue:
     def __init__(
         self,
         cluster: Cluster,
-        gate: DriveGate,
+        dispatcher: DriveDispatcher,
         repairer: KeyRepairer,
-        writer: Coordinator,
+        writer: WriteCoordinator,
         buckets: BucketRegistry,
         observer: RepairMetrics,
         log: Log,
-        pause: PauseSwitch,
+        pause: RepairPauseFlag,
         throttle: Throttle,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
-        self._pending = PendingQueue(cluster, gate, writes=False)
+        self._pending = DriveQueueReader(cluster, dispatcher, writes=False)
         self._repairer = repairer
         self._writer = writer
         self._buckets = buckets
@@ -121,68 +121,68 @@ class RepairQueue:
         self.status = RepairStatus()
         self._backoff = _RetryBackoff(self._clock)
 
-    async def round(self, until: float | None = None) -> bool:
+    async def run_once(self, until: float | None = None) -> bool:
         """Processes the queues of this node's drives up to `until`. Returns whether anything was done."""
         if until is None:
             until = self._clock.monotonic() + REPAIR_RUN_S
         self.status.working = True
         try:
-            work = await self.due()
+            work = await self.find_due_repairs()
             done = False
             for begin in range(0, len(work), _STEP_ENTRIES):
                 if self.pause.paused:
                     break
-                done |= await self._repair(work[begin : begin + _STEP_ENTRIES], until)
+                done |= await self._repair_batch(work[begin : begin + _STEP_ENTRIES], until)
         finally:
             self.status.working = False
         return done
 
-    async def due(self) -> list[DueRepair]:
+    async def find_due_repairs(self) -> list[DueRepair]:
         """Returns up to REPAIR_BATCH due entries, those with the fewest spare shards first."""
         depth, oldest_s = 0, 0.0
         found: dict[bytes, DueRepair] = {}
-        for first in await self._pending.first():
+        for first in await self._pending.read_first_pages():
             page: QueuePage | None = first
-            online = self._cluster.online(first.view)
+            online = self._cluster.online_slots(first.view)
             while page is not None:
                 depth = max(depth, page.depth)
                 oldest_s = max([oldest_s, *map(self._pending.age_s, page.entries)])
                 for entry in page.entries:
                     if entry.key not in found and self._pending.is_due(page, entry):
-                        margin = _margin(page.view, entry, online)
-                        waits = self._backoff.waits(entry.key)
+                        margin = _count_spare_shards(page.view, entry, online)
+                        waits = self._backoff.is_backing_off(entry.key)
                         found[entry.key] = DueRepair(waits, margin, entry.since_s, page.view, entry)
                 if self.pause.paused:
                     break  # one page gives the queue depth; reading more would slow clients
                 if len(found) > 2 * limits.REPAIR_BATCH:
-                    found = _most_urgent(found)
-                page = await self._pending.after(page)
+                    found = _select_most_urgent(found)
+                page = await self._pending.read_next_page(page)
         self.status.queue, self.status.oldest_s = depth, oldest_s if depth else 0.0
-        self._observer.repair_queue(depth, self.status.oldest_s)
-        return list(_most_urgent(found).values())
+        self._observer.set_repair_queue(depth, self.status.oldest_s)
+        return list(_select_most_urgent(found).values())
 
-    async def _repair(self, work: Sequence[DueRepair], until: float) -> bool:
+    async def _repair_batch(self, work: Sequence[DueRepair], until: float) -> bool:
         """Repairs a batch of entries. Returns whether anything was done."""
-        lacks = []
+        tasks = []
         for one in work:
             missed = frozenset(one.entry.missed) - self._cluster.rebuilding_slots(one.view)
             if missed:
-                lacks.append(RepairTask(one.view, one.entry.key, missed))
-        healed = await self._repairer.repair_all(
-            lacks, self._throttle, self.pause, concurrency=REPAIR_CONCURRENCY, until=until
+                tasks.append(RepairTask(one.view, one.entry.key, missed))
+        results = await self._repairer.repair_all(
+            tasks, self._throttle, self.pause, concurrency=REPAIR_CONCURRENCY, until=until
         )
         dequeues: dict[int, list[drive_ops.DriveOp]] = {}
         done = False
         for one in work:
-            if one.entry.key in healed:
-                done |= await self._note(one, healed[one.entry.key], dequeues)
+            if one.entry.key in results:
+                done |= await self._record_outcome(one, results[one.entry.key], dequeues)
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         for view in self._cluster.views:
-            if forget := dequeues.get(view.index):
-                self._cluster.notify_slots(view, range(view.n), *forget, deadline=deadline)
+            if dequeue := dequeues.get(view.index):
+                self._cluster.notify_slots(view, range(view.n), *dequeue, deadline=deadline)
         return done
 
-    async def _note(
+    async def _record_outcome(
         self,
         work: DueRepair,
         outcome: RepairResult | HoldfastError,
@@ -194,31 +194,31 @@ class RepairQueue:
             if isinstance(outcome, HoldfastError):
                 raise outcome
             if outcome.below_floor:
-                await self._recommit(work.view, key)
+                await self._rewrite_version(work.view, key)
         except DocumentConflict:
             return True  # a newer version exists, with its own entry if a drive missed it
         except HoldfastError as error:
             # One failing object never stops the others; its entry stays for a later round.
-            self._backoff.note(key)
+            self._backoff.record_failure(key)
             self.status.failed += 1
             self.status.last_error = f"{type(error).__name__}: {error}"
             return False
-        slots = tuple(sorted(outcome.whole | outcome.below_floor))
-        if slots or not outcome.lacking:
+        slots = tuple(sorted(outcome.repaired | outcome.below_floor))
+        if slots or not outcome.missing:
             # Only these slots: another drive's entry may list slots that have not been checked yet.
-            forget = drive_ops.MarkRepaired(key, work.entry.epoch, slots)
-            dequeues.setdefault(work.view.index, []).append(forget)
-        if outcome.lacking:
-            self._backoff.note(key)
-            if not outcome.lacking <= outcome.unreachable:
-                self._observer.completion_failures(1)
+            dequeue = drive_ops.MarkRepaired(key, work.entry.epoch, slots)
+            dequeues.setdefault(work.view.index, []).append(dequeue)
+        if outcome.missing:
+            self._backoff.record_failure(key)
+            if not outcome.missing <= outcome.unreachable:
+                self._observer.count_incomplete_repairs(1)
             return False
-        self._backoff.forget(key)
+        self._backoff.reset(key)
         self.status.repaired += 1
-        self._observer.repaired(len(outcome.whole))
+        self._observer.count_repaired_shards(len(outcome.repaired))
         return True
 
-    async def _recommit(self, view: SetView, key: bytes) -> None:
+    async def _rewrite_version(self, view: SetView, key: bytes) -> None:
         """Rewrites a version that is at or below a drive's floor as a new version with the same data.
 
         Uses the current bucket generation, because a failed DeleteBucket has fenced the older ones.
@@ -228,7 +228,7 @@ class RepairQueue:
         record = found.record
         if record is None:
             return
-        shards = self._repairer.inline_shards(found, range(view.n))
+        shards = self._repairer.rebuild_inline_shards(found, range(view.n))
         bucket, name = records.split_catalog_key(key)
         await write_with_bucket_retry(
             self._writer,
@@ -238,33 +238,35 @@ class RepairQueue:
             name,
             lambda epoch, base: records.replace(record, epoch=epoch, base=base),
             shards={slot: shards.get(slot, b"") for slot in range(view.n)},
-            condition=_unchanged(record),
+            condition=_if_unchanged(record),
             deadline=deadline,
         )
-        self._observer.recommitted()
+        self._observer.count_recommit()
 
 
-def _unchanged(record: Record) -> Condition:
+def _if_unchanged(record: Record) -> Condition:
     """Returns the condition that the key still has this version, or is absent if it is a tombstone."""
 
     def condition(there: Record | None) -> None:
-        same = there is None if record.kind == Kind.TOMBSTONE else there is not None
+        same = there is None if record.kind == RecordKind.TOMBSTONE else there is not None
         if not same or (there is not None and there.epoch != record.epoch):
             raise DocumentConflict("the key was overwritten during its repair")
 
     return condition
 
 
-def _margin(view: SetView, entry: drive_ops.PendingEntry, online: frozenset[int]) -> int:
+def _count_spare_shards(
+    view: SetView, entry: drive_ops.PendingEntry, online: frozenset[int]
+) -> int:
     bucket = entry.key.partition(b"\0")[0].decode(errors="replace")
     return len(online.difference(entry.missed)) - view.geometry_for(bucket).k
 
 
-def _most_urgent(found: dict[bytes, DueRepair]) -> dict[bytes, DueRepair]:
+def _select_most_urgent(found: dict[bytes, DueRepair]) -> dict[bytes, DueRepair]:
     """Returns the first REPAIR_BATCH entries by fewest spare shards, then age. Recent failures come last."""
 
     def urgency(item: tuple[bytes, DueRepair]) -> tuple[bool, int, float]:
-        return item[1].waits, item[1].margin, item[1].since_s
+        return item[1].in_backoff, item[1].spare_shards, item[1].since_s
 
     urgent = heapq.nsmallest(limits.REPAIR_BATCH, found.items(), key=urgency)
     return dict(urgent)

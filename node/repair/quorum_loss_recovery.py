@@ -18,47 +18,51 @@ from collections.abc import Mapping, Sequence
 from node.limits import REPAIR_DEADLINE_S
 from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol.record import Kind
-from node.quorum.batches import call_slots
+from node.protocol.record import RecordKind
 from node.quorum.erasure_sets import Cluster, SetView
-from node.repair.key_repair import promises_needed
+from node.quorum.slot_requests import call_slots
+from node.repair.key_repair import rebuild_quorum
 
 
 def is_quorum_lost(cluster: Cluster, view: SetView) -> bool:
     """Returns whether fewer than W drives of the set still have their registers."""
-    return view.n - len(cluster.rebuilding_slots(view)) < promises_needed(view)
+    return view.n - len(cluster.rebuilding_slots(view)) < rebuild_quorum(view)
 
 
 async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[bytes]) -> int:
     """Resolves the in-doubt writes of `keys` if every survivor responds. Returns how many were discarded."""
-    sound = frozenset(range(view.n)) - cluster.rebuilding_slots(view)
+    survivors = frozenset(range(view.n)) - cluster.rebuilding_slots(view)
     reads = [drive_ops.Read(key) for key in keys]
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
-    answers = await call_slots(cluster, view, dict.fromkeys(sound, reads), deadline=deadline)
-    if answers.keys() != sound:
+    answers = await call_slots(cluster, view, dict.fromkeys(survivors, reads), deadline=deadline)
+    if answers.keys() != survivors:
         return 0
     wanted: dict[int, list[drive_ops.DriveOp]] = {}
     dropped = 0
     for at, key in enumerate(keys):
         replies = {slot: given[at] for slot, given in answers.items()}
         states = {slot: r for slot, r in replies.items() if isinstance(r, drive_ops.KeyState)}
-        if states.keys() != sound:
+        if states.keys() != survivors:
             continue
-        for epoch, entry, holders in _undecided(states):
+        for epoch, entry, holders in _find_in_doubt(states):
             record = records.decode(entry.record)
-            stands = len(holders) >= (record.k if record.kind == Kind.OBJECT else 1)
-            op = drive_ops.MarkCommitted(key, epoch) if stands else drive_ops.Discard(key, epoch)
-            dropped += not stands
+            is_committed = len(holders) >= (record.k if record.kind == RecordKind.OBJECT else 1)
+            op = (
+                drive_ops.MarkCommitted(key, epoch)
+                if is_committed
+                else drive_ops.Discard(key, epoch)
+            )
+            dropped += not is_committed
             for slot in holders:
                 wanted.setdefault(slot, []).append(op)
-            if stands:
+            if is_committed:
                 break  # the notification drops the older versions
     if wanted:
         await call_slots(cluster, view, wanted, deadline=deadline)
     return dropped
 
 
-def _undecided(
+def _find_in_doubt(
     states: Mapping[int, drive_ops.KeyState],
 ) -> list[tuple[bytes, drive_ops.StoredEntry, frozenset[int]]]:
     """Returns the writes above the newest committed one, newest first, with their holders."""

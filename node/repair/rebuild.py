@@ -24,18 +24,18 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from node.buckets.repair_pause import PauseSwitch
+from node.buckets.repair_pause import RepairPauseFlag
 from node.buckets.throttle import Throttle
-from node.drives.gate import DriveGate, DriveState, LocalDrive
+from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDrive
 from node.errors import HoldfastError, QuorumLost
 from node.limits import MAX_REBUILD_RETRY_KEYS, REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
 from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
-from node.quorum.batches import call_slots
 from node.quorum.erasure_sets import Cluster, SetView
+from node.quorum.slot_requests import call_slots
 from node.repair import quorum_loss_recovery
-from node.repair.key_repair import KeyRepairer, RepairResult, RepairTask, promises_needed
+from node.repair.key_repair import KeyRepairer, RepairResult, RepairTask, rebuild_quorum
 
 REBUILD_CONCURRENCY = 4
 REBUILD_RUN_S = 50.0
@@ -51,7 +51,7 @@ class RebuildProgress:
     after: bytes = b""
     keys: int = 0
     ended: bool = False
-    lacking: dict[bytes, str] = field(default_factory=dict)  # keys to retry, with the reason
+    failed_keys: dict[bytes, str] = field(default_factory=dict)  # keys to retry, with the reason
     problem: str = ""
 
 
@@ -61,39 +61,39 @@ class DriveRebuilder:
     def __init__(
         self,
         cluster: Cluster,
-        gate: DriveGate,
+        dispatcher: DriveDispatcher,
         repairer: KeyRepairer,
         log: Log,
-        pause: PauseSwitch,
+        pause: RepairPauseFlag,
         throttle: Throttle,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
-        self._gate = gate
+        self._drives = dispatcher
         self._repairer = repairer
         self._log = log
         self._pause = pause
         self._throttle = throttle
-        self.walks: dict[bytes, RebuildProgress] = {}
-        self._filled: set[bytes] = set()  # finished, possibly before a drive check reports it
+        self.rebuilds: dict[bytes, RebuildProgress] = {}
+        self._finished: set[bytes] = set()  # finished, possibly before a drive check reports it
 
     async def run_once(self) -> None:
         """Continues every rebuild, for at most REBUILD_RUN_S in total."""
         until = self._clock.monotonic() + REBUILD_RUN_S
-        for drive in self._gate.local_drives():
-            view = self._cluster.view_of_drive(drive.drive_id)
+        for drive in self._drives.local_drives():
+            view = self._cluster.set_for_drive(drive.drive_id)
             if view is None or not self._needs_rebuild(drive):
-                self.walks.pop(drive.drive_id, None)
+                self.rebuilds.pop(drive.drive_id, None)
                 continue
-            progress = self.walks.get(drive.drive_id)
+            progress = self.rebuilds.get(drive.drive_id)
             if progress is None:
                 now = self._clock.monotonic()
-                progress = self.walks[drive.drive_id] = RebuildProgress(
-                    drive.path, now, self._expected(view)
+                progress = self.rebuilds[drive.drive_id] = RebuildProgress(
+                    drive.path, now, self._estimate_keys(view)
                 )
                 self._log.info("drive rebuild started", drive=drive.path)
             try:
-                await self._rebuild(view, drive.drive_id, progress, until)
+                await self._rebuild_drive(view, drive.drive_id, progress, until)
             except HoldfastError as error:
                 if str(error) != progress.problem:
                     self._log.warning(
@@ -106,41 +106,43 @@ class DriveRebuilder:
             drive.state is DriveState.ONLINE
             and drive.usage is not None
             and drive.usage.rebuilding
-            and drive.drive_id not in self._filled
+            and drive.drive_id not in self._finished
         )
 
-    def _expected(self, view: SetView) -> int:
-        drives = (d for d in self._gate.local_drives() if d.drive_id in view.drive_of)
+    def _estimate_keys(self, view: SetView) -> int:
+        drives = (d for d in self._drives.local_drives() if d.drive_id in view.drive_of)
         return max((d.usage.keys_estimate for d in drives if d.usage is not None), default=0)
 
-    async def _rebuild(
+    async def _rebuild_drive(
         self, view: SetView, drive_id: bytes, progress: RebuildProgress, until: float
     ) -> None:
         """Continues one drive's rebuild up to `until`. Raises QuorumLost if too few other drives take part."""
         slot = view.drive_of.index(drive_id)
-        adopted = await self._adopt(view, slot)
+        adopted = await self._propagate_view(view, slot)
         progress.problem = ""
         if not progress.ended:
-            progress.ended = await self._scan(view, slot, adopted.keys(), progress, until)
-        if progress.ended or _is_full(progress):
-            await self._try_again(view, slot, adopted.keys(), progress, until)
-        if progress.ended and not progress.lacking:
+            progress.ended = await self._scan_and_repair(
+                view, slot, adopted.keys(), progress, until
+            )
+        if progress.ended or _has_too_many_failures(progress):
+            await self._retry_failed_keys(view, slot, adopted.keys(), progress, until)
+        if progress.ended and not progress.failed_keys:
             # Adopt again, to include what was fenced or collected during the scan.
-            await self._end(drive_id, progress, await self._adopt(view, slot))
+            await self._finish_rebuild(drive_id, progress, await self._propagate_view(view, slot))
 
     # ---- view, floors and bucket fences ----------------------------------------------------------
-    async def _adopt(self, view: SetView, slot: int) -> dict[int, drive_ops.FenceState]:
+    async def _propagate_view(self, view: SetView, slot: int) -> dict[int, drive_ops.FenceState]:
         """Has the other drives adopt the view, copies their bucket fences and returns their promises."""
-        if not self._cluster.views_agree():
+        if not self._cluster.do_views_agree():
             raise QuorumLost("an online node does not know of the drive replacement yet")
         others = [other for other in range(view.n) if other != slot]
-        answers = await self._repairer.ask(
-            view, dict.fromkeys(others, drive_ops.AdoptView(view.number)), self._deadline()
+        answers = await self._repairer.request_slots(
+            view, dict.fromkeys(others, drive_ops.AdoptView(view.number)), self._request_deadline()
         )
         adopted = {s: a for s, a in answers.items() if isinstance(a, drive_ops.FenceState)}
-        if len(adopted) < promises_needed(view):
+        if len(adopted) < rebuild_quorum(view):
             raise QuorumLost(
-                f"no quorum for the rebuild: {len(adopted)} drives responded, {promises_needed(view)} needed"
+                f"no quorum for the rebuild: {len(adopted)} drives responded, {rebuild_quorum(view)} needed"
             )
         fences: dict[str, int] = {}
         for promised in adopted.values():
@@ -152,14 +154,14 @@ class DriveRebuilder:
         for begin in range(0, len(wanted), REDUNDANCY_SCAN_PAGE):
             page = wanted[begin : begin + REDUNDANCY_SCAN_PAGE]
             responses = await call_slots(
-                self._cluster, view, {slot: page}, deadline=self._deadline()
+                self._cluster, view, {slot: page}, deadline=self._request_deadline()
             )
             if [type(reply) for reply in responses.get(slot, [])] != [drive_ops.Done] * len(page):
                 raise QuorumLost("the replacement drive did not accept the bucket fences")
         return adopted
 
     # ---- keys ---------------------------------------------------------------------------------------
-    async def _scan(
+    async def _scan_and_repair(
         self,
         view: SetView,
         slot: int,
@@ -168,32 +170,36 @@ class DriveRebuilder:
         until: float,
     ) -> bool:
         """Repairs keys from the cursor on. Returns whether the scan is complete."""
-        while self._clock.monotonic() < until and not self._pause.paused and not _is_full(progress):
-            keys, horizon = await self._page(view, adopted, progress.after)
-            brought = await self._repair_keys(view, slot, adopted, keys, progress, until)
-            progress.keys += brought
-            if brought < len(keys):
+        while (
+            self._clock.monotonic() < until
+            and not self._pause.paused
+            and not _has_too_many_failures(progress)
+        ):
+            keys, horizon = await self._fetch_key_page(view, adopted, progress.after)
+            tried_count = await self._repair_keys(view, slot, adopted, keys, progress, until)
+            progress.keys += tried_count
+            if tried_count < len(keys):
                 # The next run resumes after the last key that was tried.
-                progress.after = keys[brought - 1] if brought else progress.after
+                progress.after = keys[tried_count - 1] if tried_count else progress.after
                 return False
             if horizon is None:
                 return True
             progress.after = horizon
         return False
 
-    async def _page(
+    async def _fetch_key_page(
         self, view: SetView, adopted: Collection[int], after: bytes
     ) -> tuple[list[bytes], bytes | None]:
         """Returns the next keys that other drives hold or promised, and the key up to which the list is complete."""
-        answers = await self._repairer.ask(
+        answers = await self._repairer.request_slots(
             view,
             dict.fromkeys(adopted, drive_ops.ListEntries(after, REDUNDANCY_SCAN_PAGE, epochs=True)),
-            self._deadline(),
+            self._request_deadline(),
         )
-        pages = [page for page in answers.values() if isinstance(page, drive_ops.RawPage)]
-        if len(pages) < promises_needed(view):
+        pages = [page for page in answers.values() if isinstance(page, drive_ops.CatalogPage)]
+        if len(pages) < rebuild_quorum(view):
             raise QuorumLost(
-                f"no quorum for the rebuild: {len(pages)} drives responded, {promises_needed(view)} needed"
+                f"no quorum for the rebuild: {len(pages)} drives responded, {rebuild_quorum(view)} needed"
             )
         horizon = min((p.entries[-1].key for p in pages if p.more and p.entries), default=None)
         keys = {
@@ -216,9 +222,9 @@ class DriveRebuilder:
         bare: bool = False,
     ) -> int:
         """Returns how many leading keys were tried, and adds failures to `progress`. `bare`: see KeyRepairer."""
-        lacks = [RepairTask(view, key, frozenset((slot,))) for key in keys]
-        healed = await self._repairer.repair_all(
-            lacks,
+        tasks = [RepairTask(view, key, frozenset((slot,))) for key in keys]
+        results = await self._repairer.repair_all(
+            tasks,
             self._throttle,
             self._pause,
             adopted=adopted,
@@ -226,14 +232,14 @@ class DriveRebuilder:
             concurrency=REBUILD_CONCURRENCY,
             until=until,
         )
-        for key, outcome in healed.items():
+        for key, outcome in results.items():
             if reason := _failure_reason(outcome):
-                progress.lacking[key] = reason
+                progress.failed_keys[key] = reason
             else:
-                progress.lacking.pop(key, None)
-        return next((at for at, key in enumerate(keys) if key not in healed), len(keys))
+                progress.failed_keys.pop(key, None)
+        return next((at for at, key in enumerate(keys) if key not in results), len(keys))
 
-    async def _try_again(
+    async def _retry_failed_keys(
         self,
         view: SetView,
         slot: int,
@@ -241,9 +247,9 @@ class DriveRebuilder:
         progress: RebuildProgress,
         until: float,
     ) -> None:
-        if not progress.lacking or self._pause.paused:
+        if not progress.failed_keys or self._pause.paused:
             return
-        keys = sorted(progress.lacking)
+        keys = sorted(progress.failed_keys)
         if quorum_loss_recovery.is_quorum_lost(self._cluster, view):
             dropped = 0
             for begin in range(0, len(keys), REDUNDANCY_SCAN_PAGE):
@@ -257,36 +263,38 @@ class DriveRebuilder:
                     writes=dropped,
                 )
         tried = await self._repair_keys(view, slot, adopted, keys, progress, until, bare=True)
-        if progress.lacking and tried == len(keys):
-            key, reason = next(iter(progress.lacking.items()))
+        if progress.failed_keys and tried == len(keys):
+            key, reason = next(iter(progress.failed_keys.items()))
             name = key.decode(errors="replace").replace("\0", "/")
             raise QuorumLost(
-                f"{len(progress.lacking)} keys cannot be rebuilt, for example {name}: {reason}"
+                f"{len(progress.failed_keys)} keys cannot be rebuilt, for example {name}: {reason}"
             )
 
-    async def _end(
+    async def _finish_rebuild(
         self,
         drive_id: bytes,
         progress: RebuildProgress,
         adopted: Mapping[int, drive_ops.FenceState],
     ) -> None:
         floor = max((promised.floor for promised in adopted.values()), default=ep.ZERO)
-        await self._gate.ask(drive_id, drive_ops.FinishRebuild(floor), deadline=self._deadline())
-        del self.walks[drive_id]
-        self._filled.add(drive_id)
+        await self._drives.request(
+            drive_id, drive_ops.FinishRebuild(floor), deadline=self._request_deadline()
+        )
+        del self.rebuilds[drive_id]
+        self._finished.add(drive_id)
         self._log.info("drive rebuild finished", drive=progress.drive, keys=progress.keys)
 
-    def _deadline(self) -> float:
+    def _request_deadline(self) -> float:
         return self._clock.monotonic() + REPAIR_DEADLINE_S
 
 
-def _is_full(progress: RebuildProgress) -> bool:
+def _has_too_many_failures(progress: RebuildProgress) -> bool:
     """Returns whether so many keys failed that they must be retried before the scan continues."""
-    return len(progress.lacking) >= MAX_REBUILD_RETRY_KEYS
+    return len(progress.failed_keys) >= MAX_REBUILD_RETRY_KEYS
 
 
 def _failure_reason(outcome: RepairResult | HoldfastError) -> str:
     """Returns why a key was not rebuilt, or "" if it was."""
     if isinstance(outcome, HoldfastError):
         return f"{type(outcome).__name__}: {outcome}"
-    return "the drive did not accept it" if outcome.lacking else ""
+    return "the drive did not accept it" if outcome.missing else ""

@@ -16,15 +16,15 @@ from dataclasses import dataclass, field, replace
 
 from erasure.stripe import StripeLayout
 from node.buckets.throttle import Throttle
-from node.drives.gate import DriveGate
+from node.drives.dispatcher import DriveDispatcher
 from node.errors import DeadlineExceeded, HoldfastError, QuorumLost
 from node.limits import REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
-from node.protocol.record import Kind, Record
-from node.quorum.batches import call_slots
+from node.protocol.record import Record, RecordKind
 from node.quorum.erasure_sets import Cluster, SetView
+from node.quorum.slot_requests import call_slots
 
 SCAN_PAGE_TIMEOUT_S = 5.0  # per page and drive
 SHARD_CHECK_BATCH = 8  # shard files of one drive per message
@@ -32,7 +32,7 @@ MAX_RECHECKED_KEYS = 20_000  # per set
 RECHECK_DELAY_S = 2.0  # from the start of the set's scan, so that writes in flight finish
 MAX_DEGRADED_KEYS = 20_000  # degraded keys handed to repair
 _LOST = frozenset({DriveFault.NOT_FOUND, DriveFault.CORRUPT})
-_TIMES_ASKED = 3  # attempts per drive and page
+_MAX_ATTEMPTS = 3  # attempts per drive and page
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,22 +59,22 @@ class SetRedundancy:
     k: int
     objects: int = 0
     tombstones: int = 0
-    tombstones_short: int = 0
+    degraded_tombstones: int = 0
     unreadable: int = 0  # objects with fewer than k shards
     by_shards: Counter[int] = field(default_factory=Counter)
-    unasked: Counter[int] = field(default_factory=Counter)
-    silent: set[str] = field(default_factory=set)  # drives that missed a request
+    unverified: Counter[int] = field(default_factory=Counter)
+    unresponsive: set[str] = field(default_factory=set)  # drives that missed a request
 
     @property
-    def every_drive(self) -> bool:
+    def all_drives_responded(self) -> bool:
         """Whether every drive responded to every request."""
-        return not self.silent
+        return not self.unresponsive
 
     @property
-    def whole(self) -> bool:
+    def is_healthy(self) -> bool:
         return (
-            self.every_drive
-            and not self.tombstones_short
+            self.all_drives_responded
+            and not self.degraded_tombstones
             and all(shards == self.n for shards, objects in self.by_shards.items() if objects)
         )
 
@@ -84,7 +84,7 @@ class RedundancyReport:
     """The result of a redundancy scan. `degraded` is a bounded list of degraded keys, for repair."""
 
     sets: list[SetRedundancy] = field(default_factory=list)
-    lacking: list[DegradedKey] = field(default_factory=list)
+    degraded: list[DegradedKey] = field(default_factory=list)
     began_s: float = 0.0
     finished_s: float = 0.0
 
@@ -101,17 +101,17 @@ class RedundancyReport:
         return sum((each.by_shards for each in self.sets), Counter())
 
     @property
-    def every_drive(self) -> bool:
-        return all(each.every_drive for each in self.sets)
+    def all_drives_responded(self) -> bool:
+        return all(each.all_drives_responded for each in self.sets)
 
     @property
-    def whole(self) -> bool:
+    def is_healthy(self) -> bool:
         """Whether every drive was read and no shard is missing. This is the only evidence that repair is complete."""
-        return all(each.whole for each in self.sets)
+        return all(each.is_healthy for each in self.sets)
 
     @property
-    def short(self) -> list[bytes]:
-        return [each.key for each in self.lacking]
+    def degraded_keys(self) -> list[bytes]:
+        return [each.key for each in self.degraded]
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,20 +123,20 @@ class _ScannedKey:
     epoch: bytes
     holders: frozenset[int]
     floored: frozenset[int] = frozenset()  # slots whose floor covers this tombstone
-    silent: frozenset[int] = frozenset()  # slots that did not respond
+    unresponsive: frozenset[int] = frozenset()  # slots that did not respond
 
 
 @dataclass(slots=True)
 class ScanProgress:
     """The cursor and partial result of a running redundancy scan."""
 
-    census: RedundancyReport
+    report: RedundancyReport
     began: float  # monotonic
     expected: int  # upper bound on the keys, from this node's drives
     keys: int = 0
     at: int = 0  # position of the set being scanned
     after: bytes = b""
-    doubts: list[_ScannedKey] = field(default_factory=list)
+    to_recheck: list[_ScannedKey] = field(default_factory=list)
     set_began: float = 0.0
     views: tuple[SetView, ...] = ()  # the sets at the start of the scan
 
@@ -144,118 +144,122 @@ class ScanProgress:
 class RedundancyScanner:
     """Runs redundancy scans, for a waiting caller (`scan_now`) or in the background (`request_scan`, `run_once`)."""
 
-    def __init__(self, cluster: Cluster, gate: DriveGate, throttle: Throttle) -> None:
+    def __init__(self, cluster: Cluster, dispatcher: DriveDispatcher, throttle: Throttle) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
-        self._gate = gate
+        self._drives = dispatcher
         self._throttle = throttle
         self._wanted = False
-        self.walk: ScanProgress | None = None
+        self.progress: ScanProgress | None = None
         self.last: RedundancyReport | None = None
         self.problem = ""  # why the background scan is blocked
 
     # ---- running a scan --------------------------------------------------------------------------
-    async def take(self, *, deadline: float) -> RedundancyReport:
+    async def scan_now(self, *, deadline: float) -> RedundancyReport:
         """Runs a separate, complete scan now. Raises QuorumLost or DeadlineExceeded."""
-        scan = self._begin()
-        while not await self._step(scan):
+        scan = self._start_scan()
+        while not await self._scan_page(scan):
             if self._clock.monotonic() >= deadline:
                 raise DeadlineExceeded(
                     f"the redundancy scan timed out after {scan.keys} objects; run it in the background"
                 )
-        self.last = scan.census
-        return scan.census
+        self.last = scan.report
+        return scan.report
 
-    def request(self) -> None:
+    def request_scan(self) -> None:
         """Requests a background scan. One that is already running satisfies the request."""
         self._wanted = True
 
     @property
-    def running(self) -> bool:
-        return self._wanted or self.walk is not None
+    def is_running(self) -> bool:
+        return self._wanted or self.progress is not None
 
     async def run_once(self, until: float) -> RedundancyReport | None:
         """Continues the background scan up to `until`. Returns the report if the scan has just finished."""
-        if self.walk is None:
+        if self.progress is None:
             if not self._wanted:
                 return None
-            self.walk = self._begin()
-        scan = self.walk
+            self.progress = self._start_scan()
+        scan = self.progress
         while self._clock.monotonic() < until:
             began = self._clock.monotonic()
             try:
-                ended = await self._step(scan)
+                ended = await self._scan_page(scan)
             except HoldfastError as error:
                 self.problem = str(error)  # the next run retries this page
                 raise
             self.problem = ""
             if ended:
-                self.walk, self._wanted = None, False
-                self.last = scan.census
-                return scan.census
-            await self._throttle.delay(self._clock.monotonic() - began)
+                self.progress, self._wanted = None, False
+                self.last = scan.report
+                return scan.report
+            await self._throttle.sleep_after_work(self._clock.monotonic() - began)
         return None
 
-    def _begin(self) -> ScanProgress:
-        census = RedundancyReport(began_s=self._clock.now())
+    def _start_scan(self) -> ScanProgress:
+        report = RedundancyReport(began_s=self._clock.now())
         for view in self._cluster.views:
-            census.sets.append(SetRedundancy(index=view.index, n=view.n, k=view.geometry.k))
+            report.sets.append(SetRedundancy(index=view.index, n=view.n, k=view.geometry.k))
         now = self._clock.monotonic()
-        return ScanProgress(census, now, self._expected(), set_began=now, views=self._cluster.views)
+        return ScanProgress(
+            report, now, self._estimate_keys(), set_began=now, views=self._cluster.views
+        )
 
-    def _expected(self) -> int:
+    def _estimate_keys(self) -> int:
         """Returns an upper bound on the keys: the sum of the highest drive estimate in each set."""
         most: dict[int, int] = {}
-        for drive in self._gate.local_drives():
-            view = self._cluster.view_of_drive(drive.drive_id)
+        for drive in self._drives.local_drives():
+            view = self._cluster.set_for_drive(drive.drive_id)
             if view is not None and drive.usage is not None:
                 most[view.index] = max(most.get(view.index, 0), drive.usage.keys_estimate)
         return sum(most.values())
 
     # ---- one page -------------------------------------------------------------------------------
-    async def _step(self, scan: ScanProgress) -> bool:
+    async def _scan_page(self, scan: ScanProgress) -> bool:
         """Scans one page. Returns whether it was the last page of the last set."""
-        view, census = self._cluster.current(scan.views[scan.at]), scan.census.sets[scan.at]
-        pages = await self._pages(view, scan.after)
+        view, report = self._cluster.latest_view(scan.views[scan.at]), scan.report.sets[scan.at]
+        pages = await self._fetch_pages(view, scan.after)
         horizon = min(
             (p.entries[-1].key for p in pages.values() if p.more and p.entries), default=None
         )
-        for seen in await self._examine(view, pages, horizon):
+        for seen in await self._find_holders(view, pages, horizon):
             scan.keys += 1
-            if (_missed(view, seen) or seen.silent) and len(scan.doubts) < MAX_RECHECKED_KEYS:
-                scan.doubts.append(seen)
+            if (_find_missing_slots(view, seen) or seen.unresponsive) and len(
+                scan.to_recheck
+            ) < MAX_RECHECKED_KEYS:
+                scan.to_recheck.append(seen)
             else:
-                _count(view, scan, seen)
-        census.silent.update(_names(view, set(range(view.n)) - pages.keys()))
+                _add_to_report(view, scan, seen)
+        report.unresponsive.update(_drive_names(view, set(range(view.n)) - pages.keys()))
         if horizon is not None:
             scan.after = horizon
             return False
-        await self._recheck(view, scan)
+        await self._recheck_degraded(view, scan)
         scan.at += 1
         scan.after, scan.set_began = b"", self._clock.monotonic()
-        scan.census.finished_s = self._clock.now()
-        return scan.at == len(scan.census.sets)
+        scan.report.finished_s = self._clock.now()
+        return scan.at == len(scan.report.sets)
 
-    async def _pages(self, view: SetView, after: bytes) -> dict[int, drive_ops.RawPage]:
+    async def _fetch_pages(self, view: SetView, after: bytes) -> dict[int, drive_ops.CatalogPage]:
         """Returns a page from each drive, retrying late ones. Raises QuorumLost.
 
         One drive sends its page and the others compare digests, as in node.buckets.quorum_listing.
         """
-        ask = drive_ops.ListEntries(after, REDUNDANCY_SCAN_PAGE)
-        able = self._cluster.online(view) - self._cluster.rebuilding_slots(view)
-        near = [s for m in self._cluster.reachable(view) for s in m.slots if s in able][:1]
-        pages = await self._request_pages(view, near, ask)
+        op = drive_ops.ListEntries(after, REDUNDANCY_SCAN_PAGE)
+        able = self._cluster.online_slots(view) - self._cluster.rebuilding_slots(view)
+        near = [s for m in self._cluster.preferred_members(view) for s in m.slots if s in able][:1]
+        pages = await self._request_pages(view, near, op)
         first = next(iter(pages.values()), None)
         if first is not None:
             limit = len(first.entries) if first.more else REDUNDANCY_SCAN_PAGE
-            ask = drive_ops.ListEntries(after, limit, known=drive_ops.entries_digest(first))
-        for _ in range(_TIMES_ASKED):
-            lacking = [slot for slot in range(view.n) if slot not in pages]
-            for slot, page in (await self._request_pages(view, lacking, ask)).items():
+            op = drive_ops.ListEntries(after, limit, known=drive_ops.entries_digest(first))
+        for _ in range(_MAX_ATTEMPTS):
+            missing = [slot for slot in range(view.n) if slot not in pages]
+            for slot, page in (await self._request_pages(view, missing, op)).items():
                 if first is not None and page.same:
-                    page = drive_ops.RawPage(first.entries, page.floor, first.more)
+                    page = drive_ops.CatalogPage(first.entries, page.floor, first.more)
                 pages[slot] = page
-            if not self._cluster.online(view) - pages.keys():
+            if not self._cluster.online_slots(view) - pages.keys():
                 break
         if len(pages) < view.read_quorum:
             raise QuorumLost(
@@ -265,22 +269,22 @@ class RedundancyScanner:
         return pages
 
     async def _request_pages(
-        self, view: SetView, slots: Iterable[int], ask: drive_ops.ListEntries
-    ) -> dict[int, drive_ops.RawPage]:
+        self, view: SetView, slots: Iterable[int], op: drive_ops.ListEntries
+    ) -> dict[int, drive_ops.CatalogPage]:
         found = await call_slots(
             self._cluster,
             view,
-            dict.fromkeys(slots, (ask,)),
+            dict.fromkeys(slots, (op,)),
             deadline=self._clock.monotonic() + SCAN_PAGE_TIMEOUT_S,
         )
-        return {s: a[0] for s, a in found.items() if isinstance(a[0], drive_ops.RawPage)}
+        return {s: a[0] for s, a in found.items() if isinstance(a[0], drive_ops.CatalogPage)}
 
-    async def _examine(
-        self, view: SetView, pages: Mapping[int, drive_ops.RawPage], horizon: bytes | None
+    async def _find_holders(
+        self, view: SetView, pages: Mapping[int, drive_ops.CatalogPage], horizon: bytes | None
     ) -> list[_ScannedKey]:
         """Returns each key up to `horizon` with the slots that hold its newest version and all of its files."""
-        held: dict[bytes, dict[int, drive_ops.RawEntry]] = {}
-        for listed, slots in _grouped(pages):
+        held: dict[bytes, dict[int, drive_ops.CatalogEntry]] = {}
+        for listed, slots in _group_identical_pages(pages):
             for entry in listed:
                 if horizon is None or entry.key <= horizon:
                     held.setdefault(entry.key, {}).update(dict.fromkeys(slots, entry))
@@ -296,7 +300,7 @@ class RedundancyScanner:
                         files.setdefault(slot, []).append(
                             (key, drive_ops.ShardCheck(data_id, size))
                         )
-        lost, late = await self._lost_files(view, files)
+        lost, late = await self._check_shard_files(view, files)
         unread = frozenset(range(view.n)) - pages.keys()
         found = []
         for key, (epoch, kind) in epochs.items():
@@ -305,14 +309,14 @@ class RedundancyScanner:
                 for slot, entry in held[key].items()
                 if epoch and entry.newest == epoch and (slot, key) not in lost | late
             )
-            silent = unread | frozenset(slot for slot, other in late if other == key)
+            unresponsive = unread | frozenset(slot for slot, other in late if other == key)
             floored = frozenset[int]()
-            if kind == Kind.TOMBSTONE:
+            if kind == RecordKind.TOMBSTONE:
                 floored = frozenset(slot for slot, page in pages.items() if epoch <= page.floor)
-            found.append(_ScannedKey(key, kind, epoch, holders, floored, silent))
+            found.append(_ScannedKey(key, kind, epoch, holders, floored, unresponsive))
         return found
 
-    async def _lost_files(
+    async def _check_shard_files(
         self, view: SetView, files: dict[int, list[tuple[bytes, drive_ops.ShardCheck]]]
     ) -> tuple[set[tuple[int, bytes]], set[tuple[int, bytes]]]:
         """Returns two sets of (slot, key): shard files that are missing or of the wrong size, and unchecked ones."""
@@ -333,24 +337,26 @@ class RedundancyScanner:
                 answered = answers.get(slot, [])
                 for at, (key, _) in enumerate(checks):
                     answer = answered[at] if at < len(answered) else None
-                    if isinstance(answer, drive_ops.Count):
+                    if isinstance(answer, drive_ops.ByteCount):
                         continue
-                    (lost if _is_lost(answer) else late).add((slot, key))
+                    (lost if _is_missing_or_corrupt(answer) else late).add((slot, key))
         return lost, late
 
     # ---- rechecking ------------------------------------------------------------------------------
-    async def _recheck(self, view: SetView, scan: ScanProgress) -> None:
+    async def _recheck_degraded(self, view: SetView, scan: ScanProgress) -> None:
         """Rechecks and counts the keys that appeared degraded."""
-        doubts, scan.doubts = scan.doubts, []
+        suspects, scan.to_recheck = scan.to_recheck, []
         wait_s = scan.set_began + RECHECK_DELAY_S - self._clock.monotonic()
-        if doubts and wait_s > 0:
+        if suspects and wait_s > 0:
             await self._clock.sleep(wait_s)
-        for begin in range(0, len(doubts), REDUNDANCY_SCAN_PAGE):
-            for seen in await self._again(view, doubts[begin : begin + REDUNDANCY_SCAN_PAGE]):
-                _count(view, scan, seen)
+        for begin in range(0, len(suspects), REDUNDANCY_SCAN_PAGE):
+            for seen in await self._reread_keys(
+                view, suspects[begin : begin + REDUNDANCY_SCAN_PAGE]
+            ):
+                _add_to_report(view, scan, seen)
 
-    async def _again(self, view: SetView, doubts: list[_ScannedKey]) -> list[_ScannedKey]:
-        reads = [drive_ops.Read(seen.key) for seen in doubts]
+    async def _reread_keys(self, view: SetView, suspects: list[_ScannedKey]) -> list[_ScannedKey]:
+        reads = [drive_ops.Read(seen.key) for seen in suspects]
         answers = await call_slots(
             self._cluster,
             view,
@@ -359,42 +365,44 @@ class RedundancyScanner:
         )
         found: list[_ScannedKey] = []
         files: dict[int, list[tuple[bytes, drive_ops.ShardCheck]]] = {}
-        for at, seen in enumerate(doubts):
+        for at, seen in enumerate(suspects):
             replies = {slot: given[at] for slot, given in answers.items()}
             states = {
                 slot: state
                 for slot, state in replies.items()
                 if isinstance(state, drive_ops.KeyState)
             }
-            corrupt = {slot for slot, reply in replies.items() if _is_lost(reply)}
+            corrupt = {slot for slot, reply in replies.items() if _is_missing_or_corrupt(reply)}
             newest = {slot: s.entries[-1] for slot, s in states.items() if s.entries}
             epoch = max((entry.epoch for entry in newest.values()), default=b"")
-            record = _record(next((e.record for e in newest.values() if e.epoch == epoch), b""))
+            record = _try_decode_record(
+                next((e.record for e in newest.values() if e.epoch == epoch), b"")
+            )
             if record is None:
                 if len(states) < view.read_quorum or newest or not seen.holders:
                     found.append(seen)  # corrupt, or its state is unknown
                 continue  # otherwise it was deleted and collected meanwhile
             holders = frozenset(s for s, e in newest.items() if e.epoch == epoch and not e.bare)
             floored = frozenset(slot for slot, s in states.items() if epoch <= s.floor)
-            silent = frozenset(range(view.n)) - states.keys() - corrupt
-            found.append(_ScannedKey(seen.key, record.kind, epoch, holders, floored, silent))
+            unresponsive = frozenset(range(view.n)) - states.keys() - corrupt
+            found.append(_ScannedKey(seen.key, record.kind, epoch, holders, floored, unresponsive))
             for slot in holders:
-                checks = ((seen.key, check) for check in _files_of(record))
+                checks = ((seen.key, check) for check in _build_shard_checks(record))
                 files.setdefault(slot, []).extend(checks)
-        lost, late = await self._lost_files(view, files)
+        lost, late = await self._check_shard_files(view, files)
         return [
             replace(
                 seen,
                 holders=frozenset(s for s in seen.holders if (s, seen.key) not in lost | late),
-                silent=seen.silent | frozenset(s for s, key in late if key == seen.key),
+                unresponsive=seen.unresponsive | frozenset(s for s, key in late if key == seen.key),
             )
             for seen in found
         ]
 
 
-def _grouped(
-    pages: Mapping[int, drive_ops.RawPage],
-) -> Iterable[tuple[tuple[drive_ops.RawEntry, ...], list[int]]]:
+def _group_identical_pages(
+    pages: Mapping[int, drive_ops.CatalogPage],
+) -> Iterable[tuple[tuple[drive_ops.CatalogEntry, ...], list[int]]]:
     """Groups slots by the entries of their pages, so that identical pages are processed once."""
     slots: dict[int, list[int]] = {}
     for slot, page in pages.items():
@@ -402,7 +410,7 @@ def _grouped(
     return [(pages[alike[0]].entries, alike) for alike in slots.values()]
 
 
-def _files_of(record: Record) -> Iterable[drive_ops.ShardCheck]:
+def _build_shard_checks(record: Record) -> Iterable[drive_ops.ShardCheck]:
     if record.inline:
         return
     for part in record.parts:
@@ -411,45 +419,45 @@ def _files_of(record: Record) -> Iterable[drive_ops.ShardCheck]:
             yield drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes)
 
 
-def _record(encoded: bytes) -> Record | None:
+def _try_decode_record(encoded: bytes) -> Record | None:
     try:
         return records.decode(encoded)
     except records.RecordError:
         return None
 
 
-def _is_lost(reply: drive_ops.Reply | None) -> bool:
+def _is_missing_or_corrupt(reply: drive_ops.Reply | None) -> bool:
     """Returns whether a drive reports the requested item as missing or corrupt."""
     return isinstance(reply, drive_ops.Failed) and reply.fault in _LOST
 
 
-def _names(view: SetView, slots: Iterable[int]) -> list[str]:
+def _drive_names(view: SetView, slots: Iterable[int]) -> list[str]:
     return [f"{view.slots[slot].node}{view.slots[slot].path}" for slot in slots]
 
 
-def _missed(view: SetView, seen: _ScannedKey) -> frozenset[int]:
+def _find_missing_slots(view: SetView, seen: _ScannedKey) -> frozenset[int]:
     """Returns the slots known to be missing the version. A collected tombstone is not missing."""
-    there = seen.holders | seen.silent
-    if seen.kind == Kind.TOMBSTONE:
+    there = seen.holders | seen.unresponsive
+    if seen.kind == RecordKind.TOMBSTONE:
         there |= seen.floored
     return frozenset(range(view.n)) - there
 
 
-def _count(view: SetView, scan: ScanProgress, seen: _ScannedKey) -> None:
-    census = scan.census.sets[scan.at]
-    missed = _missed(view, seen)
-    census.silent.update(_names(view, seen.silent))
-    if seen.kind == Kind.TOMBSTONE:
-        census.tombstones += 1
-        census.tombstones_short += bool(missed)
+def _add_to_report(view: SetView, scan: ScanProgress, seen: _ScannedKey) -> None:
+    report = scan.report.sets[scan.at]
+    missed = _find_missing_slots(view, seen)
+    report.unresponsive.update(_drive_names(view, seen.unresponsive))
+    if seen.kind == RecordKind.TOMBSTONE:
+        report.tombstones += 1
+        report.degraded_tombstones += bool(missed)
     else:
-        census.objects += 1
-        census.by_shards[len(seen.holders)] += 1
-        census.unasked[len(seen.holders)] += bool(seen.silent) and not missed
+        report.objects += 1
+        report.by_shards[len(seen.holders)] += 1
+        report.unverified[len(seen.holders)] += bool(seen.unresponsive) and not missed
         bucket = seen.key.partition(b"\0")[0].decode(errors="replace")
-        census.unreadable += view.n - len(missed) < view.geometry_for(bucket).k
-    if missed and len(scan.census.lacking) < MAX_DEGRADED_KEYS:
-        scan.census.lacking.append(
+        report.unreadable += view.n - len(missed) < view.geometry_for(bucket).k
+    if missed and len(scan.report.degraded) < MAX_DEGRADED_KEYS:
+        scan.report.degraded.append(
             DegradedKey(
                 set_index=view.index,
                 key=seen.key,

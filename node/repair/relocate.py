@@ -14,18 +14,18 @@ from erasure.geometry import Geometry
 from node.buckets.registry import BucketRegistry, write_with_bucket_retry
 from node.errors import HoldfastError, NoSuchBucket, TargetFailed
 from node.limits import SYNC_BUDGET_S
-from node.model.conditions import DestinationOccupied, if_vacant
+from node.model.conditions import DestinationOccupied, absent_condition
 from node.model.encryption import SEALS
 from node.model.objects import ObjectReader
 from node.protocol import record as records
-from node.protocol.record import Kind, Part, Record
-from node.quorum.coordinator import Coordinator
+from node.protocol.record import Part, Record, RecordKind
+from node.quorum.coordinator import WriteCoordinator
 from node.quorum.erasure_sets import Cluster, SetView
-from node.quorum.lookup import Lookup, LookupResult
+from node.quorum.lookup import LookupResult, QuorumLookup
 from node.shards.body_writer import BodyWriter, StoredBody
-from node.shards.inline import inline_bytes
-from node.shards.reader import InMemoryReader, ShardedObjectReader
-from node.shards.streams import ShardSources
+from node.shards.download_streams import ShardStreamFactory
+from node.shards.inline_reader import read_inline_object
+from node.shards.object_reader import InMemoryReader, ShardedObjectReader
 from node.shards.stripe_reader import skip_read_repair
 from node.shards.upload_bodies import CopySourceBody
 
@@ -39,26 +39,26 @@ class _StagedCopy:
     parts: list[Part] = field(default_factory=list)
     stored: list[StoredBody] = field(default_factory=list)  # only parts that have data
 
-    def shards(self, n: int) -> dict[int, bytes]:
+    def inline_shards(self, n: int) -> dict[int, bytes]:
         """Returns the inline shards by slot."""
         return (self.stored[0].shards or {}) if self.stored else dict.fromkeys(range(n), b"")
 
-    def staged(self) -> frozenset[int] | None:
+    def staged_slots(self) -> frozenset[int] | None:
         """Returns the slots that have every part's file, or None if there are no files."""
         sets = [stored.staged for stored in self.stored if stored.staged is not None]
         return frozenset.intersection(*sets) if sets else None
 
 
-class Relocator:
+class KeyRelocator:
     """Copies versions between erasure sets."""
 
     def __init__(
         self,
         cluster: Cluster,
-        lookup: Lookup,
-        writer: Coordinator,
+        lookup: QuorumLookup,
+        writer: WriteCoordinator,
         body_writer: BodyWriter,
-        sources: ShardSources,
+        sources: ShardStreamFactory,
         buckets: BucketRegistry,
     ) -> None:
         self._cluster = cluster
@@ -69,10 +69,10 @@ class Relocator:
         self._sources = sources
         self._buckets = buckets
 
-    async def migrate(
+    async def relocate(
         self,
         name: tuple[str, str],
-        home: SetView,
+        target: SetView,
         former: SetView,
         placed_by: tuple[str, str] | None = None,
         *,
@@ -84,17 +84,19 @@ class Relocator:
         """
         bucket, key = placed_by or name
         catalog_key = records.catalog_key(*name)
-        found = await self._lookup.freeze(former, catalog_key, inline=True, deadline=deadline)
+        found = await self._lookup.fence_previous_set(
+            former, catalog_key, inline=True, deadline=deadline
+        )
         record = found.record
-        if record is None or record.kind == Kind.TOMBSTONE:
+        if record is None or record.kind == RecordKind.TOMBSTONE:
             return 0
         try:
             info = await self._buckets.get(name[0], deadline=deadline)
         except NoSuchBucket:
             return 0
-        geometry = home.geometry_for(bucket)
-        turned = self._cluster.rotation(home, bucket, key)
-        copy = await self._copied(found, home, geometry, turned, deadline)
+        geometry = target.geometry_for(bucket)
+        rotation = self._cluster.shard_rotation(target, bucket, key)
+        copy = await self._copy_parts(found, target, geometry, rotation, deadline)
         inline = copy.stored[0].inline if copy.stored else record.inline
 
         def make(epoch: bytes, base: bytes) -> Record:
@@ -105,7 +107,7 @@ class Relocator:
                 bucket_generation=info.generation,
                 k=geometry.k,
                 n=geometry.n,
-                rotation=turned,
+                rotation=rotation,
                 inline=inline,
                 parts=tuple(copy.parts),
             )
@@ -114,25 +116,30 @@ class Relocator:
             await write_with_bucket_retry(
                 self._writer,
                 self._buckets,
-                home,
+                target,
                 info,
                 name[1],
                 make,
-                shards=copy.shards(home.n) if inline else None,
-                staged=copy.staged(),
-                condition=if_vacant,
+                shards=copy.inline_shards(target.n) if inline else None,
+                staged=copy.staged_slots(),
+                condition=absent_condition,
                 former=former,
                 deadline=self._clock.monotonic() + SYNC_BUDGET_S,
             )
         except DestinationOccupied:
-            self._abandon(home, copy)
+            self._discard_copy(target, copy)
             return 0
         return record.size
 
-    async def _copied(
-        self, found: LookupResult, home: SetView, geometry: Geometry, turned: int, deadline: float
+    async def _copy_parts(
+        self,
+        found: LookupResult,
+        target: SetView,
+        geometry: Geometry,
+        rotation: int,
+        deadline: float,
     ) -> _StagedCopy:
-        """Stores each part of the version in `home`, durably or as inline shards for the commit."""
+        """Stores each part of the version in `target`, durably or as inline shards for the commit."""
         record, copy = found.record, _StagedCopy()
         assert record is not None
         # The completed object will refer to the shard files of an upload's part, however small the part is.
@@ -146,7 +153,7 @@ class Relocator:
                     continue
                 reading: ObjectReader
                 if record.inline:
-                    data = await inline_bytes(self._lookup, found, deadline=deadline)
+                    data = await read_inline_object(self._lookup, found, deadline=deadline)
                     reading = InMemoryReader(record, data, 0, part.size)
                 else:
                     reading = ShardedObjectReader(
@@ -154,9 +161,9 @@ class Relocator:
                     )
                 try:
                     stored = await self._body_writer.store(
-                        home,
+                        target,
                         geometry,
-                        turned,
+                        rotation,
                         CopySourceBody(reading),
                         number=part.number,
                         may_inline=may_inline,
@@ -173,10 +180,10 @@ class Relocator:
                 )
                 begin += part.size
         except HoldfastError:
-            self._abandon(home, copy)
+            self._discard_copy(target, copy)
             raise
         return copy
 
-    def _abandon(self, home: SetView, copy: _StagedCopy) -> None:
+    def _discard_copy(self, target: SetView, copy: _StagedCopy) -> None:
         for stored in copy.stored:
-            self._body_writer.abandon(home, stored)
+            self._body_writer.discard_staged(target, stored)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from node.drives.gate import DriveGate, LocalDrive
+from node.drives.dispatcher import DriveDispatcher, LocalDrive
 from node.errors import HoldfastError
 from node.limits import ROLLBACK_WARN_AFTER_S
 from node.observe.log import Log
@@ -27,14 +27,14 @@ class RollbackRecovery:
     def __init__(
         self,
         cluster: Cluster,
-        gate: DriveGate,
+        dispatcher: DriveDispatcher,
         renew: Callable[[str], Awaitable[None]],
         clock: Clock,
         log: Log,
     ) -> None:
         """`renew(path)` reformats a drive as an empty replacement."""
         self._cluster = cluster
-        self._gate = gate
+        self._drives = dispatcher
         self._renew = renew
         self._clock = clock
         self._log = log
@@ -42,8 +42,8 @@ class RollbackRecovery:
         self.stuck: dict[str, str] = {}  # by path: reason and remedy for a long block
 
     async def run_once(self) -> None:
-        for drive in self._gate.local_drives():
-            why = await self._keeps_waiting(drive)
+        for drive in self._drives.local_drives():
+            why = await self._try_start_rebuild(drive)
             if not why:
                 self._waits.pop(drive.path, None)
                 self.stuck.pop(drive.path, None)
@@ -61,11 +61,11 @@ class RollbackRecovery:
                 )
             self.stuck[drive.path] = f"The rebuild is blocked because {why}: {REMEDY}"
 
-    async def _keeps_waiting(self, drive: LocalDrive) -> str:
+    async def _try_start_rebuild(self, drive: LocalDrive) -> str:
         """Starts the rebuild if the drive was rolled back. Returns the reason if it cannot start, else ""."""
         if drive.fault != DriveFault.ROLLED_BACK:
             return ""
-        why = self._why_not(drive)
+        why = self._find_blocker(drive)
         if not why:
             self._log.warning("drive lost acknowledged writes; rebuilding it", drive=drive.path)
             try:
@@ -74,11 +74,11 @@ class RollbackRecovery:
                 why = str(error)
         return why
 
-    def _why_not(self, drive: LocalDrive) -> str:
-        view = self._cluster.view_of_drive(drive.drive_id)
+    def _find_blocker(self, drive: LocalDrive) -> str:
+        view = self._cluster.set_for_drive(drive.drive_id)
         if view is None:
             return "the drive belongs to no erasure set"
-        sound = self._cluster.online(view) - self._cluster.rebuilding_slots(view)
-        if len(sound) < view.read_quorum:
-            return f"only {len(sound)} drives of its erasure set hold all acknowledged writes"
+        intact = self._cluster.online_slots(view) - self._cluster.rebuilding_slots(view)
+        if len(intact) < view.read_quorum:
+            return f"only {len(intact)} drives of its erasure set hold all acknowledged writes"
         return ""

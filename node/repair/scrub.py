@@ -16,7 +16,7 @@ from dataclasses import dataclass
 import msgspec
 
 from node.buckets.throttle import Throttle
-from node.drives.gate import DriveGate, DriveState, LocalDrive
+from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDrive
 from node.errors import DriveFailed, HoldfastError
 from node.limits import MIB, REPAIR_DEADLINE_S, SCRUB_EVERY_S
 from node.observe.log import Log
@@ -32,7 +32,7 @@ SCRUB_PAGE_PAUSE_S = 0.05  # after every page of rows, however small
 SCRUB_MARK_S = 5.0  # interval between saves of the cursor
 SCRUB_RUN_S = 30.0
 
-_set = msgspec.structs.replace
+_replace_fields = msgspec.structs.replace
 
 
 @dataclass(slots=True)
@@ -47,7 +47,7 @@ class _ScrubPass:
     marked_at: float
 
     @property
-    def place(self) -> str:
+    def drive_name(self) -> str:
         return f"{self.view.node_of[self.slot]}{self.drive.path}"
 
 
@@ -57,33 +57,35 @@ class Scrubber:
     def __init__(
         self,
         cluster: Cluster,
-        gate: DriveGate,
+        dispatcher: DriveDispatcher,
         throttle: Throttle,
         observer: IntegrityMetrics,
         log: Log,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
-        self._gate = gate
+        self._drives = dispatcher
         self._throttle = throttle
         self._observer = observer
         self._log = log
         self.states: dict[bytes, ScrubState] = {}  # by drive id; newer than the drive checks
-        self._asked: set[bytes] = set()  # drives for which an operator requested a new pass
-        self._hurried: set[bytes] = set()  # drives on which that pass is running
+        self._requested: set[bytes] = set()  # drives for which an operator requested a new pass
+        self._unthrottled: set[bytes] = set()  # drives on which that pass is running
         # By drive id: the file and block at which the last run stopped.
-        self._left: dict[bytes, tuple[bytes, int]] = {}
+        self._resume_at: dict[bytes, tuple[bytes, int]] = {}
 
-    def request(self) -> None:
+    def request_scrub(self) -> None:
         """Requests an immediate new pass over every drive of this node."""
-        self._asked = {drive.drive_id for drive in self._gate.local_drives() if drive.drive_id}
+        self._requested = {
+            drive.drive_id for drive in self._drives.local_drives() if drive.drive_id
+        }
 
     async def run_once(self) -> None:
         """Continues every pass that is due or in progress, for at most SCRUB_RUN_S."""
         now = self._clock.monotonic()
         passes = []
-        for drive in self._gate.local_drives():
-            view = self._cluster.view_of_drive(drive.drive_id)
+        for drive in self._drives.local_drives():
+            view = self._cluster.set_for_drive(drive.drive_id)
             usage = drive.usage
             is_online = drive.state is DriveState.ONLINE
             if not is_online or view is None or usage is None or usage.rebuilding:
@@ -91,93 +93,97 @@ class Scrubber:
                 continue
             state = self.states.setdefault(drive.drive_id, usage.scrub)
             slot = view.drive_of.index(drive.drive_id)
-            each = _ScrubPass(drive, view, slot, state, now + SCRUB_RUN_S, now)
-            if drive.drive_id in self._asked:
-                self._asked.discard(drive.drive_id)
-                self._hurried.add(drive.drive_id)
-                self._left.pop(drive.drive_id, None)
-                await self._begin(each)
-                passes.append(each)
-            elif state.started_s or await self._begins(each):
-                passes.append(each)
-            self._observer.scrubbed(drive.path, each.state.finished_s)
-        outcomes = await asyncio.gather(*map(self._scan, passes), return_exceptions=True)
-        for each, outcome in zip(passes, outcomes, strict=True):
+            scrub = _ScrubPass(drive, view, slot, state, now + SCRUB_RUN_S, now)
+            if drive.drive_id in self._requested:
+                self._requested.discard(drive.drive_id)
+                self._unthrottled.add(drive.drive_id)
+                self._resume_at.pop(drive.drive_id, None)
+                await self._start_pass(scrub)
+                passes.append(scrub)
+            elif state.started_s or await self._start_pass_if_due(scrub):
+                passes.append(scrub)
+            self._observer.set_last_scrub(drive.path, scrub.state.finished_s)
+        outcomes = await asyncio.gather(*map(self._continue_pass, passes), return_exceptions=True)
+        for scrub, outcome in zip(passes, outcomes, strict=True):
             if isinstance(outcome, HoldfastError):
                 # The other drives continue. This one resumes at its cursor in the next run.
-                self._log.warning("scrub interrupted", drive=each.place, error=str(outcome))
+                self._log.warning("scrub interrupted", drive=scrub.drive_name, error=str(outcome))
             elif outcome is not None:
                 raise outcome
 
-    async def _begins(self, each: _ScrubPass) -> bool:
+    async def _start_pass_if_due(self, scrub: _ScrubPass) -> bool:
         """Starts a pass if one is due. A drive that was never scrubbed counts as verified when it was added."""
-        now, state = self._clock.now(), each.state
+        now, state = self._clock.now(), scrub.state
         if not state.finished_s:
-            await self._save(each, _set(state, finished_s=now))
+            await self._save_state(scrub, _replace_fields(state, finished_s=now))
         # A clock that was set back must not postpone the next pass indefinitely.
-        if 0 <= now - each.state.finished_s < SCRUB_EVERY_S:
+        if 0 <= now - scrub.state.finished_s < SCRUB_EVERY_S:
             return False
-        await self._begin(each)
+        await self._start_pass(scrub)
         return True
 
-    async def _begin(self, each: _ScrubPass) -> None:
-        fresh = ScrubState(started_s=self._clock.now(), finished_s=each.state.finished_s)
-        await self._save(each, fresh)
-        self._log.info("scrub started", drive=each.place)
+    async def _start_pass(self, scrub: _ScrubPass) -> None:
+        fresh = ScrubState(started_s=self._clock.now(), finished_s=scrub.state.finished_s)
+        await self._save_state(scrub, fresh)
+        self._log.info("scrub started", drive=scrub.drive_name)
 
-    async def _save(self, each: _ScrubPass, state: ScrubState) -> None:
-        each.state = self.states[each.drive.drive_id] = state
-        each.marked_at = self._clock.monotonic()
-        await self._gate.ask(
-            each.drive.drive_id,
+    async def _save_state(self, scrub: _ScrubPass, state: ScrubState) -> None:
+        scrub.state = self.states[scrub.drive.drive_id] = state
+        scrub.marked_at = self._clock.monotonic()
+        await self._drives.request(
+            scrub.drive.drive_id,
             drive_ops.SaveScrubState(state),
-            deadline=each.marked_at + REPAIR_DEADLINE_S,
+            deadline=scrub.marked_at + REPAIR_DEADLINE_S,
         )
 
-    async def _scan(self, each: _ScrubPass) -> None:
-        while self._clock.monotonic() < each.until:
-            ask = drive_ops.Scrub(
-                each.state.after,
-                each.slot,
-                each.view.drives_per_node,
+    async def _continue_pass(self, scrub: _ScrubPass) -> None:
+        while self._clock.monotonic() < scrub.until:
+            op = drive_ops.Scrub(
+                scrub.state.after,
+                scrub.slot,
+                scrub.view.drives_per_node,
                 SCRUB_PAGE_KEYS,
                 SCRUB_CHUNK_BYTES // 4,
             )
             began = self._clock.monotonic()
-            page = await self._ask(each, ask)
+            page = await self._request_drive(scrub, op)
             assert isinstance(page, drive_ops.ScrubPage)
-            await self._limit_rate(each, page.size_bytes, began)
+            await self._limit_rate(scrub, page.size_bytes, began)
             await self._clock.sleep(SCRUB_PAGE_PAUSE_S)
-            done = await self._files(each, page)
+            done = await self._verify_files(scrub, page)
             if done is None:
                 break
             state_faults, read = done
-            state = _set(
-                each.state,
+            state = _replace_fields(
+                scrub.state,
                 after=page.next_after,
-                keys=each.state.keys + page.keys,
-                size_bytes=each.state.size_bytes + page.size_bytes + read,
-                faults=each.state.faults + state_faults,
+                keys=scrub.state.keys + page.keys,
+                size_bytes=scrub.state.size_bytes + page.size_bytes + read,
+                faults=scrub.state.faults + state_faults,
             )
             if not page.next_after:
-                await self._end(each, state)
+                await self._finish_pass(scrub, state)
                 return
-            each.state = self.states[each.drive.drive_id] = state
-            if self._clock.monotonic() > each.marked_at + SCRUB_MARK_S:
-                await self._save(each, state)
-        await self._save(each, each.state)
+            scrub.state = self.states[scrub.drive.drive_id] = state
+            if self._clock.monotonic() > scrub.marked_at + SCRUB_MARK_S:
+                await self._save_state(scrub, state)
+        await self._save_state(scrub, scrub.state)
 
-    async def _end(self, each: _ScrubPass, state: ScrubState) -> None:
+    async def _finish_pass(self, scrub: _ScrubPass, state: ScrubState) -> None:
         now = self._clock.now()
-        self._hurried.discard(each.drive.drive_id)
-        await self._save(each, _set(state, started_s=0.0, finished_s=now))
-        self._observer.scrubbed(each.drive.path, now)
-        self._log.info("scrub finished", drive=each.place, keys=state.keys, faults=state.faults)
+        self._unthrottled.discard(scrub.drive.drive_id)
+        await self._save_state(scrub, _replace_fields(state, started_s=0.0, finished_s=now))
+        self._observer.set_last_scrub(scrub.drive.path, now)
+        self._log.info(
+            "scrub finished", drive=scrub.drive_name, keys=state.keys, faults=state.faults
+        )
 
-    async def _files(self, each: _ScrubPass, page: drive_ops.ScrubPage) -> tuple[int, int] | None:
+    async def _verify_files(
+        self, scrub: _ScrubPass, page: drive_ops.ScrubPage
+    ) -> tuple[int, int] | None:
         """Verifies a page's shard files. Returns (faults, bytes read), or None if the run ends first."""
-        drive_id = each.drive.drive_id
-        left = self._left.pop(drive_id, None)
+        drive_id = scrub.drive.drive_id
+        left = self._resume_at.pop(drive_id, None)
         files = list(page.files)
         block = 0
         names = [data_id for _, _, data_id, _ in files]
@@ -185,32 +191,32 @@ class Scrubber:
             files, block = files[names.index(left[0]) :], left[1]
         else:
             for fault in page.faults:
-                self._report(each, *fault)
+                self._report_fault(scrub, *fault)
         faults, total = len(page.faults), 0
         for key, epoch, data_id, size in files:
-            if self._clock.monotonic() >= each.until:
-                self._left[drive_id] = (data_id, block)
+            if self._clock.monotonic() >= scrub.until:
+                self._resume_at[drive_id] = (data_id, block)
                 return None
-            reason, read, block = await self._file(each, data_id, size, block)
+            reason, read, block = await self._verify_file(scrub, data_id, size, block)
             total += read
             if block:
-                self._left[drive_id] = (data_id, block)
+                self._resume_at[drive_id] = (data_id, block)
                 return None
-            if reason and await self._held(each, key, epoch):
-                self._report(each, key, epoch, reason)
+            if reason and await self._has_version(scrub, key, epoch):
+                self._report_fault(scrub, key, epoch, reason)
                 faults += 1
         return faults, total
 
-    async def _file(
-        self, each: _ScrubPass, data_id: bytes, size: int, block: int
+    async def _verify_file(
+        self, scrub: _ScrubPass, data_id: bytes, size: int, block: int
     ) -> tuple[str, int, int]:
         """Verifies a shard file. Returns (fault or "", bytes read, block to resume at or 0)."""
         read = 0
         while True:
             began = self._clock.monotonic()
             try:
-                answer = await self._ask(
-                    each, drive_ops.ShardScan(data_id, size, block, SCRUB_CHUNK_BYTES)
+                reply = await self._request_drive(
+                    scrub, drive_ops.ShardScan(data_id, size, block, SCRUB_CHUNK_BYTES)
                 )
             except DriveFailed as error:
                 if error.fault == DriveFault.NOT_FOUND:
@@ -218,44 +224,44 @@ class Scrubber:
                 if error.fault in (DriveFault.CORRUPT, DriveFault.IO):
                     return "rotten", read, 0  # an unreadable sector counts as corruption
                 raise
-            assert isinstance(answer, drive_ops.ShardScanned)
-            read += answer.size_bytes
-            await self._limit_rate(each, answer.size_bytes, began)
-            block = answer.next_block
-            if not block or self._clock.monotonic() >= each.until:
+            assert isinstance(reply, drive_ops.ShardScanProgress)
+            read += reply.size_bytes
+            await self._limit_rate(scrub, reply.size_bytes, began)
+            block = reply.next_block
+            if not block or self._clock.monotonic() >= scrub.until:
                 return "", read, block
 
-    async def _held(self, each: _ScrubPass, key: bytes, epoch: bytes) -> bool:
+    async def _has_version(self, scrub: _ScrubPass, key: bytes, epoch: bytes) -> bool:
         """Returns whether the version still exists. Its file may have been deleted with it during the check."""
-        state = await self._ask(each, drive_ops.Read(key))
+        state = await self._request_drive(scrub, drive_ops.Read(key))
         return isinstance(state, drive_ops.KeyState) and any(
             e.epoch == epoch for e in state.entries
         )
 
-    async def _ask(self, each: _ScrubPass, op: drive_ops.DriveOp) -> drive_ops.Reply:
+    async def _request_drive(self, scrub: _ScrubPass, op: drive_ops.DriveOp) -> drive_ops.Reply:
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        return await self._gate.ask(each.drive.drive_id, op, deadline=deadline)
+        return await self._drives.request(scrub.drive.drive_id, op, deadline=deadline)
 
-    async def _limit_rate(self, each: _ScrubPass, size_bytes: int, began: float) -> None:
-        self._observer.scrub_read(each.drive.path, size_bytes)
+    async def _limit_rate(self, scrub: _ScrubPass, size_bytes: int, began: float) -> None:
+        self._observer.count_scrubbed_bytes(scrub.drive.path, size_bytes)
         took_s = self._clock.monotonic() - began
-        await self._throttle.delay(took_s)
-        if each.drive.drive_id in self._hurried:
+        await self._throttle.sleep_after_work(took_s)
+        if scrub.drive.drive_id in self._unthrottled:
             return
         left_s = began + size_bytes / SCRUB_BYTES_PER_S - self._clock.monotonic()
         if left_s > 0:
             await self._clock.sleep(left_s)
 
-    def _report(self, each: _ScrubPass, key: bytes, epoch: bytes, reason: str) -> None:
+    def _report_fault(self, scrub: _ScrubPass, key: bytes, epoch: bytes, reason: str) -> None:
         """Counts a fault and queues its repair on all drives of the set, so that the entry survives a drive loss."""
-        self._observer.scrub_fault(reason)
+        self._observer.count_scrub_fault(reason)
         if reason != "missing":
-            self._observer.corrupt_block(each.place)
-        self._log.warning("scrub found damaged data", drive=each.place, reason=reason)
-        entry = drive_ops.EnqueueRepair(key, epoch, (each.slot,))
+            self._observer.count_corrupt_block(scrub.drive_name)
+        self._log.warning("scrub found damaged data", drive=scrub.drive_name, reason=reason)
+        entry = drive_ops.EnqueueRepair(key, epoch, (scrub.slot,))
         self._cluster.notify_slots(
-            each.view,
-            range(each.view.n),
+            scrub.view,
+            range(scrub.view.n),
             entry,
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )

@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from node.drives.gate import DriveGate, DriveState
+from node.drives.dispatcher import DriveDispatcher, DriveState
 from node.errors import HoldfastError, QuorumLost
 from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S, REPAIR_DEADLINE_S
 from node.observe.metrics.repair import RepairMetrics
@@ -27,7 +27,7 @@ from node.protocol import record as records
 from node.protocol.drive_ops import TombstoneState
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.repair.key_repair import KeyRepairer
-from node.repair.work_assignment import rank_of
+from node.repair.work_assignment import node_rank
 
 COLLECT_PAGE = 256  # tombstones per set that a node drops in one run
 COLLECT_WAITING = 4096  # tombstones in their grace period
@@ -44,8 +44,8 @@ class _SetProgress:
     """
 
     after: bytes = b""
-    walks: int = 0
-    ripe: dict[Tombstone, float] = field(default_factory=dict)
+    scans: int = 0
+    due_at: dict[Tombstone, float] = field(default_factory=dict)
 
 
 class TombstoneCollector:
@@ -54,7 +54,7 @@ class TombstoneCollector:
     def __init__(
         self,
         cluster: Cluster,
-        gate: DriveGate,
+        dispatcher: DriveDispatcher,
         repairer: KeyRepairer,
         observer: RepairMetrics,
         busy: Callable[[], bool],
@@ -62,7 +62,7 @@ class TombstoneCollector:
         """`busy` returns whether repairs are waiting."""
         self._cluster = cluster
         self._clock = cluster.clock
-        self._gate = gate
+        self._drives = dispatcher
         self._repairer = repairer
         self._observer = observer
         self._busy = busy
@@ -82,30 +82,32 @@ class TombstoneCollector:
         problem: HoldfastError | None = None
         for view in self._cluster.views:
             try:
-                depth = max(depth, await self._set(view, waits=waits))
+                depth = max(depth, await self._collect_set(view, waits=waits))
             except HoldfastError as error:  # continue with the other sets
                 problem = problem or error
-        self._observer.tombstones(depth)
+        self._observer.set_tombstones(depth)
         if problem is not None:
             raise problem
 
-    async def _set(self, view: SetView, *, waits: bool) -> int:
+    async def _collect_set(self, view: SetView, *, waits: bool) -> int:
         progress = self._progress.setdefault(view.index, _SetProgress())
-        page = await self._candidates(view, progress)
+        page = await self._list_candidates(view, progress)
         if page is None:
             return 0
-        if waits or len(self._cluster.online(view)) < view.n:
+        if waits or len(self._cluster.online_slots(view)) < view.n:
             return page.depth
         progress.after = page.next_after
-        progress.walks += not page.next_after
-        await self._drop_due(view, progress)
-        mine = self._mine(view, progress, page)
+        progress.scans += not page.next_after
+        await self._drop_due_tombstones(view, progress)
+        mine = self._select_assigned(view, progress, page)
         if mine:
-            ripe_at = self._clock.monotonic() + COLLECT_GRACE_S
-            progress.ripe.update(dict.fromkeys(await self._collectable(view, mine), ripe_at))
+            due_at = self._clock.monotonic() + COLLECT_GRACE_S
+            progress.due_at.update(
+                dict.fromkeys(await self._filter_collectable(view, mine), due_at)
+            )
         return page.depth
 
-    def _mine(
+    def _select_assigned(
         self, view: SetView, progress: _SetProgress, page: drive_ops.TombstonePage
     ) -> list[Tombstone]:
         names = [member.node for member in view.members]
@@ -113,33 +115,35 @@ class TombstoneCollector:
         mine = [
             (key, epoch)
             for key, epoch, since_s in page.entries
-            if (key, epoch) not in progress.ripe
-            and not self._hides_more(view, key)
-            and (since_s < stray_s or rank_of(key, self._cluster.me, names) == 0)
+            if (key, epoch) not in progress.due_at
+            and not self._may_mask_old_copy(view, key)
+            and (since_s < stray_s or node_rank(key, self._cluster.me, names) == 0)
         ]
-        return mine[: max(COLLECT_WAITING - len(progress.ripe), 0)]
+        return mine[: max(COLLECT_WAITING - len(progress.due_at), 0)]
 
-    def _hides_more(self, view: SetView, key: bytes) -> bool:
+    def _may_mask_old_copy(self, view: SetView, key: bytes) -> bool:
         """Returns whether a tombstone may be masking a copy in the key's previous erasure set."""
-        if not self._cluster.moving:
+        if not self._cluster.is_rebalancing:
             return False
         bucket, name = records.split_catalog_key(key)
         # Uploads are placed by their object's name, which is not worth deriving here.
-        return bucket == SYSTEM_BUCKET or self._cluster.view(bucket, name).index == view.index
+        return (
+            bucket == SYSTEM_BUCKET or self._cluster.set_for_key(bucket, name).index == view.index
+        )
 
-    async def _candidates(
+    async def _list_candidates(
         self, view: SetView, progress: _SetProgress
     ) -> drive_ops.TombstonePage | None:
         """Returns a page of tombstones from one local drive. Collectable ones are on all or nearly all drives."""
         drives = [
             drive.drive_id
-            for drive in self._gate.local_drives()
+            for drive in self._drives.local_drives()
             if drive.state is DriveState.ONLINE and drive.drive_id in view.drive_of
         ]
         if not drives:
             return None
-        reply = await self._gate.ask(
-            drives[progress.walks % len(drives)],
+        reply = await self._drives.request(
+            drives[progress.scans % len(drives)],
             drive_ops.ListTombstones(
                 progress.after, COLLECT_PAGE, self._clock.now() - COLLECT_AFTER_S
             ),
@@ -147,11 +151,15 @@ class TombstoneCollector:
         )
         return reply if isinstance(reply, drive_ops.TombstonePage) else None
 
-    async def _collectable(self, view: SetView, tombstones: list[Tombstone]) -> list[Tombstone]:
+    async def _filter_collectable(
+        self, view: SetView, tombstones: list[Tombstone]
+    ) -> list[Tombstone]:
         """Returns the tombstones that satisfy the collection rule. Raises QuorumLost unless all drives respond."""
-        ask = drive_ops.CheckTombstones(tuple(tombstones))
+        op = drive_ops.CheckTombstones(tuple(tombstones))
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        answers = await self._repairer.ask(view, dict.fromkeys(range(view.n), ask), deadline)
+        answers = await self._repairer.request_slots(
+            view, dict.fromkeys(range(view.n), op), deadline
+        )
         kinds = [
             reply.kinds
             for reply in answers.values()
@@ -161,18 +169,20 @@ class TombstoneCollector:
             raise QuorumLost(
                 f"cannot check tombstones: {len(kinds)} of {view.n} drives responded, all needed"
             )
-        whole, lacking = [], 0
+        collectable, blocked = [], 0
         for index, tombstone in enumerate(tombstones):
             seen = {kind[index] for kind in kinds}
             if seen <= {TombstoneState.ALONE, TombstoneState.GONE}:
-                whole.append(tombstone)
+                collectable.append(tombstone)
             elif TombstoneState.LACKING in seen:
-                lacking += 1
-                slots = [slot for slot, reply in answers.items() if _lacks(reply, index)]
+                blocked += 1
+                slots = [
+                    slot for slot, reply in answers.items() if _is_tombstone_missing(reply, index)
+                ]
                 self._queue_repair(view, tombstone, tuple(slots))
-        if lacking:
-            self._observer.collection_blocked(lacking)
-        return whole
+        if blocked:
+            self._observer.count_blocked_tombstones(blocked)
+        return collectable
 
     def _queue_repair(self, view: SetView, tombstone: Tombstone, slots: tuple[int, ...]) -> None:
         """Queues a repair for a tombstone whose commit notification and repair entry were lost."""
@@ -185,17 +195,17 @@ class TombstoneCollector:
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
 
-    async def _drop_due(self, view: SetView, progress: _SetProgress) -> None:
+    async def _drop_due_tombstones(self, view: SetView, progress: _SetProgress) -> None:
         now = self._clock.monotonic()
-        due = [tombstone for tombstone, ripe_at in progress.ripe.items() if ripe_at <= now][
+        due = [tombstone for tombstone, due_at in progress.due_at.items() if due_at <= now][
             :COLLECT_PAGE
         ]
         if not due:
             return
         for tombstone in due:
-            del progress.ripe[tombstone]  # if a drive keeps it, it becomes a candidate again
+            del progress.due_at[tombstone]  # if a drive keeps it, it becomes a candidate again
         op = drive_ops.CollectTombstones(*due[0], tuple(due[1:]))
-        answers = await self._repairer.ask(
+        answers = await self._repairer.request_slots(
             view, dict.fromkeys(range(view.n), op), now + REPAIR_DEADLINE_S
         )
         done = sum(isinstance(reply, drive_ops.Done) for reply in answers.values())
@@ -204,10 +214,10 @@ class TombstoneCollector:
                 f"cannot collect {len(due)} tombstones: {done} of {view.n} drives confirmed, all needed"
             )
         self.collected += len(due)
-        self._observer.collected(len(due))
+        self._observer.count_collected_tombstones(len(due))
 
 
-def _lacks(reply: drive_ops.Reply, index: int) -> bool:
+def _is_tombstone_missing(reply: drive_ops.Reply, index: int) -> bool:
     return (
         isinstance(reply, drive_ops.TombstoneStates)
         and reply.kinds[index] == TombstoneState.LACKING

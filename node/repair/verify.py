@@ -8,9 +8,9 @@ from node.errors import QuorumLost
 from node.limits import REPAIR_DEADLINE_S
 from node.protocol import drive_ops
 from node.protocol.record import Part
-from node.quorum.batches import call_slots
 from node.quorum.erasure_sets import Cluster
 from node.quorum.lookup import LookupResult
+from node.quorum.slot_requests import call_slots
 
 
 async def verify_shards(cluster: Cluster, found: LookupResult, bucket: str) -> None:
@@ -24,7 +24,7 @@ async def verify_shards(cluster: Cluster, found: LookupResult, bucket: str) -> N
     for part in record.parts:
         if not part.size:
             continue
-        intact, damaged = await _check(cluster, found, part)
+        intact, damaged = await _verify_part(cluster, found, part)
         if damaged:
             entry = drive_ops.EnqueueRepair(found.key, record.epoch, tuple(sorted(damaged)))
             deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
@@ -33,13 +33,15 @@ async def verify_shards(cluster: Cluster, found: LookupResult, bucket: str) -> N
             raise QuorumLost(f"{len(intact)} new shards verified, {needed} needed")
 
 
-async def _check(cluster: Cluster, found: LookupResult, part: Part) -> tuple[set[int], set[int]]:
+async def _verify_part(
+    cluster: Cluster, found: LookupResult, part: Part
+) -> tuple[set[int], set[int]]:
     """Returns the slots whose shard is intact, and those whose shard is damaged or missing."""
     record, view = found.record, found.view
     assert record is not None
     if record.inline:
         shard_of = {slot: view.shard_at(slot, record.rotation) for slot in found.holders}
-        frames = {shard_of[slot]: data for slot, data in found.shards().items()}
+        frames = {shard_of[slot]: data for slot, data in found.inline_shards().items()}
         good = verify_frames(frames, data_id=part.data_id, block=0)
         intact = {slot for slot, shard in shard_of.items() if shard in good}
         return intact, set(found.holders - intact)
@@ -49,7 +51,7 @@ async def _check(cluster: Cluster, found: LookupResult, part: Part) -> tuple[set
     answers = await call_slots(
         cluster, view, dict.fromkeys(found.holders, (check,)), deadline=deadline
     )
-    intact = {slot for slot, (reply,) in answers.items() if isinstance(reply, drive_ops.Count)}
+    intact = {slot for slot, (reply,) in answers.items() if isinstance(reply, drive_ops.ByteCount)}
     damaged = {
         slot
         for slot, (reply,) in answers.items()

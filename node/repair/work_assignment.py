@@ -12,7 +12,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from hashlib import blake2b
 
-from node.drives.gate import DriveGate, DriveState
+from node.drives.dispatcher import DriveDispatcher, DriveState
 from node.errors import HoldfastError
 from node.limits import REPAIR_DEADLINE_S
 from node.protocol import drive_ops
@@ -30,7 +30,7 @@ class _CandidateNodes:
     """
 
     able: tuple[str, ...]
-    there_s: float | None
+    online_s: float | None
 
 
 class WorkAssignment:
@@ -44,25 +44,25 @@ class WorkAssignment:
         self._view = view
         self._alive = frozenset(member.node for member in cluster.online_members(view))
         self._rebuilding = cluster.rebuilding_slots(view)
-        self._outlooks: dict[tuple[int, ...], _CandidateNodes] = {}
+        self._cache: dict[tuple[int, ...], _CandidateNodes] = {}
 
-    def candidates(self, missed: tuple[int, ...]) -> _CandidateNodes:
-        known = self._outlooks.get(missed)
+    def candidate_nodes(self, missed: tuple[int, ...]) -> _CandidateNodes:
+        known = self._cache.get(missed)
         if known is None:
-            known = self._outlooks[missed] = self._find_candidates(missed)
+            known = self._cache[missed] = self._find_candidates(missed)
         return known
 
     def _find_candidates(self, missed: tuple[int, ...]) -> _CandidateNodes:
         view, me, membership = self._view, self._cluster.me, self._cluster.membership
         # A drive that is being rebuilt gets its data from the rebuild. Writes that it misses wait until that ends.
-        lacking = set(missed) - self._rebuilding
-        there = self._alive.intersection(view.node_of[slot] for slot in lacking)
+        missing = set(missed) - self._rebuilding
+        there = self._alive.intersection(view.node_of[slot] for slot in missing)
         able = tuple(
             member.node
             for member in view.members
-            if member.node in self._alive and not lacking.issuperset(member.slots)
+            if member.node in self._alive and not missing.issuperset(member.slots)
         )
-        since_s = [membership.state(node).since_s for node in there - {me}]
+        since_s = [membership.peer_state(node).since_s for node in there - {me}]
         return _CandidateNodes(able, min(since_s, default=math.inf) if there else None)
 
 
@@ -75,27 +75,27 @@ class QueuePage:
     entries: tuple[drive_ops.PendingEntry, ...]
     depth: int
     cursor: bytes
-    line: WorkAssignment
+    assignment: WorkAssignment
 
 
-class PendingQueue:
+class DriveQueueReader:
     """Reads the queues of in-doubt writes (`writes`) or of repair entries."""
 
-    def __init__(self, cluster: Cluster, gate: DriveGate, *, writes: bool) -> None:
+    def __init__(self, cluster: Cluster, dispatcher: DriveDispatcher, *, writes: bool) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
-        self._gate = gate
+        self._drives = dispatcher
         self._writes = writes
 
-    async def first(self) -> list[QueuePage]:
+    async def read_first_pages(self) -> list[QueuePage]:
         """Returns the first page of each online drive, requested concurrently."""
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        op = self._page_op(b"")
+        op = self._build_list_op(b"")
         asked = [
-            (drive.drive_id, view, self._gate.call(drive.drive_id, op, deadline=deadline))
-            for drive in self._gate.local_drives()
+            (drive.drive_id, view, self._drives.call(drive.drive_id, op, deadline=deadline))
+            for drive in self._drives.local_drives()
             if drive.state is DriveState.ONLINE
-            and (view := self._cluster.view_of_drive(drive.drive_id)) is not None
+            and (view := self._cluster.set_for_drive(drive.drive_id)) is not None
         ]
         pages = []
         for drive_id, view, answer in asked:
@@ -104,30 +104,30 @@ class PendingQueue:
             except HoldfastError:
                 continue  # the drive is read again in the next run
             if isinstance(reply, drive_ops.PendingPage):
-                pages.append(self._page(drive_id, view, reply))
+                pages.append(self._build_page(drive_id, view, reply))
         return pages
 
-    async def after(self, page: QueuePage) -> QueuePage | None:
+    async def read_next_page(self, page: QueuePage) -> QueuePage | None:
         """Returns the next page, or None at the end or if the drive fails."""
         if not page.cursor:
             return None
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         try:
-            reply = await self._gate.ask(
-                page.drive_id, self._page_op(page.cursor), deadline=deadline
+            reply = await self._drives.request(
+                page.drive_id, self._build_list_op(page.cursor), deadline=deadline
             )
         except HoldfastError:
             return None
         if not isinstance(reply, drive_ops.PendingPage):
             return None
-        return self._page(page.drive_id, page.view, reply)
+        return self._build_page(page.drive_id, page.view, reply)
 
-    def _page_op(self, after: bytes) -> drive_ops.ListPending:
+    def _build_list_op(self, after: bytes) -> drive_ops.ListPending:
         return drive_ops.ListPending(
             after, REPAIR_PAGE, writes=self._writes, repairs=not self._writes
         )
 
-    def _page(self, drive_id: bytes, view: SetView, page: drive_ops.PendingPage) -> QueuePage:
+    def _build_page(self, drive_id: bytes, view: SetView, page: drive_ops.PendingPage) -> QueuePage:
         depth = page.depth_in_doubt if self._writes else page.depth_repair
         cursor = page.entries[-1].key if page.more and page.entries else b""
         return QueuePage(
@@ -145,21 +145,21 @@ class PendingQueue:
         Higher-ranked nodes go first. The delay counts from when repair became possible: entries age while a node is
         offline, and all other nodes would otherwise start on them together when it returns.
         """
-        outlook = page.line.candidates(entry.missed)
-        if entry.decided and outlook.there_s is None:
+        candidates = page.assignment.candidate_nodes(entry.missed)
+        if entry.decided and candidates.online_s is None:
             return False  # no online drive needs the repair
         age_s = self.age_s(entry)
-        wait_s = TAKEOVER_DELAY_S * rank_of(entry.key, self._cluster.me, outlook.able)
-        if wait_s and outlook.there_s is not None:
-            age_s = min(age_s, outlook.there_s)
+        wait_s = TAKEOVER_DELAY_S * node_rank(entry.key, self._cluster.me, candidates.able)
+        if wait_s and candidates.online_s is not None:
+            age_s = min(age_s, candidates.online_s)
         return age_s >= after_s + wait_s
 
 
-def rank_of(key: bytes, me: str, nodes: Collection[str]) -> int:
+def node_rank(key: bytes, me: str, nodes: Collection[str]) -> int:
     """Returns the rank of `me` among `nodes` for this key, or the rank after the last if it is not among them."""
-    order = sorted(nodes, key=lambda node: _rank(key, node))
+    order = sorted(nodes, key=lambda node: _rendezvous_hash(key, node))
     return order.index(me) if me in order else len(order)
 
 
-def _rank(key: bytes, node: str) -> bytes:
+def _rendezvous_hash(key: bytes, node: str) -> bytes:
     return blake2b(key + b"\0" + node.encode(), digest_size=8).digest()

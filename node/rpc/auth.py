@@ -43,8 +43,8 @@ class ClusterKeys:
     def __init__(self, secret: bytes, previous: bytes | None = None) -> None:
         assert secret, "the cluster secret must not be empty"
         secrets = (secret,) if previous is None or previous == secret else (secret, previous)
-        self.links = tuple(_derive(each, b"holdfast link v1") for each in secrets)
-        self._beats = tuple(_derive(each, b"holdfast beat v1") for each in secrets)
+        self.links = tuple(_derive_key(each, b"holdfast link v1") for each in secrets)
+        self._beats = tuple(_derive_key(each, b"holdfast beat v1") for each in secrets)
 
     def sign_heartbeat(self, body: bytes) -> list[bytes]:
         """Returns a heartbeat's MACs, one per secret."""
@@ -58,11 +58,11 @@ class ClusterKeys:
         )
 
 
-def _derive(secret: bytes, purpose: bytes) -> bytes:
+def _derive_key(secret: bytes, purpose: bytes) -> bytes:
     return hmac.digest(secret, purpose, "sha256")
 
 
-def _transcript(hello: pb.Hello, challenge: pb.Challenge) -> bytes:
+def _hash_handshake(hello: pb.Hello, challenge: pb.Challenge) -> bytes:
     digest = hashlib.sha256()
     for part in (
         str(hello.protocol).encode(),
@@ -81,9 +81,9 @@ def _transcript(hello: pb.Hello, challenge: pb.Challenge) -> bytes:
     return digest.digest()
 
 
-def prove_callee(keys: ClusterKeys, hello: pb.Hello, challenge: pb.Challenge) -> list[bytes]:
+def build_callee_proofs(keys: ClusterKeys, hello: pb.Hello, challenge: pb.Challenge) -> list[bytes]:
     """Returns one proof per secret, for Challenge.proofs."""
-    transcript = _transcript(hello, challenge)
+    transcript = _hash_handshake(hello, challenge)
     return [hmac.digest(key, b"callee" + transcript, "sha256") for key in keys.links]
 
 
@@ -91,28 +91,28 @@ def answer_challenge(
     keys: ClusterKeys, hello: pb.Hello, challenge: pb.Challenge
 ) -> tuple[bytes, bytes]:
     """Verifies the callee and returns (proof, session key). Raises PeerRefused if no secret is shared."""
-    transcript = _transcript(hello, challenge)
+    transcript = _hash_handshake(hello, challenge)
     for key in keys.links:
         expected = hmac.digest(key, b"callee" + transcript, "sha256")
         for offered in challenge.proofs[:MAX_SECRETS]:
             if hmac.compare_digest(expected, offered):
                 proof = hmac.digest(key, b"caller" + transcript, "sha256")
                 return proof, hmac.digest(key, b"session" + transcript, "sha256")
-    raise wrong_secret(hello.target)
+    raise wrong_secret_error(hello.target)
 
 
-def check_caller(
+def verify_caller(
     keys: ClusterKeys, hello: pb.Hello, challenge: pb.Challenge, proof: bytes
 ) -> bytes:
     """Verifies the caller's proof and returns the session key. Raises PeerRefused if it is wrong."""
-    transcript = _transcript(hello, challenge)
+    transcript = _hash_handshake(hello, challenge)
     for key in keys.links:
         if hmac.compare_digest(hmac.digest(key, b"caller" + transcript, "sha256"), proof):
             return hmac.digest(key, b"session" + transcript, "sha256")
-    raise wrong_secret(hello.node)
+    raise wrong_secret_error(hello.node)
 
 
-def wrong_secret(peer: str) -> PeerRefused:
+def wrong_secret_error(peer: str) -> PeerRefused:
     return PeerRefused(
         WRONG_SECRET,
         f"peer {peer} does not share this cluster's secret (HOLDFAST_CLUSTER_SECRET)",
@@ -128,16 +128,16 @@ class MessageAuthenticator:
         self._keyed = hashlib.blake2b(key=key, digest_size=MAC_BYTES, person=direction)
         self._counter = 0
 
-    def seal(self, body: bytes) -> bytes:
+    def sign(self, body: bytes) -> bytes:
         self._counter += 1
         head = self._counter.to_bytes(COUNTER_BYTES, "big")
-        return head + self._mac(head, len(body), body[:SEALED_BYTES]) + body
+        return head + self._compute_mac(head, len(body), body[:SEALED_BYTES]) + body
 
-    def open(self, message: bytes) -> memoryview:
+    def verify(self, message: bytes) -> memoryview:
         """Returns the body. Raises PeerRefused if this is not the session's next authentic message."""
         head = message[:COUNTER_BYTES]
         body = memoryview(message)[HEAD_BYTES:]
-        expected = self._mac(head, len(body), body[:SEALED_BYTES])
+        expected = self._compute_mac(head, len(body), body[:SEALED_BYTES])
         if not hmac.compare_digest(expected, message[COUNTER_BYTES:HEAD_BYTES]):
             raise PeerRefused(BAD_MESSAGE, "session message has an invalid MAC")
         self._counter += 1
@@ -145,13 +145,13 @@ class MessageAuthenticator:
             raise PeerRefused(BAD_MESSAGE, "session message is out of order")
         return body
 
-    def _mac(self, head: bytes, length: int, covered: bytes | memoryview) -> bytes:
+    def _compute_mac(self, head: bytes, length: int, covered: bytes | memoryview) -> bytes:
         digest = self._keyed.copy()
         digest.update(head + length.to_bytes(8, "big") + covered)
         return digest.digest()
 
 
-class StreamOpenAuthenticator:
+class StreamHeaderAuthenticator:
     """Authenticates the first message of each shard transfer. They may arrive in any order, but only once each."""
 
     __slots__ = ("_counter", "_floor", "_key", "_seen")
@@ -162,14 +162,14 @@ class StreamOpenAuthenticator:
         self._floor = 0
         self._seen: set[int] = set()
 
-    def seal(self, opening: pb.Opening) -> None:
+    def sign(self, opening: pb.Opening) -> None:
         self._counter += 1
         opening.counter = self._counter
-        opening.mac = self._mac(opening)
+        opening.mac = self._compute_mac(opening)
 
-    def check(self, opening: pb.Opening) -> None:
+    def verify(self, opening: pb.Opening) -> None:
         """Raises PeerRefused if the message is forged or replayed."""
-        if not hmac.compare_digest(self._mac(opening), opening.mac):
+        if not hmac.compare_digest(self._compute_mac(opening), opening.mac):
             raise PeerRefused(BAD_MESSAGE, "stream header has an invalid MAC")
         if opening.counter <= self._floor or opening.counter in self._seen:
             raise PeerRefused(BAD_MESSAGE, "stream header was replayed")
@@ -179,7 +179,7 @@ class StreamOpenAuthenticator:
             self._floor = ordered[OPENINGS_KEPT // 2]
             self._seen = {each for each in ordered if each > self._floor}
 
-    def _mac(self, opening: pb.Opening) -> bytes:
+    def _compute_mac(self, opening: pb.Opening) -> bytes:
         digest = hashlib.blake2b(key=self._key, digest_size=MAC_BYTES, person=b"opening")
         for part in (
             opening.session,
@@ -201,11 +201,11 @@ class IncarnationTable:
     def __init__(self) -> None:
         self._highest: dict[str, int] = {}
 
-    def current(self, node: str) -> int:
+    def highest_seen(self, node: str) -> int:
         """Returns the node's highest known incarnation, or 0."""
         return self._highest.get(node, 0)
 
-    def observe(self, node: str, incarnation: int) -> bool:
+    def record_if_current(self, node: str, incarnation: int) -> bool:
         """Records an authenticated incarnation. Returns False if it is stale."""
         highest = self._highest.get(node, 0)
         if incarnation < highest:

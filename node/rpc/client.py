@@ -1,7 +1,7 @@
 """Sends RPC calls to peers, with timeouts and circuit breakers.
 
 It keeps one persistent link per peer and lane. Calls are batched on the link (node.rpc.link), and shard data uses
-separate streams (node.rpc.transfer).
+separate streams (node.rpc.shard_transfer).
 """
 
 from __future__ import annotations
@@ -14,19 +14,19 @@ from functools import partial
 from node.errors import HoldfastError, TargetDown
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS, validate_policy_tables
-from node.guard.targets import Target
+from node.guard.targets import CallTarget
 from node.rpc.auth import IncarnationTable
 from node.rpc.errors import PeerRefused
-from node.rpc.link import Identity, Link, LinkState
-from node.rpc.methods import LANES, LINK_LANES, Lane, Method
-from node.rpc.transfer import Download, TransferManager, Upload
-from node.runtime.interfaces import Clock, Rng, Wire
+from node.rpc.link import LinkState, NodeCredentials, PeerLink
+from node.rpc.methods import LANES, LINK_LANES, Lane, RpcMethod
+from node.rpc.shard_transfer import ShardDownload, ShardUpload, TransferContext
+from node.runtime.interfaces import Clock, PeerTransport, Rng
 
 PATH = "peer"
 
 # Metric labels. DRIVE_OPS keeps its released label.
-_NAMES = {method: method.name for method in Method} | {Method.DRIVE_OPS: "VERBS"}
-_POLICIES = {method: PEER_METHODS[method.name] for method in Method}
+_NAMES = {method: method.name for method in RpcMethod} | {RpcMethod.DRIVE_OPS: "VERBS"}
+_POLICIES = {method: PEER_METHODS[method.name] for method in RpcMethod}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,9 +46,9 @@ class PeerClient:
     def __init__(
         self,
         *,
-        me: Identity,
+        me: NodeCredentials,
         peers: Sequence[str],
-        wire: Wire,
+        wire: PeerTransport,
         guard: Guard,
         clock: Clock,
         rng: Rng,
@@ -56,19 +56,19 @@ class PeerClient:
         request_id: Callable[[], str],
     ) -> None:
         assert me.node not in peers
-        validate_policy_tables(method.name for method in Method)
+        validate_policy_tables(method.name for method in RpcMethod)
         self.peers = tuple(peers)
         self._guard = guard
         self._clock = clock
         self._request_id = request_id
-        self._troubles: dict[str, LinkFailure] = {}
+        self._failures: dict[str, LinkFailure] = {}
         self._linked_once: set[str] = set()
-        self._on_trouble: Callable[[str, LinkFailure], None] | None = None
-        self.links: dict[tuple[str, Lane], Link] = {}
-        self._routes: dict[tuple[str, Method], tuple[Link, Target]] = {}
+        self._on_failure: Callable[[str, LinkFailure], None] | None = None
+        self.links: dict[tuple[str, Lane], PeerLink] = {}
+        self._routes: dict[tuple[str, RpcMethod], tuple[PeerLink, CallTarget]] = {}
         for peer in self.peers:
             for lane in LINK_LANES:
-                self.links[(peer, lane)] = Link(
+                self.links[(peer, lane)] = PeerLink(
                     peer,
                     lane,
                     me=me,
@@ -76,15 +76,15 @@ class PeerClient:
                     roster=roster,
                     clock=clock,
                     rng=rng,
-                    on_ready=self._ready,
-                    on_lost=self._lost,
+                    on_ready=self._on_link_ready,
+                    on_lost=self._on_link_lost,
                 )
-                guard.target("peer", peer, lane)
-            for method in Method:
+                guard.get_target("peer", peer, lane)
+            for method in RpcMethod:
                 lane = LANES[method] if LANES[method] is not Lane.HEARTBEAT else Lane.CONTROL
-                target = guard.target("peer", peer, lane)
+                target = guard.get_target("peer", peer, lane)
                 self._routes[(peer, method)] = (self.links[(peer, lane)], target)
-        self.streams = TransferManager(guard=guard, clock=clock, request_id=request_id)
+        self.streams = TransferContext(guard=guard, clock=clock, request_id=request_id)
 
     # ---- lifecycle ----
     def start(self) -> None:
@@ -101,24 +101,24 @@ class PeerClient:
 
     def on_link_failure(self, notice: Callable[[str, LinkFailure], None]) -> None:
         """Registers a callback for when the reason for a peer's connection failure changes."""
-        self._on_trouble = notice
+        self._on_failure = notice
 
-    def lost(self, peer: str) -> None:
+    def on_peer_offline(self, peer: str) -> None:
         """Fails all calls to a peer that membership has declared offline."""
-        self._guard.fail_waiting(peer)
+        self._guard.mark_offline(peer)
         for lane in LINK_LANES:
             # Bulk streams stay open; they have their own progress timeout.
             if lane is not Lane.BULK:
-                self.links[(peer, lane)].cut()
+                self.links[(peer, lane)].disconnect()
 
-    def returned(self, peer: str) -> None:
+    def on_peer_online(self, peer: str) -> None:
         """Resumes using a peer immediately, because its heartbeats have returned."""
-        self._guard.allow(peer)
+        self._guard.allow_probes(peer)
         for lane in LINK_LANES:
             link = self.links[(peer, lane)]
-            link.redial()
+            link.restart_connecting()
             if link.state is LinkState.READY:
-                self._guard.probe_succeeded(self._guard.target("peer", peer, lane))
+                self._guard.record_probe_success(self._guard.get_target("peer", peer, lane))
 
     def retry_now(self, peer: str) -> None:
         """Handles a heartbeat: reconnects links that are backing off and probes idle breakers."""
@@ -127,20 +127,20 @@ class PeerClient:
             link = self.links[(peer, lane)]
             link.retry_now()
             # Connecting closes the breaker anyway, and a probe waiting for that would block real calls.
-            breaker = self._guard.target("peer", peer, lane).breaker
-            if link.state is LinkState.READY and breaker.is_idle(now):
-                self._shake_hands(link, now)
+            breaker = self._guard.get_target("peer", peer, lane).breaker
+            if link.state is LinkState.READY and breaker.needs_probe(now):
+                self._send_breaker_probe(link, now)
 
-    def linked(self, peer: str, lane: Lane = Lane.FAST) -> bool:
+    def is_connected(self, peer: str, lane: Lane = Lane.FAST) -> bool:
         return self.links[(peer, lane)].state is LinkState.READY
 
     def link_failures(self) -> dict[str, LinkFailure]:
         """Returns the connection failure of each unreachable peer, for the console and the readiness page."""
-        return dict(self._troubles)
+        return dict(self._failures)
 
     # ---- calls --------------------------------------------------------------------------------------
     def call(
-        self, peer: str, method: Method, payload: bytes, *, deadline: float
+        self, peer: str, method: RpcMethod, payload: bytes, *, deadline: float
     ) -> asyncio.Future[bytes]:
         """Calls a peer. The future always completes by the deadline or the method's timeout.
 
@@ -155,7 +155,7 @@ class PeerClient:
         link, target = route
         policy = _POLICIES[method]
         expires_at = min(deadline, self._clock.monotonic() + policy.attempt_s)
-        return self._guard.start(
+        return self._guard.start_call(
             PATH,
             _NAMES[method],
             policy,
@@ -164,7 +164,7 @@ class PeerClient:
             deadline=deadline,
         )
 
-    def notify(self, peer: str, method: Method, payload: bytes) -> None:
+    def notify(self, peer: str, method: RpcMethod, payload: bytes) -> None:
         """Sends a one-way message, even if the breaker is open, since no caller waits. It may arrive twice."""
         route = self._routes.get((peer, method))
         if route is None:
@@ -173,53 +173,53 @@ class PeerClient:
         expires_at = self._clock.monotonic() + _POLICIES[method].attempt_s
         link.notify(method, payload, expires_at, self._request_id())
 
-    async def open_upload(self, peer: str, header: bytes, *, deadline: float) -> Upload:
+    async def open_upload(self, peer: str, header: bytes, *, deadline: float) -> ShardUpload:
         """Opens a byte stream to a peer, which ends with the peer's reply."""
         link = self.links[(peer, Lane.BULK)]
-        target = self._guard.target("peer", peer, Lane.BULK)
-        upload = Upload(self.streams, link, target, header, deadline)
+        target = self._guard.get_target("peer", peer, Lane.BULK)
+        upload = ShardUpload(self.streams, link, target, header, deadline)
         await upload.open()
         return upload
 
-    def open_download(self, peer: str, header: bytes, *, deadline: float) -> Download:
+    def open_download(self, peer: str, header: bytes, *, deadline: float) -> ShardDownload:
         """Returns a byte stream from a peer, which opens on the first read."""
         link = self.links[(peer, Lane.BULK)]
-        target = self._guard.target("peer", peer, Lane.BULK)
-        return Download(self.streams, link, target, header, deadline)
+        target = self._guard.get_target("peer", peer, Lane.BULK)
+        return ShardDownload(self.streams, link, target, header, deadline)
 
-    def _shake_hands(self, link: Link, now: float) -> None:
+    def _send_breaker_probe(self, link: PeerLink, now: float) -> None:
         """Sends an empty call as a circuit breaker probe."""
-        policy = _POLICIES[Method.HELLO]
+        policy = _POLICIES[RpcMethod.HELLO]
         deadline = now + policy.attempt_s
-        self._guard.start(
+        self._guard.start_call(
             PATH,
-            _NAMES[Method.HELLO],
+            _NAMES[RpcMethod.HELLO],
             policy,
-            self._guard.target("peer", link.peer, link.lane),
-            lambda: link.submit(Method.HELLO, b"", deadline, self._request_id()),
+            self._guard.get_target("peer", link.peer, link.lane),
+            lambda: link.submit(RpcMethod.HELLO, b"", deadline, self._request_id()),
             deadline=deadline,
         )
 
     # ---- link callbacks ----
 
-    def _ready(self, link: Link) -> None:
-        self._troubles.pop(link.peer, None)
+    def _on_link_ready(self, link: PeerLink) -> None:
+        self._failures.pop(link.peer, None)
         self._linked_once.add(link.peer)
         link.on_peer_activity(link.peer)
-        self._guard.probe_succeeded(self._guard.target("peer", link.peer, link.lane))
+        self._guard.record_probe_success(self._guard.get_target("peer", link.peer, link.lane))
 
-    def _lost(self, link: Link, error: HoldfastError) -> None:
+    def _on_link_lost(self, link: PeerLink, error: HoldfastError) -> None:
         if isinstance(error, TargetDown):
             return
         reason = error.reason if isinstance(error, PeerRefused) else "unreachable"
-        before = self._troubles.get(link.peer)
+        before = self._failures.get(link.peer)
         refused = isinstance(error, PeerRefused) and link.peer not in self._linked_once
-        trouble = LinkFailure(
+        failure = LinkFailure(
             reason=reason,
             message=str(error),
             count=1 if before is None else before.count + 1,
             current=error.current if refused else 0,  # type: ignore[attr-defined]
         )
-        self._troubles[link.peer] = trouble
-        if self._on_trouble is not None and (before is None or before.reason != reason):
-            self._on_trouble(link.peer, trouble)
+        self._failures[link.peer] = failure
+        if self._on_failure is not None and (before is None or before.reason != reason):
+            self._on_failure(link.peer, failure)

@@ -25,7 +25,12 @@ UNKNOWN_SESSION = "unknown_session"
 BAD_MESSAGE = "bad_message"
 
 
-_NEED_ARGUMENTS = (errors.DriveFailed, errors.CodedError, errors.Deleted, errors.IsDeleteMarker)
+_NEED_ARGUMENTS = (
+    errors.DriveFailed,
+    errors.CodedError,
+    errors.LatestIsDeleteMarker,
+    errors.IsDeleteMarker,
+)
 
 
 # The error classes that can be rebuilt from a message alone, by name.
@@ -39,19 +44,19 @@ _CLASSES: dict[str, type[HoldfastError]] = {
 def encode_error(error: BaseException) -> tuple[str, str]:
     """Returns (name, detail) for a handler's exception. An unexpected exception reveals only its type."""
     if isinstance(error, errors.DriveFailed):
-        return "DriveFailed", _text(f"{error.fault}\x1f{error.detail}")
+        return "DriveFailed", _to_valid_utf8(f"{error.fault}\x1f{error.detail}")
     if isinstance(error, errors.CodedError):
-        return "CodedError", _text(f"{error.code}\x1f{error}")
+        return "CodedError", _to_valid_utf8(f"{error.code}\x1f{error}")
     if isinstance(error, PeerRefused):
         current = f"\x1f{error.current}" if error.current else ""
-        return "PeerRefused", _text(f"{error.reason}\x1f{error}{current}")
+        return "PeerRefused", _to_valid_utf8(f"{error.reason}\x1f{error}{current}")
     for cls in type(error).__mro__:
         if _CLASSES.get(cls.__name__) is cls:
-            return cls.__name__, _text(str(error))
+            return cls.__name__, _to_valid_utf8(str(error))
     return "TargetFailed", f"internal error ({type(error).__name__})"
 
 
-def _text(message: str) -> str:
+def _to_valid_utf8(message: str) -> str:
     """Returns the message as valid UTF-8, whatever path or key it quotes."""
     return message.encode("utf-8", "backslashreplace").decode()
 

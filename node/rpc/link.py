@@ -27,10 +27,10 @@ from node import limits
 from node.errors import HoldfastError, Shed, TargetFailed
 from node.rpc import auth
 from node.rpc.errors import BAD_MESSAGE, STALE_INCARNATION, WRONG_TARGET, PeerRefused, decode_error
-from node.rpc.methods import Lane, Method
+from node.rpc.methods import Lane, RpcMethod
 from node.rpc.wire.holdfast import peer_pb2 as pb
-from node.runtime.interfaces import Clock, Rng, Wire, WireConnection, WireStream
-from node.runtime.scheduling import call_after_pending_io, wake
+from node.runtime.interfaces import Clock, PeerConnection, PeerStream, PeerTransport, Rng
+from node.runtime.scheduling import call_after_pending_io, wake_future
 
 NOTIFY_DELAY_S = 0.005  # how long a one-way message waits to share a batch with a call
 
@@ -54,7 +54,7 @@ class LinkState(enum.StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Identity:
+class NodeCredentials:
     """The name, incarnation and keys with which this process authenticates to peers."""
 
     node: str
@@ -63,15 +63,15 @@ class Identity:
 
 
 @dataclass(slots=True, kw_only=True)
-class Session:
+class LinkSession:
     """The session ID, connection and authenticator with which shard transfers are opened on a link."""
 
     name: bytes
-    connection: WireConnection
-    openings: auth.StreamOpenAuthenticator
+    connection: PeerConnection
+    openings: auth.StreamHeaderAuthenticator
 
 
-class _Outgoing(msgspec.Struct):
+class _QueuedCall(msgspec.Struct):
     method: int
     payload: bytes
     expires_at: float
@@ -80,12 +80,12 @@ class _Outgoing(msgspec.Struct):
 
 
 class _UnconfirmedMessage(msgspec.Struct):
-    message: _Outgoing
+    message: _QueuedCall
     queued_at: float
     confirmed_by: int  # a reply to the call with this id, or to a later one
 
 
-class Link:
+class PeerLink:
     """A persistent, authenticated connection to one peer for one traffic class."""
 
     def __init__(
@@ -93,18 +93,18 @@ class Link:
         peer: str,
         lane: Lane,
         *,
-        me: Identity,
-        wire: Wire,
+        me: NodeCredentials,
+        wire: PeerTransport,
         roster: auth.IncarnationTable,
         clock: Clock,
         rng: Rng,
-        on_ready: Callable[[Link], None],
-        on_lost: Callable[[Link, HoldfastError], None],
+        on_ready: Callable[[PeerLink], None],
+        on_lost: Callable[[PeerLink, HoldfastError], None],
     ) -> None:
         self.peer = peer
         self.lane = lane
         self.state = LinkState.DIALLING
-        self.session: Session | None = None
+        self.session: LinkSession | None = None
         self._me = me
         self._wire = wire
         self._roster = roster
@@ -113,26 +113,26 @@ class Link:
         self._on_ready = on_ready
         self._on_lost = on_lost
         self.on_peer_activity: Callable[[str], None] = lambda _peer: None
-        self._queue: collections.deque[_Outgoing] = collections.deque()
+        self._queue: collections.deque[_QueuedCall] = collections.deque()
         self._waiting: dict[int, asyncio.Future[bytes]] = {}
         self._next_id = 1
         # At most half a queue, so that resending leaves space for calls.
         self._unconfirmed: collections.deque[_UnconfirmedMessage] = collections.deque(
             maxlen=limits.PEER_QUEUE_FRAMES // 2
         )
-        self._gate: asyncio.Future[None] | None = None  # wakes the writer
+        self._writer_wakeup: asyncio.Future[None] | None = None  # wakes the writer
         self._notify_timer: asyncio.TimerHandle | None = None  # flushes one-way messages
         self._pause: asyncio.Future[None] | None = None
-        self._readiness: list[asyncio.Future[Session]] = []
-        self._stream: WireStream | None = None
-        self._hurry = False  # reconnect without a backoff
+        self._readiness: list[asyncio.Future[LinkSession]] = []
+        self._stream: PeerStream | None = None
+        self._skip_backoff = False  # reconnect without a backoff
         self._worked = False  # this session completed its handshake
         self._task: asyncio.Task[None] | None = None
         self._last_error: HoldfastError = TargetFailed(f"{peer}: not connected yet")
 
     # ---- calls --------------------------------------------------------------------------------------
     def submit(
-        self, method: Method, payload: bytes, expires_at: float, request_id: str
+        self, method: RpcMethod, payload: bytes, expires_at: float, request_id: str
     ) -> asyncio.Future[bytes]:
         """Queues a call. The future completes with the reply, or fails when the link breaks."""
         future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
@@ -140,21 +140,21 @@ class Link:
             future.set_exception(TargetFailed(str(self._last_error)))
             return future
         if len(self._queue) + len(self._waiting) >= limits.PEER_QUEUE_FRAMES:
-            self._sweep()
+            self._drop_finished_calls()
             if len(self._queue) + len(self._waiting) >= limits.PEER_QUEUE_FRAMES:
                 future.set_exception(Shed(f"{self.peer} ({self.lane}): too many queued calls"))
                 return future
-        self._queue.append(_Outgoing(method, payload, expires_at, request_id, future))
-        if self._gate is not None or self._notify_timer is not None:
-            self._open_gate()
+        self._queue.append(_QueuedCall(method, payload, expires_at, request_id, future))
+        if self._writer_wakeup is not None or self._notify_timer is not None:
+            self._wake_writer()
         return future
 
-    def notify(self, method: Method, payload: bytes, expires_at: float, request_id: str) -> None:
+    def notify(self, method: RpcMethod, payload: bytes, expires_at: float, request_id: str) -> None:
         """Queues a one-way message. It may arrive twice, or never if the peer stays offline.
 
         It is sent with the next call, or alone after NOTIFY_DELAY_S.
         """
-        message = _Outgoing(method, payload, expires_at, request_id, None)
+        message = _QueuedCall(method, payload, expires_at, request_id, None)
         # Calls get their ids as they leave the queue, so no earlier call has this one.
         later_call = self._next_id + len(self._queue)
         self._unconfirmed.append(_UnconfirmedMessage(message, self._clock.monotonic(), later_call))
@@ -162,7 +162,7 @@ class Link:
             self._queue.append(message)
             if self._notify_timer is None:
                 loop = asyncio.get_running_loop()
-                self._notify_timer = loop.call_later(NOTIFY_DELAY_S, self._open_gate)
+                self._notify_timer = loop.call_later(NOTIFY_DELAY_S, self._wake_writer)
 
     def _resend_unconfirmed(self) -> None:
         """Requeues the one-way messages that the last session may have lost, ahead of queued calls."""
@@ -176,15 +176,15 @@ class Link:
                 msgspec.structs.replace(kept.message, expires_at=kept.message.expires_at + late_s)
             )
 
-    def _open_gate(self) -> None:
+    def _wake_writer(self) -> None:
         if self._notify_timer is not None:
             self._notify_timer.cancel()
             self._notify_timer = None
-        if self._gate is not None:
-            call_after_pending_io(self._gate.get_loop(), wake, self._gate)
-            self._gate = None
+        if self._writer_wakeup is not None:
+            call_after_pending_io(self._writer_wakeup.get_loop(), wake_future, self._writer_wakeup)
+            self._writer_wakeup = None
 
-    def _sweep(self) -> None:
+    def _drop_finished_calls(self) -> None:
         """Removes calls that timed out or were cancelled, since the peer may never reply to them."""
         self._waiting = {key: f for key, f in self._waiting.items() if not f.done()}
         self._queue = collections.deque(
@@ -194,7 +194,7 @@ class Link:
     # ---- lifecycle ----
     def start(self) -> None:
         self._task = asyncio.get_running_loop().create_task(
-            self._run(), name=f"link {self.peer} {self.lane}"
+            self._reconnect_loop(), name=f"link {self.peer} {self.lane}"
         )
 
     async def stop(self) -> None:
@@ -202,7 +202,7 @@ class Link:
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
-        self._fail_all(TargetFailed("this node is stopping"))
+        self._fail_pending_calls(TargetFailed("this node is stopping"))
 
     def retry_now(self) -> None:
         """Ends the backoff, because the peer has responded."""
@@ -211,17 +211,17 @@ class Link:
             if self.state is LinkState.PAUSING:
                 self.state = LinkState.DIALLING  # calls now queue instead of failing
 
-    def redial(self) -> None:
+    def restart_connecting(self) -> None:
         """Restarts a connection attempt that began while the peer was offline and may be waiting for lost packets.
 
         Queued calls are kept, so the peer is usable as soon as it is reported online.
         """
         if self.state is LinkState.DIALLING and self._stream is not None:
-            self._hurry = True
+            self._skip_backoff = True
             self._stream.abort()
         self.retry_now()
 
-    def cut(self) -> None:
+    def disconnect(self) -> None:
         """Drops the connection to a peer that was declared offline, so that the next one is new."""
         if self._stream is not None:
             self._last_error = TargetFailed(f"{self.peer} was declared offline")
@@ -230,9 +230,9 @@ class Link:
                 self.state = LinkState.PAUSING
             self._stream.abort()
 
-    def ready(self) -> asyncio.Future[Session]:
+    def wait_for_session(self) -> asyncio.Future[LinkSession]:
         """Returns a future for the session, which fails if the current connection attempt does."""
-        future: asyncio.Future[Session] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[LinkSession] = asyncio.get_running_loop().create_future()
         if self.session is not None:
             future.set_result(self.session)
         elif self.state is LinkState.DIALLING:
@@ -242,13 +242,13 @@ class Link:
             future.set_exception(TargetFailed(str(self._last_error)))
         return future
 
-    async def _run(self) -> None:
+    async def _reconnect_loop(self) -> None:
         failures = 0
         while True:
             self.state = LinkState.DIALLING
             self._worked = False
             try:
-                await self._session()
+                await self._run_session()
             except HoldfastError as error:
                 self._last_error = error
             except DecodeError:
@@ -260,13 +260,13 @@ class Link:
                 self._stream = None
                 stopped = self.state is LinkState.STOPPED
                 self.state = LinkState.STOPPED if stopped else LinkState.PAUSING
-                # An attempt aborted by `redial` sent nothing, so its calls stay queued.
-                if self._worked or not self._hurry:
-                    self._fail_all(self._last_error)
+                # An attempt aborted by `restart_connecting` sent nothing, so its calls stay queued.
+                if self._worked or not self._skip_backoff:
+                    self._fail_pending_calls(self._last_error)
             self._on_lost(self, self._last_error)
             failures = 0 if self._worked else failures + 1
-            if self._hurry:
-                self._hurry = False
+            if self._skip_backoff:
+                self._skip_backoff = False
             elif failures:
                 await self._back_off(
                     min(BACKOFF_CAP_S, BACKOFF_FIRST_S * 2 ** min(failures - 1, 8))
@@ -275,14 +275,14 @@ class Link:
     async def _back_off(self, seconds: float) -> None:
         loop = asyncio.get_running_loop()
         pause = self._pause = loop.create_future()
-        timer = loop.call_later(seconds * self._rng.uniform(0.8, 1.0), wake, pause)
+        timer = loop.call_later(seconds * self._rng.uniform(0.8, 1.0), wake_future, pause)
         try:
             await pause
         finally:
             timer.cancel()
             self._pause = None
 
-    def _fail_all(self, error: HoldfastError) -> None:
+    def _fail_pending_calls(self, error: HoldfastError) -> None:
         broken = TargetFailed(f"{self.peer} ({self.lane}): {error}")
         waiting, self._waiting = self._waiting, {}
         queue, self._queue = self._queue, collections.deque()
@@ -292,19 +292,19 @@ class Link:
                 future.set_exception(broken)
 
     # ---- one session -----------------------------------------------------------------------------------
-    async def _session(self) -> None:
+    async def _run_session(self) -> None:
         connection = self._wire.dial(self.peer, self.lane)
         try:
             stream = self._stream = connection.open("frames")
             try:
                 async with asyncio.timeout(CONNECT_S[self.lane]):
-                    name, key = await self._shake_hands(stream)
+                    name, key = await self._authenticate(stream)
             except TimeoutError:
                 raise TargetFailed(
                     f"{self.peer}: handshake timed out after {CONNECT_S[self.lane]:.3g} s"
                 ) from None
-            self.session = Session(
-                name=name, connection=connection, openings=auth.StreamOpenAuthenticator(key)
+            self.session = LinkSession(
+                name=name, connection=connection, openings=auth.StreamHeaderAuthenticator(key)
             )
             self.state = LinkState.READY
             self._worked = True
@@ -314,12 +314,12 @@ class Link:
                     ready.set_result(self.session)
             self._readiness = []
             self._on_ready(self)
-            await self._converse(stream, key)
+            await self._exchange_messages(stream, key)
             raise TargetFailed(f"{self.peer} closed the connection")
         finally:
             connection.close()
 
-    async def _shake_hands(self, stream: WireStream) -> tuple[bytes, bytes]:
+    async def _authenticate(self, stream: PeerStream) -> tuple[bytes, bytes]:
         hello = pb.Hello(
             protocol=auth.PROTOCOL,
             node=self._me.node,
@@ -329,7 +329,7 @@ class Link:
             nonce=self._rng.bytes(auth.NONCE_BYTES),
         )
         await stream.send(hello.SerializeToString())
-        challenge = pb.Challenge.FromString(await self._expect(stream))
+        challenge = pb.Challenge.FromString(await self._receive_required(stream))
         if challenge.error:
             raise decode_error(self.peer, challenge.error, challenge.detail)
         try:
@@ -344,34 +344,34 @@ class Link:
                 WRONG_TARGET,
                 f"{self.peer} identifies itself as {challenge.node}: check HOLDFAST_VOLUMES",
             )
-        if not self._roster.observe(self.peer, challenge.incarnation):
+        if not self._roster.record_if_current(self.peer, challenge.incarnation):
             raise PeerRefused(STALE_INCARNATION, f"{self.peer} responded with a stale incarnation")
         await stream.send(pb.Proof(proof=proof).SerializeToString())
-        verdict = pb.Verdict.FromString(await self._expect(stream))
+        verdict = pb.Verdict.FromString(await self._receive_required(stream))
         if not verdict.accepted:
             raise decode_error(self.peer, verdict.error, verdict.detail)
         return challenge.session, key
 
-    async def _expect(self, stream: WireStream) -> bytes:
+    async def _receive_required(self, stream: PeerStream) -> bytes:
         message = await stream.receive()
         if message is None:
             raise TargetFailed(f"{self.peer} closed the connection during the handshake")
         return message
 
-    async def _converse(self, stream: WireStream, key: bytes) -> None:
+    async def _exchange_messages(self, stream: PeerStream, key: bytes) -> None:
         writer = asyncio.get_running_loop().create_task(
-            self._write(stream, auth.MessageAuthenticator(key, auth.TO_CALLEE)),
+            self._write_calls(stream, auth.MessageAuthenticator(key, auth.TO_CALLEE)),
             name=f"link writer {self.peer} {self.lane}",
         )
         try:
             seal = auth.MessageAuthenticator(key, auth.TO_CALLER)
             while (message := await stream.receive()) is not None:
-                self._take(seal.open(message))
+                self._deliver_replies(seal.verify(message))
         finally:
             writer.cancel()
             await asyncio.gather(writer, return_exceptions=True)
 
-    def _take(self, body: memoryview) -> None:
+    def _deliver_replies(self, body: memoryview) -> None:
         """Delivers a batch of replies. Batch objects are not reused, because they free memory only when dropped."""
         batch = pb.Batch.FromString(body)  # type: ignore[arg-type]  # it takes any buffer
         self.on_peer_activity(self.peer)
@@ -387,23 +387,23 @@ class Link:
             else:
                 future.set_result(reply.payload)
 
-    async def _write(self, stream: WireStream, seal: auth.MessageAuthenticator) -> None:
+    async def _write_calls(self, stream: PeerStream, seal: auth.MessageAuthenticator) -> None:
         loop = asyncio.get_running_loop()
         try:
             while True:
                 if not self._queue:
-                    self._gate = loop.create_future()
-                    await self._gate
-                body = self._gather()
+                    self._writer_wakeup = loop.create_future()
+                    await self._writer_wakeup
+                body = self._encode_call_batch()
                 if body:
-                    await stream.send(seal.seal(body))
+                    await stream.send(seal.sign(body))
         except Exception as error:  # a session must not outlive its writer
             if isinstance(error, TargetFailed):
                 self._last_error = error
             stream.abort()  # wakes the reader, which ends the session
             raise
 
-    def _gather(self) -> bytes:
+    def _encode_call_batch(self) -> bytes:
         """Encodes queued calls, up to one frame, and skips those that have already completed."""
         now = self._clock.monotonic()
         batch = pb.Batch()

@@ -15,7 +15,7 @@ class Lane(enum.StrEnum):
     CONTROL = "control"
 
 
-class Method(enum.IntEnum):
+class RpcMethod(enum.IntEnum):
     """An RPC method. The numbers are sent on the wire and must never be changed or reused."""
 
     HELLO = 1  # on any lane: see PeerClient.retry_now
@@ -32,21 +32,21 @@ class Method(enum.IntEnum):
     BUCKET = 12
 
 
-LANES: dict[Method, Lane] = {
-    Method.HELLO: Lane.CONTROL,
-    Method.HEARTBEAT: Lane.HEARTBEAT,
-    Method.PREPARE: Lane.FAST,
-    Method.COMMIT: Lane.FAST,
-    Method.FINISH: Lane.FAST,
-    Method.DRIVE_OPS: Lane.FAST,
-    Method.LOCK: Lane.LOCK,
-    Method.IDENTITY: Lane.CONTROL,
-    Method.INFO: Lane.CONTROL,
-    Method.FORMING: Lane.CONTROL,
-    Method.ADMIN: Lane.CONTROL,
-    Method.BUCKET: Lane.CONTROL,
+LANES: dict[RpcMethod, Lane] = {
+    RpcMethod.HELLO: Lane.CONTROL,
+    RpcMethod.HEARTBEAT: Lane.HEARTBEAT,
+    RpcMethod.PREPARE: Lane.FAST,
+    RpcMethod.COMMIT: Lane.FAST,
+    RpcMethod.FINISH: Lane.FAST,
+    RpcMethod.DRIVE_OPS: Lane.FAST,
+    RpcMethod.LOCK: Lane.LOCK,
+    RpcMethod.IDENTITY: Lane.CONTROL,
+    RpcMethod.INFO: Lane.CONTROL,
+    RpcMethod.FORMING: Lane.CONTROL,
+    RpcMethod.ADMIN: Lane.CONTROL,
+    RpcMethod.BUCKET: Lane.CONTROL,
 }
-assert LANES.keys() == set(Method)
+assert LANES.keys() == set(RpcMethod)
 
 # Lanes with a persistent link. Heartbeats use the HeartbeatSender instead.
 LINK_LANES: tuple[Lane, ...] = (Lane.FAST, Lane.LOCK, Lane.BULK, Lane.CONTROL)

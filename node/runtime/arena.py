@@ -70,20 +70,20 @@ class Slab:
         assert self._pins > 0
         self._pins -= 1
         if self._released and not self._pins:
-            self._arena._free(self.offset, self._span_bytes, self._share)
+            self._arena._free_range(self.offset, self._span_bytes, self._share)
 
     def trim(self, start: int, end: int) -> int:
         """Frees the pages outside bytes [start, end) of the view, unless pinned. Returns the size still allocated."""
         if self._released or self._pins:
             return self._span_bytes
         before = start // PAGE_BYTES * PAGE_BYTES
-        kept = _span(end - before)
+        kept = _round_up_to_pages(end - before)
         behind = self._span_bytes - before - kept
         begin, self.offset, self._span_bytes = self.offset, self.offset + before, kept
         if before:
-            self._arena._free(begin, before, self._share)
+            self._arena._free_range(begin, before, self._share)
         if behind:
-            self._arena._free(self.offset + kept, behind, self._share)
+            self._arena._free_range(self.offset + kept, behind, self._share)
         return kept
 
     def release(self) -> None:
@@ -91,7 +91,7 @@ class Slab:
         if not self._released:
             self._released = True
             if not self._pins:
-                self._arena._free(self.offset, self._span_bytes, self._share)
+                self._arena._free_range(self.offset, self._span_bytes, self._share)
 
 
 class Arena:
@@ -115,26 +115,26 @@ class Arena:
         self._queues: tuple[deque[_Waiter], deque[_Waiter]] = (deque(), deque())
 
     @property
-    def waiting(self) -> int:
+    def waiter_count(self) -> int:
         return sum(map(len, self._queues))
 
     def try_alloc(self, nbytes: int, share: SlabQuota = SlabQuota.PEER) -> Slab | None:
         """Returns a slab, or None if there is no space or others in this share are waiting."""
         if self._queues[share]:
             return None
-        return self._take(nbytes, share)
+        return self._alloc_first_fit(nbytes, share)
 
-    def spare(self, nbytes: int) -> Slab | None:
+    def try_alloc_spare(self, nbytes: int) -> Slab | None:
         """Returns an optional slab, or None if memory is scarce."""
-        if self.waiting or self.free_bytes - nbytes < self.size_bytes * (1 - CLIENT_SHARE):
+        if self.waiter_count or self.free_bytes - nbytes < self.size_bytes * (1 - CLIENT_SHARE):
             return None
-        return self._take(nbytes, SlabQuota.SPARE)
+        return self._alloc_first_fit(nbytes, SlabQuota.SPARE)
 
     async def alloc(
         self, nbytes: int, *, deadline: float, share: SlabQuota = SlabQuota.PEER
     ) -> Slab:
         """Waits for a slab. Raises Shed if it can never fit or the queue is full, and DeadlineExceeded on timeout."""
-        span = _span(nbytes)
+        span = _round_up_to_pages(nbytes)
         if span > self._limits[share]:
             raise Shed(f"a stripe buffer of {nbytes} bytes exceeds the available memory")
         slab = self.try_alloc(nbytes, share)
@@ -147,7 +147,7 @@ class Arena:
         future: asyncio.Future[Slab] = loop.create_future()
         place = (nbytes, future)
         queue.append(place)
-        timer = loop.call_at(deadline, _expire, future)
+        timer = loop.call_at(deadline, _time_out_waiter, future)
         try:
             return await future
         except BaseException:
@@ -155,7 +155,7 @@ class Arena:
                 future.result().release()  # granted at the moment of cancellation
             elif place in queue:
                 queue.remove(place)
-                self._serve()  # a smaller request behind it may now fit
+                self._serve_waiters()  # a smaller request behind it may now fit
             raise
         finally:
             timer.cancel()
@@ -165,8 +165,8 @@ class Arena:
         os.close(self.descriptor)
 
     # ---- free ranges ----
-    def _take(self, nbytes: int, share: SlabQuota) -> Slab | None:
-        span = _span(nbytes)
+    def _alloc_first_fit(self, nbytes: int, share: SlabQuota) -> Slab | None:
+        span = _round_up_to_pages(nbytes)
         if self._used[share] + span > self._limits[share]:
             return None
         for index, offset in enumerate(self._offsets):
@@ -184,7 +184,7 @@ class Arena:
             return Slab(self, offset, nbytes, span, share)
         return None
 
-    def _free(self, offset: int, span: int, share: SlabQuota) -> None:
+    def _free_range(self, offset: int, span: int, share: SlabQuota) -> None:
         self.free_bytes += span
         self._used[share] -= span
         index = bisect.bisect_left(self._offsets, offset)
@@ -194,19 +194,19 @@ class Arena:
             before = self._offsets[index - 1]
             if before + self._sizes[before] == offset:
                 self._sizes[before] += span
-                self._serve()
+                self._serve_waiters()
                 return
         self._offsets.insert(index, offset)
         self._sizes[offset] = span
-        self._serve()
+        self._serve_waiters()
 
-    def _serve(self) -> None:
+    def _serve_waiters(self) -> None:
         for share in (SlabQuota.PEER, SlabQuota.CLIENT):
             queue = self._queues[share]
             while queue:
                 nbytes, future = queue[0]
                 if not future.done():
-                    slab = self._take(nbytes, share)
+                    slab = self._alloc_first_fit(nbytes, share)
                     if slab is None:
                         break
                     future.set_result(slab)
@@ -216,11 +216,11 @@ class Arena:
 _Waiter = tuple[int, asyncio.Future[Slab]]
 
 
-def _span(nbytes: int) -> int:
+def _round_up_to_pages(nbytes: int) -> int:
     assert nbytes > 0
     return -(-nbytes // PAGE_BYTES) * PAGE_BYTES
 
 
-def _expire(future: asyncio.Future[Slab]) -> None:
+def _time_out_waiter(future: asyncio.Future[Slab]) -> None:
     if not future.done():
         future.set_exception(DeadlineExceeded("timed out waiting for a stripe buffer"))

@@ -13,7 +13,7 @@ _BYTES = _ffi.typeof("char[]")
 _allocate = _ffi.new_allocator(should_clear_after_alloc=False)
 
 
-def uninitialized_buffer(size_bytes: int) -> bytearray | memoryview:
+def alloc_uninitialized(size_bytes: int) -> bytearray | memoryview:
     """Returns a buffer that must be fully overwritten before use. Zeroing would cost as much as a copy."""
     if size_bytes <= SMALL_BODY_BYTES:
         return bytearray(size_bytes)

@@ -1,4 +1,4 @@
-"""Starts and supervises a drive process, and connects the node to it (node.runtime.drive_link).
+"""Starts and supervises a drive process, and connects the node to it (node.runtime.drive_connection).
 
 A process that exits is restarted with a backoff from DRIVE_RESPAWN_MIN_S to DRIVE_RESPAWN_MAX_S. A hung process is
 left running: it holds only its socket, catalog and pinned slabs, and a second one could not open the drive.
@@ -24,13 +24,13 @@ import node
 from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
 from node.limits import DRIVE_RESPAWN_MAX_S, DRIVE_RESPAWN_MIN_S, DRIVE_UNLINK_AFTER_S
 from node.runtime.arena import Arena
-from node.runtime.drive_link import DriveLink, socket_pair
+from node.runtime.drive_connection import DriveConnection, create_socket_pair
 from node.storage_engine.ack_record import BYTES as WITNESS_BYTES
 from node.storage_engine.worker_handoff import HANDOFF_MESSAGE
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DriveSettings:
+class DriveProcessOptions:
     """Options for this node's drive processes. `shared` is set if workers also use them."""
 
     relaxed: bool = False
@@ -40,10 +40,10 @@ class DriveSettings:
     shared: bool = False
 
 
-class DriveProcess(DriveLink):
+class DriveProcess(DriveConnection):
     """A supervised drive process that implements Drive. Use it on one event loop, and call `start` first."""
 
-    def __init__(self, path: str, arena: Arena, settings: DriveSettings) -> None:
+    def __init__(self, path: str, arena: Arena, settings: DriveProcessOptions) -> None:
         super().__init__(path)
         self.on_start: Callable[[], None] | None = None  # workers can connect now
         self.starts = 0
@@ -73,7 +73,7 @@ class DriveProcess(DriveLink):
         if self._respawn is not None:
             self._respawn.cancel()
             self._respawn = None
-        self._lost("the node is stopping")
+        self._on_disconnected("the node is stopping")
 
     def restart(self) -> None:
         """Kills the process so that it is restarted, which is how a CONDEMNED drive recovers."""
@@ -84,14 +84,14 @@ class DriveProcess(DriveLink):
     def pid(self) -> int | None:
         return None if self._process is None else self._process.pid
 
-    def connect(self, caller: int, arena: int, arena_bytes: int) -> socket.socket | None:
+    def connect_worker(self, caller: int, arena: int, arena_bytes: int) -> socket.socket | None:
         """Returns a new connection for a worker, given its number and its arena's descriptor.
 
         Returns None if no process is running. `on_start` is called when the next one starts.
         """
         if self._handoff is None:
             return None
-        ours, theirs = socket_pair()
+        ours, theirs = create_socket_pair()
         try:
             message = HANDOFF_MESSAGE.pack(caller, arena_bytes)
             socket.send_fds(self._handoff, [message], [theirs.fileno(), arena])
@@ -107,9 +107,9 @@ class DriveProcess(DriveLink):
         self._respawn = None
         self._dead = [process for process in self._dead if process.poll() is None]
         try:
-            ours, theirs = socket_pair()
+            ours, theirs = create_socket_pair()
         except OSError as error:
-            self._not_started(error)
+            self._on_start_failure(error)
             return
         given = {"socket": theirs}
         try:
@@ -119,7 +119,7 @@ class DriveProcess(DriveLink):
                 )
                 self._handoff.setblocking(False)
             self._process = subprocess.Popen(
-                self._arguments(given),
+                self._build_command_line(given),
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 close_fds=True,
@@ -130,22 +130,22 @@ class DriveProcess(DriveLink):
                 ),
                 start_new_session=True,
                 cwd="/",
-                env=_environment(),
+                env=_minimal_environment(),
             )
         except OSError as error:
             ours.close()
             self._close_handoff()
-            self._not_started(error)
+            self._on_start_failure(error)
             return
         finally:
             for each in given.values():
                 each.close()
         self.starts += 1
-        self._connected(ours)
+        self._on_connected(ours)
         if self.on_start is not None:
             self.on_start()
 
-    def _arguments(self, given: dict[str, socket.socket]) -> list[str]:
+    def _build_command_line(self, given: dict[str, socket.socket]) -> list[str]:
         settings, reserve = self._settings, self._settings.reserve
         return [
             sys.executable,
@@ -163,7 +163,7 @@ class DriveProcess(DriveLink):
             f"unlink_after_s={settings.unlink_after_s}",
         ]
 
-    def _lost(self, why: str) -> None:
+    def _on_disconnected(self, why: str) -> None:
         """Schedules a restart, unless the node is stopping."""
         if self._socket is None:
             return
@@ -173,27 +173,27 @@ class DriveProcess(DriveLink):
             self._process = None
         if self._has_answered:
             self._pause_s = DRIVE_RESPAWN_MIN_S
-        super()._lost(why)
+        super()._on_disconnected(why)
         if not self._stopped:
-            self._plan_respawn()
+            self._schedule_respawn()
 
     def _close_handoff(self) -> None:
         if self._handoff is not None:
             self._handoff.close()
             self._handoff = None
 
-    def _not_started(self, error: OSError) -> None:
+    def _on_start_failure(self, error: OSError) -> None:
         """Retries after a failure to start, such as running out of descriptors or memory."""
         print(f"drive {self.path}: {error}", file=sys.stderr, flush=True)
-        self._plan_respawn()
+        self._schedule_respawn()
 
-    def _plan_respawn(self) -> None:
+    def _schedule_respawn(self) -> None:
         assert self._loop is not None
         self._respawn = self._loop.call_later(self._pause_s, self._spawn)
         self._pause_s = min(self._pause_s * 2, DRIVE_RESPAWN_MAX_S)
 
 
-class WorkerDriveClient(DriveLink):
+class WorkerDriveClient(DriveConnection):
     """A worker's connection to a drive process, which the main process starts and hands over."""
 
     def start(self) -> None:
@@ -201,15 +201,15 @@ class WorkerDriveClient(DriveLink):
 
     def attach(self, connection: socket.socket) -> None:
         """Switches to a connection to the drive's new process."""
-        self._lost("the drive process was restarted")
+        self._on_disconnected("the drive process was restarted")
         connection.setblocking(False)
-        self._connected(connection)
+        self._on_connected(connection)
 
     def stop(self) -> None:
-        self._lost("the worker is stopping")
+        self._on_disconnected("the worker is stopping")
 
 
-def _environment() -> dict[str, str]:
+def _minimal_environment() -> dict[str, str]:
     """Returns a minimal environment, which keeps the node's secrets out of drive processes."""
     kept = {
         name: os.environ[name]

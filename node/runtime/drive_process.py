@@ -20,7 +20,7 @@ from node.config.drive_reserve import DriveReserve
 from node.storage_engine.ack_record import BYTES, AckRecord
 from node.storage_engine.message_reader import FramingError
 from node.storage_engine.multi_worker_server import MultiWorkerServer
-from node.storage_engine.server import Server
+from node.storage_engine.server import DriveServer
 from node.storage_engine.store import DriveOptions
 
 
@@ -38,14 +38,14 @@ def main(arguments: list[str]) -> None:
         ),
         unlink_after_s=float(given["unlink_after_s"]),
     )
-    threading.excepthook = _stop
+    threading.excepthook = _exit_on_thread_crash
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the node handles Ctrl-C
     sys.setswitchinterval(0.0005)  # the syncer's replies must not wait for the serving thread
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     connection = socket.socket(fileno=int(given["socket"]))
-    arena = _shared(int(given["arena"]), int(given["arena_bytes"]))
-    ack_record = AckRecord(_shared(int(given["witness"]), BYTES))
+    arena = _map_shared_memory(int(given["arena"]), int(given["arena_bytes"]))
+    ack_record = AckRecord(_map_shared_memory(int(given["witness"]), BYTES))
     gc.freeze()
     gc.set_threshold(50_000, 20, 100)  # avoids several collections per listing page
     status = 0
@@ -54,7 +54,7 @@ def main(arguments: list[str]) -> None:
             handoff = socket.socket(fileno=int(given["door"]))
             MultiWorkerServer(options, connection, arena, ack_record, handoff).run()
         else:
-            Server(options, connection, arena, ack_record).run()
+            DriveServer(options, connection, arena, ack_record).run()
     except FramingError as left:
         print(f"drive {path}: {left}", file=sys.stderr, flush=True)
         status = 1
@@ -64,13 +64,13 @@ def main(arguments: list[str]) -> None:
     os._exit(status)
 
 
-def _shared(descriptor: int, size_bytes: int) -> mmap.mmap:
+def _map_shared_memory(descriptor: int, size_bytes: int) -> mmap.mmap:
     memory = mmap.mmap(descriptor, size_bytes)
     os.close(descriptor)
     return memory
 
 
-def _stop(failure: threading.ExceptHookArgs) -> None:
+def _exit_on_thread_crash(failure: threading.ExceptHookArgs) -> None:
     """Exits the process when a thread crashes, since calls would otherwise get no reply. The node restarts it."""
     sys.__excepthook__(
         failure.exc_type, failure.exc_value or failure.exc_type(), failure.exc_traceback

@@ -23,14 +23,14 @@ class AsyncFileReader:
 
     async def read(self) -> list[bytes]:
         """Returns each file's contents. Raises OSError, or TimeoutError after FILE_READ_TIMEOUT_S."""
-        reading = self._reading = self._reading or asyncio.create_task(self._read())
+        reading = self._reading = self._reading or asyncio.create_task(self._read_files())
         await asyncio.wait({reading}, timeout=FILE_READ_TIMEOUT_S)
         if not reading.done():
             raise TimeoutError(f"timed out after {FILE_READ_TIMEOUT_S:g} s")
         self._reading = None
         return reading.result()
 
-    async def _read(self) -> list[bytes]:
+    async def _read_files(self) -> list[bytes]:
         found = []
         for path in self._paths:  # sequentially, since all may be on the same mount
             async with aiofiles.open(path, "rb") as file:

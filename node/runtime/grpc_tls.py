@@ -17,7 +17,7 @@ from typing import Any
 
 import grpc
 
-from node.runtime.tls import CertificateBundle, Certificates
+from node.runtime.tls import CertificateBundle, CertificateStore
 
 # Typed aliases for untyped grpc functions.
 _client_credentials: Callable[..., Any] = grpc.ssl_channel_credentials
@@ -28,12 +28,12 @@ KEPT_S = 5.0  # how long the old credentials are kept; a thread needs microsecon
 _HANDSHAKE = b"\x16"  # the first byte of a TLS response that is not an alert
 
 
-def client_credentials(certificates: Certificates) -> Any:
-    found = certificates.material
+def client_credentials(certificates: CertificateStore) -> Any:
+    found = certificates.bundle
     return _client_credentials(found.ca, found.key, found.certificate)
 
 
-def _configuration(found: CertificateBundle) -> Any:
+def _build_certificate_config(found: CertificateBundle) -> Any:
     make: Callable[..., Any] = grpc.ssl_server_certificate_configuration
     return make([(found.key, found.certificate)], root_certificates=found.ca)
 
@@ -41,36 +41,38 @@ def _configuration(found: CertificateBundle) -> Any:
 class ServerCredentials:
     """Renewable gRPC server credentials, which require a client certificate from the same CA."""
 
-    def __init__(self, certificates: Certificates) -> None:
+    def __init__(self, certificates: CertificateStore) -> None:
         self._certificates = certificates
-        self._shown = certificates.material
-        self._news: collections.deque[CertificateBundle] = collections.deque(maxlen=1)
+        self._active = certificates.bundle
+        self._renewed: collections.deque[CertificateBundle] = collections.deque(maxlen=1)
 
-    def credentials(self) -> Any:
+    def build_grpc_credentials(self) -> Any:
         return _server_credentials(
-            _configuration(self._shown), self._fetch, require_client_authentication=True
+            _build_certificate_config(self._active),
+            self._pop_renewed_config,
+            require_client_authentication=True,
         )
 
-    def _fetch(self) -> Any:
+    def _pop_renewed_config(self) -> Any:
         """Returns new credentials or None. gRPC's threads call this before each handshake."""
         try:
-            return _configuration(self._news.popleft())
+            return _build_certificate_config(self._renewed.popleft())
         except IndexError:
             return None
 
     async def renew(self, host: str, port: int) -> None:
         """Makes the server at this address use the current certificates. Raises OSError if it should be retried."""
-        found = self._certificates.material
-        if found is self._shown:
+        found = self._certificates.bundle
+        if found is self._active:
             return
         async with _half_open_handshake(host, port):
-            self._news.append(found)
+            self._renewed.append(found)
             with contextlib.suppress(OSError):
                 async with _half_open_handshake(host, port):  # makes gRPC fetch the new credentials
-                    self._shown = found
-            self._news.clear()
+                    self._active = found
+            self._renewed.clear()
             await asyncio.sleep(KEPT_S)
-        if found is not self._shown:
+        if found is not self._active:
             raise ConnectionAbortedError(f"{host}:{port} did not respond to a handshake")
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.errors import Unavailable
-from node.runtime.keepalive_http_client import DownloadClient
+from node.runtime.keepalive_http_client import KeepAliveHttpClient
 
 if TYPE_CHECKING:
     import httpx
@@ -21,28 +21,28 @@ _CONNECTIONS = 32
 _PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy")
 
 
-async def fetch(url: str, *, max_bytes: int, headers: Mapping[str, str] | None = None) -> bytes:
+async def http_get(url: str, *, max_bytes: int, headers: Mapping[str, str] | None = None) -> bytes:
     """Returns the body of a 200 response. Raises Unavailable otherwise; redirects are not followed."""
     import httpx  # imported lazily because it takes 0.1 s
 
     body = bytearray()
     try:
         async with (
-            httpx.AsyncClient(follow_redirects=False, verify=trust_store()) as client,
-            client.stream("GET", url, headers=headers) as answer,
+            httpx.AsyncClient(follow_redirects=False, verify=client_tls_context()) as client,
+            client.stream("GET", url, headers=headers) as response,
         ):
-            if answer.status_code != 200:
-                raise Unavailable(f"{url} returned status {answer.status_code}")
-            async for chunk in answer.aiter_bytes():
+            if response.status_code != 200:
+                raise Unavailable(f"{url} returned status {response.status_code}")
+            async for chunk in response.aiter_bytes():
                 body += chunk
                 if len(body) > max_bytes:
                     raise Unavailable(f"{url} returned more than {max_bytes} bytes")
     except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
-        raise Unavailable(f"{url} cannot be read ({_cause(error)})") from None
+        raise Unavailable(f"{url} cannot be read ({_describe_failure(error)})") from None
     return bytes(body)
 
 
-async def post(url: str, data: bytes) -> int:
+async def post_json(url: str, data: bytes) -> int:
     """Posts JSON and returns the status without reading the body. Raises Unavailable if there is no response.
 
     The error omits the URL, which may contain a password.
@@ -51,14 +51,14 @@ async def post(url: str, data: bytes) -> int:
 
     try:
         async with (
-            httpx.AsyncClient(follow_redirects=False, verify=trust_store()) as client,
+            httpx.AsyncClient(follow_redirects=False, verify=client_tls_context()) as client,
             client.stream(
                 "POST", url, content=data, headers={"Content-Type": "application/json"}
-            ) as answer,
+            ) as response,
         ):
-            return answer.status_code
+            return response.status_code
     except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
-        raise Unavailable(f"cannot be reached ({_cause(error)})") from None
+        raise Unavailable(f"cannot be reached ({_describe_failure(error)})") from None
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +77,7 @@ class HttpClient:
         self._client: httpx.AsyncClient | None = None
         # Only httpx follows the proxy variables.
         uses_proxy = any(name.lower() in _PROXY_VARIABLES for name in os.environ)
-        self._downloads = None if uses_proxy else DownloadClient(trust_store)
+        self._downloads = None if uses_proxy else KeepAliveHttpClient(client_tls_context)
 
     async def send(
         self,
@@ -98,14 +98,14 @@ class HttpClient:
             try:
                 return HttpResponse(*await self._downloads.send(method, url, headers, max_bytes))
             except OSError as error:
-                raise Unavailable(f"cannot be reached ({_cause(error)})") from None
+                raise Unavailable(f"cannot be reached ({_describe_failure(error)})") from None
 
         import httpx
 
         if self._client is None:
             self._client = httpx.AsyncClient(
                 follow_redirects=False,
-                verify=trust_store(),
+                verify=client_tls_context(),
                 timeout=httpx.Timeout(
                     connect=_CONNECT_S, write=_WRITE_S, read=_ANSWER_S, pool=None
                 ),
@@ -114,19 +114,19 @@ class HttpClient:
         encoded = [(name.encode(), value.encode()) for name, value in headers.items()]
         found = bytearray()
         try:
-            async with self._client.stream(method, url, headers=encoded, content=body) as answer:
-                async for chunk in answer.aiter_raw() if as_it_came else answer.aiter_bytes():
+            async with self._client.stream(method, url, headers=encoded, content=body) as response:
+                async for chunk in response.aiter_raw() if as_it_came else response.aiter_bytes():
                     found += chunk
                     if len(found) > max_bytes:
                         raise Unavailable(f"returned more than {max_bytes} bytes")
-                answer.headers.encoding = "latin-1"  # keeps the bytes, as the S3 API stores them
-                return HttpResponse(answer.status_code, dict(answer.headers), bytes(found))
+                response.headers.encoding = "latin-1"  # keeps the bytes, as the S3 API stores them
+                return HttpResponse(response.status_code, dict(response.headers), bytes(found))
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
-            raise Unavailable(f"cannot be reached ({_cause(error)})") from None
+            raise Unavailable(f"cannot be reached ({_describe_failure(error)})") from None
 
 
 @cache
-def trust_store() -> ssl.SSLContext:
+def client_tls_context() -> ssl.SSLContext:
     """Returns the context of all outgoing TLS: the system's authorities, plus SSL_CERT_FILE and SSL_CERT_DIR.
 
     It is cached, because loading the certificates takes longer than a request.
@@ -141,7 +141,7 @@ def trust_store() -> ssl.SSLContext:
     return context
 
 
-def _cause(error: BaseException) -> str:
+def _describe_failure(error: BaseException) -> str:
     """Describes a failure without the error's own text, which may quote a header or an address with a secret."""
     cause: BaseException | None = error
     while cause is not None:

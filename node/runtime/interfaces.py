@@ -33,7 +33,7 @@ class Rng(Protocol):
     def choice(self, items: Sequence[T]) -> T: ...
 
 
-class Cpu(Protocol):
+class CpuExecutor(Protocol):
     async def run(self, work: Callable[..., T], *arguments: object) -> T:
         """Runs CPU-heavy work that releases the GIL in a thread."""
         ...
@@ -58,7 +58,7 @@ class Drive(Protocol):
         ...
 
 
-class WireStream(Protocol):
+class PeerStream(Protocol):
     """An ordered two-way stream of messages up to PEER_MAX_MESSAGE_BYTES, for one reader and one writer.
 
     `send` and `receive` raise TargetFailed once the stream is broken or aborted. Cancelling either may break it.
@@ -76,7 +76,7 @@ class WireStream(Protocol):
         """
         ...
 
-    async def end(self) -> None:
+    async def half_close(self) -> None:
         """Half-closes the stream from the dialling side, which may still receive."""
         ...
 
@@ -85,10 +85,10 @@ class WireStream(Protocol):
         ...
 
 
-class WireConnection(Protocol):
+class PeerConnection(Protocol):
     """One connection to one peer. If it breaks, so do all its streams."""
 
-    def open(self, kind: str) -> WireStream:
+    def open(self, kind: str) -> PeerStream:
         """Opens a frames, upload or download stream without blocking. Errors appear on first use."""
         ...
 
@@ -97,10 +97,10 @@ class WireConnection(Protocol):
         ...
 
 
-class Wire(Protocol):
+class PeerTransport(Protocol):
     """The byte transport to peers, on which node.rpc builds authentication, calls and transfers."""
 
-    def dial(self, peer: str, lane: str) -> WireConnection:
+    def dial(self, peer: str, lane: str) -> PeerConnection:
         """Returns a new connection for a lane (node.rpc.methods.Lane). Never blocks or raises."""
         ...
 

@@ -22,7 +22,7 @@ _HEAD_BYTES = 256 * 1024
 Response = tuple[int, dict[str, str], bytes]  # status, headers by their lower-case names, body
 
 
-class _Exchange:
+class _ResponseParser:
     """Parses the response to one request. Header values are read as Latin-1, which keeps their bytes."""
 
     def __init__(self, has_body: bool, max_bytes: int) -> None:
@@ -46,7 +46,7 @@ class _Exchange:
         if not self._status and self.received > _HEAD_BYTES:
             self._fail(Unavailable(f"returned more than {_HEAD_BYTES} bytes of headers"))
 
-    def closed(self, error: Exception | None) -> None:
+    def on_connection_closed(self, error: Exception | None) -> None:
         is_framed = "content-length" in self._headers or "transfer-encoding" in self._headers
         if self._status and not is_framed and error is None:
             self._finish()
@@ -87,7 +87,7 @@ class _Exchange:
         if not self.done.done():
             self.done.set_exception(error)
 
-    def release(self) -> None:
+    def release_parser(self) -> None:
         """Breaks the cycle with the parser, which would keep the body in memory until the next collection."""
         del self._parser
 
@@ -96,7 +96,7 @@ class _Connection(asyncio.Protocol):
     transport: asyncio.Transport
 
     def __init__(self) -> None:
-        self.exchange: _Exchange | None = None
+        self.exchange: _ResponseParser | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport  # type: ignore[assignment]
@@ -109,10 +109,10 @@ class _Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self.exchange is not None:
-            self.exchange.closed(exc)
+            self.exchange.on_connection_closed(exc)
 
 
-class _Server:
+class _ConnectionPool:
     """The connections to one address."""
 
     def __init__(self, origin: str, trust: Callable[[], ssl.SSLContext]) -> None:
@@ -126,9 +126,9 @@ class _Server:
     async def send(self, request: bytes, has_body: bool, max_bytes: int) -> Response:
         async with self._permits:
             while self._idle:
-                connection, exchange = self._idle.pop(), _Exchange(has_body, max_bytes)
+                connection, exchange = self._idle.pop(), _ResponseParser(has_body, max_bytes)
                 try:
-                    return await self._exchange(connection, exchange, request)
+                    return await self._round_trip(connection, exchange, request)
                 except OSError:
                     # The server may have closed an idle connection. GET and HEAD are safe to repeat.
                     if exchange.received:
@@ -137,10 +137,10 @@ class _Server:
                 _, connection = await asyncio.get_running_loop().create_connection(
                     _Connection, self._host, self._port, ssl=self._tls
                 )
-            return await self._exchange(connection, _Exchange(has_body, max_bytes), request)
+            return await self._round_trip(connection, _ResponseParser(has_body, max_bytes), request)
 
-    async def _exchange(
-        self, connection: _Connection, exchange: _Exchange, request: bytes
+    async def _round_trip(
+        self, connection: _Connection, exchange: _ResponseParser, request: bytes
     ) -> Response:
         connection.exchange = exchange
         try:
@@ -150,19 +150,19 @@ class _Server:
             return await exchange.done
         finally:
             connection.exchange = None
-            exchange.release()
+            exchange.release_parser()
             if exchange.keeps_connection:
                 self._idle.append(connection)
             else:
                 connection.transport.abort()
 
 
-class DownloadClient:
+class KeepAliveHttpClient:
     """Sends HTTP GET and HEAD requests over pooled connections. `trust` returns the context for TLS."""
 
     def __init__(self, trust: Callable[[], ssl.SSLContext]) -> None:
         self._trust = trust
-        self._servers: dict[str, _Server] = {}  # only servers named in the node's settings
+        self._servers: dict[str, _ConnectionPool] = {}  # only servers named in the node's settings
 
     async def send(
         self, method: str, url: str, headers: Mapping[str, str], max_bytes: int
@@ -176,7 +176,7 @@ class DownloadClient:
         origin = f"{scheme}://{host}"
         if (server := self._servers.get(origin)) is None:
             try:
-                server = self._servers[origin] = _Server(origin, self._trust)
+                server = self._servers[origin] = _ConnectionPool(origin, self._trust)
             except ValueError:
                 raise Unavailable("has an invalid address") from None
         lines = [f"{method} /{target} HTTP/1.1"]

@@ -12,27 +12,29 @@ from node.limits import KIB
 _PROC = Path("/proc")
 
 
-def used_bytes() -> int:
+def process_tree_bytes() -> int:
     """Returns the memory of this process and its children, excluding the page cache, or 0 if unknown.
 
     It avoids the more exact `smaps`, which takes a lock that a hung drive process may hold indefinitely.
     """
-    own = _sum_fields(os.getpid(), "status", "RssAnon:", "RssShmem:")  # counts shared memory once
-    return own + sum(_sum_fields(child, "status", "RssAnon:") for child in _children())
+    own = _sum_proc_fields(
+        os.getpid(), "status", "RssAnon:", "RssShmem:"
+    )  # counts shared memory once
+    return own + sum(_sum_proc_fields(child, "status", "RssAnon:") for child in _child_pids())
 
 
-def shared_bytes(pid: int) -> int:
-    """Returns a process's proportional memory use. Never use it on a drive process (see `used_bytes`)."""
-    return _sum_fields(pid, "smaps_rollup", "Pss_Anon:", "Pss_Shmem:")
+def proportional_bytes(pid: int) -> int:
+    """Returns a process's proportional memory use. Never use it on a drive process (see `process_tree_bytes`)."""
+    return _sum_proc_fields(pid, "smaps_rollup", "Pss_Anon:", "Pss_Shmem:")
 
 
-def _children() -> Iterator[int]:
+def _child_pids() -> Iterator[int]:
     for thread in _PROC.joinpath("self/task").glob("*/children"):
         with suppress(OSError):  # the thread has ended
             yield from map(int, thread.read_text().split())
 
 
-def _sum_fields(pid: int, file: str, *fields: str) -> int:
+def _sum_proc_fields(pid: int, file: str, *fields: str) -> int:
     try:
         lines = _PROC.joinpath(str(pid), file).read_text().splitlines()
     except OSError:  # the process has ended

@@ -22,7 +22,7 @@ def call_after_pending_io(
     soon(*(soon,) * GATHER_ITERATIONS, action, *arguments)
 
 
-def wake(waiting: asyncio.Future[None]) -> None:
+def wake_future(waiting: asyncio.Future[None]) -> None:
     """Completes the future unless it is already done or cancelled."""
     if not waiting.done():
         waiting.set_result(None)

@@ -19,29 +19,29 @@ DRIVES_END_S = 2.5
 CHILD_POLL_INTERVAL_S = 0.02
 
 
-class ShutdownRequest:
+class ShutdownSignal:
     """A request to stop or restart this process. `on_timeout(restart)` is called STOP_S after the request."""
 
     def __init__(self, on_timeout: Callable[[bool], None] = lambda _restart: None) -> None:
         self.restart = False
         self._on_timeout = on_timeout
-        self._asked = asyncio.Event()
+        self._requested = asyncio.Event()
 
     @property
-    def asked(self) -> bool:
-        return self._asked.is_set()
+    def is_requested(self) -> bool:
+        return self._requested.is_set()
 
-    def ask(self, *, restart: bool = False) -> None:
+    def request(self, *, restart: bool = False) -> None:
         """Requests a shutdown. May be repeated; a request to stop overrides a request to restart."""
-        if self.asked:
+        if self.is_requested:
             self.restart = self.restart and restart
             return
         self.restart = restart
-        self._asked.set()
+        self._requested.set()
         asyncio.get_running_loop().call_later(STOP_S, lambda: self._on_timeout(self.restart))
 
     async def wait(self) -> None:
-        await self._asked.wait()
+        await self._requested.wait()
 
 
 async def wait_for_drive_processes() -> None:

@@ -42,7 +42,7 @@ class CertificateBundle:
         return context
 
 
-class Certificates:
+class CertificateStore:
     """The node's current certificate. `context` is for client-facing servers."""
 
     def __init__(self, files: TlsFiles) -> None:
@@ -50,35 +50,35 @@ class Certificates:
         self.files = files
         self._paths = (files.certificate, files.key, *([files.ca] if files.ca else []))
         self._files = AsyncFileReader(self._paths)
-        self._found = [_read(path) for path in self._paths]
-        self.material = self._material(self._found)
+        self._found = [_read_file(path) for path in self._paths]
+        self.bundle = self._parse_bundle(self._found)
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.context.minimum_version = ssl.TLSVersion.TLSv1_2
         self.context.set_alpn_protocols(["http/1.1"])
-        self._load(self.context, self.material)
+        self._load_into_context(self.context, self.bundle)
 
     @property
-    def for_peers(self) -> bool:
+    def has_peer_tls(self) -> bool:
         return self.files.ca is not None
 
-    async def renew(self) -> bool:
+    async def reload(self) -> bool:
         """Reloads the files and returns whether they changed. Raises ConfigError if they are unusable."""
         try:
             found = await self._files.read()
         except OSError as error:
             raise ConfigError(
-                f"{error.filename or self._paths[0]} cannot be read: {_why(error)}"
+                f"{error.filename or self._paths[0]} cannot be read: {_describe_os_error(error)}"
             ) from error
         if found == self._found:
             return False
-        material = self._material(found)
+        material = self._parse_bundle(found)
         # Try a scratch context first, to detect a mismatched key.
-        self._load(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), material)
-        self._load(self.context, material)
-        self.material, self._found = material, found
+        self._load_into_context(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), material)
+        self._load_into_context(self.context, material)
+        self.bundle, self._found = material, found
         return True
 
-    def _load(self, context: ssl.SSLContext, material: CertificateBundle) -> None:
+    def _load_into_context(self, context: ssl.SSLContext, material: CertificateBundle) -> None:
         try:
             with (
                 temporary_pem_file(material.certificate) as certificate,
@@ -91,18 +91,20 @@ class Certificates:
                 "certificate's own key, without a passphrase"
             ) from error
 
-    def _material(self, found: Sequence[bytes]) -> CertificateBundle:
-        texts = [_decoded(path, data) for path, data in zip(self._paths, found, strict=True)]
-        certificates = _certificates(self.files.certificate, texts[0])
+    def _parse_bundle(self, found: Sequence[bytes]) -> CertificateBundle:
+        texts = [
+            _convert_to_utf8(path, data) for path, data in zip(self._paths, found, strict=True)
+        ]
+        certificates = _parse_certificates(self.files.certificate, texts[0])
         if self.files.ca:
-            _certificates(self.files.ca, texts[2])
+            _parse_certificates(self.files.ca, texts[2])
         ends = min(one.not_valid_after_utc for one in certificates)
         return CertificateBundle(
             texts[0], texts[1], texts[2] if self.files.ca else b"", ends.timestamp()
         )
 
 
-def _certificates(path: str, text: bytes) -> list[x509.Certificate]:
+def _parse_certificates(path: str, text: bytes) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(text)
     except ValueError as error:
@@ -110,21 +112,21 @@ def _certificates(path: str, text: bytes) -> list[x509.Certificate]:
 
 
 def read_pem(path: str) -> bytes:
-    return _decoded(path, _read(path))
+    return _convert_to_utf8(path, _read_file(path))
 
 
-def _read(path: str) -> bytes:
+def _read_file(path: str) -> bytes:
     try:
         return text_files.read_raw(Path(path))
     except OSError as error:
-        raise ConfigError(f"{path} cannot be read: {_why(error)}") from error
+        raise ConfigError(f"{path} cannot be read: {_describe_os_error(error)}") from error
 
 
-def _why(error: OSError) -> str:
+def _describe_os_error(error: OSError) -> str:
     return error.strerror or str(error)
 
 
-def _decoded(path: str, data: bytes) -> bytes:
+def _convert_to_utf8(path: str, data: bytes) -> bytes:
     """Converts a file with a byte order mark to UTF-8. Other files may have comments in any encoding."""
     try:
         return text_files.decode(data).encode() if text_files.encoding_from_bom(data) else data

@@ -9,7 +9,7 @@ import asyncio
 import ssl
 
 from node.config.tls import TlsFiles
-from node.runtime.tls import Certificates
+from node.runtime.tls import CertificateStore
 
 STEP_TIMEOUT_S = 1.0  # for each step of a diagnostic handshake
 
@@ -19,13 +19,13 @@ _STRANGE_ISSUERS = frozenset({2, 18, 19, 20, 21, 24, 79})
 _NO_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
 
 
-def local_certificate_problem(mine: Certificates, host: str) -> str:
+def local_certificate_problem(mine: CertificateStore, host: str) -> str:
     """Returns why peers would reject this node's certificate for `host`, or "" if it is valid."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    asking = _context(mine, ssl.PROTOCOL_TLS_CLIENT).wrap_bio(
+    asking = _build_tls_context(mine, ssl.PROTOCOL_TLS_CLIENT).wrap_bio(
         to_client, to_server, server_hostname=host
     )
-    answering = _context(mine, ssl.PROTOCOL_TLS_SERVER).wrap_bio(
+    answering = _build_tls_context(mine, ssl.PROTOCOL_TLS_SERVER).wrap_bio(
         to_server, to_client, server_side=True
     )
     for use, side in (("serverAuth", asking), ("clientAuth", answering)) * 2:
@@ -34,21 +34,21 @@ def local_certificate_problem(mine: Certificates, host: str) -> str:
         except ssl.SSLWantReadError:
             continue
         except ssl.SSLCertVerificationError as error:
-            return _explain(error, use, host, mine.files)
+            return _explain_verify_error(error, use, host, mine.files)
     return ""
 
 
-async def peer_certificate_problem(mine: Certificates, peer: str) -> str:
+async def peer_certificate_problem(mine: CertificateStore, peer: str) -> str:
     """Returns the certificate problem that prevents connecting to a peer, or "" if there is none."""
     host, _, port = peer.rpartition(":")
     host = host.strip("[]")
-    context = _context(mine, ssl.PROTOCOL_TLS_CLIENT)
+    context = _build_tls_context(mine, ssl.PROTOCOL_TLS_CLIENT)
     for pause_s in (STEP_TIMEOUT_S, 0.0):
         try:
             if await _peer_accepts_certificate(context, host, int(port)):
                 return ""
         except ssl.SSLCertVerificationError as error:
-            return f"the peer's certificate: {_explain(error, 'serverAuth', host, mine.files)}"
+            return f"the peer's certificate: {_explain_verify_error(error, 'serverAuth', host, mine.files)}"
         except ssl.SSLError as error:
             if error.reason in _NO_TLS:
                 return "the peer does not use TLS: set HOLDFAST_TLS_CA on all nodes, or on none"
@@ -75,14 +75,16 @@ async def _peer_accepts_certificate(context: ssl.SSLContext, host: str, port: in
         writer.transport.abort()
 
 
-def _context(mine: Certificates, side: ssl._SSLMethod) -> ssl.SSLContext:
+def _build_tls_context(mine: CertificateStore, side: ssl._SSLMethod) -> ssl.SSLContext:
     """Returns a context with the same certificates that gRPC uses, without rereading the files."""
-    context = mine.material.peer_context(side)
+    context = mine.bundle.peer_context(side)
     context.set_alpn_protocols(["h2"])
     return context
 
 
-def _explain(error: ssl.SSLCertVerificationError, use: str, host: str, files: TlsFiles) -> str:
+def _explain_verify_error(
+    error: ssl.SSLCertVerificationError, use: str, host: str, files: TlsFiles
+) -> str:
     """Describes a verification error and its remedy."""
     code = error.verify_code
     if code == _WRONG_PURPOSE:

@@ -43,25 +43,25 @@ def format_log_line(
         info.name,
         time.strftime("[%d/%b/%Y:%H:%M:%S +0000]", time.gmtime(began_s)),
         request.client_ip or "-",
-        _requester(request),
+        _format_requester(request),
         request.request_id,
-        _operation(request),
+        _format_operation(request),
         codec.percent_encode(request.key) or "-",
-        _quoted(f"{request.method} {target} HTTP/1.1"),
+        _quote_field(f"{request.method} {target} HTTP/1.1"),
         str(status or "-"),
         code or "-",
         str(sent_bytes or "-"),
-        _object_size(request, status, sent_bytes),
+        _format_object_size(request, status, sent_bytes),
         str(round(seconds * 1000)),
         "-" if first_byte_s is None else str(round(first_byte_s * 1000)),
-        _quoted(headers.get("referer", "-")),
-        _quoted(headers.get("user-agent", "-")),
-        _word(request.query.get("versionId", "-")),
+        _quote_field(headers.get("referer", "-")),
+        _quote_field(headers.get("user-agent", "-")),
+        _sanitize_field(request.query.get("versionId", "-")),
         request.services.host_id,
         signature,
         "-",  # cipher suite
         auth,
-        _word(headers.get("host", "-")),
+        _sanitize_field(headers.get("host", "-")),
         "-",  # TLS version
         "-",  # access point
         "-",  # ACL required
@@ -70,17 +70,17 @@ def format_log_line(
     return " ".join(fields)
 
 
-def _requester(request: Request) -> str:
+def _format_requester(request: Request) -> str:
     caller = request.caller
     if caller is None or caller.anonymous:
         return "-"
     if caller.is_owner:
         return canonical_id(caller.owner)
-    account = request.services.identity.account_of(caller.owner)
-    return _word(f"arn:aws:iam::{account}:user/{caller.name}")
+    account = request.services.identity.get_account_id(caller.owner)
+    return _sanitize_field(f"arn:aws:iam::{account}:user/{caller.name}")
 
 
-def _operation(request: Request) -> str:
+def _format_operation(request: Request) -> str:
     """Returns the operation field, such as REST.GET.OBJECT, REST.PUT.PART or REST.GET.VERSIONING."""
     row = request.operation
     if row is None:
@@ -99,21 +99,21 @@ def _operation(request: Request) -> str:
     return f"REST.{request.method}.{what}"
 
 
-def _object_size(request: Request, status: int, sent_bytes: int) -> str:
+def _format_object_size(request: Request, status: int, sent_bytes: int) -> str:
     row = request.operation
     if row is None or status not in (200, 201):
         return "-"
     if row.name in ("PutObject", "UploadPart"):
         headers = request.headers
         size = headers.get("x-amz-decoded-content-length", headers.get("content-length", "-"))
-        return _word(size)
+        return _sanitize_field(size)
     return str(sent_bytes) if row.name == "GetObject" else "-"
 
 
-def _word(text: str) -> str:
+def _sanitize_field(text: str) -> str:
     """Sanitizes a field, so that client input cannot start another field or line."""
     return re.sub(r"[^\x21-\x7e]", "-", text) or "-"
 
 
-def _quoted(text: str) -> str:
+def _quote_field(text: str) -> str:
     return '"' + re.sub(r'[^\x20-\x7e]|"', "-", text) + '"'

@@ -53,7 +53,7 @@ class TrafficClass(StrEnum):
 _TRANSFERS = frozenset({TrafficClass.UPLOAD, TrafficClass.DOWNLOAD})
 
 
-def classify(operation: Operation, body_bytes: int) -> tuple[TrafficClass, int]:
+def classify_request(operation: Operation, body_bytes: int) -> tuple[TrafficClass, int]:
     """Returns a request's traffic class and memory cost. A GET is reclassified once the object's size is known."""
     takes_data = operation.body is BodyKind.PAYLOAD
     if (takes_data and body_bytes > limits.MIB) or "x-amz-copy-source" in operation.headers:
@@ -65,7 +65,7 @@ def classify(operation: Operation, body_bytes: int) -> tuple[TrafficClass, int]:
     return TrafficClass.WRITE, limits.REQUEST_BYTES + BODY_COPIES * body_bytes
 
 
-class Permit:
+class AdmissionPermit:
     """An admitted request's memory reservation and its client's transfer rate. Implements `MemoryCredit`."""
 
     __slots__ = (
@@ -75,11 +75,11 @@ class Permit:
         "can_return",
         "evicted",
         "lent_bytes",
-        "moved_bytes",
         "queue",
         "recall",
         "size_bytes",
         "task",
+        "transferred_bytes",
         "waited_s",
         "weight",
     )  # fmt: skip
@@ -93,18 +93,18 @@ class Permit:
         self.evicted = False
         self.lent_bytes = 0
         self.can_return = False  # nearly all borrowed memory can be returned on demand
-        self.recall = _nothing_to_recall
-        self.begin(queue, weight, size_bytes)
+        self.recall = _no_op
+        self.assign_queue(queue, weight, size_bytes)
 
-    def begin(self, queue: AdmissionQueue, weight: int, size_bytes: int) -> None:
+    def assign_queue(self, queue: AdmissionQueue, weight: int, size_bytes: int) -> None:
         self.queue = queue
         self.weight = weight  # bytes reserved in the queue
         self.size_bytes = size_bytes
         self.began = self._clock.monotonic()
         self.waited_s = 0.0
-        self.moved_bytes = 0
+        self.transferred_bytes = 0
 
-    async def watch(self, step: Awaitable[T], size: Callable[[T], int]) -> T:
+    async def track_transfer(self, step: Awaitable[T], size: Callable[[T], int]) -> T:
         """Awaits `step`, which waits for the client, and records its time and the bytes that `size` reports."""
         self._since = self._clock.monotonic()
         try:
@@ -112,24 +112,24 @@ class Permit:
         finally:
             self.waited_s += self._clock.monotonic() - self._since
             self._since = None
-        self.moved_bytes += size(result)
+        self.transferred_bytes += size(result)
         return result
 
     # ---- borrowed memory -------------------------------------------------------------------------
     def borrow(self, nbytes: int, recall: Callable[[], None]) -> bool:
-        if not self.queue.try_lend(nbytes):
+        if not self.queue.try_lend_memory(nbytes):
             return False
         self.lent_bytes += nbytes
         self.can_return = True
         self.recall = recall
         return True
 
-    def keep(self, nbytes: int) -> None:
+    def release_above(self, nbytes: int) -> None:
         self.can_return = False
         surplus = self.lent_bytes - nbytes
         if surplus > 0:
             self.lent_bytes = nbytes
-            self.queue.permits.leave(surplus)
+            self.queue.permits.release(surplus)
 
     @property
     def wait_started_at(self) -> float:
@@ -142,20 +142,20 @@ class Permit:
         if self._since is None:
             return None
         waited_s = self.waited_s + self._clock.monotonic() - self._since
-        return self.moved_bytes / waited_s if waited_s >= limits.SLOW_CLIENT_S else None
+        return self.transferred_bytes / waited_s if waited_s >= limits.SLOW_CLIENT_S else None
 
-    def left_s(self, now: float) -> float:
+    def estimate_remaining_s(self, now: float) -> float:
         """Returns the remaining transfer time at the current rate."""
-        if not self.moved_bytes:
+        if not self.transferred_bytes:
             return _FOREVER_S
-        return self.left_bytes * (now - self.began) / self.moved_bytes
+        return self.remaining_bytes * (now - self.began) / self.transferred_bytes
 
     @property
-    def left_bytes(self) -> int:
-        return max(self.size_bytes - self.moved_bytes, 0)
+    def remaining_bytes(self) -> int:
+        return max(self.size_bytes - self.transferred_bytes, 0)
 
 
-def _nothing_to_recall() -> None:
+def _no_op() -> None:
     """The recall callback of a request that has borrowed nothing."""
 
 
@@ -169,7 +169,7 @@ class AdmissionQueue:
         self.traffic = traffic
         self.wait_s = lane.wait_s
         self.permits = Bulkhead(f"{traffic} requests", capacity, lane.waiting)
-        self.clients: set[Permit] = set()
+        self.clients: set[AdmissionPermit] = set()
         self._capacity = capacity
         self._least = capacity // lane.max_running
         self._clock = clock
@@ -178,24 +178,24 @@ class AdmissionQueue:
         # Samples of (time, permits released so far), taken while the class is full.
         self._counts: list[tuple[float, int]] = []
 
-    def weight_of(self, cost_bytes: int) -> int:
+    def reservation_size(self, cost_bytes: int) -> int:
         return min(max(cost_bytes, self._least, 1), self._capacity)
 
-    def try_enter(self, cost_bytes: int) -> int:
+    def try_reserve(self, cost_bytes: int) -> int:
         """Reserves memory without waiting. Returns the reserved weight, or 0 if the request does not fit."""
-        weight = self.weight_of(cost_bytes)
+        weight = self.reservation_size(cost_bytes)
         if self.permits.running + weight > self._capacity:
-            self._recall(weight)
-        if not self.permits.try_enter(weight):
+            self._reclaim_memory(weight)
+        if not self.permits.try_acquire(weight):
             return 0
         if self._counts and self.permits.free >= weight:
             self._counts.clear()
         return weight
 
-    def try_lend(self, nbytes: int) -> bool:
-        return self._clock.monotonic() >= self._lends_from and self.permits.try_enter(nbytes)
+    def try_lend_memory(self, nbytes: int) -> bool:
+        return self._clock.monotonic() >= self._lends_from and self.permits.try_acquire(nbytes)
 
-    def _recall(self, wanted: int) -> None:
+    def _reclaim_memory(self, wanted: int) -> None:
         """Recalls lent memory until `wanted` bytes are free, starting with the longest-stalled clients."""
         self._lends_from = self._clock.monotonic() + LEND_AFTER_S
         borrowers = [client for client in self.clients if client.can_return]
@@ -210,45 +210,45 @@ class AdmissionQueue:
             return False
         position = self.permits.waiting + 1
         return (
-            self._being_evicted() + len(self.slow()) < position
-            and self._estimated_wait_s(position) > self.wait_s
+            self._count_evicted() + len(self.find_slow_clients()) < position
+            and self._estimate_wait_s(position) > self.wait_s
         )
 
-    async def wait(self, weight: int) -> None:
+    async def wait_for_permit(self, weight: int) -> None:
         """Waits for a permit. Raises Shed if none is expected or obtained in time."""
         position = self.permits.waiting + 1
-        given = self._being_evicted()
-        given += self.evict(position - given)
-        if given < position and self._estimated_wait_s(position) > self.wait_s:
+        given = self._count_evicted()
+        given += self.evict_slow_clients(position - given)
+        if given < position and self._estimate_wait_s(position) > self.wait_s:
             raise Shed(f"{position} {self.traffic} requests would have to wait for a permit")
         loop = asyncio.get_running_loop()
-        bound = asyncio.timeout(self.wait_s)
+        time_limit = asyncio.timeout(self.wait_s)
         timer: asyncio.TimerHandle
 
-        def look_again() -> None:
+        def recheck_wait() -> None:
             # For transfers, estimate this request's own wait. For other classes, check that the queue moves.
             ahead = position if self.traffic in _TRANSFERS else 1
-            if not bound.expired() and self._estimated_wait_s(ahead) > self.wait_s:
-                bound.reschedule(loop.time())
+            if not time_limit.expired() and self._estimate_wait_s(ahead) > self.wait_s:
+                time_limit.reschedule(loop.time())
             else:
-                evict_on()
+                evict_periodically()
 
-        def evict_on() -> None:
+        def evict_periodically() -> None:
             nonlocal timer
-            self.evict(1)
-            timer = loop.call_later(_RATE_WINDOW_S, evict_on)
+            self.evict_slow_clients(1)
+            timer = loop.call_later(_RATE_WINDOW_S, evict_periodically)
 
-        timer = loop.call_later(1.1 * limits.STUCK_AFTER_S, look_again)
+        timer = loop.call_later(1.1 * limits.STUCK_AFTER_S, recheck_wait)
         try:
-            async with bound:
-                await self.permits.enter(weight)
+            async with time_limit:
+                await self.permits.acquire(weight)
         except TimeoutError:
             raise Shed("timed out waiting for a permit") from None
         finally:
             timer.cancel()
 
     # ---- wait estimates --------------------------------------------------------------------------
-    def _estimated_wait_s(self, position: int) -> float:
+    def _estimate_wait_s(self, position: int) -> float:
         """Estimates the wait at a queue position. Without enough data, returns the shortest possible wait."""
         now = self._clock.monotonic()
         counts = self._counts
@@ -260,26 +260,30 @@ class AdmissionQueue:
         if self.traffic in _TRANSFERS:
             if any(client.can_return for client in self.clients):
                 return 0.0  # lent memory is being returned
-            return self._ended_s(position, now) if is_known else self._soonest_s(position)
+            return (
+                self._estimate_finish_s(position, now)
+                if is_known
+                else self._best_case_finish_s(position)
+            )
         if not is_known:
             return 0.0
         freed = self.freed - before
         return position * (now - since) / freed if freed else _FOREVER_S
 
-    def _ended_s(self, position: int, now: float) -> float:
+    def _estimate_finish_s(self, position: int, now: float) -> float:
         """Estimates when `position` running transfers will have finished, at their rates so far."""
-        left = sorted(client.left_s(now) for client in self.clients)
+        left = sorted(client.estimate_remaining_s(now) for client in self.clients)
         return left[position - 1] if position <= len(left) else _FOREVER_S
 
-    def _soonest_s(self, position: int) -> float:
+    def _best_case_finish_s(self, position: int) -> float:
         """Estimates the same if all transfers share the highest possible node throughput equally."""
-        left = sorted(client.left_bytes for client in self.clients)
+        left = sorted(client.remaining_bytes for client in self.clients)
         if not left:
             return 0.0
         return left[min(position, len(left)) - 1] * len(left) / NODE_BYTES_PER_S
 
     # ---- clients -----------------------------------------------------------------------------------
-    def slow(self) -> list[Permit]:
+    def find_slow_clients(self) -> list[AdmissionPermit]:
         """Returns the clients that are slow enough to be evicted, slowest first."""
         rates = [(client.bytes_per_s(), client) for client in self.clients]
         slow = [
@@ -289,20 +293,20 @@ class AdmissionQueue:
         ]
         return [client for *_, client in sorted(slow)]
 
-    def _being_evicted(self) -> int:
+    def _count_evicted(self) -> int:
         """Returns the number of evicted clients that still hold their permits."""
         return sum(client.evicted for client in self.clients)
 
-    def evict(self, wanted: int) -> int:
+    def evict_slow_clients(self, wanted: int) -> int:
         """Evicts up to `wanted` slow clients and returns their number."""
-        slow = self.slow()[: max(wanted, 0)]
+        slow = self.find_slow_clients()[: max(wanted, 0)]
         for client in slow:
             client.evicted = True
             client.task.cancel()
         return len(slow)
 
 
-class Admission:
+class AdmissionController:
     """Admission control for a node's S3 port, with one queue per traffic class."""
 
     def __init__(
@@ -320,54 +324,56 @@ class Admission:
             for traffic in TrafficClass
         }
 
-    async def enter(self, traffic: TrafficClass, cost_bytes: int, size_bytes: int) -> Permit:
+    async def admit(
+        self, traffic: TrafficClass, cost_bytes: int, size_bytes: int
+    ) -> AdmissionPermit:
         """Returns a permit for the request in the current task. Raises Shed if none is available in time.
 
         `cost_bytes` is the memory that it may need, and `size_bytes` the amount that its client transfers.
         """
         queue = self.queues[traffic]
-        weight = queue.try_enter(cost_bytes) or await self._wait(queue, cost_bytes)
-        self._observer.admission(traffic, "running", 1)
-        client = Permit(self._clock, queue, weight, size_bytes)
+        weight = queue.try_reserve(cost_bytes) or await self._wait_in_queue(queue, cost_bytes)
+        self._observer.adjust_admitted(traffic, "running", 1)
+        client = AdmissionPermit(self._clock, queue, weight, size_bytes)
         queue.clients.add(client)
         return client
 
     def would_reject(self, traffic: TrafficClass, cost_bytes: int) -> bool:
         """Returns whether the request would be rejected immediately."""
         queue = self.queues[traffic]
-        return queue.would_reject(queue.weight_of(cost_bytes))
+        return queue.would_reject(queue.reservation_size(cost_bytes))
 
-    def refusal(self, traffic: TrafficClass) -> Shed:
-        self._observer.refused(traffic)
+    def record_rejection(self, traffic: TrafficClass) -> Shed:
+        self._observer.count_rejected(traffic)
         return Shed(f"no permit for {traffic} requests is expected in time")
 
-    async def move(
-        self, client: Permit, traffic: TrafficClass, cost_bytes: int, size_bytes: int
+    async def reclassify(
+        self, client: AdmissionPermit, traffic: TrafficClass, cost_bytes: int, size_bytes: int
     ) -> None:
         """Moves a request to another class. It keeps its old permit until it has the new one."""
         queue = self.queues[traffic]
-        weight = queue.try_enter(cost_bytes) or await self._wait(queue, cost_bytes)
-        self._observer.admission(traffic, "running", 1)
-        self.leave(client)
-        client.begin(queue, weight, size_bytes)
+        weight = queue.try_reserve(cost_bytes) or await self._wait_in_queue(queue, cost_bytes)
+        self._observer.adjust_admitted(traffic, "running", 1)
+        self.release(client)
+        client.assign_queue(queue, weight, size_bytes)
         queue.clients.add(client)
 
-    async def _wait(self, queue: AdmissionQueue, cost_bytes: int) -> int:
-        weight = queue.weight_of(cost_bytes)
-        self._observer.admission(queue.traffic, "waiting", 1)
+    async def _wait_in_queue(self, queue: AdmissionQueue, cost_bytes: int) -> int:
+        weight = queue.reservation_size(cost_bytes)
+        self._observer.adjust_admitted(queue.traffic, "waiting", 1)
         try:
-            await queue.wait(weight)
+            await queue.wait_for_permit(weight)
         except Shed:
-            self._observer.refused(queue.traffic)
+            self._observer.count_rejected(queue.traffic)
             raise
         finally:
-            self._observer.admission(queue.traffic, "waiting", -1)
+            self._observer.adjust_admitted(queue.traffic, "waiting", -1)
         return weight
 
-    def leave(self, client: Permit) -> None:
+    def release(self, client: AdmissionPermit) -> None:
         if client.lent_bytes:
-            client.keep(0)
+            client.release_above(0)
         client.queue.clients.discard(client)
         client.queue.freed += 1
-        client.queue.permits.leave(client.weight)
-        self._observer.admission(client.queue.traffic, "running", -1)
+        client.queue.permits.release(client.weight)
+        self._observer.adjust_admitted(client.queue.traffic, "running", -1)

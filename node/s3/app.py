@@ -21,19 +21,19 @@ from node.guard.guard import Guard
 from node.guard.memory_budget import split_memory_limit
 from node.guard.policy import S3_OPERATIONS
 from node.http.asgi import Receive, Scope, Send
-from node.identity.service import Identity
+from node.identity.service import IdentityService
 from node.objects.store import ObjectStore
-from node.observe.health import Health
+from node.observe.health import HealthChecks
 from node.observe.log import Log
 from node.observe.metrics.requests import RequestMetrics
 from node.observe.ring_buffers import RingBuffer, TracedRequest
 from node.runtime.interfaces import Clock, Rng
-from node.s3.authorization.access import Access
+from node.s3.authorization.authorizer import S3Authorizer
 from node.s3.local_client import LocalS3Client
-from node.s3.operations.table import CONTROL, OPERATIONS, PAGES, policy_names
-from node.s3.pipeline import S3Pipeline, host_id
-from node.s3.routing import Router, virtual_hosted_bucket
-from node.s3.types import Services
+from node.s3.operations.table import CONTROL, OPERATIONS, PAGES, timeout_policy_names
+from node.s3.pipeline import S3Pipeline, make_host_id
+from node.s3.routing import Router, bucket_from_host
+from node.s3.types import S3Services
 
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -44,10 +44,10 @@ _NO = frozenset({"", "0", "false", "no", "off"})
 HealthResult = tuple[bool, dict[str, Any]]
 
 
-class CohostedApi(Protocol):
+class SharedPortApi(Protocol):
     """Another API on the S3 port: node.iam_api at the root path, or node.minio_admin below /minio/."""
 
-    def takes(self, scope: Scope) -> bool: ...
+    def matches_request(self, scope: Scope) -> bool: ...
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None: ...
 
 
@@ -56,14 +56,14 @@ class S3App(FastAPI):
 
     def __init__(
         self,
-        services: Services,
+        services: S3Services,
         pipeline: S3Pipeline,
-        health: Health,
+        health: HealthChecks,
         metrics: RequestMetrics,
         domains: tuple[str, ...],
-        query: CohostedApi | None,
-        madmin: CohostedApi | None,
-        relay: CohostedApi | None,
+        query: SharedPortApi | None,
+        madmin: SharedPortApi | None,
+        relay: SharedPortApi | None,
     ) -> None:
         super().__init__(title="Holdfast S3", docs_url=None, redoc_url=None, openapi_url=None)
         self.services = services
@@ -73,7 +73,7 @@ class S3App(FastAPI):
         self._domains = domains
         self.query, self.madmin = query, madmin
         self.relay = relay  # forwards health and metrics requests to the main process
-        _add_health(self, health)
+        _add_health_routes(self, health)
 
         # The /minio/ paths keep existing MinIO scrape configurations working.
         @self.get("/metrics")
@@ -87,11 +87,15 @@ class S3App(FastAPI):
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http" and not (
-            scope["path"] in self.own_paths and self._is_own(scope)
+            scope["path"] in self.own_paths and self._is_monitoring_request(scope)
         ):
             if scope["raw_path"] == b"/" or scope["raw_path"].startswith(_OF_MINIO):
                 for other in (self.query, self.madmin):
-                    if other is not None and other.takes(scope) and not self._names_bucket(scope):
+                    if (
+                        other is not None
+                        and other.matches_request(scope)
+                        and not self._is_virtual_hosted(scope)
+                    ):
                         await other(scope, receive, send)
                         return
             await self.pipeline(scope, receive, send)
@@ -100,17 +104,21 @@ class S3App(FastAPI):
         else:
             await super().__call__(scope, receive, send)
 
-    def _is_own(self, scope: Scope) -> bool:
+    def _is_monitoring_request(self, scope: Scope) -> bool:
         """Returns whether a request to one of `own_paths` is for health or metrics.
 
         Signed requests and writes address the bucket of the same name instead.
         """
-        return scope["method"] in _READS and not _is_signed(scope) and not self._names_bucket(scope)
+        return (
+            scope["method"] in _READS
+            and not _is_signed(scope)
+            and not self._is_virtual_hosted(scope)
+        )
 
-    def _names_bucket(self, scope: Scope) -> bool:
+    def _is_virtual_hosted(self, scope: Scope) -> bool:
         host = next((value for name, value in scope["headers"] if name == b"host"), b"")
         name = host.decode("latin-1")
-        return any(virtual_hosted_bucket(name, domain) for domain in self._domains)
+        return any(bucket_from_host(name, domain) for domain in self._domains)
 
 
 def _is_signed(scope: Scope) -> bool:
@@ -128,32 +136,35 @@ def _is_signed(scope: Scope) -> bool:
 
 def create_app(
     store: Callable[[], ObjectStore],
-    identity: Callable[[], Identity],
+    identity: Callable[[], IdentityService],
     metrics: RequestMetrics,
     clock: Clock,
     rng: Rng,
     settings: Settings,
-    health: Health,
+    health: HealthChecks,
     guard: Guard,
     *,
     log: Log | None = None,
     trace: RingBuffer[TracedRequest] | None = None,
     request_bytes: int | None = None,
-    query: CohostedApi | None = None,
-    madmin: CohostedApi | None = None,
-    relay: CohostedApi | None = None,
+    query: SharedPortApi | None = None,
+    madmin: SharedPortApi | None = None,
+    relay: SharedPortApi | None = None,
 ) -> S3App:
     """Creates the application for a node's S3 port. Each finished request is added to `trace`.
 
     `request_bytes` is this process's share of the request memory, if the node has several processes.
     """
-    missing, unknown = policy_names() - S3_OPERATIONS.keys(), S3_OPERATIONS.keys() - policy_names()
+    missing, unknown = (
+        timeout_policy_names() - S3_OPERATIONS.keys(),
+        S3_OPERATIONS.keys() - timeout_policy_names(),
+    )
     assert not missing and not unknown, f"S3_OPERATIONS: missing {missing}, unknown {unknown}"
     domain, website_domain = settings.domain or "", settings.website_domain or ""
-    services = Services(
+    services = S3Services(
         get_store=store,
         get_identity=identity,
-        make_access=Access,
+        make_authorizer=S3Authorizer,
         forms=Bulkhead("forms", limits.FORM_CONCURRENCY, limits.FORMS_WAITING),
         clock=clock,
         rng=rng,
@@ -163,7 +174,7 @@ def create_app(
         replication_targets=frozenset(settings.replication_targets),
         storage_classes=frozenset(settings.storage_classes),
         lifecycle_day_s=settings.lifecycle_day_s,
-        host_id=host_id(settings.node),
+        host_id=make_host_id(settings.node),
         trusted_proxies=settings.trusted_proxies,
     )
     router = Router((*OPERATIONS, *PAGES, *CONTROL), domain, website_domain)
@@ -182,27 +193,27 @@ def create_app(
     )
 
 
-def _add_health(app: FastAPI, health: Health) -> None:
-    def answer(found: HealthResult, otherwise: int = 503) -> JSONResponse:
-        fine, details = found
-        return JSONResponse(details, status_code=200 if fine else otherwise)
+def _add_health_routes(app: FastAPI, health: HealthChecks) -> None:
+    def respond(found: HealthResult, otherwise: int = 503) -> JSONResponse:
+        healthy, details = found
+        return JSONResponse(details, status_code=200 if healthy else otherwise)
 
     async def live() -> JSONResponse:
-        return answer(health.live())
+        return respond(health.check_live())
 
     async def ready() -> JSONResponse:
-        return answer(health.ready())
+        return respond(health.check_ready())
 
     async def ready_write() -> JSONResponse:
-        return answer(health.ready_write())
+        return respond(health.check_write_ready())
 
     # Parsed manually: a declared parameter would load much of FastAPI's validation code at startup.
     async def cluster(request: Request) -> JSONResponse:
         maintenance = request.query_params.get("maintenance", "").lower() not in _NO
-        return answer(health.cluster(maintenance), 412 if maintenance else 503)
+        return respond(health.check_cluster(maintenance), 412 if maintenance else 503)
 
     async def cluster_read() -> JSONResponse:
-        return answer(health.cluster_read())
+        return respond(health.check_cluster_read())
 
     paths: dict[str, Callable[..., Any]] = {
         "/live": live,

@@ -13,20 +13,20 @@ from functools import partial
 import msgspec
 
 from iam.errors import AuthError
-from node.buckets.quota import quota_of, set_quota
+from node.buckets.quota import get_quota, set_quota
 from node.errors import ClientError, CodedError, NoSuchBucket
 from node.http.asgi import Scope
 from node.identity.callers import Caller
-from node.model.archives import InvalidArchive, unpack
+from node.model.archives import InvalidArchive, unpack_archive
 from node.model.bucket_import import ImportOptions
 from node.model.buckets import NO_SETTINGS, BucketInfo, Quota
 from node.model.encryption import DEFAULT_ENCRYPTION
-from node.model.protection import OBJECT_LOCK
+from node.model.object_lock_rules import OBJECT_LOCK
 from node.objects.store import ObjectStore
 from node.s3 import imported_settings as foreign
 from node.s3.imported_settings import SettingKind, UnsupportedSetting
 from node.s3.local_client import LocalS3Client
-from node.s3.types import Services
+from node.s3.types import S3Services
 
 _VERSIONING, _LOCK = "versioning.xml", "object-lock.xml"
 # The file, its setting and its title, in the order in which they depend on each other.
@@ -47,7 +47,7 @@ _OF_OBJECTS = "bucket-acl.json"  # RustFS writes one for every bucket, even if n
 _LOST_SHOWN = 20  # in the error; a dry run returns all
 
 
-class _Quota(msgspec.Struct):
+class _MinioQuota(msgspec.Struct):
     quota: int | None = 0  # RustFS writes null for no quota
     size: int = 0
     rate: int = 0
@@ -57,7 +57,7 @@ class _Quota(msgspec.Struct):
 class DryRunStore(ObjectStore):
     """An object store that keeps bucket changes in memory. `client` runs S3 operations against it."""
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: S3Services) -> None:
         self._store = services.store
         super().__init__(self._store.deps, self._store.access_log)
         self.drafts: dict[str, BucketInfo] = {}
@@ -71,7 +71,7 @@ class DryRunStore(ObjectStore):
             self.drafts[bucket] = await self._store.head_bucket(bucket, deadline=deadline)
         return self.drafts[bucket]
 
-    def known_bucket(self, bucket: str, *, deadline: float) -> Awaitable[BucketInfo]:
+    def get_cached_bucket(self, bucket: str, *, deadline: float) -> Awaitable[BucketInfo]:
         return self.head_bucket(bucket, deadline=deadline)
 
     async def create_bucket(
@@ -109,7 +109,7 @@ class ImportResult:
 def read_bucket_settings(archive: bytes) -> dict[str, dict[str, str]]:
     """Returns each bucket's files in the archive, by name. Raises InvalidArchive."""
     found: dict[str, dict[str, str]] = {}
-    for path, text in unpack(archive).items():
+    for path, text in unpack_archive(archive).items():
         *_, bucket, name = ("", *path.split("/"))
         if bucket:
             found.setdefault(bucket, {})[name] = text
@@ -121,7 +121,7 @@ def read_bucket_settings(archive: bytes) -> dict[str, dict[str, str]]:
     return dict(sorted(found.items()))
 
 
-def _ambiguous_buckets(buckets: Mapping[str, Mapping[str, str]]) -> set[str]:
+def _find_ambiguous_locks(buckets: Mapping[str, Mapping[str, str]]) -> set[str]:
     """Returns the buckets whose versioning and Object Lock state the archive does not reveal.
 
     Some MinIO releases export both as enabled for every bucket, whatever is set. Their archives look like those of
@@ -129,18 +129,18 @@ def _ambiguous_buckets(buckets: Mapping[str, Mapping[str, str]]) -> set[str]:
     """
     if not all(_LOCK in files for files in buckets.values()):
         return set()
-    plain = {name for name, files in buckets.items() if not _has(files[_LOCK], "Rule")}
-    is_contradictory = any(_is_suspended(files) for files in buckets.values())
+    plain = {name for name, files in buckets.items() if not _has_element(files[_LOCK], "Rule")}
+    is_contradictory = any(_is_versioning_suspended(files) for files in buckets.values())
     return plain if len(plain) > 1 or is_contradictory else set()
 
 
-def _is_suspended(files: Mapping[str, str]) -> bool:
-    return _has(files.get(_VERSIONING, ""), "Status[.='Suspended']")
+def _is_versioning_suspended(files: Mapping[str, str]) -> bool:
+    return _has_element(files.get(_VERSIONING, ""), "Status[.='Suspended']")
 
 
-def _has(text: str, path: str) -> bool:
+def _has_element(text: str, path: str) -> bool:
     try:
-        return foreign.parse(text.encode()).find(path) is not None
+        return foreign.parse_xml(text.encode()).find(path) is not None
     except ClientError:  # reported when the setting is applied
         return False
 
@@ -148,7 +148,7 @@ def _has(text: str, path: str) -> bool:
 def parse_quota(files: Mapping[str, str]) -> Quota:
     """Returns the bucket's quota. Raises CodedError if it is malformed or unsupported."""
     try:
-        quota = msgspec.json.decode(files.get(_QUOTA, "{}"), type=_Quota)
+        quota = msgspec.json.decode(files.get(_QUOTA, "{}"), type=_MinioQuota)
     except msgspec.DecodeError as error:
         raise CodedError("InvalidArchive", f"the file is not in MinIO's format: {error}") from None
     if quota.rate or quota.requests:
@@ -158,8 +158,8 @@ def parse_quota(files: Mapping[str, str]) -> Quota:
     return Quota(size_bytes=quota.size or quota.quota or 0)
 
 
-async def import_settings(
-    services: Services,
+async def import_bucket_settings(
+    services: S3Services,
     scope: Scope,
     caller: Caller,
     archive: bytes,
@@ -199,13 +199,13 @@ class BucketImporter:
     async def stage(self, archive: bytes) -> None:
         """Applies the archive to the draft. Raises InvalidArchive, or AuthError if a permission is missing."""
         buckets = read_bucket_settings(archive)
-        ambiguous = set() if self._options.all_locked else _ambiguous_buckets(buckets)
+        ambiguous = set() if self._options.all_locked else _find_ambiguous_locks(buckets)
         for bucket, files in buckets.items():
-            await self._open(bucket)
-            kept = self._without_lock(bucket, files) if bucket in ambiguous else files
-            await self._take_files(bucket, kept)
+            await self._ensure_bucket(bucket)
+            kept = self._drop_lock_files(bucket, files) if bucket in ambiguous else files
+            await self._stage_files(bucket, kept)
 
-    async def _open(self, bucket: str) -> None:
+    async def _ensure_bucket(self, bucket: str) -> None:
         try:
             self._before[bucket] = await self._draft.head_bucket(bucket, deadline=self._deadline)
         except NoSuchBucket:
@@ -215,9 +215,9 @@ class BucketImporter:
             )
             self.done.append(f"bucket {bucket}")
 
-    def _without_lock(self, bucket: str, files: Mapping[str, str]) -> dict[str, str]:
+    def _drop_lock_files(self, bucket: str, files: Mapping[str, str]) -> dict[str, str]:
         """Drops the ambiguous files. Enabling Object Lock cannot be undone, so it is not done on a guess."""
-        if _is_suspended(files):
+        if _is_versioning_suspended(files):
             return {name: text for name, text in files.items() if name != _LOCK}
         if OBJECT_LOCK not in self._draft.drafts[bucket].settings:
             self.lost.append(
@@ -226,18 +226,20 @@ class BucketImporter:
             )
         return {name: text for name, text in files.items() if name not in (_VERSIONING, _LOCK)}
 
-    async def _take_files(self, bucket: str, files: Mapping[str, str]) -> None:
+    async def _stage_files(self, bucket: str, files: Mapping[str, str]) -> None:
         for name, setting, title in _SETTINGS:
             if name not in files:
                 continue
             if files[name].strip():
-                work = self._apply(bucket, setting, files[name].encode(), _OF_OBJECTS not in files)
-                await self._take(f"{title} of {bucket}", bucket, work)
+                work = self._apply_setting(
+                    bucket, setting, files[name].encode(), _OF_OBJECTS not in files
+                )
+                await self._record_outcome(f"{title} of {bucket}", bucket, work)
             else:
                 self.lost.append(
                     f"{title} of {bucket}: {name} is empty; the export probably failed"
                 )
-        await self._take(f"quota of {bucket}", bucket, self._limit(bucket, files))
+        await self._record_outcome(f"quota of {bucket}", bucket, self._apply_quota(bucket, files))
         self.lost += [
             f"{name} of {bucket}: Holdfast does not recognize this file"
             for name in files
@@ -248,7 +250,7 @@ class BucketImporter:
                 f"replication of {bucket}: configure it again, with targets from HOLDFAST_REPLICATION_TARGETS"
             )
 
-    async def _take(
+    async def _record_outcome(
         self, what: str, bucket: str, work: Awaitable[list[UnsupportedSetting]]
     ) -> None:
         settings = self._draft.drafts[bucket].settings
@@ -259,11 +261,11 @@ class BucketImporter:
         if self._draft.drafts[bucket].settings != settings:
             self.done.append(what)
 
-    async def _apply(
+    async def _apply_setting(
         self, bucket: str, setting: SettingKind, text: bytes, of_minio: bool
     ) -> list[UnsupportedSetting]:
         async def put(operation: str, document: bytes) -> None:
-            await self._draft.client.perform(
+            await self._draft.client.run_operation(
                 self._scope,
                 self._caller,
                 operation,
@@ -274,15 +276,17 @@ class BucketImporter:
 
         if setting is foreign.POLICY:
             return await foreign.apply_policy(text, put, bucket, bucket, of_minio=of_minio)
-        root = foreign.parse(text)
+        root = foreign.parse_xml(text)
         losses = (
-            await foreign.apply(setting, root, put) if foreign.has_settings(setting, root) else []
+            await foreign.apply_setting(setting, root, put)
+            if foreign.has_settings(setting, root)
+            else []
         )
         if setting is foreign.ENCRYPTION and not losses:
-            self._need_key(bucket)
+            self._plan_master_key(bucket)
         return losses
 
-    def _need_key(self, bucket: str) -> None:
+    def _plan_master_key(self, bucket: str) -> None:
         name = self._draft.drafts[bucket].settings.get(DEFAULT_ENCRYPTION, "").partition(" ")[2]
         if not name or name in self._options.master_keys or name in self._new_keys:
             return
@@ -291,9 +295,9 @@ class BucketImporter:
         self._new_keys.append(name)
         self.done.append(f"master key {name}")
 
-    async def _limit(self, bucket: str, files: Mapping[str, str]) -> list[UnsupportedSetting]:
+    async def _apply_quota(self, bucket: str, files: Mapping[str, str]) -> list[UnsupportedSetting]:
         wanted = parse_quota(files)
-        if wanted.size_bytes and wanted != quota_of(self._draft.drafts[bucket].settings):
+        if wanted.size_bytes and wanted != get_quota(self._draft.drafts[bucket].settings):
             if not self._options.quotas:
                 raise AuthError(
                     "AccessDenied", "Access Denied: admin:SetBucketQuota is not allowed"
@@ -322,9 +326,9 @@ class BucketImporter:
             elif after != before.settings:
                 new = {k: v for k, v in after.items() if before.settings.get(k) != v}
                 await store.configure_bucket(
-                    bucket, partial(_update, new), at_once=True, deadline=self._deadline
+                    bucket, partial(_merge_settings, new), at_once=True, deadline=self._deadline
                 )
 
 
-def _update(new: Mapping[str, str], settings: dict[str, str]) -> None:
+def _merge_settings(new: Mapping[str, str], settings: dict[str, str]) -> None:
     settings.update(new)

@@ -11,8 +11,8 @@ from xml.etree.ElementTree import Element
 
 from node.errors import CodedError
 from node.http.asgi import Headers
-from node.s3.messages import grammar, xml_bodies
-from node.s3.messages.codec import text_header
+from node.s3.messages import xml_bodies, xml_schema
+from node.s3.messages.codec import encode_header
 
 # A signed query parameter of a presigned URL. It allows one origin to use the URL regardless of the bucket's CORS
 # rules. The console uses it for its own origin.
@@ -27,7 +27,7 @@ GRAMMAR = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Rule:
+class CorsRule:
     """One CORSRule. A pattern has at most one wildcard; header patterns are in lower case."""
 
     origins: tuple[str, ...]
@@ -36,16 +36,16 @@ class Rule:
     exposed: tuple[str, ...]
     max_age_s: str
 
-    def headers_for(self, origin: str, requested: Iterable[str]) -> Headers:
+    def response_headers(self, origin: str, requested: Iterable[str]) -> Headers:
         anyone = "*" in self.origins
         found = [
-            text_header(b"Access-Control-Allow-Origin", "*" if anyone else origin),
+            encode_header(b"Access-Control-Allow-Origin", "*" if anyone else origin),
             (b"Access-Control-Allow-Methods", ", ".join(self.methods).encode()),
         ]
         if asked := ", ".join(requested):
-            found.append(text_header(b"Access-Control-Allow-Headers", asked))
+            found.append(encode_header(b"Access-Control-Allow-Headers", asked))
         if self.exposed:
-            found.append(text_header(b"Access-Control-Expose-Headers", ", ".join(self.exposed)))
+            found.append(encode_header(b"Access-Control-Expose-Headers", ", ".join(self.exposed)))
         if self.max_age_s:
             found.append((b"Access-Control-Max-Age", self.max_age_s.encode()))
         if not anyone:
@@ -54,7 +54,7 @@ class Rule:
         return [*found, (b"Vary", vary)]
 
 
-PRESIGNED_RULE = Rule(
+PRESIGNED_RULE = CorsRule(
     origins=(), methods=("GET", "PUT"), headers=("*",), exposed=("ETag",), max_age_s="600"
 )
 
@@ -64,16 +64,18 @@ def is_presigned_origin(query: Mapping[str, str], origin: str | None) -> bool:
     return bool(origin) and query.get(ORIGIN) == origin and "X-Amz-Signature" in query
 
 
-def parse_cors_rules(document: Element) -> tuple[Rule, ...]:
+def parse_cors_rules(document: Element) -> tuple[CorsRule, ...]:
     """Returns the rules of a CORSConfiguration that matches GRAMMAR. Raises InvalidRequest or MalformedXML."""
-    found = tuple(_rule(element) for element in xml_bodies.children(document, "CORSRule"))
+    found = tuple(
+        _parse_rule(element) for element in xml_bodies.find_children(document, "CORSRule")
+    )
     if len(found) > MAX_RULES:
         raise CodedError("InvalidRequest", f"There cannot be more than {MAX_RULES} CORS rules")
     return found
 
 
-def _rule(element: Element) -> Rule:
-    methods = grammar.child_texts(element, "AllowedMethod")
+def _parse_rule(element: Element) -> CorsRule:
+    methods = xml_schema.child_texts(element, "AllowedMethod")
     for method in methods:
         if method not in METHODS:
             raise CodedError(
@@ -82,45 +84,45 @@ def _rule(element: Element) -> Rule:
                 + method[:100],
             )
     origins, headers = (
-        grammar.child_texts(element, f"Allowed{name}") for name in ("Origin", "Header")
+        xml_schema.child_texts(element, f"Allowed{name}") for name in ("Origin", "Header")
     )
     for pattern in (*origins, *headers):
         if pattern.count("*") > 1:
             raise CodedError(
                 "InvalidRequest", f'"{pattern[:100]}" can not have more than one wildcard.'
             )
-    age = grammar.child_text(element, "MaxAgeSeconds").strip()
+    age = xml_schema.child_text(element, "MaxAgeSeconds").strip()
     if age and not (age.isascii() and age.isdigit() and len(age) < 10):
-        raise xml_bodies.malformed("MaxAgeSeconds must be a non-negative integer")
-    return Rule(
+        raise xml_bodies.malformed_xml_error("MaxAgeSeconds must be a non-negative integer")
+    return CorsRule(
         origins=tuple(origins),
         methods=tuple(methods),
         headers=tuple(header.lower() for header in headers),
-        exposed=tuple(grammar.child_texts(element, "ExposeHeader")),
+        exposed=tuple(xml_schema.child_texts(element, "ExposeHeader")),
         max_age_s=age,
     )
 
 
-def requested_headers(headers: Mapping[str, str]) -> list[str]:
+def parse_requested_headers(headers: Mapping[str, str]) -> list[str]:
     text = headers.get("access-control-request-headers", "")
     return [name for item in text.split(",") if (name := item.strip())]
 
 
-def matching_rule(
-    rules: Iterable[Rule], origin: str, method: str, requested: Iterable[str]
-) -> Rule | None:
+def find_matching_rule(
+    rules: Iterable[CorsRule], origin: str, method: str, requested: Iterable[str]
+) -> CorsRule | None:
     names = [name.lower() for name in requested]
     for rule in rules:
         if (
             method in rule.methods
-            and any(_matches(pattern, origin) for pattern in rule.origins)
-            and all(any(_matches(p, name) for p in rule.headers) for name in names)
+            and any(_matches_wildcard(pattern, origin) for pattern in rule.origins)
+            and all(any(_matches_wildcard(p, name) for p in rule.headers) for name in names)
         ):
             return rule
     return None
 
 
-def _matches(pattern: str, value: str) -> bool:
+def _matches_wildcard(pattern: str, value: str) -> bool:
     first, star, last = pattern.partition("*")
     if not star:
         return pattern == value

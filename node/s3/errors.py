@@ -140,28 +140,28 @@ _FULL = ErrorResponse(
 )
 
 
-def status_of(code: str) -> int:
+def http_status_for(code: str) -> int:
     """Returns the HTTP status of an S3 error code, or 400 for an unknown code."""
     return _STATUS.get(code, 400)
 
 
-def known_codes() -> frozenset[str]:
+def known_error_codes() -> frozenset[str]:
     return frozenset(_STATUS)
 
 
-def translate(error: BaseException) -> ErrorResponse:
+def to_error_response(error: BaseException) -> ErrorResponse:
     """Returns the client's view of `error`. An unexpected exception becomes InternalError, without details."""
     if isinstance(error, node_errors.ClientError):
         return ErrorResponse(
             code=error.code,
-            status=status_of(error.code),
+            status=http_status_for(error.code),
             message=str(error),
             details={_ELEMENTS.get(name, name): value for name, value in error.data.items()},
         )
     if isinstance(error, AuthError):
         return ErrorResponse(
             code=error.code,
-            status=status_of(error.code),
+            status=http_status_for(error.code),
             message=error.message,
             details=error.details,
         )
@@ -200,14 +200,14 @@ def retry_headers(seconds: int) -> Headers:
     return [(b"Retry-After", b"%d" % seconds), (b"x-amz-retry-after", b"%d" % (seconds * 1000))]
 
 
-def s3_control_error_document(fault: ErrorResponse, *, request_id: str, host_id: str) -> bytes:
+def render_control_error(fault: ErrorResponse, *, request_id: str, host_id: str) -> bytes:
     """Returns an S3 Control error document, which nests the error one level deeper."""
     error = fields(Code=fault.code, Message=replace_illegal_characters(fault.message))
     content = fields(Error=error, RequestId=request_id, HostId=host_id)
     return element("ErrorResponse", content).encode()
 
 
-def error_document(fault: ErrorResponse, *, resource: str, request_id: str, host_id: str) -> bytes:
+def render_error(fault: ErrorResponse, *, resource: str, request_id: str, host_id: str) -> bytes:
     """Returns an S3 error document. Code and Message come before the details."""
     return element(
         "Error",
@@ -223,6 +223,6 @@ def error_document(fault: ErrorResponse, *, resource: str, request_id: str, host
 
 def bad_request_response(error: node_errors.HoldfastError) -> tuple[int, Headers, bytes]:
     """Returns the status, headers and body of the response to an unparsable request."""
-    fault = translate(error)
+    fault = to_error_response(error)
     headers = [SERVER_HEADER, XML_HEADER, *retry_headers(fault.retry_after_s)]
-    return fault.status, headers, error_document(fault, resource="", request_id="", host_id="")
+    return fault.status, headers, render_error(fault, resource="", request_id="", host_id="")

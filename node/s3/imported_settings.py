@@ -14,11 +14,11 @@ from defusedxml.ElementTree import fromstring
 
 from iam import master_keys
 from iam.errors import InvalidName, MalformedPolicy, NodesTooOld
-from iam.foreign_policies import bucket_policy
+from iam.foreign_policies import translate_bucket_policy
 from iam.model import Directory
 from node.errors import ClientError
-from node.model.encryption import key_name
-from node.s3.messages import grammar, xml_bodies
+from node.model.encryption import master_key_name
+from node.s3.messages import xml_bodies, xml_schema
 
 # Performs an S3 operation, such as PutBucketCors, with a document on the bucket being configured.
 Put = Callable[[str, bytes], Awaitable[object]]
@@ -156,14 +156,14 @@ def unsupported_setting(setting: SettingKind, reason: object) -> UnsupportedSett
     return UnsupportedSetting(setting.name, setting.title, str(reason))
 
 
-def parse(data: bytes) -> Element:
+def parse_xml(data: bytes) -> Element:
     """Returns the root of an XML document, without namespaces and comments. Raises MalformedXML."""
     try:
         root: Element = fromstring(data)
     except (ParseError, ValueError):  # ValueError: entities, or an unknown encoding
-        raise xml_bodies.malformed("the document is not well-formed XML") from None
+        raise xml_bodies.malformed_xml_error("the document is not well-formed XML") from None
     for element in root.iter():
-        element.tag = xml_bodies.local_name(element.tag)
+        element.tag = xml_bodies.strip_namespace(element.tag)
     return root
 
 
@@ -184,7 +184,7 @@ def has_settings(setting: SettingKind, root: Element) -> bool:
     )
 
 
-async def apply(setting: SettingKind, root: Element, put: Put) -> list[UnsupportedSetting]:
+async def apply_setting(setting: SettingKind, root: Element, put: Put) -> list[UnsupportedSetting]:
     """Applies as much of an XML document as possible and returns the rest. Raises AuthError."""
     if not setting.operation:
         return [unsupported_setting(setting, "must be configured again on this cluster")]
@@ -194,8 +194,8 @@ async def apply(setting: SettingKind, root: Element, put: Put) -> list[Unsupport
         if setting in (LIFECYCLE, NOTIFICATIONS):
             return await _apply_rules(setting, root, put)
         if setting is ENCRYPTION:
-            _map_key(root)
-        await put(setting.operation, _text(setting, list(root)))
+            _translate_kms_key(root)
+        await put(setting.operation, _serialize_document(setting, list(root)))
     except (ClientError, InvalidName) as error:
         return [unsupported_setting(setting, error)]
     return []
@@ -208,7 +208,7 @@ async def apply_policy(
     lost: tuple[str, ...] = ()
     try:
         if of_minio:
-            translated = bucket_policy(text, bucket, into=into)
+            translated = translate_bucket_policy(text, bucket, into=into)
             text, lost = translated.text.encode(), translated.lost
         if text:
             await put(POLICY.operation, text)
@@ -219,7 +219,7 @@ async def apply_policy(
 
 async def _apply_versioning(root: Element, put: Put) -> list[UnsupportedSetting]:
     """Applies the status separately, so that an unsupported extension cannot prevent versioning."""
-    await put(VERSIONING.operation, _text(VERSIONING, root.findall("Status")))
+    await put(VERSIONING.operation, _serialize_document(VERSIONING, root.findall("Status")))
     losses = []
     excluded = [one.text or "" for one in root.iterfind("ExcludedPrefixes/Prefix")]
     if root.findtext("ExcludeFolders") == "true":
@@ -242,7 +242,7 @@ async def _apply_rules(setting: SettingKind, root: Element, put: Put) -> list[Un
     """Applies the rules that are valid here, so that one unsupported rule does not cost the others."""
     rules = [rule for rule in root if rule.tag != "ExpiryUpdatedAt"]  # MinIO's bookkeeping
     try:
-        await put(setting.operation, _text(setting, rules))
+        await put(setting.operation, _serialize_document(setting, rules))
     except ClientError:
         pass
     else:
@@ -250,14 +250,14 @@ async def _apply_rules(setting: SettingKind, root: Element, put: Put) -> list[Un
     kept, losses = [], []
     for number, rule in enumerate(rules, start=1):
         try:
-            await put(setting.operation, _text(setting, [rule]))
+            await put(setting.operation, _serialize_document(setting, [rule]))
             kept.append(rule)
         except ClientError as error:
             name = rule.findtext("ID") or rule.findtext("Id") or number
             losses.append(unsupported_setting(setting, f"rule {name}: {error}"))
     if kept:
         try:
-            await put(setting.operation, _text(setting, kept))
+            await put(setting.operation, _serialize_document(setting, kept))
         except ClientError as error:
             losses.append(
                 unsupported_setting(setting, f"only the last valid rule is kept: {error}")
@@ -265,15 +265,15 @@ async def _apply_rules(setting: SettingKind, root: Element, put: Put) -> list[Un
     return losses
 
 
-def _map_key(root: Element) -> None:
+def _translate_kms_key(root: Element) -> None:
     """Replaces the id of a KMS key by the name of its master key here. Raises InvalidName."""
     for key in root.iterfind("Rule/*/KMSMasterKeyID"):
         if key.text and key.text.strip():
-            key.text = key_name(key.text.strip())
+            key.text = master_key_name(key.text.strip())
             master_keys.create(Directory(), key.text, b"")  # validates the name
 
 
-def _text(setting: SettingKind, children: list[Element]) -> bytes:
+def _serialize_document(setting: SettingKind, children: list[Element]) -> bytes:
     root = Element(setting.root)
     root.extend(children)
-    return grammar.serialize(root).encode()
+    return xml_schema.serialize_document(root).encode()

@@ -16,26 +16,26 @@ from iam.claim import Authentication, AuthKind
 from iam.errors import AuthError
 from node.errors import CodedError, HoldfastError
 from node.http.asgi import Message, Receive, Scope, with_receive_timeout
-from node.http.proxies import client_origin
-from node.identity.callers import Authenticated, Caller
+from node.http.proxies import resolve_client_origin
+from node.identity.callers import AuthenticatedRequest, Caller
 from node.model.buckets import BucketInfo
-from node.model.encryption import key_name
-from node.model.listings import Listing
-from node.model.names import check_bucket_name, check_key
+from node.model.encryption import master_key_name
+from node.model.listings import ObjectListing
+from node.model.names import check_bucket_name, check_object_key
 from node.model.objects import MetadataEdit, ObjectReader
 from node.observe.log import request_id as request_ids
 from node.s3 import errors
 from node.s3.access_log import format_log_line
 from node.s3.authorization import acl
-from node.s3.handlers import buckets, objects, rewrite_in_place
-from node.s3.handlers.steps.execution import authorize, perform
-from node.s3.handlers.steps.object_records import head_record
+from node.s3.handlers import buckets, objects, self_copy
+from node.s3.handlers.steps.object_records import read_object_record
+from node.s3.handlers.steps.run_handler import authorize_operation, run_handler
 from node.s3.messages import header_support
 from node.s3.operations.table import OPERATIONS
 from node.s3.routing import headers_to_dict
-from node.s3.types import BodyKind, Operation, Reply, Request, ResourceLevel, Services
+from node.s3.types import BodyKind, Operation, Reply, Request, ResourceLevel, S3Services
 
-_ROWS: Mapping[str, Operation] = {row.name: row for row in OPERATIONS}
+_OPERATIONS: Mapping[str, Operation] = {row.name: row for row in OPERATIONS}
 _YIELD_EVERY = 100  # buckets authorized between yields to the event loop
 # The calling API has authenticated the request, so there is no signature.
 _ALREADY_AUTHENTICATED = Authentication(kind=AuthKind.ANONYMOUS)
@@ -53,75 +53,79 @@ RequestHandler = Callable[[Request], Awaitable[T]]
 class LocalS3Client:
     """Runs S3 operations in process on behalf of an authenticated `caller`, whose HTTP request is `scope`."""
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: S3Services) -> None:
         self.services = services
 
     # ---- buckets --------------------------------------------------------------------------------------
-    async def buckets(
+    async def list_buckets(
         self, scope: Scope, caller: Caller, *, deadline: float
     ) -> tuple[tuple[BucketInfo, bool], ...]:
         """Returns the visible buckets of the caller's account, each with whether the caller may list its objects.
 
         Without s3:ListAllMyBuckets, only the buckets whose objects the caller may list are visible.
         """
-        request = self._request("ListBuckets", scope, caller, deadline=deadline)
-        knows_all = True
+        request = self._build_request("ListBuckets", scope, caller, deadline=deadline)
+        can_list_all = True
         try:
-            await authorize(request, _ROWS["ListBuckets"])
-            await request.allow("s3:ListAllMyBuckets", "")
+            await authorize_operation(request, _OPERATIONS["ListBuckets"])
+            await request.authorize("s3:ListAllMyBuckets", "")
         except AuthError:
-            knows_all = False
+            can_list_all = False
         # The condition keys of a top-level listing.
         request.context = {**request.context, "s3:prefix": "", "s3:delimiter": "/"}
-        mine, seen = buckets.owner_visibility_filter(request), []
+        mine, seen = buckets.make_account_filter(request), []
         for number, info in enumerate(await self.services.store.list_buckets(deadline=deadline)):
             if number % _YIELD_EVERY == _YIELD_EVERY - 1:
                 await asyncio.sleep(0)
             if mine(info.owner):
-                looks_in = await self.services.access.may_list(request, info)
-                if looks_in or knows_all:
-                    seen.append((info, looks_in))
+                can_list = await self.services.authorizer.may_list_objects(request, info)
+                if can_list or can_list_all:
+                    seen.append((info, can_list))
         return tuple(seen)
 
     async def create_bucket(
         self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
     ) -> BucketInfo:
-        request = self._request("CreateBucket", scope, caller, bucket, deadline=deadline)
+        request = self._build_request("CreateBucket", scope, caller, bucket, deadline=deadline)
         create = self.services.store.create_bucket
-        return await self._do(request, lambda _: create(bucket, caller.owner, deadline=deadline))
+        return await self._authorize_and_run(
+            request, lambda _: create(bucket, caller.owner, deadline=deadline)
+        )
 
     async def delete_bucket(
         self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
     ) -> None:
-        request = self._request("DeleteBucket", scope, caller, bucket, deadline=deadline)
-        await self._do(request, buckets.delete)
+        request = self._build_request("DeleteBucket", scope, caller, bucket, deadline=deadline)
+        await self._authorize_and_run(request, buckets.delete_bucket)
 
-    async def bucket(
+    async def head_bucket(
         self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
     ) -> BucketInfo:
         """Returns the bucket's current settings to a caller who is allowed HeadBucket."""
-        request = self._request("HeadBucket", scope, caller, bucket, deadline=deadline)
+        request = self._build_request("HeadBucket", scope, caller, bucket, deadline=deadline)
         head = self.services.store.head_bucket
-        return await self._do(request, lambda _: head(bucket, deadline=deadline))
+        return await self._authorize_and_run(request, lambda _: head(bucket, deadline=deadline))
 
     async def is_public(self, info: BucketInfo, *, deadline: float) -> bool:
         """Returns whether the bucket's policy or ACL grants public access that Block Public Access does not stop."""
         if info.settings:
             await asyncio.sleep(0)  # a list of buckets may parse thousands of policies
-        rules = await self.services.access.rules_of(info, deadline=deadline)
+        rules = await self.services.authorizer.load_rules_for(info, deadline=deadline)
         by_policy = rules.policy_is_public and "RestrictPublicBuckets" not in rules.blocked
-        acls_count = rules.acls_in_force and "IgnorePublicAcls" not in rules.blocked
+        acls_count = rules.acls_enabled and "IgnorePublicAcls" not in rules.blocked
         return by_policy or (acls_count and acl.is_public(rules.acl))
 
     async def check_master_key(
         self, scope: Scope, caller: Caller, bucket: str, key_id: str, *, deadline: float
     ) -> None:
         """Raises the error that uploads would get if this master key were the bucket's default."""
-        request = self._request("PutBucketEncryption", scope, caller, bucket, deadline=deadline)
-        await authorize(request, _ROWS["PutBucketEncryption"])
-        await request.store.check_master_key(await request.info(), key_name(key_id))
+        request = self._build_request(
+            "PutBucketEncryption", scope, caller, bucket, deadline=deadline
+        )
+        await authorize_operation(request, _OPERATIONS["PutBucketEncryption"])
+        await request.store.check_master_key(await request.bucket_info(), master_key_name(key_id))
 
-    async def perform(
+    async def run_operation(
         self,
         scope: Scope,
         caller: Caller,
@@ -135,7 +139,7 @@ class LocalS3Client:
         deadline: float,
     ) -> Reply:
         """Runs any bucket or object operation whose request and response bodies are small documents."""
-        row = _ROWS.get(operation)
+        row = _OPERATIONS.get(operation)
         if (
             row is None
             or row.level not in _OF_BUCKETS
@@ -147,20 +151,20 @@ class LocalS3Client:
             )
         if (row.level is ResourceLevel.OBJECT) != bool(key):
             raise CodedError("InvalidRequest", f"{operation} takes {'a' if not key else 'no'} key")
-        required = row.required_keys
+        required = row.required_parameters
         if unknown := query.keys() - required - row.optional:
             raise CodedError(
                 "InvalidRequest", f"{operation} does not accept the parameter {min(unknown)[:100]}"
             )
-        header_support.check(headers)
-        request = self._request(operation, scope, caller, bucket, key, deadline=deadline)
+        header_support.reject_unsupported(headers)
+        request = self._build_request(operation, scope, caller, bucket, key, deadline=deadline)
         request.query = {**dict.fromkeys(required, ""), **query}
         request.headers |= headers
         request.document = document
-        return await self._do(request, row.handler)
+        return await self._authorize_and_run(request, row.handler)
 
     # ---- objects --------------------------------------------------------------------------------------
-    async def objects(
+    async def list_objects(
         self,
         scope: Scope,
         caller: Caller,
@@ -171,15 +175,15 @@ class LocalS3Client:
         after: str,
         limit: int,
         deadline: float,
-    ) -> Listing:
-        request = self._request("ListObjects", scope, caller, bucket, deadline=deadline)
+    ) -> ObjectListing:
+        request = self._build_request("ListObjects", scope, caller, bucket, deadline=deadline)
         request.query = {"prefix": prefix, "delimiter": delimiter, "max-keys": str(limit)}
         fetch = partial(
             request.store.list_objects, prefix=prefix, delimiter=delimiter, after=after, limit=limit
         )
-        return await self._do(request, lambda _: fetch(bucket, deadline=deadline))
+        return await self._authorize_and_run(request, lambda _: fetch(bucket, deadline=deadline))
 
-    async def get(
+    async def get_object(
         self,
         scope: Scope,
         caller: Caller,
@@ -191,15 +195,15 @@ class LocalS3Client:
         deadline: float,
     ) -> ObjectReader:
         """Opens an object for reading. `byte_range` has the syntax of a Range header."""
-        request = self._request("GetObject", scope, caller, bucket, key, deadline=deadline)
+        request = self._build_request("GetObject", scope, caller, bucket, key, deadline=deadline)
         request.query = {"versionId": version} if version else {}
         if byte_range:
             request.headers["range"] = byte_range
-        reply = await self._do(request, objects.get)
+        reply = await self._authorize_and_run(request, objects.get_object)
         assert reply.reading is not None, "a successful GET returns an open object"
         return reply.reading
 
-    async def put(
+    async def put_object(
         self,
         scope: Scope,
         caller: Caller,
@@ -213,16 +217,16 @@ class LocalS3Client:
     ) -> str:
         """Stores the caller's request body as an object, or as a part of `upload_id`. Returns the ETag."""
         operation = "UploadPart" if upload_id else "PutObject"
-        request = self._request(operation, scope, caller, bucket, key, deadline=deadline)
+        request = self._build_request(operation, scope, caller, bucket, key, deadline=deadline)
         if upload_id:
             request.query = {"uploadId": upload_id, "partNumber": str(part)}
         if condition := headers_to_dict(scope["headers"]).get("if-none-match"):
             request.headers["if-none-match"] = condition
         request.receive = with_receive_timeout(receive)
-        reply = await self._do(request, _ROWS[operation].handler)
+        reply = await self._authorize_and_run(request, _OPERATIONS[operation].handler)
         return dict(reply.headers)[b"ETag"].decode().strip('"')
 
-    async def rewrite(
+    async def copy_onto_itself(
         self,
         scope: Scope,
         caller: Caller,
@@ -234,24 +238,22 @@ class LocalS3Client:
         accept_standard_class: bool = False,
         deadline: float,
     ) -> None:
-        """Writes a version ("": the current one) again as the current object; see node.s3.handlers.rewrite_in_place."""
-        reading = self._request("HeadObject", scope, caller, bucket, key, deadline=deadline)
+        """Writes a version ("": the current one) again as the current object; see node.s3.handlers.self_copy."""
+        reading = self._build_request("HeadObject", scope, caller, bucket, key, deadline=deadline)
         reading.query = {"versionId": version} if version else {}
-        source = await self._do(reading, head_record)
-        request = self._request("CopyObject", scope, caller, bucket, key, deadline=deadline)
+        source = await self._authorize_and_run(reading, read_object_record)
+        request = self._build_request("CopyObject", scope, caller, bucket, key, deadline=deadline)
         request.headers.pop("content-type", None)  # the type of the console's own request
-        request.headers |= await rewrite_in_place.copy_request_headers(
-            request, source, version, edit
-        )
+        request.headers |= await self_copy.build_copy_headers(request, source, version, edit)
 
         async def copy(request: Request) -> None:
             if not accept_standard_class:
-                rewrite_in_place.check_storage_class(source)
-            await rewrite_in_place.rewrite(request, source, version)
+                self_copy.check_storage_class(source)
+            await self_copy.copy_onto_itself(request, source, version)
 
-        await self._do(request, copy)
+        await self._authorize_and_run(request, copy)
 
-    async def delete(
+    async def delete_object(
         self,
         scope: Scope,
         caller: Caller,
@@ -261,25 +263,25 @@ class LocalS3Client:
         version: str = "",
         deadline: float,
     ) -> None:
-        request = self._request("DeleteObject", scope, caller, bucket, key, deadline=deadline)
+        request = self._build_request("DeleteObject", scope, caller, bucket, key, deadline=deadline)
         request.query = {"versionId": version} if version else {}
-        await self._do(request, objects.delete)
+        await self._authorize_and_run(request, objects.delete_object)
 
     # ---- helpers ---------------------------------------------------------------------------------
-    async def _do(self, request: Request, handler: RequestHandler[T]) -> T:
+    async def _authorize_and_run(self, request: Request, handler: RequestHandler[T]) -> T:
         """Authorizes and runs the handler, and records the outcome in the bucket's access log."""
         assert request.operation is not None
         clock, code, status, sent_bytes = self.services.clock, "", 200, 0
         began = clock.monotonic()
         try:
-            await authorize(request, request.operation)
-            result = await perform(request, handler)
+            await authorize_operation(request, request.operation)
+            result = await run_handler(request, handler)
             if isinstance(result, Reply):
                 status = result.status
                 sent_bytes = result.reading.end - result.reading.start if result.reading else 0
             return result
         except Exception as error:
-            fault = errors.translate(error)
+            fault = errors.to_error_response(error)
             code, status = fault.code, fault.status
             raise
         finally:
@@ -298,7 +300,7 @@ class LocalS3Client:
                     ),
                 )
 
-    def _request(
+    def _build_request(
         self,
         name: str,
         scope: Scope,
@@ -309,18 +311,18 @@ class LocalS3Client:
         deadline: float,
     ) -> Request:
         """Builds an authenticated S3 request for the operation."""
-        if _ROWS[name].level is not ResourceLevel.SERVICE:
+        if _OPERATIONS[name].level is not ResourceLevel.SERVICE:
             check_bucket_name(bucket)
-            check_key(key)
+            check_object_key(key)
         services = self.services
-        client_ip, scheme = client_origin(scope, services.trusted_proxies)
+        client_ip, scheme = resolve_client_origin(scope, services.trusted_proxies)
         given = headers_to_dict(scope["headers"])
         request = Request(
-            method=_ROWS[name].method,
+            method=_OPERATIONS[name].method,
             raw_path=scope["path"].encode(),
             raw_query=scope["query_string"],
             header_list=[],
-            receive=_nothing,
+            receive=_receive_empty_body,
             services=services,
             request_id=request_ids.get() or services.rng.bytes(8).hex().upper(),
             client_ip=client_ip,
@@ -328,14 +330,16 @@ class LocalS3Client:
             headers={header: given[header] for header in _SAME_HEADERS if header in given},
             bucket=bucket,
             key=key,
-            operation=_ROWS[name],
+            operation=_OPERATIONS[name],
             deadline=deadline,
-            auth=Authenticated(caller=caller, verification=None, auth=_ALREADY_AUTHENTICATED),
+            auth=AuthenticatedRequest(
+                caller=caller, verification=None, auth=_ALREADY_AUTHENTICATED
+            ),
             caller=caller,
         )
         request.store = services.store
         return request
 
 
-async def _nothing() -> Message:
+async def _receive_empty_body() -> Message:
     return {"type": "http.request", "body": b"", "more_body": False}

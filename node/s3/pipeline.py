@@ -32,7 +32,7 @@ from node.http.asgi import (
     Send,
     with_receive_timeout,
 )
-from node.http.proxies import client_origin
+from node.http.proxies import resolve_client_origin
 from node.model.objects import ObjectReader
 from node.observe import audit
 from node.observe.log import Log, get_logger
@@ -41,23 +41,23 @@ from node.observe.metrics.requests import RequestMetrics
 from node.observe.ring_buffers import RingBuffer, TracedRequest
 from node.s3 import errors
 from node.s3.access_log import format_log_line
-from node.s3.admission import Admission, Permit, TrafficClass, classify
+from node.s3.admission import AdmissionController, AdmissionPermit, TrafficClass, classify_request
 from node.s3.errors import SERVER_HEADER, XML_HEADER, ErrorResponse
-from node.s3.handlers.steps.execution import authorize, perform
+from node.s3.handlers.steps.run_handler import authorize_operation, run_handler
 from node.s3.messages import codec
 from node.s3.messages.body import open_body
-from node.s3.messages.codec import text_header
-from node.s3.messages.headers import CHECKSUM_HEADERS, checksum_algorithm
-from node.s3.responder import Responder
+from node.s3.messages.codec import encode_header
+from node.s3.messages.headers import CHECKSUM_HEADERS, parse_checksum_algorithm
+from node.s3.response_writer import ResponseWriter
 from node.s3.routing import Router, is_s3_control
-from node.s3.types import BodyKind, Operation, Reply, Request, Services
+from node.s3.types import BodyKind, Operation, Reply, Request, S3Services
 
 SLOW_REQUEST_S = 3.0  # slower requests are logged even if they succeed
 SLOW_BYTES_PER_S = 4 * limits.MIB  # a transfer gets additional time at this rate
 _QUIET = frozenset({304, 404, 412, 416})
 
 
-class BrokenBody(Exception):
+class ResponseBodyError(Exception):
     """A response body could not be completed, so the server must abort the connection."""
 
 
@@ -66,7 +66,7 @@ class S3Pipeline:
 
     def __init__(
         self,
-        services: Services,
+        services: S3Services,
         router: Router,
         guard: Guard,
         timeouts_s: Mapping[str, float],
@@ -85,14 +85,14 @@ class S3Pipeline:
         self._metrics = metrics
         self._log = log if log is not None else get_logger("s3")
         self._trace = trace if trace is not None else RingBuffer(limits.RECENT_REQUESTS)
-        self.admission = Admission(services.clock, metrics, memory_bytes)
+        self.admission = AdmissionController(services.clock, metrics, memory_bytes)
         self._host_header = (b"x-amz-id-2", services.host_id.encode("ascii"))
 
     def rejects_early(self, scope: Scope) -> bool:
         """Returns whether this is a large upload that admission control would reject immediately."""
         return (
             scope["method"] == "PUT"
-            and _length(dict(scope["headers"]).get(b"content-length", b"")) > limits.MIB
+            and _parse_length(dict(scope["headers"]).get(b"content-length", b"")) > limits.MIB
             and self.admission.would_reject(TrafficClass.UPLOAD, limits.UPLOAD_BYTES)
         )
 
@@ -100,7 +100,7 @@ class S3Pipeline:
         services = self._services
         extensions = scope.get("extensions", {})
         began = extensions.get(BEGAN) or services.clock.monotonic()
-        client_ip, scheme = client_origin(scope, services.trusted_proxies)
+        client_ip, scheme = resolve_client_origin(scope, services.trusted_proxies)
         request = Request(
             method=scope["method"],
             raw_path=scope["raw_path"],
@@ -114,13 +114,15 @@ class S3Pipeline:
             tls_version=_tls_version(scope, client_ip) if TLS in extensions else "",
             receive_into=extensions.get(RECEIVE_INTO),
         )
-        request.common = [
+        request.common_headers = [
             SERVER_HEADER,
-            (b"Date", codec.http_date(int(services.clock.now())).encode("ascii")),
+            (b"Date", codec.format_http_date(int(services.clock.now())).encode("ascii")),
             (b"x-amz-request-id", request.request_id.encode("ascii")),
             self._host_header,
         ]
-        responder = Responder(send, request.common, request.method == "HEAD", self._metrics)
+        responder = ResponseWriter(
+            send, request.common_headers, request.method == "HEAD", self._metrics
+        )
         name = "Unknown"
         fault: ErrorResponse | None = None
         request_ids.set(request.request_id)  # each request's task has its own context
@@ -128,19 +130,19 @@ class S3Pipeline:
             operation = self._router.route(request)
             name = operation.name if operation.implemented else "NotImplemented"
             if REJECTED_EARLY in extensions:
-                raise self.admission.refusal(TrafficClass.UPLOAD)
-            await self._admitted(request, operation, responder, began)
+                raise self.admission.record_rejection(TrafficClass.UPLOAD)
+            await self._admit_and_serve(request, operation, responder, began)
         except asyncio.CancelledError:
             # The shutdown grace period has expired.
             if responder.status:
-                self._abort(scope)
+                self._abort_connection(scope)
                 raise
-            fault = errors.translate(Unavailable("the node is stopping"))
-            await self._refuse(scope, request, responder, fault)
+            fault = errors.to_error_response(Unavailable("the node is stopping"))
+            await self._send_error(scope, request, responder, fault)
         except Exception as error:  # every failure becomes an S3 error
-            fault = errors.translate(error)
+            fault = errors.to_error_response(error)
             if isinstance(error, Shed):
-                self._metrics.shed("s3")
+                self._metrics.count_shed("s3")
             if fault.internal:
                 self._log.error(
                     "unexpected error",
@@ -148,29 +150,29 @@ class S3Pipeline:
                     request_id=request.request_id,
                     exc_info=error,
                 )
-            await self._refuse(scope, request, responder, fault)
+            await self._send_error(scope, request, responder, fault)
         finally:
-            self._account(request, responder, name, fault, began)
+            self._record_request(request, responder, name, fault, began)
 
     # ---- request ---------------------------------------------------------------------------------
-    async def _admitted(
-        self, request: Request, operation: Operation, responder: Responder, began: float
+    async def _admit_and_serve(
+        self, request: Request, operation: Operation, responder: ResponseWriter, began: float
     ) -> None:
         admission = self.admission
-        size_bytes = _announced(request)
-        client = await admission.enter(*classify(operation, size_bytes), size_bytes)
+        size_bytes = _declared_body_size(request)
+        client = await admission.admit(*classify_request(operation, size_bytes), size_bytes)
         name = operation.name if operation.implemented else "NotImplemented"
-        self._metrics.in_flight(name, 1)
-        request.receive = partial(self._receive, client, request.receive)
+        self._metrics.adjust_in_flight(name, 1)
+        request.receive = partial(self._tracked_receive, client, request.receive)
         if request.receive_into is not None:
-            request.receive_into = partial(self._receive_into, client, request.receive_into)
+            request.receive_into = partial(self._tracked_receive_into, client, request.receive_into)
         responder.client = client
         try:
-            bound = self._set_deadline(request, operation, size_bytes, began)
-            serving = self._serve(request, operation)
-            work = self._guard.within("s3", operation.name, serving, deadline=bound)
-            reply = await (responder.with_keepalive(work) if operation.slow else work)
-            await self._reply(responder, reply)
+            time_limit = self._set_deadline(request, operation, size_bytes, began)
+            serving = self._authenticate_and_run(request, operation)
+            work = self._guard.run_request("s3", operation.name, serving, deadline=time_limit)
+            reply = await (responder.run_with_keepalive(work) if operation.slow else work)
+            await self._send_reply(responder, reply)
         except asyncio.CancelledError:
             if not client.evicted:
                 raise
@@ -180,14 +182,18 @@ class S3Pipeline:
                 "The client was too slow while other requests were waiting. Please retry.",
             ) from None
         finally:
-            self._metrics.in_flight(name, -1)
-            admission.leave(client)
+            self._metrics.adjust_in_flight(name, -1)
+            admission.release(client)
 
-    def _receive(self, client: Permit, receive: Receive) -> Awaitable[Message]:
-        return client.watch(receive(), lambda it: self._metrics.received(len(it.get("body", b""))))
+    def _tracked_receive(self, client: AdmissionPermit, receive: Receive) -> Awaitable[Message]:
+        return client.track_transfer(
+            receive(), lambda it: self._metrics.count_received(len(it.get("body", b"")))
+        )
 
-    def _receive_into(self, client: Permit, into: ReceiveInto, view: memoryview) -> Awaitable[int]:
-        return client.watch(into(view), self._metrics.received)
+    def _tracked_receive_into(
+        self, client: AdmissionPermit, into: ReceiveInto, view: memoryview
+    ) -> Awaitable[int]:
+        return client.track_transfer(into(view), self._metrics.count_received)
 
     def _set_deadline(
         self, request: Request, operation: Operation, size_bytes: int, began: float
@@ -199,18 +205,18 @@ class S3Pipeline:
         """
         request.deadline = began + self._timeouts_s[operation.policy]
         if operation.body is BodyKind.PAYLOAD:
-            request.deadline = min(request.deadline, began + _transfer_s(size_bytes))
+            request.deadline = min(request.deadline, began + _transfer_timeout_s(size_bytes))
         elif operation.body is BodyKind.STREAM:
             return began + limits.OPEN_TIMEOUT_S
         return request.deadline
 
-    async def _serve(self, request: Request, operation: Operation) -> Reply:
+    async def _authenticate_and_run(self, request: Request, operation: Operation) -> Reply:
         request.store = self._services.store
         if operation.method == "OPTIONS":
             return await operation.handler(request)
         if "origin" in request.headers and request.bucket:
             with suppress(HoldfastError):  # the operation itself reports the error
-                request.common += await self._services.access.cors_headers(request)
+                request.common_headers += await self._services.authorizer.cors_headers(request)
         request.auth = await self._services.identity.authenticate(
             RequestParts(
                 request.method,
@@ -223,15 +229,17 @@ class S3Pipeline:
         )
         request.caller = request.auth.caller
         if operation.conditions is not None:  # policy conditions may refer to the body
-            request.document = await self._document(request)
-        await authorize(request, operation)
+            request.document = await self._read_xml_body(request)
+        await authorize_operation(request, operation)
         if operation.body is BodyKind.XML and operation.conditions is None:
-            request.document = await self._document(request)
+            request.document = await self._read_xml_body(request)
         if expected := request.headers.get("x-amz-expected-bucket-owner"):
-            await request.services.access.check_expected(request, request.bucket, expected)
-        return await perform(request, operation.handler)
+            await request.services.authorizer.check_expected_owner(
+                request, request.bucket, expected
+            )
+        return await run_handler(request, operation.handler)
 
-    async def _document(self, request: Request) -> bytes:
+    async def _read_xml_body(self, request: Request) -> bytes:
         """Reads a complete XML body and verifies its digests."""
         assert request.auth is not None
         headers = request.headers
@@ -246,7 +254,7 @@ class S3Pipeline:
                 request.auth.auth,
                 request.auth.verification,
                 max_bytes=limits.MAX_XML_BYTES,
-                wanted_algorithm=checksum_algorithm(headers, "x-amz-sdk-checksum-algorithm"),
+                wanted_algorithm=parse_checksum_algorithm(headers, "x-amz-sdk-checksum-algorithm"),
             )
         except CodedError as error:
             if error.code != "EntityTooLarge":
@@ -259,22 +267,22 @@ class S3Pipeline:
         data = bytearray(body.size)
         with memoryview(data) as view:
             await body.readinto(view)
-            body.digest(view)
+            body.update_digests(view)
         await body.finish()
         return bytes(data)
 
     # ---- response --------------------------------------------------------------------------------
-    async def _reply(self, responder: Responder, reply: Reply) -> None:
+    async def _send_reply(self, responder: ResponseWriter, reply: Reply) -> None:
         reading = reply.reading
         if reading is None:
             responder.first_byte_at = self._services.clock.monotonic()
-            await responder.whole(reply.status, reply.headers, reply.body)
+            await responder.send_response(reply.status, reply.headers, reply.body)
             return
         size = reading.end - reading.start
         if max(size, reading.min_memory_bytes) > limits.SMALL_BODY_BYTES:
             assert responder.client is not None
             try:
-                await self.admission.move(
+                await self.admission.reclassify(
                     responder.client, TrafficClass.DOWNLOAD, reading.min_memory_bytes, size
                 )
             except BaseException:
@@ -283,50 +291,52 @@ class S3Pipeline:
         if size <= limits.MIB:
             # A body that fits into the kernel's buffers needs only the server's write timeout.
             try:
-                await self._stream(responder, reply, reading)
+                await self._stream_object(responder, reply, reading)
             finally:
                 await reading.close()
             return
-        bound = asyncio.timeout(_transfer_s(size))
+        time_limit = asyncio.timeout(_transfer_timeout_s(size))
         try:
-            async with bound:
-                await self._stream(responder, reply, reading)
+            async with time_limit:
+                await self._stream_object(responder, reply, reading)
         except TimeoutError:
-            if not bound.expired():
+            if not time_limit.expired():
                 raise
             raise DeadlineExceeded("the client read the object too slowly") from None
         finally:
             await reading.close()
 
-    async def _stream(self, responder: Responder, reply: Reply, reading: ObjectReader) -> None:
+    async def _stream_object(
+        self, responder: ResponseWriter, reply: Reply, reading: ObjectReader
+    ) -> None:
         """Streams an object. Headers wait for the first chunk, so that an unreadable object still returns 503."""
         left, ended = reading.end - reading.start, False
         async for chunk in reading.chunks(responder.client):
             if not responder.status:
                 responder.first_byte_at = self._services.clock.monotonic()
-                await responder.start(reply.status, reply.headers)
+                await responder.send_headers(reply.status, reply.headers)
             left -= len(chunk)
             if left < 0:
-                raise BrokenBody("the object is longer than its recorded size")
+                raise ResponseBodyError("the object is longer than its recorded size")
             # An immutable chunk may stay buffered after the send returns, so it can end the response.
             ended = not left and (isinstance(chunk, bytes) or chunk.readonly)
-            await responder.chunk(chunk, more=not ended)
+            await responder.send_chunk(chunk, more=not ended)
             del chunk  # free it before the next one is read
         if left:
-            raise BrokenBody(f"the object is {left} bytes shorter than its recorded size")
+            raise ResponseBodyError(f"the object is {left} bytes shorter than its recorded size")
         if not responder.status:
             responder.first_byte_at = self._services.clock.monotonic()
-            await responder.start(reply.status, reply.headers)
+            await responder.send_headers(reply.status, reply.headers)
         if not ended:
-            await responder.end()
+            await responder.end_response()
 
-    async def _refuse(
-        self, scope: Scope, request: Request, responder: Responder, fault: ErrorResponse
+    async def _send_error(
+        self, scope: Scope, request: Request, responder: ResponseWriter, fault: ErrorResponse
     ) -> None:
         if responder.status and not responder.is_late:
-            self._abort(scope)
+            self._abort_connection(scope)
             if ABORT not in scope.get("extensions", {}):
-                raise BrokenBody(fault.code)
+                raise ResponseBodyError(fault.code)
             return
         headers = [] if fault.status == 304 else [XML_HEADER]
         headers += errors.retry_headers(fault.retry_after_s)
@@ -334,7 +344,7 @@ class S3Pipeline:
         if fault.status == 416 and "ActualObjectSize" in details:
             headers.append((b"Content-Range", f"bytes */{details['ActualObjectSize']}".encode()))
         if fault.status == 304:
-            headers.extend(text_header(name.encode(), value) for name, value in details.items())
+            headers.extend(encode_header(name.encode(), value) for name, value in details.items())
         headers.extend(
             (name.encode(), value.encode("latin-1"))
             for name, value in details.items()
@@ -345,21 +355,21 @@ class S3Pipeline:
         body = b""
         request_id, host = request.request_id, self._services.host_id
         if is_s3_control(request):
-            body = errors.s3_control_error_document(fault, request_id=request_id, host_id=host)
+            body = errors.render_control_error(fault, request_id=request_id, host_id=host)
         elif fault.status != 304 and request.method != "HEAD":
             path = request.raw_path.decode("latin-1")
-            body = errors.error_document(fault, resource=path, request_id=request_id, host_id=host)
-        await responder.whole(fault.status, headers, body)
+            body = errors.render_error(fault, resource=path, request_id=request_id, host_id=host)
+        await responder.send_response(fault.status, headers, body)
 
-    def _abort(self, scope: Scope) -> None:
+    def _abort_connection(self, scope: Scope) -> None:
         abort = scope.get("extensions", {}).get(ABORT)
         if abort is not None:
             abort()
 
-    def _account(
+    def _record_request(
         self,
         request: Request,
-        responder: Responder,
+        responder: ResponseWriter,
         name: str,
         fault: ErrorResponse | None,
         began: float,
@@ -367,7 +377,7 @@ class S3Pipeline:
         seconds = self._services.clock.monotonic() - began
         first_byte_s = responder.first_byte_at - began if responder.first_byte_at else None
         code = fault.code if fault else ""
-        if request.bucket and (request.known is None or request.known.settings):
+        if request.bucket and (request.cached_bucket is None or request.cached_bucket.settings):
             with suppress(HoldfastError):  # there is no access log before the cluster is ready
                 self._services.store.log_access(
                     request.bucket,
@@ -381,8 +391,8 @@ class S3Pipeline:
                         first_byte_s=first_byte_s,
                     ),
                 )
-        self._metrics.request(name, responder.status or 499, seconds, first_byte_s)
-        slow = seconds > SLOW_REQUEST_S and seconds > _usual_s(request, responder)
+        self._metrics.record_request(name, responder.status or 499, seconds, first_byte_s)
+        slow = seconds > SLOW_REQUEST_S and seconds > _slow_threshold_s(request, responder)
         if audit.current_record.get() is not None:
             if request.caller is not None:
                 audit.set_caller(request.caller.principal.arn, request.caller.access_key)
@@ -427,28 +437,28 @@ def _tls_version(scope: Scope, client_ip: str) -> str:
     return str(scope.get("extensions", {}).get(TLS, "")) if direct else ""
 
 
-def _announced(request: Request) -> int:
+def _declared_body_size(request: Request) -> int:
     """Returns the declared body size, or 0 if it is invalid, in which case opening the body reports the error."""
     headers = request.headers
     text = headers.get("x-amz-decoded-content-length") or headers.get("content-length") or ""
-    return min(_length(text.encode("latin-1")), limits.MAX_OBJECT_BYTES) if text else 0
+    return min(_parse_length(text.encode("latin-1")), limits.MAX_OBJECT_BYTES) if text else 0
 
 
-def _length(text: bytes) -> int:
+def _parse_length(text: bytes) -> int:
     return int(text) if text.isdigit() and len(text) < 19 else 0
 
 
-def _usual_s(request: Request, responder: Responder) -> float:
+def _slow_threshold_s(request: Request, responder: ResponseWriter) -> float:
     """Returns how long a transfer may take before it is logged as slow."""
-    size = max(_announced(request), responder.sent_bytes)
+    size = max(_declared_body_size(request), responder.sent_bytes)
     return SLOW_REQUEST_S + size / SLOW_BYTES_PER_S
 
 
-def _transfer_s(size_bytes: int) -> float:
+def _transfer_timeout_s(size_bytes: int) -> float:
     """Returns the time limit for a transfer of this size at the minimum supported client speed."""
     return limits.TRANSFER_BASE_S + size_bytes / limits.MIN_CLIENT_BYTES_PER_S
 
 
-def host_id(node: str) -> str:
+def make_host_id(node: str) -> str:
     """Returns a stable, opaque identifier of the node, for x-amz-id-2."""
     return base64.b64encode(hashlib.sha256(node.encode()).digest()).decode()

@@ -11,12 +11,12 @@ from urllib.parse import quote
 from iam.model import canonical_id, owner_display_name
 from node.errors import CodedError
 from node.http.asgi import Headers
-from node.model.replication import status
+from node.model.replication import replication_status
 from node.model.versions import NULL, client_visible_id, is_native_id, is_source_id
 from node.protocol.record import Record
-from node.remote_s3.object_metadata import original_header_text
+from node.remote_s3.object_metadata import decode_stored_header
 from node.s3.messages import codec
-from node.s3.messages.codec import text_header
+from node.s3.messages.codec import encode_header
 from node.s3.messages.encryption import encryption_headers
 from node.s3.types import Request
 from node.xml_writer import EMPTY, Xml, element, fields, join
@@ -35,21 +35,21 @@ _SPELLED = {
 def metadata_header(name: str, value: str) -> tuple[bytes, bytes]:
     """Returns a user metadata header. Non-ASCII values are RFC 2047 encoded, because many clients reject them."""
     if not value.isascii():
-        text = original_header_text(value)
+        text = decode_stored_header(value)
         if 2 * sum(c.isascii() for c in text) >= len(text):
             readable = quote(text, safe="").replace("_", "%5F").replace("%", "=")
             value = f"=?UTF-8?Q?{readable}?="
         else:
             value = f"=?UTF-8?B?{b64encode(text.encode()).decode()}?="
-    return text_header(b"x-amz-meta-" + name.encode("latin-1", "replace"), value)
+    return encode_header(b"x-amz-meta-" + name.encode("latin-1", "replace"), value)
 
 
 def etag_header(etag: str) -> tuple[bytes, bytes]:
     return b"ETag", f'"{etag}"'.encode("latin-1")
 
 
-def last_modified(mtime_ns: int) -> tuple[bytes, bytes]:
-    return b"Last-Modified", codec.http_date(mtime_ns // 1_000_000_000).encode("ascii")
+def last_modified_header(mtime_ns: int) -> tuple[bytes, bytes]:
+    return b"Last-Modified", codec.format_http_date(mtime_ns // 1_000_000_000).encode("ascii")
 
 
 def checksum_headers(checksums: Mapping[str, str], kind: str = "") -> Headers:
@@ -58,36 +58,38 @@ def checksum_headers(checksums: Mapping[str, str], kind: str = "") -> Headers:
     for algorithm, value in checksums.items():
         found.append((f"x-amz-checksum-{algorithm.lower()}".encode(), value.encode("latin-1")))
     if checksums:
-        found.append((b"x-amz-checksum-type", (kind or checksum_type(checksums)).encode()))
+        found.append((b"x-amz-checksum-type", (kind or detect_checksum_type(checksums)).encode()))
     return found
 
 
-def checksum_type(checksums: Mapping[str, str]) -> str:
+def detect_checksum_type(checksums: Mapping[str, str]) -> str:
     return "COMPOSITE" if "-" in "".join(checksums.values()) else "FULL_OBJECT"
 
 
-def checksum_kinds(checksums: Mapping[str, str]) -> Xml:
+def render_checksum_info(checksums: Mapping[str, str]) -> Xml:
     """Returns the ChecksumAlgorithm and ChecksumType elements of a listing entry."""
-    return _checksum_kinds(checksum_type(checksums), *checksums) if checksums else EMPTY
+    return (
+        _cached_checksum_info(detect_checksum_type(checksums), *checksums) if checksums else EMPTY
+    )
 
 
 @lru_cache(maxsize=64)
-def _checksum_kinds(kind: str, *algorithms: str) -> Xml:
+def _cached_checksum_info(kind: str, *algorithms: str) -> Xml:
     names = [element("ChecksumAlgorithm", name) for name in algorithms]
     return join(names, element("ChecksumType", kind))
 
 
-def checksum_elements(checksums: Mapping[str, str], *, with_type: bool = True) -> Xml:
+def render_checksums(checksums: Mapping[str, str], *, with_type: bool = True) -> Xml:
     if not checksums:
         return EMPTY
     values = {f"Checksum{name}": value for name, value in checksums.items()}
-    return fields(**values, ChecksumType=checksum_type(checksums) if with_type else None)
+    return fields(**values, ChecksumType=detect_checksum_type(checksums) if with_type else None)
 
 
-def object_headers(request: Request, record: Record) -> Headers:
+def build_object_headers(request: Request, record: Record) -> Headers:
     """Returns the GET and HEAD response headers of an object, except its length and checksums."""
     found: Headers = [
-        last_modified(record.mtime_ns),
+        last_modified_header(record.mtime_ns),
         etag_header(record.etag),
         (b"Accept-Ranges", b"bytes"),
     ]
@@ -95,18 +97,18 @@ def object_headers(request: Request, record: Record) -> Headers:
         found += version_and_encryption_headers(record)
     stored = record.headers
     if "response-" in "".join(request.query):
-        stored = {**stored, **_overrides(request)}
+        stored = {**stored, **_parse_header_overrides(request)}
     for name, value in stored.items():
-        found.append(text_header(_SPELLED.get(name) or name.encode("latin-1"), value))
+        found.append(encode_header(_SPELLED.get(name) or name.encode("latin-1"), value))
     if "content-type" not in stored:
         found.append((b"Content-Type", b"binary/octet-stream"))
     found += starmap(metadata_header, record.metadata.items())
-    if record.system and (replicated := status(record)):
+    if record.system and (replicated := replication_status(record)):
         found.append((b"x-amz-replication-status", replicated.encode()))
     return found
 
 
-def _overrides(request: Request) -> dict[str, str]:
+def _parse_header_overrides(request: Request) -> dict[str, str]:
     assert request.caller is not None
     found = {
         name: request.query[f"response-{name}"]
@@ -127,11 +129,11 @@ def object_url(request: Request) -> str:
 
 
 @lru_cache(maxsize=1024)
-def owner_element(owner: str, tag: str = "Owner") -> Xml:
+def render_owner(owner: str, tag: str = "Owner") -> Xml:
     return element(tag, fields(ID=canonical_id(owner), DisplayName=owner_display_name(owner)))
 
 
-def requested_version(version_id: str | None) -> str:
+def parse_version_id(version_id: str | None) -> str:
     """Validates a versionId parameter and returns it, or "" for the current version. Raises InvalidArgument."""
     if version_id is None:
         return ""

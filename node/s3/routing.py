@@ -15,7 +15,7 @@ from urllib.parse import unquote_to_bytes
 from iam import sigv2
 from node.errors import CodedError
 from node.model.checksums import new_digest
-from node.model.names import check_bucket_name, check_key
+from node.model.names import check_bucket_name, check_object_key
 from node.s3.messages import codec, header_support
 from node.s3.messages.headers import CHECKSUM_HEADERS
 from node.s3.operations.unsupported import FOREIGN_SUBRESOURCES
@@ -49,7 +49,7 @@ def is_s3_control(request: Request) -> bool:
     return request.raw_path.startswith(_CONTROL) and "x-amz-account-id" in request.headers
 
 
-def virtual_hosted_bucket(host: str, domain: str) -> str:
+def bucket_from_host(host: str, domain: str) -> str:
     """Returns the bucket in a virtual-hosted Host header, or "" for a path-style request."""
     if not domain:
         return ""
@@ -70,7 +70,7 @@ def parse_query(raw: bytes) -> tuple[dict[str, str], dict[str, CodedError]]:
             continue
         raw_name, _, raw_value = pair.partition(b"=")
         if b"%" in pair or b"+" in pair:
-            raw_name, raw_value = _unquoted(raw_name), _unquoted(raw_value)
+            raw_name, raw_value = _unquote_plus(raw_name), _unquote_plus(raw_value)
         name = raw_name.decode("utf-8", "replace")
         if name in query:
             invalid[name] = CodedError(
@@ -86,7 +86,7 @@ def parse_query(raw: bytes) -> tuple[dict[str, str], dict[str, CodedError]]:
     return query, invalid
 
 
-def _unquoted(raw: bytes) -> bytes:
+def _unquote_plus(raw: bytes) -> bytes:
     return unquote_to_bytes(raw.replace(b"+", b" "))
 
 
@@ -101,7 +101,7 @@ def headers_to_dict(header_list: Iterable[tuple[bytes, bytes]]) -> dict[str, str
 
 
 @dataclass(frozen=True, slots=True)
-class _Candidates:
+class _CandidateOperations:
     """The operations that share a resource level and an HTTP method, most specific first."""
 
     rows: tuple[Operation, ...]
@@ -117,74 +117,72 @@ class Router:
         rows = sorted(operations, key=lambda row: len(row.query) + len(row.headers), reverse=True)
         self._domain = domain.lower()
         self._website_domain = website_domain.lower()
-        self._slots: dict[tuple[ResourceLevel, str], _Candidates] = {}
+        self._slots: dict[tuple[ResourceLevel, str], _CandidateOperations] = {}
         self._subresources: dict[ResourceLevel, frozenset[str]] = {}
         # `id` has a meaning only together with a subresource, and applications use that name too.
-        required = frozenset().union(*(row.required_keys for row in rows)) - {"id"}
+        required = frozenset().union(*(row.required_parameters for row in rows)) - {"id"}
         self._defined = required.union(sigv2.FIELDS, *(row.optional for row in rows)) - {"id"}
         # In lower case, so that a misspelt `?versionid=` does not delete the current version.
         self._selectors = frozenset(map(str.lower, {*required, *FOREIGN_SUBRESOURCES, "versionId"}))
         for level in ResourceLevel:
             here = [row for row in rows if row.level is level]
             self._subresources[level] = required & frozenset().union(
-                *(row.required_keys for row in here)
+                *(row.required_parameters for row in here)
             )
             for method in {row.method for row in here}:
                 mine = tuple(row for row in here if row.method == method)
                 plain = tuple(row for row in mine if not row.query)
-                self._slots[level, method] = _Candidates(mine, plain)
+                self._slots[level, method] = _CandidateOperations(mine, plain)
 
     def route(self, request: Request) -> Operation:
         """Sets the request's bucket, key, query and headers, and returns its operation. Raises ClientError."""
         request.headers = headers_to_dict(request.header_list)
         request.host = request.headers.get("host", "")
-        if self._website_domain and (
-            site := virtual_hosted_bucket(request.host, self._website_domain)
-        ):
-            return self._page(site, request)
+        if self._website_domain and (site := bucket_from_host(request.host, self._website_domain)):
+            return self._route_website(site, request)
         if "x-amz-account-id" in request.headers and is_s3_control(request):
-            return self._control(request)
-        self._split_path(request)
+            return self._route_s3_control(request)
+        self._parse_bucket_and_key(request)
         invalid: Mapping[str, CodedError] = {}
         if request.raw_query:
             request.query, invalid = parse_query(request.raw_query)
             if "X-Amz-Signature" in request.query:
                 if not _SIGNATURE.issuperset(request.query):
-                    _hoist(request.query, request.headers)
+                    _copy_query_to_headers(request.query, request.headers)
             elif "AWSAccessKeyId" in request.query:
-                _hoist(request.query, request.headers)
+                _copy_query_to_headers(request.query, request.headers)
                 for name in sigv2.FIELDS:
                     request.query.pop(name, None)
         if request.key:
             level = ResourceLevel.OBJECT
         else:
             level = ResourceLevel.BUCKET if request.bucket else ResourceLevel.SERVICE
-        request.operation = row = self._pick(level, request)
+        request.operation = row = self._select_operation(level, request)
         for name, error in invalid.items():
-            used = name in row.optional or name in row.required_keys
+            used = name in row.optional or name in row.required_parameters
             if used or name in self._defined or name.lower().startswith("x-amz-"):
                 raise error
-        if not header_support.are_routine(request.headers):
-            header_support.check(request.headers)
+        if not header_support.are_all_basic(request.headers):
+            header_support.reject_unsupported(request.headers)
         if request.bucket:
             check_bucket_name(request.bucket)
-            check_key(request.key)
+            check_object_key(request.key)
         return request.operation
 
-    def _control(self, request: Request) -> Operation:
+    def _route_s3_control(self, request: Request) -> Operation:
         """Routes an S3 Control request, which names its bucket by ARN and may repeat tag keys in the query."""
         path = codec.percent_decode(request.raw_path)
         if not path.startswith(_TAGS):
-            raise _method_not_allowed(request)
+            raise _method_not_allowed_error(request)
         request.bucket = path.removeprefix(_TAGS)
         check_bucket_name(request.bucket)
-        request.operation = self._pick(ResourceLevel.CONTROL, request)
+        request.operation = self._select_operation(ResourceLevel.CONTROL, request)
         return request.operation
 
-    def _page(self, bucket: str, request: Request) -> Operation:
+    def _route_website(self, bucket: str, request: Request) -> Operation:
         """Routes a website request. It is anonymous: credentials, the query and x-amz-* headers are ignored."""
         request.bucket, request.virtual_host = bucket, True
-        request.key = codec.percent_decode(_rooted(request.raw_path)[1:])
+        request.key = codec.percent_decode(_require_leading_slash(request.raw_path)[1:])
         request.raw_query = b""
         request.header_list = [
             (name, value)
@@ -193,13 +191,13 @@ class Router:
         ]
         request.headers = headers_to_dict(request.header_list)
         check_bucket_name(bucket)
-        check_key(request.key)
-        request.operation = self._pick(ResourceLevel.PAGE, request)
+        check_object_key(request.key)
+        request.operation = self._select_operation(ResourceLevel.PAGE, request)
         return request.operation
 
-    def _split_path(self, request: Request) -> None:
-        raw = _rooted(request.raw_path)
-        bucket = self._domain and virtual_hosted_bucket(request.host, self._domain)
+    def _parse_bucket_and_key(self, request: Request) -> None:
+        raw = _require_leading_slash(request.raw_path)
+        bucket = self._domain and bucket_from_host(request.host, self._domain)
         if bucket:
             request.virtual_host = True
             request.bucket = bucket
@@ -211,49 +209,49 @@ class Router:
                 raise CodedError("InvalidBucketName", "The specified bucket is not valid.")
         request.key = codec.percent_decode(raw_key)
 
-    def _pick(self, level: ResourceLevel, request: Request) -> Operation:
+    def _select_operation(self, level: ResourceLevel, request: Request) -> Operation:
         slot = self._slots.get((level, request.method))
         if slot is None:
-            raise _method_not_allowed(request)
+            raise _method_not_allowed_error(request)
         query = request.query
         # A preflight has the query of the request that follows it.
         if _SIGNATURE.issuperset(query) or request.method == "OPTIONS":
-            return self._match(slot.plain, request)
+            return self._find_first_match(slot.plain, request)
         subresources = self._subresources[level]
         named = query.keys() & subresources
-        row = self._match(slot.rows if named else slot.plain, request)
-        self._check_rest(row, request, named)
+        row = self._find_first_match(slot.rows if named else slot.plain, request)
+        self._check_extra_parameters(row, request, named)
         return row
 
-    def _match(self, rows: tuple[Operation, ...], request: Request) -> Operation:
+    def _find_first_match(self, rows: tuple[Operation, ...], request: Request) -> Operation:
         query, headers = request.query, request.headers
         for row in rows:
             if all(map(headers.__contains__, row.headers)) and (
-                not row.query or all(_has(query, item) for item in row.query)
+                not row.query or all(_has_parameter(query, item) for item in row.query)
             ):
                 return row
-        raise _method_not_allowed(request)
+        raise _method_not_allowed_error(request)
 
-    def _check_rest(
+    def _check_extra_parameters(
         self, row: Operation, request: Request, named: frozenset[str] | set[str]
     ) -> None:
         """Rejects query parameters that the operation does not define and that are unsafe to ignore."""
-        required = row.required_keys
+        required = row.required_parameters
         for name in request.query:
             if name in _SIGNATURE or name in required or name in row.optional:
                 continue
             if name in named:
                 slot = self._slots[row.level, request.method]
-                if required or any(name in other.required_keys for other in slot.rows):
+                if required or any(name in other.required_parameters for other in slot.rows):
                     raise CodedError(
                         "InvalidArgument",
                         "Conflicting or incomplete query string parameters: "
                         + ", ".join(sorted(named)),
                         ArgumentName=name,
                     )
-                raise _method_not_allowed(request)
+                raise _method_not_allowed_error(request)
             if name[:2].lower() == "x-":  # x-id, client-defined markers and S3 headers
-                header_support.check({name.lower(): request.query[name]})
+                header_support.reject_unsupported({name.lower(): request.query[name]})
                 continue
             if name in FOREIGN_SUBRESOURCES or (
                 name.lower() in self._selectors
@@ -266,19 +264,19 @@ class Router:
                 )
 
 
-def _rooted(raw_path: bytes) -> bytes:
+def _require_leading_slash(raw_path: bytes) -> bytes:
     if raw_path[:1] != b"/":
         raise CodedError("InvalidURI", "Couldn't parse the specified URI.")
     return raw_path
 
 
-def _has(query: Mapping[str, str], item: str) -> bool:
+def _has_parameter(query: Mapping[str, str], item: str) -> bool:
     name, equals, value = item.partition("=")
     found = query.get(name)
     return found is not None and (not equals or found == value)
 
 
-def _hoist(query: Mapping[str, str], headers: dict[str, str]) -> None:
+def _copy_query_to_headers(query: Mapping[str, str], headers: dict[str, str]) -> None:
     """Copies the x-amz-* parameters of a presigned request's signed query into its headers."""
     for name, value in query.items():
         lower = name.lower()
@@ -289,7 +287,7 @@ def _hoist(query: Mapping[str, str], headers: dict[str, str]) -> None:
             headers.setdefault(lower, value)
 
 
-def _method_not_allowed(request: Request) -> CodedError:
+def _method_not_allowed_error(request: Request) -> CodedError:
     return CodedError(
         "MethodNotAllowed",
         "The specified method is not allowed against this resource.",

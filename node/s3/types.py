@@ -10,13 +10,13 @@ from typing import Any, Protocol
 
 from node.guard.bulkhead import Bulkhead
 from node.http.asgi import Headers, Receive, ReceiveInto
-from node.identity.callers import Authenticated, Caller
-from node.identity.service import Identity
+from node.identity.callers import AuthenticatedRequest, Caller
+from node.identity.service import IdentityService
 from node.model.buckets import BucketInfo
 from node.model.objects import ObjectReader
 from node.objects.store import ObjectStore
 from node.runtime.interfaces import Clock, Rng
-from node.s3.bucket_rules import BucketRules
+from node.s3.bucket_access_rules import BucketRules
 from node.s3.errors import XML_HEADER
 from node.s3.messages.codec import NAMESPACE
 from node.xml_writer import Content, Xml, encode_document
@@ -41,29 +41,29 @@ class BodyKind(StrEnum):
     STREAM = "stream"  # no request body; object data is streamed out
 
 
-class Access(Protocol):
+class Authorizer(Protocol):
     """Authorizes S3 requests. The package node.s3.authorization implements it."""
 
-    async def rules(self, bucket: str, *, deadline: float) -> BucketRules: ...
-    async def rules_of(self, info: BucketInfo, *, deadline: float) -> BucketRules: ...
-    async def check(
+    async def load_rules(self, bucket: str, *, deadline: float) -> BucketRules: ...
+    async def load_rules_for(self, info: BucketInfo, *, deadline: float) -> BucketRules: ...
+    async def authorize(
         self, request: Request, action: str, bucket: str, key: str | None, version: str | None
     ) -> None: ...
-    async def check_new(self, request: Request, action: str) -> None: ...
-    async def check_owner(self, request: Request) -> None: ...
-    async def check_expected(self, request: Request, bucket: str, expected: str) -> None: ...
-    async def may_list(self, request: Request, info: BucketInfo) -> bool: ...
+    async def authorize_on_new_bucket(self, request: Request, action: str) -> None: ...
+    async def require_owner_account(self, request: Request) -> None: ...
+    async def check_expected_owner(self, request: Request, bucket: str, expected: str) -> None: ...
+    async def may_list_objects(self, request: Request, info: BucketInfo) -> bool: ...
     async def is_bucket_visible(self, request: Request, info: BucketInfo) -> bool: ...
     async def cors_headers(self, request: Request) -> Headers: ...
 
 
 @dataclass(frozen=True, kw_only=True)
-class Services:
+class S3Services:
     """The dependencies and settings that handlers use."""
 
     get_store: Callable[[], ObjectStore]
-    get_identity: Callable[[], Identity]
-    make_access: Callable[[ObjectStore, Identity], Access]
+    get_identity: Callable[[], IdentityService]
+    make_authorizer: Callable[[ObjectStore, IdentityService], Authorizer]
     forms: Bulkhead
     clock: Clock
     rng: Rng
@@ -81,12 +81,12 @@ class Services:
         return self.get_store()
 
     @cached_property
-    def identity(self) -> Identity:
+    def identity(self) -> IdentityService:
         return self.get_identity()
 
     @cached_property
-    def access(self) -> Access:
-        return self.make_access(self.store, self.identity)
+    def authorizer(self) -> Authorizer:
+        return self.make_authorizer(self.store, self.identity)
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -98,7 +98,7 @@ class Request:
     raw_query: bytes
     header_list: Headers
     receive: Receive
-    services: Services
+    services: S3Services
     request_id: str
     client_ip: str
     scheme: str
@@ -111,14 +111,16 @@ class Request:
     bucket: str = ""
     key: str = ""
     virtual_host: bool = False
-    known: BucketInfo | None = None  # the bucket, once it has been read
+    cached_bucket: BucketInfo | None = None  # the bucket, once it has been read
     operation: Operation | None = None
     deadline: float = 0.0
-    auth: Authenticated | None = None
+    auth: AuthenticatedRequest | None = None
     caller: Caller | None = None
     document: bytes = b""
     context: dict[str, Any] = field(default_factory=dict)
-    common: Headers = field(default_factory=list)  # headers for any response, including errors
+    common_headers: Headers = field(
+        default_factory=list
+    )  # headers for any response, including errors
 
     @property
     def owner(self) -> str:
@@ -126,17 +128,19 @@ class Request:
         assert self.caller is not None, "authentication comes first"
         return self.caller.owner
 
-    async def info(self) -> BucketInfo:
+    async def bucket_info(self) -> BucketInfo:
         """Returns the bucket's settings, which are cached for the request. Raises NoSuchBucket."""
-        if self.known is None:
-            self.known = await self.store.known_bucket(self.bucket, deadline=self.deadline)
-        return self.known
+        if self.cached_bucket is None:
+            self.cached_bucket = await self.store.get_cached_bucket(
+                self.bucket, deadline=self.deadline
+            )
+        return self.cached_bucket
 
-    async def allow(
+    async def authorize(
         self, action: str, bucket: str, key: str | None = None, version: str | None = None
     ) -> None:
         """Raises AuthError unless the caller may perform `action`. If `version` is None, the query's is used."""
-        await self.services.access.check(self, action, bucket, key, version)
+        await self.services.authorizer.authorize(self, action, bucket, key, version)
 
 
 @dataclass(slots=True)
@@ -185,7 +189,7 @@ class Operation:
     slow: bool = False
 
     @cached_property
-    def required_keys(self) -> frozenset[str]:
+    def required_parameters(self) -> frozenset[str]:
         return frozenset(item.partition("=")[0] for item in self.query)
 
 

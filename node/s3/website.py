@@ -9,7 +9,7 @@ from urllib.parse import quote
 from xml.etree.ElementTree import Element
 
 from node.errors import CodedError
-from node.s3.messages import codec, grammar, xml_bodies
+from node.s3.messages import codec, xml_bodies, xml_schema
 
 WEBSITE = "website"  # name of the bucket setting
 MAX_RULES = 50
@@ -37,14 +37,14 @@ class Redirect:
     key: str | None = None  # replaces the whole key
     prefix: str | None = None  # replaces the prefix that the rule matched
 
-    def location(self, key: str, matched: str, own_host: str) -> str:
+    def build_location(self, key: str, matched: str, own_host: str) -> str:
         """Returns the Location for a request for `key`, of which the rule matched the prefix `matched`."""
         if self.key is not None:
-            target = _target(self.key, "")
+            target = _build_target_path(self.key, "")
         elif self.prefix is not None:
-            target = _target(self.prefix, key[len(matched) :])
+            target = _build_target_path(self.prefix, key[len(matched) :])
         else:
-            target = url_path(key)
+            target = key_to_url_path(key)
         if not self.host and not self.protocol:
             return target
         scheme = f"{self.protocol}:" if self.protocol else ""
@@ -52,7 +52,7 @@ class Redirect:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Rule:
+class RoutingRule:
     """A redirect rule. `error` is the HTTP status that it applies to, or 0 if it applies before the lookup."""
 
     prefix: str
@@ -66,90 +66,104 @@ class WebsiteConfig:
 
     index: str = ""
     error_key: str = ""
-    everything: Redirect | None = None
-    rules: tuple[Rule, ...] = ()
+    redirect_all: Redirect | None = None
+    rules: tuple[RoutingRule, ...] = ()
 
-    def rule(self, key: str, error: int) -> Rule | None:
+    def find_rule(self, key: str, error: int) -> RoutingRule | None:
         fits = (rule for rule in self.rules if rule.error == error and key.startswith(rule.prefix))
         return next(fits, None)
 
 
-def url_path(key: str) -> str:
+def key_to_url_path(key: str) -> str:
     """Returns a key as a URL path. A leading slash is escaped, so that the path cannot name another host."""
     path = codec.percent_encode(key)
     return f"/%2F{path[1:]}" if path.startswith("/") else f"/{path}"
 
 
-def _target(replacement: str, rest: str) -> str:
+def _build_target_path(replacement: str, rest: str) -> str:
     """Returns the URL path for a rule's replacement, followed by the rest of the requested key.
 
     A `?` or `#` in the replacement starts a query or a fragment, as on AWS. The requested key is always escaped.
     """
     start = re.search("[?#]", replacement)
     if start is None:
-        return url_path(replacement + rest)
+        return key_to_url_path(replacement + rest)
     path, tail = replacement[: start.start()], replacement[start.start() :]
-    return url_path(path) + quote(tail, safe="!#$%&'()*+,/:;=?@") + codec.percent_encode(rest)
+    return (
+        key_to_url_path(path) + quote(tail, safe="!#$%&'()*+,/:;=?@") + codec.percent_encode(rest)
+    )
 
 
 @lru_cache(maxsize=256)
 def parse_website(text: str) -> WebsiteConfig:
     """Parses a stored configuration."""
-    return validate_website(xml_bodies.parse(text.encode(), "WebsiteConfiguration"))
+    return validate_website(xml_bodies.parse_xml(text.encode(), "WebsiteConfiguration"))
 
 
 def validate_website(document: Element) -> WebsiteConfig:
     """Validates a document that matches GRAMMAR and returns its site. Raises InvalidArgument or InvalidRequest."""
-    parts = {xml_bodies.local_name(part.tag): part for part in document}
+    parts = {xml_bodies.strip_namespace(part.tag): part for part in document}
     everything = parts.get("RedirectAllRequestsTo")
     if everything is not None:
         if len(parts) > 1:
-            raise _wrong("RedirectAllRequestsTo cannot be combined with other elements")
-        return WebsiteConfig(everything=_redirect(everything))
+            raise _invalid_argument_error(
+                "RedirectAllRequestsTo cannot be combined with other elements"
+            )
+        return WebsiteConfig(redirect_all=_parse_redirect(everything))
     if "IndexDocument" not in parts:
-        raise _wrong("A value for IndexDocument Suffix must be provided")
-    index = grammar.child_text(parts["IndexDocument"], "Suffix")
+        raise _invalid_argument_error("A value for IndexDocument Suffix must be provided")
+    index = xml_schema.child_text(parts["IndexDocument"], "Suffix")
     if not index or "/" in index:
-        raise _wrong("The IndexDocument Suffix is not well formed")
+        raise _invalid_argument_error("The IndexDocument Suffix is not well formed")
     error_key = ""
     if "ErrorDocument" in parts:
-        error_key = grammar.child_text(parts["ErrorDocument"], "Key")
+        error_key = xml_schema.child_text(parts["ErrorDocument"], "Key")
         if not error_key:
-            raise _wrong("The ErrorDocument Key is not well formed")
-    rules = tuple(_rule(rule) for rule in parts.get("RoutingRules", ()))
+            raise _invalid_argument_error("The ErrorDocument Key is not well formed")
+    rules = tuple(_parse_rule(rule) for rule in parts.get("RoutingRules", ()))
     if len(rules) > MAX_RULES:
         raise CodedError("InvalidRequest", f"There cannot be more than {MAX_RULES} routing rules")
     return WebsiteConfig(index=index, error_key=error_key, rules=rules)
 
 
-def _rule(element: Element) -> Rule:
+def _parse_rule(element: Element) -> RoutingRule:
     prefix, error = "", 0
-    for condition in xml_bodies.children(element, "Condition"):
-        prefix = grammar.child_text(condition, "KeyPrefixEquals")
-        text = grammar.child_text(condition, "HttpErrorCodeReturnedEquals").strip()
+    for condition in xml_bodies.find_children(element, "Condition"):
+        prefix = xml_schema.child_text(condition, "KeyPrefixEquals")
+        text = xml_schema.child_text(condition, "HttpErrorCodeReturnedEquals").strip()
         if text and not re.fullmatch("[45][0-9][0-9]", text):
-            raise _wrong("HttpErrorCodeReturnedEquals must be an HTTP error, 4XX or 5XX")
+            raise _invalid_argument_error(
+                "HttpErrorCodeReturnedEquals must be an HTTP error, 4XX or 5XX"
+            )
         if not text and not prefix:
-            raise _wrong("A Condition needs KeyPrefixEquals or HttpErrorCodeReturnedEquals")
+            raise _invalid_argument_error(
+                "A Condition needs KeyPrefixEquals or HttpErrorCodeReturnedEquals"
+            )
         error = int(text or 0)
-    redirect = _redirect(next(xml_bodies.children(element, "Redirect")))
-    return Rule(prefix=prefix, error=error, redirect=redirect)
+    redirect = _parse_redirect(next(xml_bodies.find_children(element, "Redirect")))
+    return RoutingRule(prefix=prefix, error=error, redirect=redirect)
 
 
-def _redirect(element: Element) -> Redirect:
-    values = {xml_bodies.local_name(child.tag): child.text or "" for child in element}
+def _parse_redirect(element: Element) -> Redirect:
+    values = {xml_bodies.strip_namespace(child.tag): child.text or "" for child in element}
     host, protocol = values.get("HostName", ""), values.get("Protocol", "")
     status = values.get("HttpRedirectCode", "301").strip()
     if not values:
-        raise _wrong("Redirect must contain at least one element")
+        raise _invalid_argument_error("Redirect must contain at least one element")
     if "HostName" in values and not _HOST.fullmatch(host):
-        raise _wrong("The HostName of a redirect must be a host name, without protocol and path")
+        raise _invalid_argument_error(
+            "The HostName of a redirect must be a host name, without protocol and path"
+        )
     if protocol not in ("", "http", "https"):
-        raise _wrong("Invalid protocol, protocol can be http or https")
+        raise _invalid_argument_error("Invalid protocol, protocol can be http or https")
     if status not in ("301", "302", "303", "307", "308"):
-        raise _wrong(f"The provided HTTP redirect code ({status[:20]}) is not valid")
+        raise _invalid_argument_error(
+            f"The provided HTTP redirect code ({status[:20]}) is not valid"
+        )
     if "ReplaceKeyWith" in values and "ReplaceKeyPrefixWith" in values:
-        raise _wrong("You can only define ReplaceKeyPrefix or ReplaceKey but not both")
+        raise _invalid_argument_error(
+            "You can only define ReplaceKeyPrefix or ReplaceKey but not both"
+        )
     return Redirect(
         host=host,
         protocol=protocol,
@@ -159,5 +173,5 @@ def _redirect(element: Element) -> Redirect:
     )
 
 
-def _wrong(message: str) -> CodedError:
+def _invalid_argument_error(message: str) -> CodedError:
     return CodedError("InvalidArgument", message)

@@ -11,8 +11,8 @@ from collections.abc import Callable, Sequence
 
 from node.limits import SHARD_KEEP_INTERVAL_S
 from node.protocol import drive_ops
-from node.quorum.batches import call_slots
 from node.quorum.erasure_sets import Cluster, SetView
+from node.quorum.slot_requests import call_slots
 
 KEEP_BATCH_SIZE = 1024  # data ids per message
 
@@ -24,7 +24,7 @@ class ActiveReads:
         self._cluster = cluster
         self._readings: dict[object, tuple[float, int, Sequence[bytes]]] = {}  # oldest first
 
-    def begin(self, view: SetView, data_ids: Sequence[bytes]) -> Callable[[], None]:
+    def register_read(self, view: SetView, data_ids: Sequence[bytes]) -> Callable[[], None]:
         """Registers a read and returns an idempotent function that ends it."""
         token = object()
         self._readings[token] = (self._cluster.clock.monotonic(), view.index, data_ids)
@@ -34,12 +34,12 @@ class ActiveReads:
 
         return end
 
-    def is_due(self) -> bool:
+    def needs_renewal(self) -> bool:
         """Returns whether a read has run long enough to need a renewal."""
         began, _, _ = next(iter(self._readings.values()), (float("inf"), 0, ()))
         return began <= self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S
 
-    async def renew_holds(self, deadline: float) -> None:
+    async def renew_shard_pins(self, deadline: float) -> None:
         """Sends the data ids of long reads to all drives of their sets. The next renewal makes up for a lost one."""
         before = self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S
         for view in self._cluster.views:

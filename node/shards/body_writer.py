@@ -12,7 +12,7 @@ import msgspec
 
 from erasure.geometry import Geometry
 from erasure.stripe import StripeLayout
-from node.drives.gate import DriveGate
+from node.drives.dispatcher import DriveDispatcher
 from node.errors import QuorumLost, Shed
 from node.guard.thread_timeout import await_with_timeout
 from node.limits import (
@@ -29,9 +29,9 @@ from node.protocol import drive_ops
 from node.protocol.record import Part
 from node.quorum.erasure_sets import Cluster, SetView
 from node.runtime.arena import Arena, Slab, SlabQuota
-from node.runtime.interfaces import Cpu, Rng
+from node.runtime.interfaces import CpuExecutor, Rng
 from node.shards import stripes
-from node.shards.staging import ShardAssignment, ShardWriters, Stripe
+from node.shards.upload_writers import ShardAssignment, ShardWriters, Stripe
 
 LARGE_OBJECT_BYTES = 32 * MIB
 # Concurrent uploads per node that use large stripes. Further ones use small stripes.
@@ -56,10 +56,17 @@ class StoredBody(msgspec.Struct, frozen=True, kw_only=True):
 class BodyWriter:
     """Turns upload bodies into inline shards or staged shard files."""
 
-    def __init__(self, cluster: Cluster, gate: DriveGate, arena: Arena, cpu: Cpu, rng: Rng) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        dispatcher: DriveDispatcher,
+        arena: Arena,
+        cpu: CpuExecutor,
+        rng: Rng,
+    ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
-        self._gate = gate
+        self._drives = dispatcher
         self._arena = arena
         self._cpu = cpu
         self._rng = rng
@@ -68,7 +75,7 @@ class BodyWriter:
 
     def check_writable(self, view: SetView, geometry: Geometry) -> None:
         """Raises QuorumLost before any of the body is read if no write can succeed now."""
-        reach = self._cluster.reach(view)
+        reach = self._cluster.reachability(view)
         if reach.slots < geometry.write_quorum or not reach.can_lock:
             raise QuorumLost(
                 f"no write quorum: {reach.slots} of {view.n} drives reachable, "
@@ -91,7 +98,7 @@ class BodyWriter:
         self.check_writable(view, geometry)
         data_id = self._rng.bytes(16)
         if body.size == 0 or (may_inline and body.size <= geometry.k * INLINE_SHARD_BYTES):
-            return await self._inline(view, geometry, rotation, body, data_id, number)
+            return await self._store_inline(view, geometry, rotation, body, data_id, number)
         if self._staging >= MAX_STAGING_UPLOADS:
             raise Shed(f"too many uploads in progress ({self._staging})")
         # Large stripes use less CPU, also in later reads, and four times the memory. Clients split an object into
@@ -101,14 +108,14 @@ class BodyWriter:
         self._staging += 1
         self._large += large
         try:
-            return await self._staged(
+            return await self._store_in_files(
                 view, geometry, rotation, body, data_id, number, stripe_bytes, budget_s
             )
         finally:
             self._staging -= 1
             self._large -= large
 
-    async def _inline(
+    async def _store_inline(
         self,
         view: SetView,
         geometry: Geometry,
@@ -121,10 +128,10 @@ class BodyWriter:
         memory = memoryview(data)
         await body.readinto(memory)
         if body.size <= SMALL_BODY_BYTES:
-            frames = _digest_inline(body, memory, data_id, geometry)
+            frames = _hash_and_encode(body, memory, data_id, geometry)
         else:
             frames = await await_with_timeout(
-                self._cpu.run(_digest_inline, body, memory, data_id, geometry)
+                self._cpu.run(_hash_and_encode, body, memory, data_id, geometry)
             )
         result = await body.finish()
         return StoredBody(
@@ -138,7 +145,7 @@ class BodyWriter:
             rotation=rotation,
         )
 
-    async def _staged(
+    async def _store_in_files(
         self,
         view: SetView,
         geometry: Geometry,
@@ -158,7 +165,7 @@ class BodyWriter:
         ]
         writers = ShardWriters(
             self._cluster,
-            self._gate,
+            self._drives,
             self._arena,
             view,
             layout,
@@ -169,7 +176,7 @@ class BodyWriter:
         )
         writers.start()
         try:
-            await self._feed(writers, layout, view.n, data_id, body)
+            await self._stream_stripes(writers, layout, view.n, data_id, body)
             result = await body.finish()
             staged = await writers.sync(self._clock.monotonic() + budget_s)
         finally:
@@ -183,7 +190,7 @@ class BodyWriter:
             rotation=rotation,
         )
 
-    async def _feed(
+    async def _stream_stripes(
         self, writers: ShardWriters, layout: StripeLayout, n: int, data_id: bytes, body: Body
     ) -> None:
         # Always awaited under a shield: if cancelled before it starts, the task would not release its buffer.
@@ -207,7 +214,7 @@ class BodyWriter:
                     await writers.write(encoded)
                 stripe = Stripe(index, slab, frame_bytes)
                 slab = None
-                encoding = loop.create_task(self._encode(stripe, layout, n, data_id, body))
+                encoding = loop.create_task(self._encode_stripe(stripe, layout, n, data_id, body))
             if encoding is not None:
                 encoded, encoding = await asyncio.shield(encoding), None
                 await writers.write(encoded)
@@ -215,14 +222,16 @@ class BodyWriter:
             if slab is not None:
                 slab.release()
             if encoding is not None:
-                encoding.add_done_callback(_release)
+                encoding.add_done_callback(_release_stripe)
 
-    async def _encode(
+    async def _encode_stripe(
         self, stripe: Stripe, layout: StripeLayout, n: int, data_id: bytes, body: Body
     ) -> Stripe:
         view = stripe.slab.view[: n * stripe.frame_bytes]
         work = asyncio.ensure_future(
-            self._cpu.run(stripes.encode, view, layout, stripe.index, n, data_id, body.digest)
+            self._cpu.run(
+                stripes.encode_stripe, view, layout, stripe.index, n, data_id, body.update_digests
+            )
         )
         try:
             await await_with_timeout(work)
@@ -232,7 +241,7 @@ class BodyWriter:
             raise
         return stripe
 
-    def abandon(self, view: SetView, stored: StoredBody) -> None:
+    def discard_staged(self, view: SetView, stored: StoredBody) -> None:
         """Drops the staged files of a body that will not be committed."""
         if stored.staged:
             drop = drive_ops.StageDrop(stored.part.data_id)
@@ -241,13 +250,13 @@ class BodyWriter:
             )
 
 
-def _digest_inline(
+def _hash_and_encode(
     body: Body, memory: memoryview, data_id: bytes, geometry: Geometry
 ) -> list[bytes]:
-    body.digest(memory)
-    return stripes.inline_frames(memory, data_id, geometry.k, geometry.n)
+    body.update_digests(memory)
+    return stripes.encode_inline_shards(memory, data_id, geometry.k, geometry.n)
 
 
-def _release(task: asyncio.Task[Stripe]) -> None:
+def _release_stripe(task: asyncio.Task[Stripe]) -> None:
     if not task.cancelled() and task.exception() is None:
         task.result().slab.release()

@@ -20,10 +20,10 @@ from node.limits import MAX_SHARD_READER_LAG_S, SHARD_READER_LAG_S
 from node.protocol.record import Part, Record
 from node.quorum.erasure_sets import SetView
 from node.shards import stripes
-from node.shards.streams import ShardSources, ShardStream, StripeFrames
+from node.shards.download_streams import ShardStream, ShardStreamFactory, StripeFrames
 
 # Retries of unresponsive shards per stripe when no others are left. More would exceed OPEN_TIMEOUT_S.
-_TIMES_AGAIN = 2
+_MAX_RETRIES = 2
 _QUIET_COST = 100.0  # cost factor that makes a shard the last resort
 ReadRepair = Callable[[int, str], None]  # (slot, reason: "rotten", "missing", "late", "failed")
 
@@ -45,7 +45,7 @@ class StripeReader:
 
     def __init__(
         self,
-        sources: ShardSources,
+        sources: ShardStreamFactory,
         view: SetView,
         record: Record,
         part: Part,
@@ -68,43 +68,43 @@ class StripeReader:
         self._slot_of = {view.shard_at(slot, record.rotation): slot for slot in range(view.n)}
         self._bad: set[int] = set()
         # Bad shards that are worth a retry, because a late frame looks like a missing one.
-        self._silent: set[int] = set()
+        self._retryable: set[int] = set()
         self._corrupt: set[int] = set()  # shards that failed their checksum in the current stripe
         self._lag_s = SHARD_READER_LAG_S
-        self._times_again = 0
+        self._retries_left = 0
         self._streams: list[ShardStream] = []
         me, known, barred = sources.cluster.me, set(holders), set(exclude)
         reachable = {member.node for member in sources.cluster.online_members(view)}
-        dear = sources.cluster.deprioritized_slots(view)
+        deprioritized = sources.cluster.deprioritized_slots(view)
         self._available = [
             ShardSource(
                 shard=shard,
                 node=view.node_of[slot],
                 local=view.node_of[slot] == me,
                 cost=(1.0 if slot in known else 2.0)
-                * (_QUIET_COST if slot in dear or shard in doubted else 1.0),
+                * (_QUIET_COST if slot in deprioritized or shard in doubted else 1.0),
                 far=sources.cluster.topology.is_at_other_site(view.node_of[slot]),
             )
             for shard, slot in self._slot_of.items()
             if slot not in barred and view.node_of[slot] in reachable
         ]
-        self._plan = self._planned()
-        self._open(self._plan.chosen)
+        self._plan = self._plan_read()
+        self._open_streams(self._plan.chosen)
 
-    def _planned(self) -> ReadPlan:
+    def _plan_read(self) -> ReadPlan:
         try:
             return plan_read(self._available, self._record.k)
         except NotEnoughShards as error:
             raise QuorumLost(f"the object cannot be read now: {error}") from error
 
-    def _open(self, chosen: Iterable[ShardSource]) -> None:
+    def _open_streams(self, chosen: Iterable[ShardSource]) -> None:
         by_node: dict[str, list[int]] = {}
         for source in chosen:
             by_node.setdefault(str(source.node), []).append(source.shard)
         for node, shards in by_node.items():
             shards.sort()
             self._streams.append(
-                self._sources.open(
+                self._sources.open_stream(
                     node,
                     [self._view.drive_of[self._slot_of[shard]] for shard in shards],
                     tuple(shards),
@@ -115,10 +115,12 @@ class StripeReader:
                 )
             )
 
-    async def next(self, wanted: Iterable[int]) -> tuple[dict[int, memoryview], list[StripeFrames]]:
+    async def next_stripe(
+        self, wanted: Iterable[int]
+    ) -> tuple[dict[int, memoryview], list[StripeFrames]]:
         """Returns the next stripe's payloads of the `wanted` shards, and the frames to release after use."""
         stripe, k = self._stripe, self._record.k
-        self._times_again = _TIMES_AGAIN
+        self._retries_left = _MAX_RETRIES
         self._corrupt.clear()
         held: list[StripeFrames] = []
         good: dict[int, memoryview] = {}
@@ -127,16 +129,18 @@ class StripeReader:
             while len(good) < k:
                 waiting = [s for s in self._streams if s not in asked]
                 if not waiting:
-                    self._replace(self._lost(good), stripe)
+                    self._replace_shards(self._undelivered_shards(good), stripe)
                     continue
                 asked.update(waiting)
-                await self._collect(waiting, held, good)
-                lost = self._lost(good)
+                await self._collect_frames(waiting, held, good)
+                lost = self._undelivered_shards(good)
                 if lost and len(good) < k:
-                    self._replace(lost, stripe)
+                    self._replace_shards(lost, stripe)
             missing = [shard for shard in wanted if shard not in good]
             if missing:
-                good |= stripes.rebuild(dict(list(good.items())), k, self._view.n, missing)
+                good |= stripes.reconstruct_shards(
+                    dict(list(good.items())), k, self._view.n, missing
+                )
         except BaseException:
             for frames in held:
                 frames.release()
@@ -144,11 +148,11 @@ class StripeReader:
         self._stripe += 1
         return good, held
 
-    def _lost(self, good: dict[int, memoryview]) -> set[int]:
+    def _undelivered_shards(self, good: dict[int, memoryview]) -> set[int]:
         """Returns the chosen shards that delivered nothing for this stripe."""
         return {source.shard for source in self._plan.chosen} - good.keys()
 
-    async def _collect(
+    async def _collect_frames(
         self, streams: list[ShardStream], held: list[StripeFrames], good: dict[int, memoryview]
     ) -> None:
         """Awaits the streams one by one under a shared deadline. They fetch concurrently in their own tasks."""
@@ -156,48 +160,52 @@ class StripeReader:
         until = time() + self._lag_s
         for stream in streams:
             try:
-                frames = await stream.next(until - time())
+                frames = await stream.next_stripe(until - time())
             except (TimeoutError, HoldfastError) as error:
-                self._fail(stream.shards, "late" if isinstance(error, TimeoutError) else "failed")
-                self._silent.update(stream.shards)
+                self._mark_failed(
+                    stream.shards, "late" if isinstance(error, TimeoutError) else "failed"
+                )
+                self._retryable.update(stream.shards)
                 stream.close()
                 self._streams.remove(stream)
             else:
                 held.append(frames)
-                self._take(stream, frames, good)
+                self._verify_frames(stream, frames, good)
 
-    def _take(self, stream: ShardStream, frames: StripeFrames, good: dict[int, memoryview]) -> None:
-        came = {
+    def _verify_frames(
+        self, stream: ShardStream, frames: StripeFrames, good: dict[int, memoryview]
+    ) -> None:
+        received = {
             shard: data
             for shard, data in zip(stream.shards, frames.frames, strict=True)
             if data is not None and shard not in self._bad
         }
-        whole = verify_frames(came, data_id=self._part.data_id, block=frames.stripe)
-        good |= whole
-        missing = [s for s in stream.shards if s not in came and s not in self._bad]
-        corrupt = [s for s in came if s not in whole]
+        intact = verify_frames(received, data_id=self._part.data_id, block=frames.stripe)
+        good |= intact
+        missing = [s for s in stream.shards if s not in received and s not in self._bad]
+        corrupt = [s for s in received if s not in intact]
         if missing:
-            self._fail(missing, "missing")
-            self._silent.update(missing)
+            self._mark_failed(missing, "missing")
+            self._retryable.update(missing)
         if corrupt:
             self._corrupt.update(corrupt)
-            self._fail(corrupt, "rotten")
+            self._mark_failed(corrupt, "rotten")
 
-    def _fail(self, shards: Iterable[int], reason: str) -> None:
+    def _mark_failed(self, shards: Iterable[int], reason: str) -> None:
         for shard in shards:
             if shard not in self._bad:
                 self._bad.add(shard)
                 self._read_repair(self._slot_of[shard], reason)
 
-    def _replace(self, lost: set[int], stripe: int) -> None:
+    def _replace_shards(self, lost: set[int], stripe: int) -> None:
         k = self._record.k
         check_recoverable(self._record, len(self._corrupt))
         kept = tuple(s for s in self._plan.chosen if s.shard not in lost)
         others = pick_replacements(self._plan, lost | self._bad, self._available)
-        if len(kept) + len(others) < k and self._silent and self._times_again:
-            self._bad -= self._silent
-            self._silent.clear()
-            self._times_again -= 1
+        if len(kept) + len(others) < k and self._retryable and self._retries_left:
+            self._bad -= self._retryable
+            self._retryable.clear()
+            self._retries_left -= 1
             self._lag_s = min(self._lag_s * 2, MAX_SHARD_READER_LAG_S)
             left = [s for s in self._available if s.shard not in self._bad and s not in kept]
             others = tuple(left[: k - len(kept)])
@@ -206,7 +214,7 @@ class StripeReader:
                 f"cannot read stripe {stripe}: {len(kept) + len(others)} intact shards available, {k} needed"
             )
         self._plan = ReadPlan(chosen=(*kept, *others), k=k)
-        self._open(others)
+        self._open_streams(others)
 
     def close(self) -> None:
         for stream in self._streams:

@@ -12,7 +12,7 @@ from erasure import frame
 from erasure.codec import get_codec
 from erasure.stripe import CHECKSUM_BYTES, StripeLayout
 from node.limits import MIB, STRIPE_BATCH
-from node.runtime.buffers import uninitialized_buffer
+from node.runtime.buffers import alloc_uninitialized
 
 DRIVE_RUN_BYTES = 2 * MIB  # maximum bytes of one shard in a batch of stripes
 
@@ -29,7 +29,7 @@ def stripes_per_batch(layout: StripeLayout) -> int:
     return max(1, min(STRIPE_BATCH, DRIVE_RUN_BYTES // layout.full_block_bytes))
 
 
-def encode(
+def encode_stripe(
     buffer: memoryview,
     layout: StripeLayout,
     stripe: int,
@@ -55,7 +55,7 @@ def encode(
         )
 
 
-def inline_frames(
+def encode_inline_shards(
     data: bytes | bytearray | memoryview, data_id: bytes, k: int, n: int
 ) -> list[bytes]:
     """Returns the n framed shards of a single-stripe object."""
@@ -77,12 +77,12 @@ def write_frame(
     frame.write_checksum(target, data_id=data_id, shard=shard, block=stripe)
 
 
-def rebuild(
+def reconstruct_shards(
     payloads: Mapping[int, memoryview], k: int, n: int, wanted: Sequence[int]
 ) -> dict[int, memoryview]:
     """Reconstructs the wanted shards from any k payloads. Raises NotEnoughShards."""
     size = len(next(iter(payloads.values()), b""))
-    out = {shard: memoryview(uninitialized_buffer(size)) for shard in wanted}
+    out = {shard: memoryview(alloc_uninitialized(size)) for shard in wanted}
     get_codec(k, n).reconstruct(payloads, list(wanted), list(out.values()))
     return out
 
@@ -91,5 +91,5 @@ def decode_single_stripe(payloads: Mapping[int, memoryview], size: int, k: int, 
     """Decodes a single-stripe object from at least k payloads. Raises NotEnoughShards."""
     missing = [shard for shard in range(k) if shard not in payloads]
     if missing:
-        payloads = {**payloads, **rebuild(payloads, k, n, missing)}
+        payloads = {**payloads, **reconstruct_shards(payloads, k, n, missing)}
     return b"".join(map(payloads.__getitem__, range(k)))[:size]

@@ -19,11 +19,11 @@ class _HashingBody:
         self._md5 = hashlib.md5(usedforsecurity=False)
         self._digests: dict[str, Digest] = {}
 
-    def want(self, algorithm: str) -> None:
+    def add_checksum(self, algorithm: str) -> None:
         if algorithm and algorithm not in self._digests:
             self._digests[algorithm] = new_digest(algorithm)
 
-    def digest(self, view: memoryview) -> None:
+    def update_digests(self, view: memoryview) -> None:
         self._md5.update(view)
         for digest in self._digests.values():
             digest.update(view)

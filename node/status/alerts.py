@@ -11,12 +11,12 @@ from node.status.reports import NodeReport
 _SEVERITIES: tuple[models.Severity, ...] = ("critical", "warning", "info")
 
 
-def alerts(
+def merge_alerts(
     reports: Mapping[str, NodeReport], silent: tuple[models.MissingNode, ...]
 ) -> models.Alerts:
     """Returns the merged alerts. One that fires on any node is not also listed as pending."""
-    firing = _merged({node: each.alerts for node, each in reports.items()})
-    pending = _merged({node: each.pending_alerts for node, each in reports.items()})
+    firing = _deduplicate_alerts({node: each.alerts for node, each in reports.items()})
+    pending = _deduplicate_alerts({node: each.pending_alerts for node, each in reports.items()})
     fired = {(each.name, each.summary) for each in firing}
     return models.Alerts(
         alerts=firing,
@@ -25,7 +25,7 @@ def alerts(
     )
 
 
-def _merged(by_node: Mapping[str, Sequence[Alert]]) -> tuple[models.Alert, ...]:
+def _deduplicate_alerts(by_node: Mapping[str, Sequence[Alert]]) -> tuple[models.Alert, ...]:
     found: dict[tuple[str, str, str], tuple[float, tuple[str, ...]]] = {}
     for node, each in by_node.items():
         for alert in each:

@@ -18,86 +18,86 @@ from node.limits import ADMIN_PAGE, LOCK_ATTEMPT_S
 from node.model.buckets import BucketUsage
 from node.quorum.fan_out import FanOut
 from node.status import alerts as alert_status
-from node.status import encryption as encryption_status
-from node.status import history as history_status
-from node.status import members as member_status
+from node.status import job_progress as repair_status
+from node.status import metrics_history as history_status
 from node.status import node_logs, safe_shutdown
+from node.status import nodes as member_status
 from node.status import pools as pool_status
-from node.status import repair as repair_status
 from node.status import replication as replication_status
-from node.status.interfaces import Engine, Node
-from node.status.notices import notices
+from node.status import vault_keys as encryption_status
+from node.status.interfaces import StatusEngine, StatusNode
+from node.status.notices import collect_notices
 from node.status.reports import (
-    AcceptDrive,
+    ActivateDriveRequest,
     NodeReport,
-    PauseRepair,
-    ReadLog,
-    ReadTrace,
-    ScrubNow,
+    PauseRepairRequest,
+    ReadLogRequest,
+    ReadTraceRequest,
+    StartScrubRequest,
     StatusExchange,
-    scan_report,
+    build_scan_report,
 )
-from node.status.safe_shutdown import GetReadiness, NodeReadiness, Shutdown
+from node.status.safe_shutdown import NodeReadiness, ReadinessRequest, StopNodeRequest
 
-_standing = msgspec.msgpack.Decoder(NodeReadiness)
+_readiness_decoder = msgspec.msgpack.Decoder(NodeReadiness)
 
 
 class ClusterView:
     """Reports cluster status and runs administrative actions. It is loaded lazily, with the console."""
 
-    def __init__(self, node: Node, exchange: StatusExchange) -> None:
+    def __init__(self, node: StatusNode, exchange: StatusExchange) -> None:
         self._node = node
         self._exchange = exchange
 
-    def _engine(self) -> Engine:
+    def _require_engine(self) -> StatusEngine:
         engine = self._node.engine
         if engine is None:
             raise Unavailable("the node is waiting for its cluster")
         return engine
 
     # ---- status ---------------------------------------------------------------------------------
-    def cluster(self) -> models.Cluster:
+    def cluster_status(self) -> models.ClusterStatus:
         node = self._node
         self._exchange.mark_viewed()
         engine = node.engine
         topology = engine.topology if engine is not None else None
-        ready, details = self._node.health.ready()
+        ready, details = self._node.health.check_ready()
         now = node.clock.monotonic()
-        facts = {name: (now - at, report) for name, (at, report) in self._exchange.cached.items()}
-        facts[node.settings.node] = (0.0, self._exchange.own())
+        reports = {name: (now - at, report) for name, (at, report) in self._exchange.cached.items()}
+        reports[node.settings.node] = (0.0, self._exchange.build_local_report())
         online = self._exchange.online_reports().values()
         durability: Any = topology.durability if topology else node.settings.durability or "strict"
-        return models.Cluster(
+        return models.ClusterStatus(
             cluster_id=topology.cluster_id.hex() if topology else "",
             node=node.settings.node,
             version=version("holdfast"),
             parity=topology.parity if topology else 0,
             durability=durability,
             ready=ready,
-            write_ready=self._node.health.ready_write()[0],
-            notices=notices(
+            write_ready=self._node.health.check_write_ready()[0],
+            notices=collect_notices(
                 node,
                 details.get("reasons", ()),
                 replication=self._replication_problem(),
                 inventory=max(report.inventory_problem for report in online),
             ),
-            nodes=member_status.nodes(node, facts),
-            sets=member_status.sets(engine.cluster) if engine is not None else (),
-            placement=self.pools(),
-            repair=self.repair(),
-            lifecycle=repair_status.lifecycle(online),
-            holds=_holds(engine.usages.total) if engine is not None else None,
+            nodes=member_status.describe_nodes(node, reports),
+            sets=member_status.describe_erasure_sets(engine.cluster) if engine is not None else (),
+            placement=self.list_pools(),
+            repair=self.repair_status(),
+            lifecycle=repair_status.describe_lifecycle(online),
+            holds=_summarize_usage(engine.usages.total) if engine is not None else None,
         )
 
-    def repair(self) -> models.Repair:
+    def repair_status(self) -> models.RepairStatus:
         """Returns the repair status: the longest queue of any online node, and the sum of their repairs."""
         self._exchange.mark_viewed()
-        facts = self._exchange.online_reports()
-        every = list(facts.values())
+        reports = self._exchange.online_reports()
+        every = list(reports.values())
         queue = max(f.queue for f in every)
         repaired = sum(f.repaired for f in every)
-        rate = self._exchange.rate(repaired)
-        return models.Repair(
+        rate = self._exchange.repair_rate(repaired)
+        return models.RepairStatus(
             queue=queue,
             oldest_s=max(f.oldest_s for f in every) if queue else 0.0,
             undecided=max(f.undecided for f in every),
@@ -107,60 +107,64 @@ class ClusterView:
             eta_s=queue / rate if queue and rate > 0 else None,
             paused=any(f.paused for f in every),
             fills=tuple(
-                repair_status.rebuild(name, fill) for name, f in facts.items() for fill in f.fills
+                repair_status.describe_rebuild(name, fill)
+                for name, f in reports.items()
+                for fill in f.fills
             ),
-            census=repair_status.newest_scan(facts),
+            census=repair_status.find_newest_scan(reports),
         )
 
     # ---- actions --------------------------------------------------------------------------------
-    async def pause_repair(self, paused: bool, *, deadline: float) -> models.Repair:
+    async def pause_repair(self, paused: bool, *, deadline: float) -> models.RepairStatus:
         """Stores the setting first, so that it survives restarts and nodes that miss the notification read it."""
-        await self._engine().pause.store(paused, deadline=deadline)
-        await self._exchange.broadcast(PauseRepair(paused), deadline=deadline)
-        return self.repair()
+        await self._require_engine().pause.save(paused, deadline=deadline)
+        await self._exchange.broadcast(PauseRepairRequest(paused), deadline=deadline)
+        return self.repair_status()
 
     def _replication_problem(self) -> str:
         return max(each.replication_problem for each in self._exchange.online_reports().values())
 
-    async def replication(self, bucket: str, *, deadline: float) -> models.Replication:
-        return await replication_status.replication(
-            self._engine(), bucket, self._replication_problem(), deadline=deadline
+    async def replication_status(self, bucket: str, *, deadline: float) -> models.ReplicationStatus:
+        return await replication_status.fetch_replication_status(
+            self._require_engine(), bucket, self._replication_problem(), deadline=deadline
         )
 
-    async def census(self, *, deadline: float) -> models.RedundancyScan:
-        await self._engine().census.take(deadline=deadline)
+    async def run_redundancy_scan(self, *, deadline: float) -> models.RedundancyScan:
+        await self._require_engine().redundancy_scanner.scan_now(deadline=deadline)
         return self.scan_progress()
 
     def start_scan(self) -> models.RedundancyScan:
-        self._engine().census.request()
+        self._require_engine().redundancy_scanner.request_scan()
         return self.scan_progress()
 
     def scan_progress(self) -> models.RedundancyScan:
         """Returns this node's last redundancy scan and the progress of a running one."""
-        report = scan_report(self._engine().census, self._node.clock.monotonic())
-        return repair_status.redundancy_scan(self._node.settings.node, report)
+        report = build_scan_report(
+            self._require_engine().redundancy_scanner, self._node.clock.monotonic()
+        )
+        return repair_status.describe_redundancy_scan(self._node.settings.node, report)
 
-    async def start_scrub(self, *, deadline: float) -> models.Scrub:
-        self._engine().scrubber.request()
-        await self._exchange.broadcast(ScrubNow(), deadline=deadline)
-        return self.scrub()
+    async def start_scrub(self, *, deadline: float) -> models.ScrubStatus:
+        self._require_engine().scrubber.request_scrub()
+        await self._exchange.broadcast(StartScrubRequest(), deadline=deadline)
+        return self.scrub_status()
 
-    def scrub(self) -> models.Scrub:
+    def scrub_status(self) -> models.ScrubStatus:
         self._exchange.mark_viewed()
-        return repair_status.scrub(self._exchange.online_reports())
+        return repair_status.describe_scrub(self._exchange.online_reports())
 
-    async def vault_keys(self) -> models.VaultKeys:
-        return await encryption_status.vault_keys(self._engine())
+    async def list_vault_keys(self) -> models.VaultKeys:
+        return await encryption_status.list_vault_keys(self._require_engine())
 
-    async def key_step(
+    async def scan_master_key_batch(
         self, wanted: models.KeyScanRequest, *, rewrap: bool, deadline: float
     ) -> models.KeyScanResult:
         return await encryption_status.scan_key_versions(
-            self._engine(), wanted, rewrap=rewrap, deadline=deadline
+            self._require_engine(), wanted, rewrap=rewrap, deadline=deadline
         )
 
-    def locks(self, after: str | None = None) -> tuple[models.Lock, ...]:
-        table, now = self._engine().locks.table, self._node.clock.monotonic()
+    def list_locks(self, after: str | None = None) -> tuple[models.Lock, ...]:
+        table, now = self._require_engine().locks.table, self._node.clock.monotonic()
         found = (
             table.snapshot(now, limit=ADMIN_PAGE)
             if after is None
@@ -178,37 +182,37 @@ class ClusterView:
         )
 
     async def release_lock(self, resource: str, *, deadline: float) -> bool:
-        locks, membership = self._engine().locks, self._node.membership
+        locks, membership = self._require_engine().locks, self._node.membership
         held = locks.table.list_by_name(self._node.clock.monotonic(), resource, limit=1)
         if not held or held[0].resource != resource:
             return False
-        await locks.ask(ForceRelease(resource))
+        await locks.handle_request(ForceRelease(resource))
         fan_out: FanOut[str, Reply] = FanOut()
-        for server in membership.alive():
+        for server in membership.online_peers():
             call = locks.transport.call(server, ForceRelease(resource), LOCK_ATTEMPT_S)
             task = asyncio.ensure_future(call)
             fan_out.add(server, task)
-        await fan_out.until_only_quiet_pending(membership.is_quiet)
+        await fan_out.wait_for_responsive(membership.is_quiet)
         return True
 
     async def accept_drive(
         self, node: str, path: str, *, rebuild: bool = False, deadline: float
     ) -> None:
         if node == self._node.settings.node:
-            await self._exchange.accept(path, rebuild=rebuild)
+            await self._exchange.accept_drive(path, rebuild=rebuild)
             return
         node_logs.check_node_name(self._node, node)
-        await self._exchange.send(node, AcceptDrive(path, rebuild), deadline=deadline)
+        await self._exchange.send(node, ActivateDriveRequest(path, rebuild), deadline=deadline)
 
     # ---- pools ----------------------------------------------------------------------------------
-    def pools(self) -> models.Pools:
+    def list_pools(self) -> models.Pools:
         node, engine = self._node, self._node.engine
         cluster = node.bootstrap.cluster
-        peers = node.membership.states()
-        drives = {name: facts.drives for name, (_, facts) in self._exchange.cached.items()}
-        drives[node.settings.node] = self._exchange.own().drives
+        peers = node.membership.peer_states()
+        drives = {name: reports.drives for name, (_, reports) in self._exchange.cached.items()}
+        drives[node.settings.node] = self._exchange.build_local_report().drives
         return models.Pools(
-            pools=pool_status.pools(cluster, node.settings.pools, drives),
+            pools=pool_status.describe_pools(cluster, node.settings.pools, drives),
             revision=cluster.revision if cluster else 0,
             feature_level=min(
                 [node.settings.feature_level, *(p.versions.get(LEVEL, OLDEST) for p in peers)]
@@ -221,37 +225,37 @@ class ClusterView:
         )
 
     async def add_pool(self, parity: int | None, *, deadline: float) -> models.Pools:
-        await self._engine().pools.add(parity, deadline=deadline)
-        return self.pools()
+        await self._require_engine().pools.add(parity, deadline=deadline)
+        return self.list_pools()
 
     async def drain_pool(self, number: int, *, force: bool, deadline: float) -> models.Pools:
-        await self._engine().pools.drain(number - 1, force=force, deadline=deadline)
-        return self.pools()
+        await self._require_engine().pools.drain(number - 1, force=force, deadline=deadline)
+        return self.list_pools()
 
     async def remove_pool(self, number: int, *, deadline: float) -> models.Pools:
-        await self._engine().pools.remove(number - 1, deadline=deadline)
-        return self.pools()
+        await self._require_engine().pools.remove(number - 1, deadline=deadline)
+        return self.list_pools()
 
     async def replace_node(self, old: str, new: str, *, deadline: float) -> models.Pools:
-        await self._engine().pools.replace(old, new, deadline=deadline)
-        return self.pools()
+        await self._require_engine().pools.replace_node(old, new, deadline=deadline)
+        return self.list_pools()
 
     # ---- nodes ------------------------------------------------------------------------------------
-    async def readiness(self, node: str, *, deadline: float) -> models.NodeReadiness:
-        return await self._readiness(node, GetReadiness(), deadline)
+    async def fetch_readiness(self, node: str, *, deadline: float) -> models.NodeReadiness:
+        return await self._request_readiness(node, ReadinessRequest(), deadline)
 
     async def stop_node(
         self, node: str, *, restart: bool, force: bool, deadline: float
     ) -> models.NodeReadiness:
-        return await self._readiness(node, Shutdown(restart, force), deadline)
+        return await self._request_readiness(node, StopNodeRequest(restart, force), deadline)
 
-    async def _readiness(
-        self, name: str, request: GetReadiness | Shutdown, deadline: float
+    async def _request_readiness(
+        self, name: str, request: ReadinessRequest | StopNodeRequest, deadline: float
     ) -> models.NodeReadiness:
         if name == self._node.settings.node:
-            report = await safe_shutdown.handle(self._node, request, deadline=deadline)
+            report = await safe_shutdown.handle_node_request(self._node, request, deadline=deadline)
         else:
-            report = _standing.decode(
+            report = _readiness_decoder.decode(
                 await node_logs.call_node(self._node, self._exchange, name, request, deadline)
             )
         return models.NodeReadiness(
@@ -262,30 +266,34 @@ class ClusterView:
         )
 
     # ---- logs, metrics and alerts -----------------------------------------------------------------
-    async def log(
+    async def fetch_log(
         self, node: str, after: int | None, level: models.LogLevel, *, deadline: float
-    ) -> models.Log:
-        return await node_logs.log(
-            self._node, self._exchange, node, ReadLog(after, level), deadline=deadline
+    ) -> models.RecentLogLines:
+        return await node_logs.fetch_log(
+            self._node, self._exchange, node, ReadLogRequest(after, level), deadline=deadline
         )
 
-    async def trace(
+    async def fetch_trace(
         self, node: str, after: int | None, *, failed: bool, slow: bool, deadline: float
-    ) -> models.Trace:
-        request = ReadTrace(after, failed, slow)
-        return await node_logs.trace(self._node, self._exchange, node, request, deadline=deadline)
+    ) -> models.RecentRequests:
+        request = ReadTraceRequest(after, failed, slow)
+        return await node_logs.fetch_request_trace(
+            self._node, self._exchange, node, request, deadline=deadline
+        )
 
-    async def diagnosis(self, node: str, *, deadline: float) -> models.SupportBundle:
+    async def fetch_support_bundle(self, node: str, *, deadline: float) -> models.SupportBundle:
         return await node_logs.fetch_support_bundle(
             self._node, self._exchange, node, deadline=deadline
         )
 
-    async def history(self, node: str, *, coarse: bool, deadline: float) -> models.History:
-        return await history_status.history(
+    async def fetch_history(
+        self, node: str, *, coarse: bool, deadline: float
+    ) -> models.MetricsHistory:
+        return await history_status.collect_metrics_history(
             self._node, self._exchange, node, coarse=coarse, deadline=deadline
         )
 
-    def alerts(self) -> models.Alerts:
+    def list_alerts(self) -> models.Alerts:
         self._exchange.mark_viewed()
         online = self._exchange.online_reports()
         silent = tuple(
@@ -293,27 +301,27 @@ class ClusterView:
             for name in self._node.settings.node_names
             if (reason := self._not_reporting_reason(name, online))
         )
-        return alert_status.alerts(online, silent)
+        return alert_status.merge_alerts(online, silent)
 
     def _not_reporting_reason(self, name: str, reports: Mapping[str, NodeReport]) -> str:
         """Returns why a node's current alerts are unknown, or "" if they are known."""
         membership = self._node.membership
         if name == self._node.settings.node:
             return ""
-        if name not in membership.alive():
+        if name not in membership.online_peers():
             return "offline"
         if membership.is_suspect(name):
             return "not responding"
         return "" if name in reports else "no status report yet"
 
-    def config(self) -> tuple[models.ConfigValue, ...]:
+    def list_settings(self) -> tuple[models.ConfigValue, ...]:
         return tuple(
             models.ConfigValue(name=name, value=value, origin=origin)
             for name, value, origin in self._node.settings.shown
         )
 
 
-def _holds(total: BucketUsage | None) -> models.ClusterUsage | None:
+def _summarize_usage(total: BucketUsage | None) -> models.ClusterUsage | None:
     if total is None:
         return None
     return models.ClusterUsage(

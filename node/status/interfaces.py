@@ -5,32 +5,32 @@ from __future__ import annotations
 from typing import Protocol
 
 from locks.driver import LockService
-from node.buckets.repair_pause import PauseSwitch
-from node.buckets.replication_scans import ReplicationScans
+from node.buckets.repair_pause import RepairPauseFlag
+from node.buckets.resync_progress import ResyncScanStore
 from node.buckets.usage import UsageReader
-from node.cluster.bootstrap import Bootstrap
-from node.cluster.bootstrap_rpc import Handshake
+from node.cluster.bootstrap import ClusterBootstrap
+from node.cluster.bootstrap_rpc import ClusterHandshake
 from node.cluster.lock_server import LockServer
 from node.cluster.membership import Membership
 from node.cluster.pools import PoolManager
 from node.cluster.rollback_check import RollbackCheck
 from node.cluster.topology import Topology
 from node.config.settings import Settings
-from node.drives.gate import DriveGate
+from node.drives.dispatcher import DriveDispatcher
 from node.guard.guard import Guard
-from node.identity.kms.keys import VaultKeys
-from node.identity.kms.token import TokenRenewer
-from node.identity.service import Identity
+from node.identity.kms.keys import VaultKeyRing
+from node.identity.kms.token_renewer import TokenRenewer
+from node.identity.service import IdentityService
 from node.object_jobs.event_delivery import DeliveryJob
 from node.object_jobs.inventory import InventoryJob
-from node.object_jobs.lifecycle import Lifecycle
+from node.object_jobs.lifecycle import LifecycleJob
 from node.object_jobs.rebalance import Rebalancer
 from node.objects.store import ObjectStore
-from node.observe.alerts import Alerts
-from node.observe.health import Health
-from node.observe.history import History
+from node.observe.alerts import AlertMonitor
+from node.observe.health import HealthChecks
 from node.observe.log import Log
 from node.observe.metrics import Metrics
+from node.observe.metrics_history import MetricsHistory
 from node.observe.ring_buffers import RingBuffer, TracedRequest
 from node.quorum.erasure_sets import Cluster
 from node.repair.in_doubt_resolver import InDoubtResolver
@@ -41,66 +41,66 @@ from node.repair.rollback_recovery import RollbackRecovery
 from node.repair.scrub import Scrubber
 from node.rpc.client import PeerClient
 from node.runtime.interfaces import Clock
-from node.runtime.shutdown import ShutdownRequest
+from node.runtime.shutdown import ShutdownSignal
 
 
-class CertificateMonitor(Protocol):
+class CertificateStatus(Protocol):
     """Reports the TLS certificate problem of each affected node."""
 
     faults: dict[str, str]
 
 
-class Engine(Protocol):
+class StatusEngine(Protocol):
     """The components that exist after cluster bootstrap."""
 
     topology: Topology
-    identity: Identity
+    identity: IdentityService
     cluster: Cluster
     locks: LockServer
     lock_service: LockService
     rollback_check: RollbackCheck
     pools: PoolManager
     objects: ObjectStore
-    vault_keys: VaultKeys | None
+    vault_keys: VaultKeyRing | None
     vault_token: TokenRenewer | None
-    pause: PauseSwitch
+    pause: RepairPauseFlag
     usages: UsageReader
-    walks: ReplicationScans
-    census: RedundancyScanner
+    replication_scans: ResyncScanStore
+    redundancy_scanner: RedundancyScanner
     repairs: RepairQueue
     resolver: InDoubtResolver
     rebuilder: DriveRebuilder
     rollback_recovery: RollbackRecovery
     scrubber: Scrubber
-    lifecycle: Lifecycle
+    lifecycle: LifecycleJob
     inventories: InventoryJob
     rebalancer: Rebalancer
     replication: DeliveryJob
 
-    def lock_servers(self) -> int: ...
+    def count_ready_lock_servers(self) -> int: ...
 
 
-class Node(Protocol):
+class StatusNode(Protocol):
     """The components that exist from the start of the process."""
 
     settings: Settings
     incarnation: int
-    ending: ShutdownRequest
+    shutdown: ShutdownSignal
     clock: Clock
     log: Log
     metrics: Metrics
-    gate: DriveGate
+    gate: DriveDispatcher
     peers: PeerClient
     membership: Membership
-    bootstrap: Bootstrap
-    handshake: Handshake
+    bootstrap: ClusterBootstrap
+    handshake: ClusterHandshake
     guard: Guard
-    health: Health
+    health: HealthChecks
     trace: RingBuffer[TracedRequest]
-    history: History
-    alerts: Alerts
+    history: MetricsHistory
+    alerts: AlertMonitor
 
     @property
-    def certificate_monitor(self) -> CertificateMonitor | None: ...
+    def certificate_monitor(self) -> CertificateStatus | None: ...
     @property
-    def engine(self) -> Engine | None: ...
+    def engine(self) -> StatusEngine | None: ...

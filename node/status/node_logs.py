@@ -7,57 +7,74 @@ import msgspec
 from node.admin_api import models
 from node.errors import ClientError, Unavailable
 from node.status import support_bundle
-from node.status.interfaces import Node
-from node.status.reports import AdminRequest, LogPage, ReadLog, ReadTrace, StatusExchange, TracePage
-from node.status.support_bundle import GetSupportBundle, SupportBundle
+from node.status.interfaces import StatusNode
+from node.status.reports import (
+    AdminRequest,
+    LogPage,
+    ReadLogRequest,
+    ReadTraceRequest,
+    StatusExchange,
+    TracePage,
+)
+from node.status.support_bundle import SupportBundle, SupportBundleRequest
 
-_log = msgspec.msgpack.Decoder(LogPage)
-_trace = msgspec.msgpack.Decoder(TracePage)
-_diagnosis = msgspec.msgpack.Decoder(SupportBundle)
+_log_decoder = msgspec.msgpack.Decoder(LogPage)
+_trace_decoder = msgspec.msgpack.Decoder(TracePage)
+_bundle_decoder = msgspec.msgpack.Decoder(SupportBundle)
 
 
-async def log(
-    node: Node, exchange: StatusExchange, name: str, request: ReadLog, *, deadline: float
-) -> models.Log:
+async def fetch_log(
+    node: StatusNode,
+    exchange: StatusExchange,
+    name: str,
+    request: ReadLogRequest,
+    *,
+    deadline: float,
+) -> models.RecentLogLines:
     """Returns recent log lines of the node `name` (default: this one)."""
     name = name or node.settings.node
     if name == node.settings.node:
-        page = exchange.log(request)
+        page = exchange.read_log(request)
     else:
-        page = _log.decode(await call_node(node, exchange, name, request, deadline))
+        page = _log_decoder.decode(await call_node(node, exchange, name, request, deadline))
     lines = tuple(map(models.LogLine.model_validate_json, page.lines))
-    return models.Log(node=name, lines=lines, next_after=page.next_after)
+    return models.RecentLogLines(node=name, lines=lines, next_after=page.next_after)
 
 
-async def trace(
-    node: Node, exchange: StatusExchange, name: str, request: ReadTrace, *, deadline: float
-) -> models.Trace:
+async def fetch_request_trace(
+    node: StatusNode,
+    exchange: StatusExchange,
+    name: str,
+    request: ReadTraceRequest,
+    *,
+    deadline: float,
+) -> models.RecentRequests:
     """Returns recent S3 requests of the node `name` (default: this one)."""
     name = name or node.settings.node
     if name == node.settings.node:
-        page = exchange.trace(request)
+        page = exchange.read_trace(request)
     else:
-        page = _trace.decode(await call_node(node, exchange, name, request, deadline))
+        page = _trace_decoder.decode(await call_node(node, exchange, name, request, deadline))
     requests = tuple(
         models.TracedRequest.model_validate(each, from_attributes=True) for each in page.requests
     )
-    return models.Trace(node=name, requests=requests, next_after=page.next_after)
+    return models.RecentRequests(node=name, requests=requests, next_after=page.next_after)
 
 
 async def fetch_support_bundle(
-    node: Node, exchange: StatusExchange, name: str, *, deadline: float
+    node: StatusNode, exchange: StatusExchange, name: str, *, deadline: float
 ) -> models.SupportBundle:
     if name == node.settings.node:
-        found = support_bundle.build(node)
+        found = support_bundle.build_support_bundle(node)
     else:
-        found = _diagnosis.decode(
-            await call_node(node, exchange, name, GetSupportBundle(), deadline)
+        found = _bundle_decoder.decode(
+            await call_node(node, exchange, name, SupportBundleRequest(), deadline)
         )
     return models.SupportBundle(node=name, files=found.files)
 
 
 async def call_node(
-    node: Node, exchange: StatusExchange, name: str, request: AdminRequest, deadline: float
+    node: StatusNode, exchange: StatusExchange, name: str, request: AdminRequest, deadline: float
 ) -> bytes:
     """Returns the encoded response of the node `name`. Raises Unavailable, naming that node, if there is none."""
     check_node_name(node, name)
@@ -67,7 +84,7 @@ async def call_node(
         raise Unavailable(f"{name} is not responding: {error}") from error
 
 
-def check_node_name(node: Node, name: str) -> None:
+def check_node_name(node: StatusNode, name: str) -> None:
     """Raises ClientError unless `name` is a configured node."""
     names = node.settings.node_names
     if name not in names:

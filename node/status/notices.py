@@ -6,24 +6,29 @@ from collections.abc import Iterable, Mapping
 
 from node.cluster.membership import PeerStatus
 from node.cluster.pools import LISTED
-from node.drives.startup_classification import node_replacements
-from node.status.interfaces import Node
+from node.drives.startup_classification import find_node_replacements
+from node.status.interfaces import StatusNode
 
 
-def notices(
-    node: Node, not_ready: Iterable[str], *, replication: str, inventory: str
+def collect_notices(
+    node: StatusNode, not_ready: Iterable[str], *, replication: str, inventory: str
 ) -> tuple[str, ...]:
     """Returns one sentence per problem. The arguments are the reasons why the node or a job is blocked, if any."""
     faults = {} if node.certificate_monitor is None else node.certificate_monitor.faults
-    found = [*not_ready, *faults.values(), *_links(node, faults), *_lists(node)]
+    found = [
+        *not_ready,
+        *faults.values(),
+        *_describe_link_failures(node, faults),
+        *_describe_volume_mismatches(node),
+    ]
     found += node.bootstrap.waiting_for
     if node.bootstrap.cluster is not None:
         found += [
             f"{new} is configured instead of {old}: start it, set the same HOLDFAST_VOLUMES "
             f"on every node, and run `holdfast node replace {old} {new}`"
-            for old, new in node_replacements(node.settings, node.bootstrap.cluster)
+            for old, new in find_node_replacements(node.settings, node.bootstrap.cluster)
         ]
-    found += node.metrics.notices()
+    found += node.metrics.list_warnings()
     token = None if node.engine is None else node.engine.vault_token
     if token is not None and token.notice:
         found.append(token.notice)
@@ -34,22 +39,22 @@ def notices(
     return tuple(dict.fromkeys(found))
 
 
-def _links(node: Node, faults: Mapping[str, str]) -> list[str]:
+def _describe_link_failures(node: StatusNode, faults: Mapping[str, str]) -> list[str]:
     """Describes peer connection failures, except those that an offline node or a TLS fault already explains."""
     explained = node.peers.peers if node.settings.node in faults else faults
     return [
-        f"{peer}: {trouble.message}"
-        for peer, trouble in node.peers.link_failures().items()
-        if trouble.reason != "unreachable"
-        or (node.membership.state(peer).status is PeerStatus.UP and peer not in explained)
+        f"{peer}: {failure.message}"
+        for peer, failure in node.peers.link_failures().items()
+        if failure.reason != "unreachable"
+        or (node.membership.peer_state(peer).status is PeerStatus.UP and peer not in explained)
     ]
 
 
-def _lists(node: Node) -> list[str]:
-    mine = node.membership.published(LISTED)
+def _describe_volume_mismatches(node: StatusNode) -> list[str]:
+    mine = node.membership.local_value(LISTED)
     return [
         f"{state.name} has different drives or sites in HOLDFAST_VOLUMES than this node: set "
         "the same value on every node, and restart them one at a time"
-        for state in node.membership.states()
+        for state in node.membership.peer_states()
         if state.status is PeerStatus.UP and state.versions.get(LISTED, mine) != mine
     ]

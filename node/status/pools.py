@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from node.admin_api import models
-from node.cluster.topology import parity_for
+from node.cluster.topology import choose_parity
 from node.config.settings import ConfiguredPool
-from node.drives.format import Format, Pool
+from node.drives.format_file import DriveFormat, Pool
 from node.status.reports import DriveReport, NodeReport
 
 
-def pools(
-    cluster: Format | None,
+def describe_pools(
+    cluster: DriveFormat | None,
     listed: tuple[ConfiguredPool, ...],
     drives: Mapping[str, tuple[DriveReport, ...]],
 ) -> tuple[models.Pool, ...]:
@@ -26,9 +26,9 @@ def pools(
                     nodes=pool.nodes,
                     drives_per_node=pool.drives_per_node,
                     parity=pool.parity,
-                    state=_state(cluster, number),
+                    state=_pool_state(cluster, number),
                     share=cluster.weights[number] / sum(cluster.weights),
-                    **_capacity(pool, drives),
+                    **_sum_capacity(pool, drives),
                 )
             )
     members = cluster.nodes if cluster is not None else ()
@@ -38,21 +38,21 @@ def pools(
                 models.Pool(
                     nodes=each.nodes,
                     drives_per_node=each.drives_per_node,
-                    parity=parity_for(each, None),
+                    parity=choose_parity(each, None),
                     state="listed",
-                    **_capacity(each, drives),
+                    **_sum_capacity(each, drives),
                 )
             )
     return tuple(found)
 
 
-def pool_change_phase(cluster: Format | None) -> models.ChangeName:
-    if cluster is None or not cluster.is_changing:
+def pool_change_phase(cluster: DriveFormat | None) -> models.ChangeName:
+    if cluster is None or not cluster.is_placement_changing:
         return ""
     return "moving" if cluster.former_weights else "starting"
 
 
-def _state(cluster: Format, number: int) -> models.PoolState:
+def _pool_state(cluster: DriveFormat, number: int) -> models.PoolState:
     before = cluster.former_weights or cluster.weights
     after = cluster.coming_weights or cluster.weights
     if before[number] and after[number]:
@@ -62,7 +62,7 @@ def _state(cluster: Format, number: int) -> models.PoolState:
     return "draining" if before[number] else "empty"
 
 
-def _capacity(
+def _sum_capacity(
     pool: Pool | ConfiguredPool, drives: Mapping[str, tuple[DriveReport, ...]]
 ) -> dict[str, int]:
     known = [drive for node in pool.nodes for drive in drives.get(node, ())]

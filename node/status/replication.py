@@ -4,21 +4,23 @@ from __future__ import annotations
 
 from node.admin_api import models
 from node.errors import CodedError
-from node.model.replication import LATE, REPLICATION, stored_rules
-from node.status.interfaces import Engine
+from node.model.replication import LATE, REPLICATION, parse_stored_rules
+from node.status.interfaces import StatusEngine
 
 
-async def replication(
-    engine: Engine, bucket: str, problem: str, *, deadline: float
-) -> models.Replication:
+async def fetch_replication_status(
+    engine: StatusEngine, bucket: str, problem: str, *, deadline: float
+) -> models.ReplicationStatus:
     """Returns the bucket's status. `problem` comes from the sending node. Raises if the bucket has no rules."""
     info = await engine.objects.head_bucket(bucket, deadline=deadline)
     if REPLICATION not in info.settings:
         raise CodedError(
             "ReplicationConfigurationNotFoundError", f"{bucket} has no replication configuration"
         )
-    events = [event for event in await engine.replication.held() if event.bucket == bucket]
-    names = {rule.destination for rule in stored_rules(info.settings[REPLICATION])}
+    events = [
+        event for event in await engine.replication.list_queued_events() if event.bucket == bucket
+    ]
+    names = {rule.destination for rule in parse_stored_rules(info.settings[REPLICATION])}
     now_s = engine.cluster.clock.now()
     destinations = []
     for name in sorted(names | {event.target for event in events}):
@@ -27,17 +29,19 @@ async def replication(
         versions = {(event.key, event.record.removesuffix(LATE)) for event in waiting}
         times = [event.time_s for event in waiting]
         oldest_s = max(now_s - min(times), 0.0) if times else None
-        destinations.append(models.Destination(name=name, waiting=len(versions), oldest_s=oldest_s))
-    walk = await engine.walks.read(bucket, deadline=deadline)
-    return models.Replication(
+        destinations.append(
+            models.DestinationBacklog(name=name, waiting=len(versions), oldest_s=oldest_s)
+        )
+    scan = await engine.replication_scans.read(bucket, deadline=deadline)
+    return models.ReplicationStatus(
         bucket=bucket,
         destinations=tuple(destinations),
         problem=problem if events else "",
-        resync=models.Resync(
-            begun_s=walk.begun_s or None,
-            everything=walk.everything,
-            seen=walk.seen,
-            lined_up=walk.lined_up,
-            finished_s=walk.finished_s or None,
+        resync=models.ResyncProgress(
+            begun_s=scan.begun_s or None,
+            everything=scan.everything,
+            seen=scan.seen,
+            lined_up=scan.lined_up,
+            finished_s=scan.finished_s or None,
         ),
     )

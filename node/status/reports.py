@@ -12,24 +12,24 @@ from collections.abc import Callable
 
 import msgspec
 
-from node.drives.gate import DriveState, LocalDrive
+from node.drives.dispatcher import DriveState, LocalDrive
 from node.errors import ClientError, DriveFailed, Unavailable
 from node.limits import ADMIN_PAGE, BOOTSTRAP_TIMEOUT_S, STATUS_REPORT_IDLE_INTERVAL_S
 from node.object_jobs.lifecycle import LifecycleStatus
 from node.observe.alerts import Alert
-from node.observe.history import HistoryPage
 from node.observe.log import LEVELS, recent
+from node.observe.metrics_history import HistoryPage
 from node.observe.ring_buffers import TracedRequest
-from node.peer_api.inbound import PeerContext
+from node.peer_api.server import CallContext
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.quorum.fan_out import FanOut
 from node.repair.redundancy_scan import RedundancyScanner
-from node.rpc.methods import Method
+from node.rpc.methods import RpcMethod
 from node.status import safe_shutdown, support_bundle
-from node.status.interfaces import Node
-from node.status.safe_shutdown import GetReadiness, Shutdown
-from node.status.support_bundle import GetSupportBundle
+from node.status.interfaces import StatusNode
+from node.status.safe_shutdown import ReadinessRequest, StopNodeRequest
+from node.status.support_bundle import SupportBundleRequest
 
 
 class DriveReport(msgspec.Struct, array_like=True, frozen=True):
@@ -132,13 +132,13 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     pending_alerts: tuple[Alert, ...] = ()
 
 
-class PauseRepair(msgspec.Struct, array_like=True, frozen=True, tag=1):
+class PauseRepairRequest(msgspec.Struct, array_like=True, frozen=True, tag=1):
     """Tells a node to pause or resume repair. Returns `NodeReport`."""
 
     paused: bool
 
 
-class AcceptDrive(msgspec.Struct, array_like=True, frozen=True, tag=2):
+class ActivateDriveRequest(msgspec.Struct, array_like=True, frozen=True, tag=2):
     """Tells a node to put the drive at `path` into service, after emptying it if `rebuild` is set.
 
     `holdfast drive accept` and `drive rebuild` send it for a replaced or damaged drive. Returns `NodeReport`.
@@ -148,14 +148,14 @@ class AcceptDrive(msgspec.Struct, array_like=True, frozen=True, tag=2):
     rebuild: bool = False
 
 
-class ReadLog(msgspec.Struct, array_like=True, frozen=True, tag=3):
+class ReadLogRequest(msgspec.Struct, array_like=True, frozen=True, tag=3):
     """Requests the log lines after the cursor `after`, at `level` or above. Returns `LogPage`."""
 
     after: int | None = None
     level: str = "debug"
 
 
-class ReadTrace(msgspec.Struct, array_like=True, frozen=True, tag=4):
+class ReadTraceRequest(msgspec.Struct, array_like=True, frozen=True, tag=4):
     """Requests recent S3 requests, optionally only failed or slow ones. Returns `TracePage`."""
 
     after: int | None = None
@@ -163,11 +163,11 @@ class ReadTrace(msgspec.Struct, array_like=True, frozen=True, tag=4):
     slow: bool = False
 
 
-class ScrubNow(msgspec.Struct, array_like=True, frozen=True, tag=7):
+class StartScrubRequest(msgspec.Struct, array_like=True, frozen=True, tag=7):
     """Tells a node to start a scrub. Returns `NodeReport`."""
 
 
-class ReadHistory(msgspec.Struct, array_like=True, frozen=True, tag=9):
+class MetricsHistoryRequest(msgspec.Struct, array_like=True, frozen=True, tag=9):
     """Requests the metrics of the last minutes, or hours if `coarse`. Returns `HistoryPage`."""
 
     coarse: bool = False
@@ -188,117 +188,125 @@ class _LogLevel(msgspec.Struct):
 
 
 _encode = msgspec.msgpack.encode
-_facts = msgspec.msgpack.Decoder(NodeReport)
-_levelled = msgspec.json.Decoder(_LogLevel)
+_report_decoder = msgspec.msgpack.Decoder(NodeReport)
+_level_decoder = msgspec.json.Decoder(_LogLevel)
 AdminRequest = (
-    PauseRepair
-    | AcceptDrive
-    | ReadLog
-    | ReadTrace
-    | ReadHistory
-    | GetReadiness
-    | Shutdown
-    | ScrubNow
-    | GetSupportBundle
+    PauseRepairRequest
+    | ActivateDriveRequest
+    | ReadLogRequest
+    | ReadTraceRequest
+    | MetricsHistoryRequest
+    | ReadinessRequest
+    | StopNodeRequest
+    | StartScrubRequest
+    | SupportBundleRequest
 )
-_order = msgspec.msgpack.Decoder(AdminRequest)
+_request_decoder = msgspec.msgpack.Decoder(AdminRequest)
 
 
 class StatusExchange:
     """Builds this node's status report and caches those of its peers, with their monotonic arrival times."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: StatusNode) -> None:
         self._node = node
         self.cached: dict[str, tuple[float, NodeReport]] = {}
         self._repaired: list[tuple[float, int]] = []  # samples for the rate
-        self._asked_at = self._looked_at = -STATUS_REPORT_IDLE_INTERVAL_S
+        self._polled_at = self._viewed_at = -STATUS_REPORT_IDLE_INTERVAL_S
 
     # ---- polling and peer requests --------------------------------------------------------------
-    async def poll(self, deadline: float) -> None:
+    async def poll_peers(self, deadline: float) -> None:
         """Background job: requests a status report from every online peer when one is due."""
         node = self._node
-        if not self.is_due():
+        if not self.is_poll_due():
             return
-        self._asked_at = node.clock.monotonic()
-        await self._ask(Method.INFO, b"", deadline)
+        self._polled_at = node.clock.monotonic()
+        await self._collect_reports(RpcMethod.INFO, b"", deadline)
         now = node.clock.monotonic()
         self._repaired.append((now, sum(f.repaired for f in self.online_reports().values())))
         del self._repaired[:-30]
 
-    def is_due(self) -> bool:
+    def is_poll_due(self) -> bool:
         now = self._node.clock.monotonic()
         if (
-            now - self._looked_at < STATUS_REPORT_IDLE_INTERVAL_S
-            or now - self._asked_at >= STATUS_REPORT_IDLE_INTERVAL_S
+            now - self._viewed_at < STATUS_REPORT_IDLE_INTERVAL_S
+            or now - self._polled_at >= STATUS_REPORT_IDLE_INTERVAL_S
         ):
             return True
-        facts = self.online_reports()
-        return len(facts) <= len(self._node.membership.alive()) or any(
-            f.queue or f.undecided or f.fills or f.move.moved for f in facts.values()
+        reported = self.online_reports()
+        return len(reported) <= len(self._node.membership.online_peers()) or any(
+            f.queue or f.undecided or f.fills or f.move.moved for f in reported.values()
         )
 
-    def on_info(self, _context: PeerContext, _payload: bytes) -> bytes:
-        return _encode(self.own())
+    def handle_report_request(self, _context: CallContext, _payload: bytes) -> bytes:
+        return _encode(self.build_local_report())
 
-    async def on_admin(self, context: PeerContext, payload: bytes) -> bytes:
+    async def handle_admin_request(self, context: CallContext, payload: bytes) -> bytes:
         try:
-            order = _order.decode(payload)
+            admin_request = _request_decoder.decode(payload)
         except msgspec.MsgspecError as error:
             raise ClientError(f"unknown admin request: {error}") from error
-        if isinstance(order, ReadLog):
-            return _encode(self.log(order))
-        if isinstance(order, ReadTrace):
-            return _encode(self.trace(order))
-        if isinstance(order, GetSupportBundle):
-            return _encode(support_bundle.build(self._node))
-        if isinstance(order, ReadHistory):
-            return _encode(self.history(order))
-        if isinstance(order, GetReadiness | Shutdown):
-            return _encode(await safe_shutdown.handle(self._node, order, deadline=context.deadline))
+        if isinstance(admin_request, ReadLogRequest):
+            return _encode(self.read_log(admin_request))
+        if isinstance(admin_request, ReadTraceRequest):
+            return _encode(self.read_trace(admin_request))
+        if isinstance(admin_request, SupportBundleRequest):
+            return _encode(support_bundle.build_support_bundle(self._node))
+        if isinstance(admin_request, MetricsHistoryRequest):
+            return _encode(self.read_history(admin_request))
+        if isinstance(admin_request, ReadinessRequest | StopNodeRequest):
+            return _encode(
+                await safe_shutdown.handle_node_request(
+                    self._node, admin_request, deadline=context.deadline
+                )
+            )
         engine = self._node.engine
         if engine is None:
             raise Unavailable("the node is waiting for its cluster")
-        if isinstance(order, PauseRepair):
-            engine.pause.set_paused(order.paused)
-        elif isinstance(order, ScrubNow):
-            engine.scrubber.request()
+        if isinstance(admin_request, PauseRepairRequest):
+            engine.pause.set_paused(admin_request.paused)
+        elif isinstance(admin_request, StartScrubRequest):
+            engine.scrubber.request_scrub()
         else:
-            await self.accept(order.path, rebuild=order.rebuild)
-        return _encode(self.own())
+            await self.accept_drive(admin_request.path, rebuild=admin_request.rebuild)
+        return _encode(self.build_local_report())
 
     # ---- recent log lines and requests ------------------------------------------------------------
-    def log(self, order: ReadLog) -> LogPage:
+    def read_log(self, admin_request: ReadLogRequest) -> LogPage:
         """Returns this node's recent log lines. They are also available during cluster bootstrap."""
-        lowest = LEVELS.get(order.level, 0)
-        first = self._first_number()
+        lowest = LEVELS.get(admin_request.level, 0)
+        first = self._cursor_base()
 
         def wanted(line: bytes) -> bool:
-            return LEVELS.get(_levelled.decode(line).level, lowest) >= lowest
+            return LEVELS.get(_level_decoder.decode(line).level, lowest) >= lowest
 
-        after = None if order.after is None else order.after - first
-        lines, at = recent.page(after, wanted, ADMIN_PAGE)
+        after = None if admin_request.after is None else admin_request.after - first
+        lines, at = recent.read_page(after, wanted, ADMIN_PAGE)
         return LogPage(lines, first + at)
 
-    def trace(self, order: ReadTrace) -> TracePage:
-        first = self._first_number()
-        every = not (order.failed or order.slow)
+    def read_trace(self, admin_request: ReadTraceRequest) -> TracePage:
+        first = self._cursor_base()
+        every = not (admin_request.failed or admin_request.slow)
 
         def wanted(request: TracedRequest) -> bool:
-            return every or (order.failed and request.failed) or (order.slow and request.slow)
+            return (
+                every
+                or (admin_request.failed and request.failed)
+                or (admin_request.slow and request.slow)
+            )
 
-        after = None if order.after is None else order.after - first
-        requests, at = self._node.trace.page(after, wanted, ADMIN_PAGE)
+        after = None if admin_request.after is None else admin_request.after - first
+        requests, at = self._node.trace.read_page(after, wanted, ADMIN_PAGE)
         return TracePage(requests, first + at)
 
-    def history(self, order: ReadHistory) -> HistoryPage:
-        return self._node.history.page(coarse=order.coarse)
+    def read_history(self, admin_request: MetricsHistoryRequest) -> HistoryPage:
+        return self._node.history.get_page(coarse=admin_request.coarse)
 
-    def _first_number(self) -> int:
+    def _cursor_base(self) -> int:
         """Returns the first cursor value. It grows with each start, so that a reader can follow across restarts."""
         return self._node.incarnation * 1000
 
     # ---- this node's report -------------------------------------------------------------------------
-    def _own_drive(self, drive: LocalDrive) -> DriveReport:
+    def _build_drive_report(self, drive: LocalDrive) -> DriveReport:
         usage = drive.usage
         engine = self._node.engine
         stuck = engine.rollback_recovery.stuck.get(drive.path, "") if engine else ""
@@ -325,9 +333,9 @@ class StatusExchange:
             problem,
         )
 
-    def own(self) -> NodeReport:
+    def build_local_report(self) -> NodeReport:
         node = self._node
-        drives = tuple(self._own_drive(drive) for drive in node.gate.local_drives())
+        drives = tuple(self._build_drive_report(drive) for drive in node.gate.local_drives())
         engine = node.engine
         if engine is None:
             return NodeReport(drives)
@@ -344,15 +352,21 @@ class StatusExchange:
             status.repaired,
             engine.pause.paused,
             tuple(
-                RebuildReport(walk.drive, walk.keys, walk.expected, now - walk.began, walk.problem)
-                for walk in engine.rebuilder.walks.values()
+                RebuildReport(
+                    progress.drive,
+                    progress.keys,
+                    progress.expected,
+                    now - progress.began,
+                    progress.problem,
+                )
+                for progress in engine.rebuilder.rebuilds.values()
             ),
-            scan_report(engine.census, now),
+            build_scan_report(engine.redundancy_scanner, now),
             resolver.oldest_s,
             RebalanceReport(
                 moving.moved, moving.moved_bytes, moving.keys_left, moving.rate, moving.problem
             ),
-            lifecycle_report(engine.lifecycle.status),
+            build_lifecycle_report(engine.lifecycle.status),
             engine.replication.status.problem,
             engine.inventories.problem,
             node.alerts.active,
@@ -360,24 +374,28 @@ class StatusExchange:
             node.alerts.pending,
         )
 
-    def filling(self) -> bool:
+    def is_any_drive_rebuilding(self) -> bool:
         """Returns whether a drive of this node or of an online peer is known to be rebuilding."""
-        if self._node.gate.rebuilding():
+        if self._node.gate.rebuilding_mask():
             return True
-        alive = self._node.membership.alive()
-        return any(facts.fills for peer, (_, facts) in self.cached.items() if peer in alive)
+        alive = self._node.membership.online_peers()
+        return any(reported.fills for peer, (_, reported) in self.cached.items() if peer in alive)
 
-    async def send(self, peer: str, order: AdminRequest, *, deadline: float) -> bytes:
+    async def send(self, peer: str, admin_request: AdminRequest, *, deadline: float) -> bytes:
         """Sends a request to one peer and returns the encoded response, or raises the peer's error."""
-        return await self._node.peers.call(peer, Method.ADMIN, _encode(order), deadline=deadline)
+        return await self._node.peers.call(
+            peer, RpcMethod.ADMIN, _encode(admin_request), deadline=deadline
+        )
 
-    async def broadcast(self, order: AdminRequest, *, deadline: float) -> None:
+    async def broadcast(self, admin_request: AdminRequest, *, deadline: float) -> None:
         """Sends a request to every online peer and caches their reports, without waiting for unresponsive peers."""
-        await self._ask(Method.ADMIN, _encode(order), deadline, self._node.membership.is_quiet)
+        await self._collect_reports(
+            RpcMethod.ADMIN, _encode(admin_request), deadline, self._node.membership.is_quiet
+        )
 
-    async def _ask(
+    async def _collect_reports(
         self,
-        method: Method,
+        method: RpcMethod,
         payload: bytes,
         deadline: float,
         silent: Callable[[str], bool] = lambda _peer: False,
@@ -385,41 +403,41 @@ class StatusExchange:
         """Calls every online peer and caches the responses. Does not wait for peers that `silent` selects."""
         node = self._node
         fan_out: FanOut[str, bytes] = FanOut()
-        for peer in node.membership.alive():
+        for peer in node.membership.online_peers():
             fan_out.add(peer, node.peers.call(peer, method, payload, deadline=deadline))
-        await fan_out.until_only_quiet_pending(silent)
+        await fan_out.wait_for_responsive(silent)
         now = node.clock.monotonic()
         for peer, answer in fan_out.results.items():
-            self.cached[peer] = (now, _facts.decode(answer))
+            self.cached[peer] = (now, _report_decoder.decode(answer))
 
     def mark_viewed(self) -> None:
         """Records that a user is viewing the status, which makes polling more frequent for a while."""
-        self._looked_at = self._node.clock.monotonic()
+        self._viewed_at = self._node.clock.monotonic()
 
     def online_reports(self) -> dict[str, NodeReport]:
         """Returns the reports of this node and of every online peer that has sent one."""
-        alive = self._node.membership.alive()
-        cached = {peer: facts for peer, (_, facts) in self.cached.items() if peer in alive}
-        return {self._node.settings.node: self.own(), **cached}
+        alive = self._node.membership.online_peers()
+        cached = {peer: reported for peer, (_, reported) in self.cached.items() if peer in alive}
+        return {self._node.settings.node: self.build_local_report(), **cached}
 
-    def peer_time(self) -> float:
+    def median_peer_time(self) -> float:
         """Returns the median wall-clock time of the peers, or this node's time if none has reported one."""
-        now, alive = self._node.clock.monotonic(), self._node.membership.alive()
+        now, alive = self._node.clock.monotonic(), self._node.membership.online_peers()
         clocks = [
-            facts.clock_s + now - at
-            for peer, (at, facts) in self.cached.items()
-            if peer in alive and facts.clock_s
+            reported.clock_s + now - at
+            for peer, (at, reported) in self.cached.items()
+            if peer in alive and reported.clock_s
         ]
         return statistics.median(clocks) if clocks else self._node.clock.now()
 
-    def rate(self, repaired: int) -> float:
+    def repair_rate(self, repaired: int) -> float:
         if not self._repaired:
             return 0.0
         began, before = self._repaired[0]
         seconds = self._node.clock.monotonic() - began
         return max(repaired - before, 0) / seconds if seconds > 0 else 0.0
 
-    async def accept(self, path: str, *, rebuild: bool) -> None:
+    async def accept_drive(self, path: str, *, rebuild: bool) -> None:
         paths = self._node.settings.local_paths
         if path not in paths:
             raise ClientError(f"this node has no drive {path}; its drives are {', '.join(paths)}")
@@ -428,12 +446,14 @@ class StatusExchange:
             node = self._node
             deadline = node.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
             try:
-                await node.gate.call_by_index(index, drive_ops.RetireContents(), deadline=deadline)
+                await node.gate.request_by_index(
+                    index, drive_ops.RetireContents(), deadline=deadline
+                )
             except DriveFailed as error:
                 raise ClientError(f"{path} cannot be rebuilt: {error}") from error
         elif await self._accept_rolled_back(index):
             return
-        await self._node.bootstrap.accept(index)
+        await self._node.bootstrap.accept_drive(index)
 
     async def _accept_rolled_back(self, index: int) -> bool:
         """Accepts a rolled-back drive with its current contents. Returns False if the drive is not rolled back."""
@@ -441,10 +461,12 @@ class StatusExchange:
         drive = node.gate.local_drives()[index]
         if drive.fault != DriveFault.ROLLED_BACK or node.engine is None:
             return False
-        known = node.engine.rollback_check.of_drive(drive.drive_id)
+        known = node.engine.rollback_check.drive_watermarks(drive.drive_id)
         deadline = node.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
         try:
-            await node.gate.call_by_index(index, drive_ops.AcceptRollback(known), deadline=deadline)
+            await node.gate.request_by_index(
+                index, drive_ops.AcceptRollback(known), deadline=deadline
+            )
         except DriveFailed as error:
             raise ClientError(
                 f"{drive.path} cannot be accepted with its current contents: {error}"
@@ -453,9 +475,9 @@ class StatusExchange:
         return True
 
 
-def scan_report(taker: RedundancyScanner, now: float) -> ScanReport:
+def build_scan_report(scanner: RedundancyScanner, now: float) -> ScanReport:
     """Returns the report of this node's redundancy scan. `now` is monotonic time."""
-    last, walk = taker.last, taker.walk
+    last, progress = scanner.last, scanner.progress
     sets: tuple[SetScanReport, ...] = ()
     if last is not None:
         sets = tuple(
@@ -465,25 +487,27 @@ def scan_report(taker: RedundancyScanner, now: float) -> ScanReport:
                 each.k,
                 each.objects,
                 each.tombstones,
-                each.tombstones_short,
+                each.degraded_tombstones,
                 each.unreadable,
                 dict(each.by_shards),
-                each.every_drive,
-                each.whole,
-                tuple(sorted(each.silent)),
-                {shards: objects for shards, objects in each.unasked.items() if objects},
+                each.all_drives_responded,
+                each.is_healthy,
+                tuple(sorted(each.unresponsive)),
+                {shards: objects for shards, objects in each.unverified.items() if objects},
             )
             for each in last.sets
         )
     finished_s = last.finished_s if last is not None else 0.0
-    if walk is None:
+    if progress is None:
         return ScanReport(
-            finished_s, sets, seconds=0.0 if taker.running else -1.0, problem=taker.problem
+            finished_s, sets, seconds=0.0 if scanner.is_running else -1.0, problem=scanner.problem
         )
-    return ScanReport(finished_s, sets, walk.keys, walk.expected, now - walk.began, taker.problem)
+    return ScanReport(
+        finished_s, sets, progress.keys, progress.expected, now - progress.began, scanner.problem
+    )
 
 
-def lifecycle_report(status: LifecycleStatus) -> LifecycleReport:
+def build_lifecycle_report(status: LifecycleStatus) -> LifecycleReport:
     return LifecycleReport(
         status.bucket,
         status.expired,

@@ -14,18 +14,18 @@ from locks.messages import LockMode
 from node.errors import CodedError
 from node.limits import HANDSHAKE_REQUEST_TIMEOUT_S
 from node.quorum.fan_out import FanOut
-from node.rpc.methods import Method
-from node.status.interfaces import Engine, Node
+from node.rpc.methods import RpcMethod
+from node.status.interfaces import StatusEngine, StatusNode
 
 NEEDED = "NodeNeeded"
 _LOCK = "cluster/departure"
 
 
-class GetReadiness(msgspec.Struct, array_like=True, frozen=True, tag=5):
+class ReadinessRequest(msgspec.Struct, array_like=True, frozen=True, tag=5):
     """Requests whether a node accepts writes. Returns `NodeReadiness`."""
 
 
-class Shutdown(msgspec.Struct, array_like=True, frozen=True, tag=6):
+class StopNodeRequest(msgspec.Struct, array_like=True, frozen=True, tag=6):
     """Tells a node to stop or restart gracefully. `force` skips the safety check. Returns `NodeReadiness`."""
 
     restart: bool
@@ -40,38 +40,40 @@ class NodeReadiness(msgspec.Struct, array_like=True, frozen=True):
     leaving: bool = False
 
 
-_ask = msgspec.msgpack.encode(GetReadiness())
-_standing = msgspec.msgpack.Decoder(NodeReadiness)
+_READINESS_REQUEST = msgspec.msgpack.encode(ReadinessRequest())
+_readiness_decoder = msgspec.msgpack.Decoder(NodeReadiness)
 
 
-async def handle(node: Node, request: GetReadiness | Shutdown, *, deadline: float) -> NodeReadiness:
+async def handle_node_request(
+    node: StatusNode, request: ReadinessRequest | StopNodeRequest, *, deadline: float
+) -> NodeReadiness:
     """Handles a request for this node, idempotently. Raises CodedError if the cluster needs the node."""
-    if isinstance(request, Shutdown):
+    if isinstance(request, StopNodeRequest):
         engine = node.engine  # a node without one serves nothing, so it can stop safely
-        if engine is not None and not (request.force or node.ending.asked):
+        if engine is not None and not (request.force or node.shutdown.is_requested):
             await _shut_down_if_safe(node, engine, request, deadline)
         else:
             _shut_down(node, request)
-    _, details = node.health.ready_write()
-    return NodeReadiness(node.incarnation, tuple(details["reasons"]), node.ending.asked)
+    _, details = node.health.check_write_ready()
+    return NodeReadiness(node.incarnation, tuple(details["reasons"]), node.shutdown.is_requested)
 
 
-def _shut_down(node: Node, request: Shutdown) -> None:
-    node.ending.ask(restart=request.restart)
+def _shut_down(node: StatusNode, request: StopNodeRequest) -> None:
+    node.shutdown.request(restart=request.restart)
     node.log.warning(
-        "node shutdown requested by operator", restart=node.ending.restart, force=request.force
+        "node shutdown requested by operator", restart=node.shutdown.restart, force=request.force
     )
 
 
 async def _shut_down_if_safe(
-    node: Node, engine: Engine, request: Shutdown, deadline: float
+    node: StatusNode, engine: StatusEngine, request: StopNodeRequest, deadline: float
 ) -> None:
     try:
         async with await engine.lock_service.acquire(
             (_LOCK,), LockMode.WRITE, deadline, lock_class="config"
         ) as held:
-            reasons = await _unstable_peers(node, deadline)
-            reasons += node.health.cluster(maintenance=True)[1]["reasons"]
+            reasons = await _find_unstable_peers(node, deadline)
+            reasons += node.health.check_cluster(maintenance=True)[1]["reasons"]
             if reasons:
                 me = node.settings.node
                 raise CodedError(NEEDED, f"{me} cannot be stopped safely: {'; '.join(reasons)}")
@@ -81,20 +83,25 @@ async def _shut_down_if_safe(
         raise CodedError(NEEDED, f"the cluster is not writable ({error})") from error
 
 
-async def _unstable_peers(node: Node, deadline: float) -> list[str]:
+async def _find_unstable_peers(node: StatusNode, deadline: float) -> list[str]:
     """Describes the peers that look online but are stopping, unresponsive or newly restarted."""
     membership = node.membership
-    alive = membership.alive()
+    alive = membership.online_peers()
     until = min(deadline, node.clock.monotonic() + HANDSHAKE_REQUEST_TIMEOUT_S)
     fan_out: FanOut[str, bytes] = FanOut()
     for peer in alive:
-        fan_out.add(peer, node.peers.call(peer, Method.ADMIN, _ask, deadline=until))
-    await fan_out.until_only_quiet_pending(membership.is_quiet)
+        fan_out.add(
+            peer, node.peers.call(peer, RpcMethod.ADMIN, _READINESS_REQUEST, deadline=until)
+        )
+    await fan_out.wait_for_responsive(membership.is_quiet)
     found = []
     for peer in alive:
         if peer in fan_out.results:
-            readiness = _standing.decode(fan_out.results[peer])
-            if readiness.leaving or readiness.incarnation != membership.state(peer).incarnation:
+            readiness = _readiness_decoder.decode(fan_out.results[peer])
+            if (
+                readiness.leaving
+                or readiness.incarnation != membership.peer_state(peer).incarnation
+            ):
                 found.append(f"{peer} is being restarted or stopped")
         elif not getattr(fan_out.errors.get(peer), "answered", False):  # older nodes reject it
             found.append(f"{peer} is not responding")

@@ -21,12 +21,12 @@ from node.config.options import Secret
 from node.config.settings import Settings
 from node.limits import RECENT_LOG_LINES
 from node.observe.log import HIDDEN, recent
-from node.status.interfaces import Node
+from node.status.interfaces import StatusNode
 
 _SHORTEST = 6  # shorter URL parts are not secret and would match ordinary text
 
 
-class GetSupportBundle(msgspec.Struct, array_like=True, frozen=True, tag=8):
+class SupportBundleRequest(msgspec.Struct, array_like=True, frozen=True, tag=8):
     """Requests a node's `SupportBundle`."""
 
 
@@ -36,25 +36,25 @@ class SupportBundle(msgspec.Struct, array_like=True, frozen=True):
     files: dict[str, str]
 
 
-def build(node: Node) -> SupportBundle:
+def build_support_bundle(node: StatusNode) -> SupportBundle:
     """Returns this node's support bundle. It is also available during cluster bootstrap."""
-    lines, _ = recent.page(None, lambda _line: True, RECENT_LOG_LINES)
-    requests, _ = node.trace.page(None, lambda _request: True, RECENT_LOG_LINES)
+    lines, _ = recent.read_page(None, lambda _line: True, RECENT_LOG_LINES)
+    requests, _ = node.trace.read_page(None, lambda _request: True, RECENT_LOG_LINES)
     health = {
-        "live": node.health.live(),
-        "ready": node.health.ready(),
-        "ready/write": node.health.ready_write(),
-        "cluster": node.health.cluster(maintenance=False),
-        "cluster?maintenance=true": node.health.cluster(maintenance=True),
+        "live": node.health.check_live(),
+        "ready": node.health.check_ready(),
+        "ready/write": node.health.check_write_ready(),
+        "cluster": node.health.check_cluster(maintenance=False),
+        "cluster?maintenance=true": node.health.check_cluster(maintenance=True),
     }
     files = {
-        "config.json": _json(
+        "config.json": _format_json(
             [
                 {"name": name, "value": value, "origin": origin}
                 for name, value, origin in node.settings.shown
             ]
         ),
-        "health.json": _json(
+        "health.json": _format_json(
             {name: {"ok": ok, **details} for name, (ok, details) in health.items()}
         ),
         "metrics.txt": node.metrics.render().decode(),
@@ -62,33 +62,33 @@ def build(node: Node) -> SupportBundle:
         "trace.jsonl": "".join(
             f"{json.dumps(msgspec.structs.asdict(each))}\n" for each in requests
         ),
-        "machine.json": _json(_machine(node.settings.local_paths)),
+        "machine.json": _format_json(_collect_system_info(node.settings.local_paths)),
     }
-    secrets = sorted(_spellings(node.settings), key=len, reverse=True)
-    return SupportBundle({name: _redact(secrets, text) for name, text in files.items()})
+    secrets = sorted(_encoded_secrets(node.settings), key=len, reverse=True)
+    return SupportBundle({name: _redact_secrets(secrets, text) for name, text in files.items()})
 
 
-def _json(value: object) -> str:
+def _format_json(value: object) -> str:
     return json.dumps(value, indent=2, default=str) + "\n"
 
 
 # ---- secrets -----------------------------------------------------------------------------------------
-def _redact(secrets: list[str], text: str) -> str:
+def _redact_secrets(secrets: list[str], text: str) -> str:
     for secret in secrets:
         text = text.replace(secret, HIDDEN)
     return text
 
 
-def _spellings(settings: Settings) -> set[str]:
+def _encoded_secrets(settings: Settings) -> set[str]:
     """Returns every configured secret in plain, JSON-escaped and URL-encoded form."""
     found = set()
-    for secret in _secrets_in([getattr(settings, name) for name in settings.__slots__]):
+    for secret in _find_secrets([getattr(settings, name) for name in settings.__slots__]):
         found |= {secret, quote(secret, safe="")}
         found |= {json.dumps(secret, ensure_ascii=ascii)[1:-1] for ascii in (True, False)}
     return found
 
 
-def _secrets_in(value: Any) -> Iterator[str]:
+def _find_secrets(value: Any) -> Iterator[str]:
     if isinstance(value, Secret):
         yield value.value
         if "://" in value.value:  # a webhook URL: its password and path are secret too
@@ -96,31 +96,31 @@ def _secrets_in(value: Any) -> Iterator[str]:
             behind = value.value.partition(parts.netloc)[2].strip("/")
             yield from (p for p in (parts.password, behind) if p and len(p) >= _SHORTEST)
     elif isinstance(value, dict):
-        yield from _secrets_in(list(value.values()))
+        yield from _find_secrets(list(value.values()))
     elif isinstance(value, list | tuple):
         for each in value:
-            yield from _secrets_in(each)
+            yield from _find_secrets(each)
     elif isinstance(getattr(value, "secret", None), Secret):
-        yield from _secrets_in([value.secret, getattr(value, "session_token", None)])
+        yield from _find_secrets([value.secret, getattr(value, "session_token", None)])
 
 
 # ---- system information ------------------------------------------------------------------------------
-def _machine(drives: tuple[str, ...]) -> dict[str, Any]:
-    mounts = _read("/proc/self/mountinfo").splitlines()
+def _collect_system_info(drives: tuple[str, ...]) -> dict[str, Any]:
+    mounts = _read_or_empty("/proc/self/mountinfo").splitlines()
     return {
         "holdfast": version("holdfast"),
         "python": platform.python_version(),
         "system": " ".join(os.uname()),
         "processors": len(os.sched_getaffinity(0)),
-        "load": _read("/proc/loadavg").strip(),
-        "memory": _read("/proc/meminfo").splitlines()[:5],
-        "limits": _read("/proc/self/limits").splitlines(),
-        "drives": {path: _mount_of(path, mounts) for path in drives},
+        "load": _read_or_empty("/proc/loadavg").strip(),
+        "memory": _read_or_empty("/proc/meminfo").splitlines()[:5],
+        "limits": _read_or_empty("/proc/self/limits").splitlines(),
+        "drives": {path: _find_mount(path, mounts) for path in drives},
         "packages": {each.name: each.version for each in distributions()},
     }
 
 
-def _mount_of(path: str, mounts: list[str]) -> str:
+def _find_mount(path: str, mounts: list[str]) -> str:
     """Returns the mountinfo line of the file system that contains `path`."""
     above = [
         line
@@ -130,7 +130,7 @@ def _mount_of(path: str, mounts: list[str]) -> str:
     return max(above, key=lambda line: len(line.split()[4]), default="")
 
 
-def _read(path: str) -> str:
+def _read_or_empty(path: str) -> str:
     try:
         return Path(path).read_text(errors="replace")
     except OSError:  # some containers hide it

@@ -38,25 +38,25 @@ class AckRecord:
             _DRIVE.pack_into(self._memory, 0, drive_id)
 
     @property
-    def durable(self) -> int:
+    def synced_sequence(self) -> int:
         """Returns the sequence number of the last synced catalog write."""
         return int(_NUMBER.unpack_from(self._memory, _DURABLE_AT)[0])
 
-    def synced(self, number: int) -> None:
+    def record_sync(self, number: int) -> None:
         """Records that a sync has covered this sequence number."""
         with self._lock:
             if number > _NUMBER.unpack_from(self._memory, _DURABLE_AT)[0]:
                 _NUMBER.pack_into(self._memory, _DURABLE_AT, number)
 
     @property
-    def rollback_checked(self) -> bool:
+    def is_rollback_checked(self) -> bool:
         """Returns whether the drive has passed the rollback check since the node started."""
         return bool(self._memory[_CHECKED_AT])
 
-    def pass_rollback_check(self) -> None:
+    def mark_rollback_checked(self) -> None:
         self._memory[_CHECKED_AT] = 1
 
-    def file_synced(self, data_id: bytes) -> None:
+    def record_file_sync(self, data_id: bytes) -> None:
         """Records a completed shard file. The last 168 are kept."""
         with self._lock:
             count = _NUMBER.unpack_from(self._memory, _COUNT_AT)[0]
@@ -66,26 +66,26 @@ class AckRecord:
 
     # ---- failed syncs ----
     @property
-    def doubted(self) -> bool:
+    def has_sync_failure(self) -> bool:
         """Returns whether a sync or write has failed since the drive was last verified."""
-        return self._doubted_at > 0
+        return self._sync_failed_at > 0
 
     @property
-    def _doubted_at(self) -> float:
+    def _sync_failed_at(self) -> float:
         return float(_TIME.unpack_from(self._memory, _DOUBTED_AT)[0])
 
-    def doubt(self) -> None:
+    def record_sync_failure(self) -> None:
         """Records that a sync or write has failed."""
-        if not self.doubted:
+        if not self.has_sync_failure:
             _TIME.pack_into(self._memory, _DOUBTED_AT, time.monotonic())
 
-    def trust(self) -> None:
+    def clear_sync_failure(self) -> None:
         """Records that the drive has been verified."""
         _TIME.pack_into(self._memory, _DOUBTED_AT, 0.0)
 
-    def files_in_doubt(self, before_s: float) -> list[bytes]:
+    def files_to_verify(self, before_s: float) -> list[bytes]:
         """Returns the files completed from `before_s` before the failure onward."""
-        since = self._doubted_at - before_s
+        since = self._sync_failed_at - before_s
         count = min(_NUMBER.unpack_from(self._memory, _COUNT_AT)[0], _FILES)
         found = (_FILE.unpack_from(self._memory, _FILES_AT + n * _FILE.size) for n in range(count))
         return [data_id for data_id, at in found if at >= since]

@@ -16,7 +16,7 @@ class DriveError(Exception):
         self.detail = detail
         self.condemns = condemns
 
-    def reply(self) -> Failed:
+    def to_reply(self) -> Failed:
         return Failed(str(self.fault), self.detail)
 
 

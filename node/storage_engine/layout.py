@@ -34,16 +34,16 @@ _OWN_DIRECTORIES = frozenset({CATALOG, SHARDS, QUARANTINE})
 _CHECK_BYTES = 4096
 
 
-class _Format(msgspec.Struct):
+class _FormatHeader(msgspec.Struct):
     drive_id: str
     state: str = ""
     version: int = FORMAT_VERSION
 
 
-def drive_id_of(data: bytes) -> bytes:
+def parse_drive_id(data: bytes) -> bytes:
     """Returns the 16-byte drive id in format.json. Raises DriveError(CORRUPT)."""
     try:
-        drive_id = bytes.fromhex(msgspec.json.decode(data, type=_Format).drive_id)
+        drive_id = bytes.fromhex(msgspec.json.decode(data, type=_FormatHeader).drive_id)
         if len(drive_id) != 16 or not any(drive_id):
             raise ValueError("drive_id is not 16 bytes")
     except (msgspec.MsgspecError, ValueError) as error:
@@ -55,9 +55,9 @@ def drive_id_of(data: bytes) -> bytes:
     return drive_id
 
 
-def check_version(data: bytes) -> None:
+def check_format_version(data: bytes) -> None:
     """Raises DriveError(FOREIGN) for a format.json from a newer release, before the catalog is opened."""
-    version = msgspec.json.decode(data, type=_Format).version
+    version = msgspec.json.decode(data, type=_FormatHeader).version
     if not 1 <= version <= FORMAT_VERSION:
         raise DriveError(
             DriveFault.FOREIGN,
@@ -66,7 +66,7 @@ def check_version(data: bytes) -> None:
         )
 
 
-def retire(path: str) -> None:
+def retire_contents(path: str) -> None:
     """Moves all Holdfast data into RETIRED, leaving an empty drive. Safe to repeat after a crash."""
     aside = os.path.join(path, RETIRED)
     quarantine_retired(path, math.inf)
@@ -88,7 +88,7 @@ def retire(path: str) -> None:
         raise from_os_error(error, "moving the old content aside", writing=True) from error
 
 
-def awaits_new_drive(path: str) -> bool:
+def is_rebuild_interrupted(path: str) -> bool:
     """Returns whether the drive was retired but not yet formatted again, which means an interrupted rebuild."""
     aside = os.path.join(path, RETIRED)
     return os.path.exists(os.path.join(aside, FORMAT_NAME)) and not (
@@ -118,7 +118,7 @@ def quarantine_retired(path: str, before_s: float) -> None:
 def is_bootstrapped(data: bytes) -> bool:
     """Returns whether the cluster's bootstrap has finished, in which case an empty drive needs a rebuild."""
     try:
-        return msgspec.json.decode(data, type=_Format).state == "formed"
+        return msgspec.json.decode(data, type=_FormatHeader).state == "formed"
     except msgspec.MsgspecError:
         return False
 
@@ -160,7 +160,7 @@ def _write_atomically(path: str, name: str, data: bytes) -> None:
         raise from_os_error(error, f"writing {name}", writing=True) from error
 
 
-class IdentityCopy:
+class IamDataFile:
     """The drive's copy of the IAM data, encrypted by the node. Thread-safe."""
 
     def __init__(self, path: str) -> None:
@@ -168,12 +168,12 @@ class IdentityCopy:
         self._lock = threading.Lock()
         self._version = 0  # the highest version that this process wrote
 
-    def read(self) -> drive_ops.Blob:
+    def read(self) -> drive_ops.FileContents:
         try:
             with open(os.path.join(self._path, IDENTITY_NAME), "rb") as file:
-                return drive_ops.Blob(file.read(DRIVE_MESSAGE_BYTES // 2))
+                return drive_ops.FileContents(file.read(DRIVE_MESSAGE_BYTES // 2))
         except FileNotFoundError:
-            return drive_ops.Blob(b"")
+            return drive_ops.FileContents(b"")
         except OSError as error:
             raise from_os_error(error, f"reading {IDENTITY_NAME}", writing=False) from error
 
@@ -181,13 +181,13 @@ class IdentityCopy:
         """Replaces the copy atomically and durably."""
         with self._lock:
             if op.version >= self._version:
-                space.need(len(op.data))
+                space.reserve_space(len(op.data))
                 _write_atomically(self._path, IDENTITY_NAME, op.data)
                 self._version = op.version
         return drive_ops.Done()
 
 
-def shard_file(path: str, data_id: bytes) -> str:
+def shard_file_path(path: str, data_id: bytes) -> str:
     name = data_id.hex()
     return f"{path}/{SHARDS}/{name[:2]}/{name}"
 
@@ -215,7 +215,7 @@ def sync_directory(path: str) -> None:
         os.close(descriptor)
 
 
-def probe(path: str) -> float:
+def run_health_check(path: str) -> float:
     """Writes, syncs and reads back the check file, and returns the sync time. Raises DriveError."""
     name = os.path.join(path, CHECK_NAME)
     content = os.urandom(16) * (_CHECK_BYTES // 16)
@@ -264,7 +264,7 @@ class FreeSpace:
             raise from_os_error(error, "statvfs", writing=False) from error
         self.total_bytes = stat.f_blocks * stat.f_frsize
         self._free = stat.f_bavail * stat.f_frsize
-        self.reserve_bytes = self._reserve.of(self.total_bytes)
+        self.reserve_bytes = self._reserve.reserved_bytes(self.total_bytes)
         self._next = time.monotonic() + self._EVERY_S
         return self.total_bytes, self._free
 
@@ -275,11 +275,11 @@ class FreeSpace:
         return self._free - self.reserve_bytes < self.total_bytes * DRIVE_TIGHT_FRACTION
 
     @property
-    def full(self) -> bool:
+    def is_full(self) -> bool:
         """Returns whether data was refused recently. Small uploads may still fit."""
         return time.monotonic() < self._full_until
 
-    def need(self, count: int) -> None:
+    def reserve_space(self, count: int) -> None:
         """Accounts for `count` more bytes. Raises DriveError(NO_SPACE) if they would use the reserve."""
         if time.monotonic() >= self._next:
             self.refresh()

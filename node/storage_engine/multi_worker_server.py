@@ -24,9 +24,9 @@ import msgspec
 
 from node.protocol import drive_ops
 from node.storage_engine.ack_record import AckRecord
-from node.storage_engine.catalog.syncer import Encoded
+from node.storage_engine.catalog.wal_flusher import EncodedReply
 from node.storage_engine.message_reader import HEAD, Message, MessageReader
-from node.storage_engine.server import DRIVE_ID_BYTES, Server
+from node.storage_engine.server import DRIVE_ID_BYTES, DriveServer
 from node.storage_engine.store import DriveOptions
 from node.storage_engine.worker_handoff import HANDOFF_MESSAGE
 
@@ -50,7 +50,7 @@ class _ClientConnection:
         self.sending = threading.Lock()
 
 
-class MultiWorkerServer(Server):
+class MultiWorkerServer(DriveServer):
     """Serves one drive to the main process and its workers, until the main process disconnects."""
 
     def __init__(
@@ -80,7 +80,7 @@ class MultiWorkerServer(Server):
                 for key, _ in waiting.select():
                     if key.data is None:
                         self._accept_worker(waiting)
-                    elif not self._receive(key.data):
+                    elif not self._receive_frames(key.data):
                         waiting.unregister(key.data.connection)
                         self._disconnect(key.data)
         self.close()
@@ -97,20 +97,20 @@ class MultiWorkerServer(Server):
         number, arena_bytes = HANDOFF_MESSAGE.unpack(data)
         caller = _ClientConnection(number, socket.socket(fileno=descriptors[0]))
         # Without a send timeout, a full socket would block forever.
-        bound = struct.pack("ll", 0, int(_SEND_TIMEOUT_S * 1e6))
-        caller.connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, bound)
+        timeout = struct.pack("ll", 0, int(_SEND_TIMEOUT_S * 1e6))
+        caller.connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, timeout)
         self._arenas[number] = memoryview(mmap.mmap(descriptors[1], arena_bytes))
         os.close(descriptors[1])
         self._callers[number] = caller
         waiting.register(caller.connection, selectors.EVENT_READ, caller)
 
-    def _receive(self, caller: _ClientConnection) -> bool:
+    def _receive_frames(self, caller: _ClientConnection) -> bool:
         """Handles a caller's frames. Returns False if it has disconnected."""
         try:
             frames = caller.inbox.receive()
         except (OSError, EOFError):
             return False
-        self.take(self._of(caller.number, frames))
+        self.handle_batch(self._tag_frames(caller.number, frames))
         return True
 
     def _disconnect(self, caller: _ClientConnection) -> None:
@@ -120,25 +120,25 @@ class MultiWorkerServer(Server):
             caller.connection.close()
         for data_id in self._unfinished.pop(caller.number, ()):
             if self.store is not None:
-                self.store.files.drop(data_id, lambda _: None)
+                self.store.files.discard_staged(data_id, lambda _: None)
 
     # ---- multiplexing callers ----
-    def _of(self, caller: int, frames: list[Message]) -> Iterator[Message]:
+    def _tag_frames(self, caller: int, frames: list[Message]) -> Iterator[Message]:
         """Tags a caller's frames with its number, and holds back duplicate checks."""
         for call, frame in frames:
-            whole = caller << _CALL_BITS | call
+            call_id = caller << _CALL_BITS | call
             tag = frame[DRIVE_ID_BYTES + 1] if len(frame) > DRIVE_ID_BYTES + 1 else None
             if tag == _CHECK:
                 with self._checking:
                     waiting = self._checks.setdefault(frame[:DRIVE_ID_BYTES].tobytes(), [])
-                    waiting.append(whole)
+                    waiting.append(call_id)
                     if len(waiting) > 1:
                         continue
             elif caller and tag in _STAGES:
-                self._note_stage(caller, frame[DRIVE_ID_BYTES:])
-            yield whole, frame
+                self._track_staged_file(caller, frame[DRIVE_ID_BYTES:])
+            yield call_id, frame
 
-    def _note_stage(self, caller: int, payload: memoryview) -> None:
+    def _track_staged_file(self, caller: int, payload: memoryview) -> None:
         """Tracks a worker's open shard files, so that they can be dropped if it exits during an upload."""
         try:
             op = drive_ops.decode_op(payload)
@@ -149,20 +149,22 @@ class MultiWorkerServer(Server):
         elif isinstance(op, drive_ops.StageSync | drive_ops.StageDrop):
             self._unfinished[caller].discard(op.data_id)
 
-    def _also(self, answers: Sequence[Encoded]) -> list[Encoded]:
+    def _copy_check_replies(self, replies: Sequence[EncodedReply]) -> list[EncodedReply]:
         """Returns copies of check replies for the other callers that wait for them."""
-        found: list[Encoded] = []
+        found: list[EncodedReply] = []
         with self._checking:
             for drive_id, (first, *others) in list(self._checks.items()):
-                for call, reply in answers:
+                for call, reply in replies:
                     if call == first:
                         del self._checks[drive_id]
                         found += [(other, reply) for other in others]
         return found
 
-    def _send(self, answers: Sequence[Encoded]) -> None:
-        by_caller: defaultdict[int, list[Encoded]] = defaultdict(list)
-        for call, reply in (*answers, *self._also(answers)) if self._checks else answers:
+    def _send_replies(self, replies: Sequence[EncodedReply]) -> None:
+        by_caller: defaultdict[int, list[EncodedReply]] = defaultdict(list)
+        for call, reply in (
+            (*replies, *self._copy_check_replies(replies)) if self._checks else replies
+        ):
             by_caller[call >> _CALL_BITS].append((call & _CALL, reply))
         for number, mine in by_caller.items():
             caller = self._callers.get(number)

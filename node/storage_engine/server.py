@@ -22,12 +22,12 @@ from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
 from node.storage_engine.ack_record import AckRecord
-from node.storage_engine.catalog.engine import Engine
-from node.storage_engine.catalog.syncer import Encoded
+from node.storage_engine.catalog.rocksdb import RocksDatabase
+from node.storage_engine.catalog.wal_flusher import EncodedReply
 from node.storage_engine.catalog.watermarks import accept_rollback
 from node.storage_engine.errors import DriveError
 from node.storage_engine.message_reader import HEAD, Message, MessageReader
-from node.storage_engine.store import DriveOptions, ReplyChannel, Store
+from node.storage_engine.store import DriveOptions, DriveStore, ReplyChannel
 
 DRIVE_ID_BYTES = 16
 NO_DRIVE = bytes(DRIVE_ID_BYTES)
@@ -43,7 +43,7 @@ _CLOSE_S = 2.0
 _DAMAGED = frozenset({DriveFault.CORRUPT, DriveFault.ROLLED_BACK})
 
 
-class Server:
+class DriveServer:
     """Serves one drive over one socket. Call `run`, or drive it with `try_open`, `handle_batch` and `close`."""
 
     def __init__(
@@ -58,8 +58,8 @@ class Server:
         self._arena = arena
         self._ack_record = ack_record or AckRecord()
         self._sending = threading.Lock()
-        self._replies = ReplyChannel(self._send, self._condemn)
-        self.store: Store | None = None
+        self._replies = ReplyChannel(self._send_replies, self._mark_failed)
+        self.store: DriveStore | None = None
         self._closed: DriveError = DriveError(DriveFault.UNFORMATTED)  # why the store is not open
         self.condemned: DriveError | None = None
 
@@ -69,7 +69,7 @@ class Server:
         inbox = MessageReader(self._socket, DRIVE_ID_BYTES)
         with contextlib.suppress(EOFError, ConnectionError):
             while True:
-                self.take(inbox.receive())
+                self.handle_batch(inbox.receive())
         self.close()
 
     def close(self) -> None:
@@ -78,28 +78,28 @@ class Server:
             self.store.close(_CLOSE_S)
 
     # ---- frames ------------------------------------------------------------------------------------
-    def take(self, frames: Iterable[Message]) -> None:
+    def handle_batch(self, frames: Iterable[Message]) -> None:
         """Handles one batch of frames. No view of them is kept afterwards."""
-        now: list[Encoded] = []
-        waiting: list[Encoded] = []
+        now: list[EncodedReply] = []
+        waiting: list[EncodedReply] = []
         for call, frame in frames:
             waits = False
             try:
                 op = drive_ops.decode_op(frame[DRIVE_ID_BYTES:])
                 drive_id, store = frame[:DRIVE_ID_BYTES].tobytes(), self.store
-                answer = None
+                result = None
                 if store is not None and drive_id == store.drive_id and self.condemned is None:
-                    answer = store.run_catalog_op(op)
-                if answer is not None:
-                    reply, waits = answer
-                elif (other := self._other(call, drive_id, op)) is not None:
+                    result = store.run_catalog_op(op)
+                if result is not None:
+                    reply, waits = result
+                elif (other := self._handle_non_catalog_op(call, drive_id, op)) is not None:
                     reply = other
                 else:
                     continue
             except DriveError as error:
                 if error.condemns:
-                    self._condemn(error)
-                reply = error.reply()
+                    self._mark_failed(error)
+                reply = error.to_reply()
             except msgspec.MsgspecError as error:
                 reply = drive_ops.Failed(DriveFault.BAD_REQUEST, str(error))
             (waiting if waits else now).append((call, drive_ops.encode(reply)))
@@ -107,25 +107,29 @@ class Server:
             try:
                 self.store.end_batch(waiting, now)
             except DriveError as error:
-                self._condemn(error)
+                self._mark_failed(error)
         if self.condemned is not None:
             # Acknowledge nothing from a batch that may not have been written.
-            failed = drive_ops.encode(drive_ops.Failed(self._verdict(), self.condemned.detail))
+            failed = drive_ops.encode(
+                drive_ops.Failed(self._reported_fault(), self.condemned.detail)
+            )
             now = [(call, failed) for call, _ in (*now, *waiting)]
         if now:
-            self._send(now)
+            self._send_replies(now)
 
-    def _other(self, call: int, drive_id: bytes, op: drive_ops.DriveOp) -> drive_ops.Reply | None:
+    def _handle_non_catalog_op(
+        self, call: int, drive_id: bytes, op: drive_ops.DriveOp
+    ) -> drive_ops.Reply | None:
         """Handles an operation that is not for the catalog. Returns None if the reply is sent later."""
         if self.condemned is not None and not isinstance(
             op, drive_ops.RetireContents | drive_ops.AcceptRollback
         ):
-            raise DriveError(self._verdict(), self.condemned.detail)
+            raise DriveError(self._reported_fault(), self.condemned.detail)
         if self.store is None and isinstance(op, drive_ops.HealthCheck | drive_ops.FormatRead):
             self.try_open()
         store = self.store
         if store is None or type(op) in _DIRECTORY_OPS:
-            return self._without_store(drive_id, op)
+            return self._handle_directory_op(drive_id, op)
         if drive_id != store.drive_id and not (
             drive_id == NO_DRIVE and isinstance(op, drive_ops.HealthCheck)
         ):
@@ -135,9 +139,9 @@ class Server:
         store.start_file_op(call, op)
         return None
 
-    def _send(self, answers: Sequence[Encoded]) -> None:
+    def _send_replies(self, replies: Sequence[EncodedReply]) -> None:
         parts: list[bytes] = []
-        for call, reply in answers:
+        for call, reply in replies:
             parts += HEAD.pack(len(reply) + 4, call), reply
         data = b"".join(parts)
         try:
@@ -146,20 +150,20 @@ class Server:
         except OSError:
             return  # the node has exited, which the serving thread also detects
 
-    def _condemn(self, error: DriveError) -> None:
+    def _mark_failed(self, error: DriveError) -> None:
         if self.condemned is None:
             self.condemned = error
-            self._ack_record.doubt()
+            self._ack_record.record_sync_failure()
 
-    def _verdict(self) -> DriveFault:
+    def _reported_fault(self) -> DriveFault:
         """Returns the fault that a condemned drive reports. Catalog damage is kept: a restart would not fix it."""
         damaged = self.condemned is not None and self.condemned.fault in _DAMAGED
         return self.condemned.fault if self.condemned and damaged else DriveFault.CONDEMNED
 
     def _close_if_damaged(self) -> None:
         """Closes a store whose catalog is damaged, so that the drive can be rebuilt."""
-        damage = self.condemned if self._verdict() in _DAMAGED else None
-        if self.store is None or (damage := damage or self.store.damage) is None:
+        damage = self.condemned if self._reported_fault() in _DAMAGED else None
+        if self.store is None or (damage := damage or self.store.corruption_error) is None:
             return
         store, self.store = self.store, None
         self._closed, self.condemned = damage, None
@@ -173,9 +177,9 @@ class Server:
             data = layout.read_format(self._options.path)
             if not data:
                 raise DriveError(DriveFault.UNFORMATTED)
-            drive_id = layout.drive_id_of(data)
-            layout.check_version(data)
-            self.store = Store(
+            drive_id = layout.parse_drive_id(data)
+            layout.check_format_version(data)
+            self.store = DriveStore(
                 self._options,
                 drive_id,
                 self._arena,
@@ -187,23 +191,23 @@ class Server:
         except DriveError as error:
             self._closed = error
 
-    def _without_store(self, drive_id: bytes, op: drive_ops.DriveOp) -> drive_ops.Reply:
+    def _handle_directory_op(self, drive_id: bytes, op: drive_ops.DriveOp) -> drive_ops.Reply:
         match op:
             case drive_ops.FormatRead():
-                return drive_ops.Blob(layout.read_format(self._options.path))
+                return drive_ops.FileContents(layout.read_format(self._options.path))
             case drive_ops.FormatWrite():
-                return self._format(drive_id, op.data)
+                return self._write_format(drive_id, op.data)
             case drive_ops.RetireContents():
                 self._close_if_damaged()
                 if self.store is not None or self._closed.fault not in _DAMAGED:
                     why = "it can be opened" if self.store is not None else str(self._closed)
                     raise DriveError(DriveFault.BAD_REQUEST, f"not a damaged drive: {why}")
-                layout.retire(self._options.path)
+                layout.retire_contents(self._options.path)
                 self._closed = DriveError(DriveFault.UNFORMATTED)
                 return drive_ops.Done()
             case drive_ops.AcceptRollback():
-                return self._believe(op)
-            case drive_ops.HealthCheck() if drive_id == NO_DRIVE and self._unformatted():
+                return self._accept_rollback(op)
+            case drive_ops.HealthCheck() if drive_id == NO_DRIVE and self._is_unformatted():
                 # Write nothing to an unformatted drive.
                 space = layout.FreeSpace(self._options.path, self._options.reserve)
                 total, free = space.refresh()
@@ -212,12 +216,12 @@ class Server:
                 )
         raise self._closed
 
-    def _believe(self, op: drive_ops.AcceptRollback) -> drive_ops.Reply:
+    def _accept_rollback(self, op: drive_ops.AcceptRollback) -> drive_ops.Reply:
         self._close_if_damaged()
         is_open = self.store is not None
         if is_open or self._closed.fault is not DriveFault.ROLLED_BACK:
             raise DriveError(DriveFault.BAD_REQUEST, "this drive has not lost acknowledged writes")
-        engine = Engine(os.path.join(self._options.path, layout.CATALOG))
+        engine = RocksDatabase(os.path.join(self._options.path, layout.CATALOG))
         try:
             accept_rollback(engine, op.watermarks)
         finally:
@@ -229,19 +233,19 @@ class Server:
             raise self._closed
         return drive_ops.Done()
 
-    def _unformatted(self) -> bool:
+    def _is_unformatted(self) -> bool:
         return self._closed.fault is DriveFault.UNFORMATTED
 
-    def _format(self, drive_id: bytes, data: bytes) -> drive_ops.Reply:
+    def _write_format(self, drive_id: bytes, data: bytes) -> drive_ops.Reply:
         path = self._options.path
-        wanted = layout.drive_id_of(data)
+        wanted = layout.parse_drive_id(data)
         if drive_id not in (NO_DRIVE, wanted):
             raise DriveError(DriveFault.WRONG_DRIVE, "format.json is for another drive id")
         there = layout.read_format(path)
-        if there and layout.drive_id_of(there) != wanted:
+        if there and layout.parse_drive_id(there) != wanted:
             raise DriveError(
                 DriveFault.WRONG_DRIVE,
-                f"the drive is already formatted as {layout.drive_id_of(there).hex()}",
+                f"the drive is already formatted as {layout.parse_drive_id(there).hex()}",
             )
         if self.store is not None and self.store.drive_id != wanted:
             # The directory was emptied while the store was open. Errors from closing it concern deleted files.

@@ -20,14 +20,14 @@ from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout, sync_failure_recovery
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import row_format
-from node.storage_engine.catalog.ballast import Ballast
+from node.storage_engine.catalog.ballast import BallastFile
 from node.storage_engine.catalog.batched_ops import run_batched_ops
 from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.catalog.engine import Engine, LockedError
 from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.rocksdb import CatalogLockedError, RocksDatabase
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
-from node.storage_engine.catalog.syncer import Encoded, Syncer
+from node.storage_engine.catalog.wal_flusher import EncodedReply, WalFlusher
 from node.storage_engine.catalog.watermarks import (
     WatermarkStore,
     mark_rolled_back,
@@ -36,7 +36,7 @@ from node.storage_engine.catalog.watermarks import (
 from node.storage_engine.errors import DriveError
 from node.storage_engine.shards import direct_io, orphan_sweep
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
-from node.storage_engine.shards.files import Finish, ShardFiles
+from node.storage_engine.shards.files import ResultCallback, ShardFiles
 
 # Files synced this long before a failed sync (one health check interval) are verified again.
 RECHECK_WINDOW_S = 3.0
@@ -68,11 +68,11 @@ class DriveOptions:
 class ReplyChannel:
     """Thread-safe callbacks that send replies and take the drive out of service after a failed write."""
 
-    send: Callable[[Sequence[Encoded]], None]
+    send: Callable[[Sequence[EncodedReply]], None]
     condemn: Callable[[DriveError], None]
 
 
-class Store:
+class DriveStore:
     """The open drive at `options.path`. Construction raises DriveError if it cannot be opened."""
 
     def __init__(
@@ -91,10 +91,10 @@ class Store:
         self._options = options
         self._replies = replies
         self._ack_record = ack_record
-        self._directory = _lock(options.path)
+        self._directory = _lock_directory(options.path)
         catalog = os.path.join(options.path, layout.CATALOG)
         try:
-            there = Engine.exists(catalog)
+            there = RocksDatabase.exists(catalog)
             if not fresh and not there:
                 # A new catalog under the same drive id would have lost every promise.
                 raise DriveError(
@@ -103,15 +103,15 @@ class Store:
                 )
             ack_record.bind_to_drive(drive_id, empty=not there)
             self._space = layout.FreeSpace(options.path, options.reserve)
-            self._ballast = Ballast(catalog, self._space)
-            self._ballast.balance()
+            self._ballast = BallastFile(catalog, self._space)
+            self._ballast.adjust_size()
             layout.make_directories(options.path)
             if not options.relaxed:
-                layout.probe(options.path)
-            if ack_record.doubted:
-                sync_failure_recovery.drop_cached(catalog)
-            engine = self._ballast.opened(lambda: Engine(catalog))
-            found = engine.sequence()
+                layout.run_health_check(options.path)
+            if ack_record.has_sync_failure:
+                sync_failure_recovery.evict_page_cache(catalog)
+            engine = self._ballast.open_with_space(lambda: RocksDatabase(catalog))
+            found = engine.latest_sequence()
             try:
                 _check_acknowledged_writes(engine, ack_record)
                 if engine.get(row_format.ROW_ROLLED_BACK) is not None:
@@ -119,8 +119,8 @@ class Store:
                 self.catalog = Catalog(
                     engine, drive_id, time.time, new_cluster=new_cluster, fresh=fresh
                 )
-                if ack_record.doubted:
-                    self._recheck()
+                if ack_record.has_sync_failure:
+                    self._verify_recent_files()
             except DriveError:
                 engine.close()  # otherwise the next attempt would find it locked
                 raise
@@ -133,51 +133,51 @@ class Store:
             arena,
             self._space,
             relaxed=options.relaxed,
-            direct_block_bytes=direct_io.block_bytes(options.path) if is_direct else 0,
+            direct_block_bytes=direct_io.direct_io_block_size(options.path) if is_direct else 0,
         )
-        self._syncer = Syncer(self.catalog, replies.send, self._sync_failed, ack_record)
+        self._flusher = WalFlusher(self.catalog, replies.send, self._on_sync_failure, ack_record)
         self._scans = ScanOps(self.catalog)
         self._keys = KeyOps(self.catalog, self._space, time.monotonic)
         if not there or options.relaxed:  # no acknowledged write can be missing
-            ack_record.pass_rollback_check()
+            ack_record.mark_rollback_checked()
         self._watermarks = WatermarkStore(self.catalog, drive_id, ack_record, found)
         self._rollback_checked = False
-        self._handlers = self._catalog_handlers()
-        self._identity = layout.IdentityCopy(options.path)
-        self._unlinks = DeferredUnlinks(self._owned, options.unlink_after_s)
+        self._handlers = self._build_handlers()
+        self._identity = layout.IamDataFile(options.path)
+        self._unlinks = DeferredUnlinks(self._is_file_referenced, options.unlink_after_s)
         self._sweeping = False
         self._next_housekeeping = 0.0
         if not self.catalog.was_clean:
-            self._start_sweep()
+            self._start_orphan_sweep()
 
-    def _catalog_handlers(self) -> dict[type, Callable[..., tuple[drive_ops.Reply, bool]]]:
+    def _build_handlers(self) -> dict[type, Callable[..., tuple[drive_ops.Reply, bool]]]:
         keys, scans, scrubs = self._keys, self._scans, ScrubOps(self.catalog)
         return {
             drive_ops.Read: keys.read,
             drive_ops.Fence: keys.fence,
             drive_ops.Commit: keys.commit,
             drive_ops.CommitCopy: keys.commit,
-            drive_ops.MarkCommitted: keys.decided,
+            drive_ops.MarkCommitted: keys.mark_committed,
             drive_ops.Discard: keys.discard,
             drive_ops.Repair: keys.repair,
-            drive_ops.CollectTombstones: keys.collect,
-            drive_ops.BucketFence: keys.bucket_fence,
-            drive_ops.AdoptView: keys.adopt,
-            drive_ops.RestoreFence: keys.promise,
-            drive_ops.MarkRepaired: keys.repaired,
-            drive_ops.EnqueueRepair: keys.enqueue,
-            drive_ops.Scan: scans.scan,
-            drive_ops.ListEntries: scans.entries,
-            drive_ops.ListPending: scans.pending,
-            drive_ops.ListTombstones: scans.tombstones,
-            drive_ops.CheckTombstones: keys.standing,
-            drive_ops.Scrub: scrubs.page,
-            drive_ops.SaveScrubState: scrubs.mark,
-            drive_ops.FinishRebuild: self._filled,
-            drive_ops.ShardPin: self._keep,
-            drive_ops.ReadUsage: self.catalog.tallies.report,
-            drive_ops.Recount: self.catalog.tallies.recount,
-            drive_ops.StoreWatermarks: self._watermarks.remember,
+            drive_ops.CollectTombstones: keys.collect_tombstones,
+            drive_ops.BucketFence: keys.fence_bucket,
+            drive_ops.AdoptView: keys.adopt_view,
+            drive_ops.RestoreFence: keys.restore_fence,
+            drive_ops.MarkRepaired: keys.mark_repaired,
+            drive_ops.EnqueueRepair: keys.enqueue_repair,
+            drive_ops.Scan: scans.list_objects,
+            drive_ops.ListEntries: scans.list_entries,
+            drive_ops.ListPending: scans.list_pending,
+            drive_ops.ListTombstones: scans.list_tombstones,
+            drive_ops.CheckTombstones: keys.check_tombstones,
+            drive_ops.Scrub: scrubs.scrub_page,
+            drive_ops.SaveScrubState: scrubs.save_state,
+            drive_ops.FinishRebuild: self._finish_rebuild,
+            drive_ops.ShardPin: self._pin_shards,
+            drive_ops.ReadUsage: self.catalog.usage.read_usage,
+            drive_ops.Recount: self.catalog.usage.recount,
+            drive_ops.StoreWatermarks: self._watermarks.store_watermarks,
         }
 
     # ---- the serving thread ------------------------------------------------------------------------
@@ -187,56 +187,58 @@ class Store:
             return run_batched_ops(self.run_catalog_op, op)
         function = self._handlers.get(type(op))
         if not self._rollback_checked and not isinstance(op, _ALLOWED_BEFORE_ROLLBACK_CHECK):
-            self._rollback_checked = self._ack_record.rollback_checked
+            self._rollback_checked = self._ack_record.is_rollback_checked
             if not self._rollback_checked:
                 raise DriveError(DriveFault.REBUILDING, "the rollback check has not finished")
         return None if function is None else function(op)
 
     def start_file_op(self, call: int, op: drive_ops.DriveOp) -> None:
         """Starts a file operation, which sends its own reply."""
-        finish = partial(self._finish, call)
+        finish = partial(self._send_reply, call)
         match op:
             case drive_ops.StageOpen():
-                self._free_space_if_tight()
-                data = self.catalog.data(_id(op.data_id))
+                self._unlink_if_space_low()
+                data = self.catalog.get_file_row(_validate_data_id(op.data_id))
                 staged = op.data_id in self.catalog.staged
                 self.files.open(op, referenced=data is not None, staged=staged, finish=finish)
             case drive_ops.StageWrite():
                 self.files.write(op, finish)
             case drive_ops.StageSync():
-                whole = partial(self._file_synced, op.data_id, op.size)
-                self.files.sync(op, whole, partial(self._finish_synced, call))
+                on_durable = partial(self._on_file_synced, op.data_id, op.size)
+                self.files.sync(op, on_durable, partial(self._reply_after_flush, call))
             case drive_ops.StageDrop():
-                self._drop(op.data_id, finish)
+                self._drop_staged_file(op.data_id, finish)
             case drive_ops.ShardRead():
                 self.files.read(op, finish)
             case drive_ops.ShardCheck():
-                if not self._owned(op.data_id) and self.catalog.rebuilding and op.deep:
-                    whole = partial(self._file_synced, op.data_id, op.size)
-                    self.files.salvage(op, whole, partial(self._finish_synced, call))
-                elif not self._owned(op.data_id):
+                if not self._is_file_referenced(op.data_id) and self.catalog.rebuilding and op.deep:
+                    on_durable = partial(self._on_file_synced, op.data_id, op.size)
+                    self.files.restore_retired(
+                        op, on_durable, partial(self._reply_after_flush, call)
+                    )
+                elif not self._is_file_referenced(op.data_id):
                     # Left by an aborted upload or awaiting deletion: possibly intact, but unreferenced.
                     raise DriveError(DriveFault.NOT_FOUND, f"{op.data_id.hex()} is not stored here")
                 else:
-                    self.files.check(op, finish)
+                    self.files.verify(op, finish)
             case drive_ops.ShardScan():
-                self.files.scan(op, finish)
+                self.files.verify_blocks(op, finish)
             case drive_ops.IdentityRead():
                 self.files.submit(self._identity.read, finish)
             case drive_ops.IdentityWrite():
                 self.files.submit(partial(self._identity.write, op, self._space), finish)
             case drive_ops.HealthCheck():
                 threading.Thread(
-                    target=self._check, args=(finish,), name="check", daemon=True
+                    target=self._run_health_check, args=(finish,), name="check", daemon=True
                 ).start()
-                self._free_space_if_tight()
-                self._housekeeping()
+                self._unlink_if_space_low()
+                self._run_housekeeping()
             case _:
                 raise DriveError(
                     DriveFault.BAD_REQUEST, f"unknown drive operation {type(op).__name__}"
                 )
 
-    def end_batch(self, waiting: list[Encoded], now: list[Encoded]) -> None:
+    def end_batch(self, waiting: list[EncodedReply], now: list[EncodedReply]) -> None:
         """Writes the pending batch. The caller then sends `now`; replies left in `waiting` follow the flush."""
         self.files.new_batch = True
         changed = self.catalog.write_pending_batch()
@@ -244,8 +246,8 @@ class Store:
         if self.catalog.unlinks:
             flushed, self.catalog.unlinks = self._unlinks.add(self.catalog.unlinks), []
         if self._unlinks.batches:
-            for data_id in self._unlinks.due():
-                self.files.unlink(data_id)
+            for data_id in self._unlinks.pop_due():
+                self.files.queue_unlink(data_id)
         if self._options.relaxed:
             self.catalog.durable = self.catalog.written  # relaxed durability never syncs
             now.extend(waiting)
@@ -253,58 +255,58 @@ class Store:
             if flushed is not None:
                 flushed()
             return
-        here = bool(waiting) and self._syncer.is_quick
+        here = bool(waiting) and self._flusher.is_quick
         if here:
-            self._syncer.flush(answers=True)
+            self._flusher.flush(answers=True)
             now.extend(waiting)
             waiting.clear()
         elif waiting:
-            self._syncer.answer(waiting)
+            self._flusher.reply_after_flush(waiting)
         if flushed is not None and here:
             flushed()
         elif flushed is not None:
-            self._syncer.touch([flushed])
+            self._flusher.schedule_flush([flushed])
         elif changed and not waiting and not here:
-            self._syncer.touch()
+            self._flusher.schedule_flush()
 
-    def _filled(self, op: drive_ops.FinishRebuild) -> tuple[drive_ops.Reply, bool]:
-        answer = self._keys.filled(op)
+    def _finish_rebuild(self, op: drive_ops.FinishRebuild) -> tuple[drive_ops.Reply, bool]:
+        answer = self._keys.finish_rebuild(op)
         layout.mark_retired_obsolete(self._options.path)
         return answer
 
-    def _owned(self, data_id: bytes) -> bool:
-        return data_id in self.catalog.staged or self.catalog.data(data_id) is not None
+    def _is_file_referenced(self, data_id: bytes) -> bool:
+        return data_id in self.catalog.staged or self.catalog.get_file_row(data_id) is not None
 
-    def _keep(self, op: drive_ops.ShardPin) -> tuple[drive_ops.Reply, bool]:
+    def _pin_shards(self, op: drive_ops.ShardPin) -> tuple[drive_ops.Reply, bool]:
         self._unlinks.mark_being_read(op.data_ids)
         return drive_ops.Done(), False
 
-    def _free_space_if_tight(self) -> None:
+    def _unlink_if_space_low(self) -> None:
         if self._space.is_low():
-            for data_id in self._unlinks.due(all_of_them=True):
-                self.files.unlink(data_id)
+            for data_id in self._unlinks.pop_due(all_of_them=True):
+                self.files.queue_unlink(data_id)
 
-    def _drop(self, data_id: bytes, finish: Finish) -> None:
-        referenced = self.catalog.data(data_id) is not None
+    def _drop_staged_file(self, data_id: bytes, finish: ResultCallback) -> None:
+        referenced = self.catalog.get_file_row(data_id) is not None
         if data_id in self.catalog.staged:
-            self.catalog.drop_staged(data_id)
+            self.catalog.drop_staged_file(data_id)
             if not referenced:
                 self.catalog.unlinks.append(data_id)
-        if not self.files.drop(data_id, finish):
+        if not self.files.discard_staged(data_id, finish):
             finish(drive_ops.Done())
 
-    def _housekeeping(self) -> None:
+    def _run_housekeeping(self) -> None:
         now = time.monotonic()
         if now < self._next_housekeeping:
             return
         self._next_housekeeping = now + limits.DRIVE_HOUSEKEEPING_S
-        for data_id in self.files.idle(limits.DRIVE_STAGE_IDLE_S):
-            self.files.drop(data_id, lambda _: None)
+        for data_id in self.files.list_idle(limits.DRIVE_STAGE_IDLE_S):
+            self.files.discard_staged(data_id, lambda _: None)
         layout.quarantine_retired(self._options.path, time.time() - DRIVE_RETIRED_KEEP_S)
         old = time.time() - limits.DRIVE_STAGED_KEEP_S
         for data_id, staged in list(self.catalog.staged.items()):
             if staged.since_s < old:
-                self._drop(data_id, lambda _: None)
+                self._drop_staged_file(data_id, lambda _: None)
         threading.Thread(
             target=orphan_sweep.purge_quarantine,
             args=(self._options.path, time.time()),
@@ -313,14 +315,14 @@ class Store:
 
     def close(self, timeout_s: float) -> None:
         """Closes cleanly if that is possible within the timeout. Otherwise the next start runs a sweep."""
-        tidy = self._syncer.stop(timeout_s) and not self._sweeping and not self.files.open_count()
+        tidy = self._flusher.stop(timeout_s) and not self._sweeping and not self.files.open_count()
         written = False
         try:
             if tidy:
                 self.catalog.write_pending_batch()
-                self.catalog.engine.flush()
-                for data_id in (*self.files.leaving(), *self._unlinks.all()):
-                    self.files.remove(data_id)
+                self.catalog.engine.sync_wal()
+                for data_id in (*self.files.pending_unlinks(), *self._unlinks.pop_all()):
+                    self.files.unlink_now(data_id)
                 written = True
         finally:
             try:
@@ -329,40 +331,40 @@ class Store:
                 os.close(self._directory)
 
     # ---- other threads ------------------------------------------------------------------------------
-    def _finish(self, call: int, result: drive_ops.Reply | DriveError) -> None:
-        self._replies.send([(call, self._encode(result))])
+    def _send_reply(self, call: int, result: drive_ops.Reply | DriveError) -> None:
+        self._replies.send([(call, self._encode_result(result))])
 
-    def _finish_synced(self, call: int, result: drive_ops.Reply | DriveError) -> None:
-        answer = (call, self._encode(result))
+    def _reply_after_flush(self, call: int, result: drive_ops.Reply | DriveError) -> None:
+        answer = (call, self._encode_result(result))
         if isinstance(result, DriveError) or self._options.relaxed:
             self._replies.send([answer])
         else:
-            self._syncer.answer([answer])
+            self._flusher.reply_after_flush([answer])
 
-    def _encode(self, result: drive_ops.Reply | DriveError) -> bytes:
+    def _encode_result(self, result: drive_ops.Reply | DriveError) -> bytes:
         if isinstance(result, DriveError):
             if result.condemns:
                 self._replies.condemn(result)
-            return drive_ops.encode(result.reply())
+            return drive_ops.encode(result.to_reply())
         return drive_ops.encode(result)
 
-    def _sync_failed(self, error: DriveError, answers: Sequence[Encoded]) -> None:
+    def _on_sync_failure(self, error: DriveError, replies: Sequence[EncodedReply]) -> None:
         self._replies.condemn(error)
-        failed = drive_ops.encode(error.reply())
-        self._replies.send([(call, failed) for call, _ in answers])
+        failed = drive_ops.encode(error.to_reply())
+        self._replies.send([(call, failed) for call, _ in replies])
 
-    def _file_synced(self, data_id: bytes, size: int) -> None:
-        self.catalog.add_staged(data_id, size)
-        self._ack_record.file_synced(data_id)
+    def _on_file_synced(self, data_id: bytes, size: int) -> None:
+        self.catalog.add_staged_file(data_id, size)
+        self._ack_record.record_file_sync(data_id)
 
-    def _check(self, finish: Finish) -> None:
+    def _run_health_check(self, finish: ResultCallback) -> None:
         try:
-            finish(self._usage())
+            finish(self._check_and_measure())
         except DriveError as error:
             finish(error)
 
     @property
-    def damage(self) -> DriveError | None:
+    def corruption_error(self) -> DriveError | None:
         """Returns an error if part of the catalog is unreadable. The rest is served until the drive is rebuilt."""
         damage = self.catalog.engine.damage
         if not damage:
@@ -372,8 +374,8 @@ class Store:
             f"part of the catalog is unreadable; rebuild the drive with `holdfast drive rebuild` ({damage})",
         )
 
-    def _usage(self) -> drive_ops.DriveUsage:
-        if (damage := self.damage) is not None:
+    def _check_and_measure(self) -> drive_ops.DriveUsage:
+        if (damage := self.corruption_error) is not None:
             raise damage
         path = self._options.path
         try:
@@ -385,12 +387,12 @@ class Store:
                 DriveFault.WRONG_DRIVE, "the path now refers to another directory", condemns=True
             )
         data = layout.read_format(path)
-        if not data or layout.drive_id_of(data) != self.drive_id:
+        if not data or layout.parse_drive_id(data) != self.drive_id:
             raise DriveError(
                 DriveFault.WRONG_DRIVE, "format.json was replaced or removed", condemns=True
             )
-        took_s = layout.probe(path)
-        self._ballast.balance()
+        took_s = layout.run_health_check(path)
+        self._ballast.adjust_size()
         total, free = self._space.refresh()
         catalog = self.catalog
         return drive_ops.DriveUsage(
@@ -403,25 +405,25 @@ class Store:
             catalog.rebuilding,
             catalog.scrub,
             self._space.reserve_bytes,
-            self._space.full,
-            catalog.tallies.counted_s,
-            self._ack_record.rollback_checked,
+            self._space.is_full,
+            catalog.usage.counted_s,
+            self._ack_record.is_rollback_checked,
         )
 
-    def _recheck(self) -> None:
+    def _verify_recent_files(self) -> None:
         """Verifies recent files after a failed sync, before the first reply (see `sync_failure_recovery`)."""
-        files = filter(self._owned, self._ack_record.files_in_doubt(RECHECK_WINDOW_S))
-        path_of = partial(layout.shard_file, self._options.path)
-        failed = sync_failure_recovery.quarantine_corrupt(self._options.path, files, path_of)
+        files = filter(self._is_file_referenced, self._ack_record.files_to_verify(RECHECK_WINDOW_S))
+        path_of = partial(layout.shard_file_path, self._options.path)
+        failed = sync_failure_recovery.quarantine_corrupt_files(self._options.path, files, path_of)
         self.catalog.restart_scrub()
-        self._ack_record.trust()
+        self._ack_record.clear_sync_failure()
         print(
             f"drive {self._options.path}: verified after a failed sync; {failed} shard files quarantined",
             file=sys.stderr,
             flush=True,
         )
 
-    def _start_sweep(self) -> None:
+    def _start_orphan_sweep(self) -> None:
         """Starts a thread that quarantines files that were unknown to the catalog when it was opened."""
         self._sweeping = True
         staged = frozenset(self.catalog.staged)
@@ -434,7 +436,9 @@ class Store:
 
         def run() -> None:
             try:
-                moved = orphan_sweep.sweep(self._options.path, owned, seen.__contains__)
+                moved = orphan_sweep.quarantine_orphans(
+                    self._options.path, owned, seen.__contains__
+                )
             except (OSError, DriveError) as error:
                 print(f"drive {self._options.path}: sweep: {error}", file=sys.stderr, flush=True)
                 return
@@ -451,16 +455,16 @@ class Store:
         threading.Thread(target=run, name="sweep", daemon=True).start()
 
 
-def _check_acknowledged_writes(engine: Engine, ack_record: AckRecord) -> None:
+def _check_acknowledged_writes(engine: RocksDatabase, ack_record: AckRecord) -> None:
     """Raises DriveError(ROLLED_BACK) if the catalog lacks writes that an earlier process acknowledged."""
-    if engine.sequence() >= ack_record.durable:
+    if engine.latest_sequence() >= ack_record.synced_sequence:
         return
     with contextlib.suppress(DriveError):  # if it can be written, the flag survives a node restart
         mark_rolled_back(engine)
     raise rolled_back_error()
 
 
-def _lock(path: str) -> int:
+def _lock_directory(path: str) -> int:
     """Opens the drive's directory and locks it exclusively."""
     try:
         directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -470,11 +474,11 @@ def _lock(path: str) -> int:
         fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError as error:
         os.close(directory)
-        raise LockedError(DriveFault.IO, "another process has this drive open") from error
+        raise CatalogLockedError(DriveFault.IO, "another process has this drive open") from error
     return directory
 
 
-def _id(data_id: bytes) -> bytes:
+def _validate_data_id(data_id: bytes) -> bytes:
     if len(data_id) != 16:
         raise DriveError(DriveFault.BAD_REQUEST, f"invalid data id length: {len(data_id)} bytes")
     return data_id

@@ -14,15 +14,15 @@ from collections.abc import Callable, Iterable
 from node.storage_engine import layout
 from node.storage_engine.catalog import wal_truncation
 from node.storage_engine.errors import DriveError, from_os_error
-from node.storage_engine.shards.verify import check_blocks
+from node.storage_engine.shards.verify import verify_all_blocks
 
 
-def drop_cached(directory: str) -> None:
+def evict_page_cache(directory: str) -> None:
     """Syncs the files in `directory` and evicts them from the page cache. Raises DriveError if the device fails."""
     try:
         for entry in os.scandir(directory):
             if entry.is_file(follow_symlinks=False):
-                _drop_cached(entry.path)
+                _sync_and_evict(entry.path)
                 if entry.name.endswith(".log") or entry.name.startswith("MANIFEST-"):
                     wal_truncation.truncate_unwritten(entry.path)
     except FileNotFoundError:
@@ -31,7 +31,7 @@ def drop_cached(directory: str) -> None:
         raise from_os_error(error, "syncing the catalog again", writing=True) from error
 
 
-def _drop_cached(path: str) -> None:
+def _sync_and_evict(path: str) -> None:
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -40,7 +40,7 @@ def _drop_cached(path: str) -> None:
         os.close(descriptor)
 
 
-def quarantine_corrupt(
+def quarantine_corrupt_files(
     path: str, data_ids: Iterable[bytes], path_of: Callable[[bytes], str]
 ) -> int:
     """Verifies shard files against the device, quarantines corrupt ones and returns their number."""
@@ -48,9 +48,9 @@ def quarantine_corrupt(
     for data_id in data_ids:
         file = path_of(data_id)
         try:
-            _drop_cached(file)
+            _sync_and_evict(file)
             with open(file, "rb") as opened:
-                check_blocks(opened.fileno(), data_id)
+                verify_all_blocks(opened.fileno(), data_id)
         except FileNotFoundError:
             continue  # deleted, or lost, which the redundancy scan detects
         except (OSError, DriveError):

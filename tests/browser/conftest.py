@@ -60,7 +60,7 @@ def wait_for_console(world: DevCluster) -> None:
 
 @pytest.fixture(scope="package")
 def browser() -> Iterator[Browser]:
-    program = chromium.program()
+    program = chromium.find_chromium()
     with sync_playwright() as playwright:
         found = playwright.chromium.launch(executable_path=program, args=chromium.OPTIONS)
         expect.set_options(timeout=TIMEOUT_MS)

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from chaos.cluster import BUCKET, START_S, Cluster, save_node_logs
+from chaos.cluster import BUCKET, START_S, ClusterHarness, save_node_logs
+from chaos.cluster_probe import wait_for
 from chaos.environments import ClusterEnvironment, choose_environment, root_s3_client
-from chaos.observer import wait_for
 
 from .faulty_s3 import FaultyS3Server
-from .report import REPORT
+from .poweroff_report import REPORT
 
 # These files start first, so that parallel workers finish at about the same time.
 LONGEST = ("test_upgrade", "test_bad_drives", "test_damaged_drives", "test_identity_restarts")
@@ -51,36 +51,36 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 @pytest.fixture(scope="session")
-def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterHarness]:
     world, REPORT.world = choose_environment()
     with started(world, tmp_path_factory.mktemp("poweroff")) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="module")
-def module_cluster(shared_cluster: Cluster) -> Cluster:
+def module_cluster(shared_cluster: ClusterHarness) -> ClusterHarness:
     """A module overrides this fixture to use a cluster of its own."""
     return shared_cluster
 
 
 @contextlib.contextmanager
-def started(world: ClusterEnvironment, tmp: Path) -> Iterator[Cluster]:
+def started(world: ClusterEnvironment, tmp: Path) -> Iterator[ClusterHarness]:
     """Starts a cluster with the ledger's bucket, and saves its logs at the end."""
-    cluster = Cluster(world, tmp)
+    cluster = ClusterHarness(world, tmp)
     try:
-        world.up()
-        took_s = wait_for("all nodes accept writes", cluster.ready, START_S)
+        world.set_up()
+        took_s = wait_for("all nodes accept writes", cluster.is_ready, START_S)
         REPORT.figure("start", "four nodes accept writes after", took_s)
         with root_s3_client(world, 1) as s3:
-            s3.expect("PUT", f"/{BUCKET}")
+            s3.request_checked("PUT", f"/{BUCKET}")
         yield cluster
     finally:
         save_node_logs(world)
-        world.down()
+        world.tear_down()
 
 
 @pytest.fixture
-def cluster(module_cluster: Cluster) -> Cluster:
+def cluster(module_cluster: ClusterHarness) -> ClusterHarness:
     """The cluster with every node online, every breaker closed and every object repaired."""
     module_cluster.wait_until_healthy()
     return module_cluster

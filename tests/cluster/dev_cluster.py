@@ -18,7 +18,7 @@ from typing import Any, NamedTuple, Self
 from unittest import mock
 
 from node.cli import main
-from node.cli.dev import NODE_COMMAND, Credentials, plan_nodes, ports_in_use
+from node.cli.dev import NODE_COMMAND, Credentials, find_busy_ports, plan_nodes
 from tests.servers.process import ROOT, Servers, aws_client, request, until
 
 CREDENTIALS = Credentials(
@@ -34,7 +34,7 @@ def free_base_port(nodes: int) -> int:
             # A node's own ports are unbound while it is down, so the reservation is the unused last one of its ten.
             for node in range(nodes):
                 held.enter_context(socket.socket()).bind(("127.0.0.1", base + 10 * node + 9))
-            if not ports_in_use(base, nodes):
+            if not find_busy_ports(base, nodes):
                 _reservations.push(held.pop_all())
                 return base
     raise AssertionError("no free ports")

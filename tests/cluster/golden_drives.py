@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any
 
 from .dev_cluster import ROOT, DevCluster
-from .mixed_requests import MIB, content
-from .snapshots import SSE_C, Key, account_snapshot, connect, identity_snapshot
+from .mixed_requests import MIB, compressible_data
+from .snapshots import SSE_C, Key, account_snapshot, identity_snapshot, make_client
 
 NAME = "two-pools"
 FOREVER = "2090-01-01T00:00:00Z"
@@ -30,22 +30,24 @@ SETTINGS = {
 }
 
 
-def generate(folder: Path, program: Path = ROOT) -> None:
+def generate_drives(folder: Path, program: Path = ROOT) -> None:
     with DevCluster(nodes=1, drives=2, pools=2, program=program, **SETTINGS) as world:
         _grow(world)
         world.command("encryption", "create", "papers")
         root = (world.credentials.user, world.credentials.password)
         manifest: dict[str, Any] = {"keys": {"root": root, **_identities(world, root)}}
-        s3 = connect(world.s3_url(1), root)
+        s3 = make_client(world.s3_url(1), root)
         manifest |= _objects(s3) | {"locked": _locked(s3)}
         _settings(world, s3)
-        connect(world.s3_url(2), manifest["keys"]["research"]).create_bucket(Bucket="research-data")
+        make_client(world.s3_url(2), manifest["keys"]["research"]).create_bucket(
+            Bucket="research-data"
+        )
         manifest |= {
             "cluster_secret": world.credentials.cluster_secret,
             "nodes": world.pool_size,
             "pools": 2,
             "drives": 2,
-            "seen": snapshot(world, manifest["keys"]),
+            "seen": take_snapshot(world, manifest["keys"]),
         }
         world.stop(1)
         world.kill(2)
@@ -56,7 +58,7 @@ def generate(folder: Path, program: Path = ROOT) -> None:
                 archive.add(drive, f"{NAME}/{drive.relative_to(world.dir)}")
 
 
-def snapshot(world: DevCluster, keys: dict[str, Key]) -> dict[str, Any]:
+def take_snapshot(world: DevCluster, keys: dict[str, Key]) -> dict[str, Any]:
     """Returns everything that the root and the second account can read from node 1."""
     url = world.s3_url(1)
     found = identity_snapshot(url, keys["root"])
@@ -79,7 +81,7 @@ def _grow(world: DevCluster) -> None:
 
 
 def _identities(world: DevCluster, root: Key) -> dict[str, Key]:
-    iam = connect(world.s3_url(1), root, "iam")
+    iam = make_client(world.s3_url(1), root, "iam")
 
     def allow(*actions: str, on: str) -> str:
         statement = {"Effect": "Allow", "Action": actions, "Resource": on}
@@ -115,7 +117,7 @@ def _objects(s3: Any) -> dict[str, Any]:
     s3.create_bucket(Bucket="plain")
     for size in (0, 100, 5_000, 300_000, 3 * MIB):
         at = {"Bucket": "plain", "Key": "small" if size == 100 else f"{size} ö+"}
-        s3.put_object(**at, Body=content(at["Key"], size), Metadata={"of": "golden"})
+        s3.put_object(**at, Body=compressible_data(at["Key"], size), Metadata={"of": "golden"})
     s3.put_object(Bucket="plain", Key="sealed by a client", Body=b"x" * 9000, **SSE_C)
     s3.put_object(Bucket="plain", Key="sealed by a master key", Body=b"x" * 200_000, **KMS)
     s3.create_bucket(Bucket="versions")
@@ -126,7 +128,7 @@ def _objects(s3: Any) -> dict[str, Any]:
     s3.delete_object(Bucket="versions", Key="deleted")
     upload = {"Bucket": "plain", "Key": "under-way"}
     upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
-    bodies = (content("first", 5 * MIB), content("second", 777))
+    bodies = (compressible_data("first", 5 * MIB), compressible_data("second", 777))
     parts = [
         {
             "PartNumber": number,
@@ -263,4 +265,4 @@ INVENTORY = {
 
 
 if __name__ == "__main__":
-    generate(Path(sys.argv[1]), *map(Path, sys.argv[2:3]))
+    generate_drives(Path(sys.argv[1]), *map(Path, sys.argv[2:3]))

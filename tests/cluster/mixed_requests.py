@@ -9,13 +9,13 @@ from __future__ import annotations
 import hashlib
 from typing import Any
 
-from .snapshots import outcome
+from .snapshots import result_or_code
 
 ALGORITHMS = ("CRC32", "CRC32C", "SHA1", "SHA256", "CRC64NVME")
 MIB = 1 << 20
 
 
-def content(seed: str, size: int) -> bytes:
+def compressible_data(seed: str, size: int) -> bytes:
     """Returns compressible data in which consecutive blocks differ."""
     chunk = hashlib.shake_128(seed.encode()).digest(997)
     return (chunk * (size // len(chunk) + 1))[:size]
@@ -37,7 +37,7 @@ def _objects(writer: Any, reader: Any, bucket: str, prefix: str) -> None:
     sizes = (0, 100, 5_000, 300_000, 3 * MIB)
     for size, algorithm in zip(sizes, ALGORITHMS, strict=True):
         at = {"Bucket": bucket, "Key": f"{prefix}/{size} ö+"}
-        body = content(at["Key"], size)
+        body = compressible_data(at["Key"], size)
         writer.put_object(
             **at, Body=body, Metadata={"by": prefix}, Tagging="n=1", ChecksumAlgorithm=algorithm
         )
@@ -54,7 +54,9 @@ def _objects(writer: Any, reader: Any, bucket: str, prefix: str) -> None:
 def _upload(writer: Any, reader: Any, bucket: str, key: str) -> None:
     at = {"Bucket": bucket, "Key": key}
     upload = {**at, "UploadId": writer.create_multipart_upload(**at)["UploadId"]}
-    bodies = [content(f"{key} {number}", size) for number, size in ((1, 5 * MIB), (2, 70_000))]
+    bodies = [
+        compressible_data(f"{key} {number}", size) for number, size in ((1, 5 * MIB), (2, 70_000))
+    ]
     parts = [
         {
             "PartNumber": number,
@@ -93,7 +95,9 @@ def _order(one: Any, other: Any, bucket: str) -> None:
     found = one.list_object_versions(Bucket=bucket, Prefix="turns")["Versions"]
     assert [each["VersionId"] for each in found] == versions[::-1]
     for node in (one, other):
-        assert outcome(node.put_object, **at, Body=b"", IfNoneMatch="*") == "PreconditionFailed"
+        assert (
+            result_or_code(node.put_object, **at, Body=b"", IfNoneMatch="*") == "PreconditionFailed"
+        )
 
 
 def _lock(one: Any, other: Any, bucket: str) -> None:
@@ -101,4 +105,4 @@ def _lock(one: Any, other: Any, bucket: str) -> None:
         at = {"Bucket": bucket, "Key": "held"}
         at["VersionId"] = holder.put_object(**at, Body=b"stays")["VersionId"]
         holder.put_object_legal_hold(**at, LegalHold={"Status": "ON"})
-        assert outcome(remover.delete_object, **at) == "AccessDenied"
+        assert result_or_code(remover.delete_object, **at) == "AccessDenied"

@@ -17,7 +17,7 @@ RELEASED = "76d3550"
 LEVELS = {RELEASED: "2", "ebd8a24": "3"}  # the feature level of each released commit
 
 
-def unpack(folder: Path, commit: str = RELEASED) -> Path:
+def unpack_release(folder: Path, commit: str = RELEASED) -> Path:
     """Extracts a released commit into `folder` and returns the folder, for DevCluster.programs."""
     # In CI the checkout may belong to another user.
     command = ("git", "-c", "safe.directory=*", "archive", "--format=tar", commit)

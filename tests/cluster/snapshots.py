@@ -31,11 +31,11 @@ VERSION_SUBRESOURCES = ("get_object_tagging", "get_object_retention", "get_objec
 SSE_C = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
 
 
-def connect(endpoint: str, key: Key, service: str = "s3") -> Any:
+def make_client(endpoint: str, key: Key, service: str = "s3") -> Any:
     return aws_client(service, endpoint, key, connect_timeout=5, read_timeout=30)
 
 
-def outcome(call: Callable[..., Any], **arguments: Any) -> Any:
+def result_or_code(call: Callable[..., Any], **arguments: Any) -> Any:
     """Returns the response, with the SHA-256 digest in place of a body, or the error code."""
     try:
         response = call(**arguments)
@@ -49,21 +49,21 @@ def outcome(call: Callable[..., Any], **arguments: Any) -> Any:
 
 def account_snapshot(endpoint: str, account: str, key: Key, without: str = "") -> Snapshot:
     """Returns the settings, versions, delete markers and incomplete uploads of every bucket that the key can list."""
-    s3, found = connect(endpoint, key), {}
+    s3, found = make_client(endpoint, key), {}
     for bucket in (each["Name"] for each in s3.list_buckets()["Buckets"]):
         if bucket == without:
             continue
         for name, call in SETTINGS.items():
-            found[f"{account} {bucket} {name}"] = outcome(getattr(s3, call), Bucket=bucket)
+            found[f"{account} {bucket} {name}"] = result_or_code(getattr(s3, call), Bucket=bucket)
         for page in s3.get_paginator("list_object_versions").paginate(Bucket=bucket):
             for marker in page.get("DeleteMarkers", []):
                 found[f"{account} {bucket}/{marker['Key']} {marker['VersionId']}"] = marker
             for version in page.get("Versions", []):
                 at = {"Bucket": bucket, "Key": version["Key"], "VersionId": version["VersionId"]}
-                read = outcome(s3.get_object, **at)
+                read = result_or_code(s3.get_object, **at)
                 if isinstance(read, str):
-                    read = outcome(s3.get_object, **at, **SSE_C)
-                about = [outcome(getattr(s3, call), **at) for call in VERSION_SUBRESOURCES]
+                    read = result_or_code(s3.get_object, **at, **SSE_C)
+                about = [result_or_code(getattr(s3, call), **at) for call in VERSION_SUBRESOURCES]
                 # 76d3550 does not return the version id with the tags.
                 if isinstance(about[0], dict):
                     about[0].pop("VersionId", None)
@@ -72,33 +72,33 @@ def account_snapshot(endpoint: str, account: str, key: Key, without: str = "") -
             at = {"Bucket": bucket, "Key": upload["Key"], "UploadId": upload["UploadId"]}
             parts = s3.list_parts(**at).get("Parts")
             found[f"{account} {bucket} upload {upload['Key']}"] = [upload["UploadId"], parts]
-    return plain(found)
+    return to_json_values(found)
 
 
 def identity_snapshot(endpoint: str, key: Key) -> Snapshot:
     """Returns the users with their policies, groups and keys, the customer managed policies and the roles."""
-    iam, found = connect(endpoint, key, "iam"), {}
+    iam, found = make_client(endpoint, key, "iam"), {}
     for user in iam.list_users()["Users"]:
         user.pop("PasswordLastUsed", None)  # changes with every request
         name = {"UserName": user["UserName"]}
         found[f"user {user['UserName']}"] = [
             user,
-            outcome(iam.list_attached_user_policies, **name),
-            outcome(iam.list_groups_for_user, **name),
+            result_or_code(iam.list_attached_user_policies, **name),
+            result_or_code(iam.list_groups_for_user, **name),
             [
-                outcome(iam.get_user_policy, **name, PolicyName=policy)
+                result_or_code(iam.get_user_policy, **name, PolicyName=policy)
                 for policy in iam.list_user_policies(**name)["PolicyNames"]
             ],
             [each["AccessKeyId"] for each in iam.list_access_keys(**name)["AccessKeyMetadata"]],
         ]
     for policy in iam.list_policies(Scope="Local")["Policies"]:
         version = {"PolicyArn": policy["Arn"], "VersionId": policy["DefaultVersionId"]}
-        found[f"policy {policy['PolicyName']}"] = outcome(iam.get_policy_version, **version)
+        found[f"policy {policy['PolicyName']}"] = result_or_code(iam.get_policy_version, **version)
     found["roles"] = [role["RoleName"] for role in iam.list_roles()["Roles"]]
-    return plain(found)
+    return to_json_values(found)
 
 
-def plain(found: Snapshot) -> Snapshot:
+def to_json_values(found: Snapshot) -> Snapshot:
     """Converts a snapshot to plain JSON values."""
 
     def text(value: object) -> str:
@@ -107,7 +107,7 @@ def plain(found: Snapshot) -> Snapshot:
     return dict(json.loads(json.dumps(found, default=text)))
 
 
-def differences(then: Snapshot, now: Snapshot) -> list[str]:
+def diff_snapshots(then: Snapshot, now: Snapshot) -> list[str]:
     """Returns the entries that were added, removed or changed. A response may gain fields, as in later releases."""
     appeared = [f"{name}: was not there" for name in now.keys() - then.keys()]
     return sorted(appeared) + list(_changes(then, now, ""))

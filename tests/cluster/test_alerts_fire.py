@@ -18,15 +18,15 @@ from typing import Any
 import pytest
 import yaml
 
-from chaos.cluster import Cluster, wait_for_client_result
-from chaos.environments import NODES, free_port, root_s3_client
+from chaos.cluster import ClusterHarness, wait_for_client_result
+from chaos.cluster_probe import wait_for
+from chaos.environments import NODES, find_free_port, root_s3_client
 from chaos.http_client import Connection, TransportError
-from chaos.observer import wait_for
-from tests.servers.prometheus import shortened_rules
+from tests.servers.prometheus import scale_rule_durations
 from tests.unit import documents
 
 from .dev_cluster import run_cli
-from .report import REPORT
+from .poweroff_report import REPORT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]
 
@@ -42,10 +42,10 @@ TWO_OFFLINE = {
 class Prometheus:
     """A Prometheus server on the clients' network."""
 
-    def __init__(self, cluster: Cluster, folder: Path, speedup: int) -> None:
+    def __init__(self, cluster: ClusterHarness, folder: Path, speedup: int) -> None:
         self.cluster = cluster
-        targets = ["{}:{}".format(*cluster.world.s3(node)) for node in NODES]
-        (folder / "alerts.yml").write_text(yaml.safe_dump(shortened_rules(speedup)))
+        targets = ["{}:{}".format(*cluster.world.s3_address(node)) for node in NODES]
+        (folder / "alerts.yml").write_text(yaml.safe_dump(scale_rule_durations(speedup)))
         interval = "1s" if speedup > 1 else "5s"
         config = {
             "global": {"scrape_interval": interval, "evaluation_interval": interval},
@@ -53,16 +53,16 @@ class Prometheus:
             "scrape_configs": [{"job_name": "holdfast", "static_configs": [{"targets": targets}]}],
         }
         (folder / "prometheus.yml").write_text(yaml.safe_dump(config))
-        self.port = free_port()
+        self.port = find_free_port()
         options = [f"--config.file={folder}/prometheus.yml", f"--storage.tsdb.path={folder}/data"]
         options.append(f"--web.listen-address=127.0.0.1:{self.port}")
         with open(folder / "log", "wb") as log:
-            self.process = cluster.world.client(
+            self.process = cluster.world.start_client(
                 ["prometheus", *options], stdout=log, stderr=subprocess.STDOUT
             )
 
     def query(self, path: str) -> Any:
-        network = self.cluster.world.network
+        network = self.cluster.world.client_network
         connection = Connection("127.0.0.1", self.port, timeout_s=5, network=network)
         try:
             response = connection.request("GET", f"/api/v1/{path}")
@@ -85,7 +85,7 @@ class Prometheus:
 
 @pytest.fixture(params=[60, pytest.param(1, marks=pytest.mark.full)], ids=["short", "real"])
 def prometheus(
-    request: pytest.FixtureRequest, cluster: Cluster, tmp_path: Path
+    request: pytest.FixtureRequest, cluster: ClusterHarness, tmp_path: Path
 ) -> Iterator[Prometheus]:
     if shutil.which("prometheus") is None:
         pytest.skip("no prometheus: scripts/test-setup.sh unpacks Debian's")
@@ -99,7 +99,7 @@ def prometheus(
 
 
 def test_alerts_fire_on_power_loss_and_clear_on_return(
-    cluster: Cluster, prometheus: Prometheus, request: pytest.FixtureRequest
+    cluster: ClusterHarness, prometheus: Prometheus, request: pytest.FixtureRequest
 ) -> None:
     limit_s = 60 if "short" in request.node.name else 600
     wait_for("no alert at first", lambda: not prometheus.firing(), limit_s)
@@ -129,27 +129,30 @@ def test_alerts_fire_on_power_loss_and_clear_on_return(
     REPORT.figure("8 alerts", "all clear after the return", took_s)
 
 
-def test_every_runbook_command_runs(cluster: Cluster) -> None:
+def test_every_runbook_command_runs(cluster: ClusterHarness) -> None:
     """Commands that do not apply to a healthy cluster of one pool without replication or Vault must be refused."""
     world, ran = cluster.world, set()
     with root_s3_client(world, 1) as s3:
-        s3.expect("PUT", "/photos")
-    assert cluster.put(1, "runbook", 1) == 200
+        s3.request_checked("PUT", "/photos")
+    assert cluster.put_object(1, "runbook", 1) == 200
     settings = {
-        "HOLDFAST_ENDPOINT": "http://{}:{}".format(*world.s3(1)),
+        "HOLDFAST_ENDPOINT": "http://{}:{}".format(*world.s3_address(1)),
         "HOLDFAST_ROOT_USER": world.credentials.access_key,
         "HOLDFAST_ROOT_PASSWORD": world.credentials.secret_key,
     }
-    drive = f"{world.peer(2)}{world.drive(2, 3)}"
+    drive = f"{world.peer_name(2)}{world.drive_path(2, 3)}"
     tasks = [
-        documents.fenced(documents.read(f"docs/{name}.md")) for name in ("OPERATIONS", "BUCKETS")
+        documents.fenced_text(documents.read_document(f"docs/{name}.md"))
+        for name in ("OPERATIONS", "BUCKETS")
     ]
-    for words in documents.commands("\n".join([documents.read("docs/ALERTS.md"), *tasks])):
+    for words in documents.find_commands(
+        "\n".join([documents.read_document("docs/ALERTS.md"), *tasks])
+    ):
         command = " ".join(words).replace("BUCKET", "photos")
         command = re.sub(r"NODE:PATH|node2:9002/data/disk3", drive, command)
         if command in ran or command.startswith("node "):  # see test_node_commands.py
             continue
-        with world.network():
+        with world.client_network():
             done = run_cli(settings, *command.split())
         text = done.stdout + done.stderr
         ran.add(command)

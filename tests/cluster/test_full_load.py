@@ -15,10 +15,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from chaos.observer import parse_metric_samples
+from chaos.cluster_probe import parse_metric_samples
 
 from .dev_cluster import CREDENTIALS, ROOT, DevCluster
-from .report import REPORT
+from .poweroff_report import REPORT
 
 SECONDS = float(os.environ.get("FULL_LOAD_S", "3600"))
 LOADS = (

@@ -18,8 +18,8 @@ import pytest
 from node.cli.dev import Credentials
 
 from .dev_cluster import ROOT, DevCluster
-from .golden_drives import SETTINGS, snapshot
-from .snapshots import connect, differences, outcome
+from .golden_drives import SETTINGS, take_snapshot
+from .snapshots import diff_snapshots, make_client, result_or_code
 
 RELEASES = ROOT / "tests" / "golden" / "releases"
 CLUSTERS = sorted(RELEASES.glob("*/*.json"))
@@ -78,34 +78,40 @@ def unpack(path: Path, folder: Path, world: DevCluster) -> None:
 
 def test_responses_match_those_of_the_release(world: DevCluster, manifest: dict[str, Any]) -> None:
     assert len(manifest["seen"]) > 80
-    assert differences(manifest["seen"], snapshot(world, manifest["keys"])) == []
+    assert diff_snapshots(manifest["seen"], take_snapshot(world, manifest["keys"])) == []
 
 
 def test_old_keys_locks_uploads_and_versions_keep_working(
     world: DevCluster, manifest: dict[str, Any]
 ) -> None:
     s3 = {
-        who: connect(world.s3_url(len(world.members)), key) for who, key in manifest["keys"].items()
+        who: make_client(world.s3_url(len(world.members)), key)
+        for who, key in manifest["keys"].items()
     }
-    assert outcome(s3["reader"].get_object, Bucket="plain", Key="small")["ContentLength"] == 100
-    assert outcome(s3["reader"].put_object, Bucket="plain", Key="no", Body=b"") == "AccessDenied"
-    assert "ETag" in outcome(s3["writer"].put_object, Bucket="plain", Key="new", Body=b"new")
+    assert (
+        result_or_code(s3["reader"].get_object, Bucket="plain", Key="small")["ContentLength"] == 100
+    )
+    assert (
+        result_or_code(s3["reader"].put_object, Bucket="plain", Key="no", Body=b"")
+        == "AccessDenied"
+    )
+    assert "ETag" in result_or_code(s3["writer"].put_object, Bucket="plain", Key="new", Body=b"new")
 
     key, version = manifest["locked"]
     locked = {"Bucket": "locked", "Key": key, "VersionId": version}
-    assert outcome(s3["root"].delete_object, **locked) == "AccessDenied"
-    assert isinstance(outcome(s3["root"].get_object, **locked), dict)
+    assert result_or_code(s3["root"].delete_object, **locked) == "AccessDenied"
+    assert isinstance(result_or_code(s3["root"].get_object, **locked), dict)
 
     upload = manifest["upload"]
     at = {"Bucket": "plain", "Key": upload["key"]}
-    done = outcome(
+    done = result_or_code(
         s3["root"].complete_multipart_upload,
         **at,
         UploadId=upload["id"],
         MultipartUpload={"Parts": upload["parts"]},
     )
     assert "ETag" in done
-    assert outcome(s3["root"].get_object, **at)["Body"] == upload["sha256"]
+    assert result_or_code(s3["root"].get_object, **at)["Body"] == upload["sha256"]
 
     doc = {"Bucket": "versions", "Key": "doc"}
     before = s3["root"].get_object(**doc)

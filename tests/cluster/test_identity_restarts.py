@@ -18,7 +18,7 @@ from node.cli.dev import Credentials
 from node.config.options import Secret
 
 from .dev_cluster import DevCluster
-from .snapshots import connect
+from .snapshots import make_client
 
 pytestmark = pytest.mark.timeout(400)
 # Unique to this module, because one test searches the command lines of all processes for them.
@@ -56,7 +56,7 @@ def key(world: DevCluster) -> tuple[str, str]:
 def listing(world: DevCluster, node: int, key: tuple[str, str]) -> str:
     """Calls ListBuckets with this key. Returns the error code, or "" on success."""
     try:
-        connect(world.s3_url(node), key).list_buckets()
+        make_client(world.s3_url(node), key).list_buckets()
     except ClientError as error:
         return str(error.response["Error"]["Code"])
     return ""

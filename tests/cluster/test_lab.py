@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.lab import Lab, LabError, missing_requirement, wait_until
+from chaos.lab import Lab, LabError, find_missing_requirement, wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(120)]
 
@@ -39,7 +39,7 @@ NAME = "selftest"
 
 @pytest.fixture(scope="module")
 def started_lab() -> Iterator[Lab]:
-    if reason := missing_requirement():
+    if reason := find_missing_requirement():
         pytest.skip(reason)
     command = [sys.executable, "-I", "-S", "-c", SERVER, "{ip}"]
     with Lab(command, nodes=3, drives=2, drive_mb=64, name=NAME) as lab:
@@ -51,19 +51,19 @@ def started_lab() -> Iterator[Lab]:
 @pytest.fixture
 def lab(started_lab: Lab) -> Lab:
     """The laboratory with every node powered, running and reachable."""
-    started_lab.fabric.heal()
+    started_lab.fabric.clear_partitions()
     for node in started_lab.nodes:
-        if not started_lab.context.powered(node):
+        if not started_lab.context.is_powered(node):
             started_lab.poweron(node)
         started_lab.resume(node)
         if not started_lab.pids(node):
             started_lab.start(node)
-        started_lab.wait_port(node, 9000)
+        started_lab.wait_for_port(node, 9000)
     return started_lab
 
 
 def connect(lab: Lab, node: int, source: int | str = "client") -> socket.socket:
-    with lab.netns(source):
+    with lab.enter_netns(source):
         return socket.create_connection((lab.ip(node), 9000), timeout=2.0)
 
 
@@ -82,7 +82,7 @@ class Sniffer:
 
     def __init__(self, lab: Lab, host: int | str, node: int) -> None:
         self.mac = bytes([2, 0, 0, 0, 0, 10 + node])
-        with lab.netns(host):
+        with lab.enter_netns(host):
             self.sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3))
             self.sock.bind(("eth0", 0))
         self.sock.setblocking(False)
@@ -125,7 +125,7 @@ def test_poweroff_sends_nothing_and_poweron_resets_old_connections(lab: Lab) -> 
     assert sniffer.flags() == [], "a frame of the powered-off node escaped"
     assert lab.pids(2) == []
     lab.poweron(2)
-    lab.wait_port(2, 9000)
+    lab.wait_for_port(2, 9000)
     sock.settimeout(10)
     with pytest.raises(ConnectionResetError):  # the new kernel does not know the connection
         sock.recv(10)
@@ -138,7 +138,7 @@ def test_poweroff_sends_nothing_and_poweron_resets_old_connections(lab: Lab) -> 
 
 
 def test_kill_closes_connections_and_keeps_the_page_cache(lab: Lab) -> None:
-    path = lab.drives.path(3, 1) / "cached"
+    path = lab.drives.mount_point(3, 1) / "cached"
     write(path, b"c", sync=False)
     with connect(lab, 3) as sock:
         echo(sock)
@@ -150,7 +150,7 @@ def test_kill_closes_connections_and_keeps_the_page_cache(lab: Lab) -> None:
 
 
 def test_unsynced_data_is_lost_and_synced_data_kept_at_poweroff(lab: Lab) -> None:
-    drive = lab.drives.path(1, 2)
+    drive = lab.drives.mount_point(1, 2)
     write(drive / "synced", b"s" * 100_000)
     with open(drive / "synced", "ab") as handle:
         handle.write(b"tail")
@@ -181,7 +181,7 @@ def test_hung_node_accepts_connections_and_hung_host_does_not(lab: Lab) -> None:
 
 
 def reaches(lab: Lab, source: int | str, node: int) -> bool:
-    with contextlib.suppress(OSError), lab.netns(source):
+    with contextlib.suppress(OSError), lab.enter_netns(source):
         with socket.create_connection((lab.ip(node), 9000), timeout=0.6) as sock:
             echo(sock, 0.6)
         return True
@@ -192,7 +192,7 @@ def test_partition_cuts_both_ways_or_one(lab: Lab) -> None:
     lab.fabric.partition("1|2,3")
     assert not reaches(lab, 1, 3) and not reaches(lab, 3, 1)
     assert reaches(lab, 2, 3) and reaches(lab, "client", 1)
-    lab.fabric.heal()  # ARP may need up to a second more
+    lab.fabric.clear_partitions()  # ARP may need up to a second more
     wait_until(lambda: reaches(lab, 1, 3), 10, "node 1 to reach node 3 again")
     with connect(lab, 3, source=1) as sock:
         echo(sock)
@@ -207,49 +207,49 @@ def test_partition_cuts_both_ways_or_one(lab: Lab) -> None:
 
 
 def test_a_slow_link_stays_slow_over_a_power_cycle(lab: Lab) -> None:
-    lab.fabric.slow(2, delay=100)
+    lab.fabric.degrade_link(2, delay=100)
     lab.poweroff(2)
     lab.poweron(2)
-    lab.wait_port(2, 9000)
+    lab.wait_for_port(2, 9000)
     with connect(lab, 2) as sock:
         begun = time.monotonic()
         echo(sock)
         assert time.monotonic() - begun >= 0.2  # round trip
-    lab.fabric.unslow(2)
+    lab.fabric.restore_link(2)
 
 
 def test_drive_faults_reach_the_file_system(lab: Lab) -> None:
-    drive = lab.drives.path(2, 1)
+    drive = lab.drives.mount_point(2, 1)
     write(drive / "a", b"a" * 50_000)
-    lab.drives.fail(2, 1, "read")
+    lab.drives.fail_io(2, 1, "read")
     with pytest.raises(OSError) as failed:
         (drive / "a").read_bytes()
     assert failed.value.errno == errno.EIO
-    write(lab.drives.path(2, 2) / "b", b"neighbour")  # the other drives still work
-    lab.drives.ok(2, 1)
+    write(lab.drives.mount_point(2, 2) / "b", b"neighbour")  # the other drives still work
+    lab.drives.clear_faults(2, 1)
     assert (drive / "a").read_bytes() == b"a" * 50_000
-    lab.drives.lie(2, 1)
+    lab.drives.discard_writes(2, 1)
     with open(drive / "a", "r+b") as handle:
         handle.write(b"new")
         handle.flush()
         os.fsync(handle.fileno())  # reports success
     lab.drives.drop_caches(2, 1)
     assert (drive / "a").read_bytes() == b"a" * 50_000
-    lab.drives.ok(2, 1)
-    lab.drives.flip(2, 1, "a", offset=7, bit=3)
+    lab.drives.clear_faults(2, 1)
+    lab.drives.flip_bit(2, 1, "a", offset=7, bit=3)
     assert (drive / "a").read_bytes()[:9] == b"aaaaaaaia"
     with pytest.raises(LabError):
-        lab.drives.flip(2, 1, "../disk2/b")
+        lab.drives.flip_bit(2, 1, "../disk2/b")
 
 
 def test_a_hung_drive_blocks_until_released_and_does_not_block_a_poweroff(lab: Lab) -> None:
-    path = lab.drives.path(3, 2) / "h"
+    path = lab.drives.mount_point(3, 2) / "h"
     lab.drives.hang(3, 2, "write")
     worker = threading.Thread(target=write, args=(path, b"h" * 10_000), daemon=True)
     worker.start()
     worker.join(0.5)
     assert worker.is_alive()
-    lab.drives.ok(3, 2)
+    lab.drives.clear_faults(3, 2)
     worker.join(5)
     assert not worker.is_alive() and path.read_bytes() == b"h" * 10_000
     lab.drives.hang(3, 2)
@@ -262,7 +262,7 @@ def test_a_hung_drive_blocks_until_released_and_does_not_block_a_poweroff(lab: L
 
 
 def test_reaper_cleans_up_after_the_owner_is_killed() -> None:
-    if reason := missing_requirement():
+    if reason := find_missing_requirement():
         pytest.skip(reason)
     name = f"{NAME}-crash"
     code = f"""

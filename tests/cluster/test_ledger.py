@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from chaos.http_client import Credentials, sign
-from chaos.ledger import KeyState, Operation, summary, value
-from chaos.observer import wait_for
+from chaos.cluster_probe import wait_for
+from chaos.http_client import Credentials, sign_request
+from chaos.ledger import KeyState, OperationRecord, expected_body, summarize_run
 
 from .faulty_s3 import FaultyS3Server
 
@@ -25,7 +25,7 @@ def client(module: str, *argv: str) -> subprocess.Popen[str]:
     return subprocess.Popen(
         [sys.executable, "-m", f"chaos.{module}", *argv],
         cwd=ROOT,
-        env=KEYS.environment(),
+        env=KEYS.to_environment(),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
@@ -87,23 +87,23 @@ def test_an_acknowledged_write_that_is_lost_later_is_found(
 
 def test_stale_corrupt_and_missing_values_are_detected() -> None:
     slot = KeyState(key="k", size=10, last=2)
-    slot.acked(1)
-    slot.outcome_unknown(2)
-    assert slot.check_read(200, value("k", 1, 10)) is None
+    slot.record_ack(1)
+    slot.record_unknown_outcome(2)
+    assert slot.check_read(200, expected_body("k", 1, 10)) is None
     # The write of unknown outcome took effect.
-    assert slot.check_read(200, value("k", 2, 10)) is None
-    assert "stale version 1" in str(slot.check_read(200, value("k", 1, 10)))
-    assert "damaged" in str(slot.check_read(200, value("k", 2, 10)[:-1] + b"\0"))
-    assert "another key" in str(slot.check_read(200, value("j", 2, 10)))
+    assert slot.check_read(200, expected_body("k", 2, 10)) is None
+    assert "stale version 1" in str(slot.check_read(200, expected_body("k", 1, 10)))
+    assert "damaged" in str(slot.check_read(200, expected_body("k", 2, 10)[:-1] + b"\0"))
+    assert "another key" in str(slot.check_read(200, expected_body("j", 2, 10)))
     assert "missing" in str(slot.check_read(404, b""))
 
 
 def test_the_longest_gap_counts_the_ends_of_the_run() -> None:
     done = [
-        Operation(start=t, end=t + 0.1, kind="put", failure=why)
+        OperationRecord(start=t, end=t + 0.1, kind="put", failure=why)
         for t, why in [(10.0, None), (10.5, None), (12.0, "503"), (13.0, None)]
     ]
-    figures = summary(done, 9.0, 14.0)
+    figures = summarize_run(done, 9.0, 14.0)
     assert figures["longest_gap_s"] == pytest.approx(2.5)
     assert figures["longest_gap_at"] == pytest.approx(10.6)
     assert figures["failed"] == 1 and figures["ok"] == {"put": 3}
@@ -154,7 +154,7 @@ def test_signature_matches_botocore() -> None:
     from botocore.awsrequest import AWSRequest
     from botocore.credentials import Credentials as BotoCredentials
 
-    target, headers = sign(KEYS, "GET", "h:1", "/b/k é", [("prefix", "a/b"), ("x", "")])
+    target, headers = sign_request(KEYS, "GET", "h:1", "/b/k é", [("prefix", "a/b"), ("x", "")])
     request = AWSRequest(method="GET", url=f"http://h:1{target}")
     request.headers["X-Amz-Content-SHA256"] = "UNSIGNED-PAYLOAD"
     request.context["timestamp"] = headers["x-amz-date"]

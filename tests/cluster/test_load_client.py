@@ -16,7 +16,7 @@ import pytest
 from bench import procfs
 from bench.cases import CASES
 from bench.run import median_figures
-from bench.s3load import parser
+from bench.s3load import build_parser
 
 from .faulty_s3 import FaultyS3Server
 
@@ -93,7 +93,7 @@ def test_cpu_and_memory_of_processes_are_read_from_the_kernel() -> None:
     assert procfs.pss_bytes([os.getpid()]) > 5 << 20
     with subprocess.Popen(["sleep", "20"]) as child:
         assert child.pid in procfs.with_descendants([os.getpid()])
-        assert child.pid in procfs.children(os.getpid())
+        assert child.pid in procfs.child_pids(os.getpid())
         child.kill()
 
 
@@ -101,7 +101,7 @@ def test_every_case_is_a_valid_call() -> None:
     assert len({case.name for case in CASES}) == len(CASES)
     for case in CASES:
         if case.kind == "load":
-            args = parser().parse_args(["--endpoint", "http://h", *case.load])
+            args = build_parser().parse_args(["--endpoint", "http://h", *case.load])
             assert args.count or args.duration
 
 

@@ -51,15 +51,15 @@ while True:
 @pytest.fixture
 def world() -> Iterator[LoopbackEnvironment]:
     world = LoopbackEnvironment([sys.executable, "-I", "-S", "-c", SERVER])
-    world.extra_env["TALK_TO"] = str(world.s3(1)[1])  # all nodes connect to node 1
+    world.extra_env["TALK_TO"] = str(world.s3_address(1)[1])  # all nodes connect to node 1
     try:
-        world.up()
+        world.set_up()
         for node in (1, 2, 4):
             wait_for(world, node, "listening")
         wait_for(world, 4, "talks")  # the test needs this connection
         yield world
     finally:
-        world.down()
+        world.tear_down()
 
 
 def wait_for(world: LoopbackEnvironment, node: int, text: str, count: int = 1) -> None:
@@ -85,14 +85,17 @@ def echo(sock: socket.socket, data: bytes, timeout_s: float = 5.0) -> bool:
 
 
 def test_poweroff_sends_nothing_to_clients_or_peers(world: LoopbackEnvironment) -> None:
-    with socket.create_connection(world.s3(4)) as old, socket.create_connection(world.s3(2)) as to2:
+    with (
+        socket.create_connection(world.s3_address(4)) as old,
+        socket.create_connection(world.s3_address(2)) as to2,
+    ):
         assert echo(old, b"a" * 3_000_000)
         assert echo(to2, b"ping")
         world.poweroff(4)
-        assert not world.powered(4)
+        assert not world.is_powered(4)
         assert not echo(old, b"ping", 0.5)  # neither a response nor a close
         assert echo(to2, b"ping"), "other nodes must still respond"
-        with socket.create_connection(world.s3(4), timeout=1) as new:
+        with socket.create_connection(world.s3_address(4), timeout=1) as new:
             assert not echo(new, b"ping", 0.5)
         time.sleep(0.3)  # nothing may arrive during this time
         assert "RST" not in world.log_path(1).read_text()
@@ -104,13 +107,13 @@ def test_poweroff_sends_nothing_to_clients_or_peers(world: LoopbackEnvironment) 
         assert world.log_path(1).read_text().count("RST") == 1  # still nothing from node 3
         with pytest.raises(ConnectionResetError):
             echo(old, b"ping")
-        with socket.create_connection(world.s3(4)) as again:
+        with socket.create_connection(world.s3_address(4)) as again:
             assert echo(again, b"back")
 
 
 def test_a_closed_connection_is_forwarded_as_closed(world: LoopbackEnvironment) -> None:
     before = world.log_path(2).read_text().count("FIN")
-    with socket.create_connection(world.s3(2)) as sock:
+    with socket.create_connection(world.s3_address(2)) as sock:
         assert echo(sock, b"x" * 500_000)
     wait_for(world, 2, "FIN", before + 1)
-    assert world.real[2][S3_PORT] != world.s3(2)[1]
+    assert world.node_ports[2][S3_PORT] != world.s3_address(2)[1]

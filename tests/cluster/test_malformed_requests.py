@@ -7,7 +7,13 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.fakes.invalid_requests import RawClient, destroys, odd_paths, query_cases, rows
+from tests.fakes.invalid_requests import (
+    RawClient,
+    all_operations,
+    is_destructive,
+    odd_path_cases,
+    query_cases,
+)
 
 from .dev_cluster import CREDENTIALS, DevCluster
 
@@ -25,16 +31,16 @@ def test_no_request_causes_a_server_error(world: DevCluster) -> None:
     address = urlsplit(world.s3_url(1))
     assert address.hostname is not None and address.port is not None
     asker = RawClient(address.hostname, address.port, CREDENTIALS.user, CREDENTIALS.password)
-    for row in rows():
+    for row in all_operations():
         if not row.implemented:
             continue
         upload = asker.prepare()
         for case in query_cases(row, upload):
             response = asker.check(case)
-            if destroys(row) and response is not None and response.status < 300:
+            if is_destructive(row) and response is not None and response.status < 300:
                 upload = asker.prepare()
     asker.prepare()
-    for case in odd_paths():
+    for case in odd_path_cases():
         asker.check(case)
     assert not asker.problems, "\n".join(asker.problems[:20])
     assert asker.sent > 8000

@@ -20,7 +20,7 @@ from botocore.exceptions import ClientError
 from iam.model import BUILT_IN_POLICIES
 
 from .dev_cluster import CREDENTIALS, DevCluster
-from .snapshots import connect
+from .snapshots import make_client
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -157,7 +157,7 @@ def test_config_apply_is_idempotent_and_export_round_trips(
     assert apply().splitlines() == plan[:-1]
     assert apply() == "No changes are needed.\n"
 
-    photos = connect(world.s3_url(2), ("ZOESACCESSKEY", SECRET))
+    photos = make_client(world.s3_url(2), ("ZOESACCESSKEY", SECRET))
     photos.put_object(Bucket="photos", Key="k", Body=b"x")
     assert photos.get_object(Bucket="photos", Key="k")["ServerSideEncryption"] == "AES256"
 
@@ -203,7 +203,7 @@ def test_audit_log_records_s3_iam_and_admin_requests(world: DevCluster, audit: P
     client = world.client(1)
     client.create_bucket(Bucket="audited")
     client.put_object(Bucket="audited", Key="a key/ü", Body=b"12345")
-    iam = connect(world.s3_url(2), (CREDENTIALS.user, CREDENTIALS.password), "iam")
+    iam = make_client(world.s3_url(2), (CREDENTIALS.user, CREDENTIALS.password), "iam")
     iam.create_user(UserName="watched")
     secret = iam.create_access_key(UserName="watched")["AccessKey"]["SecretAccessKey"]
     assert world.run("user", "remove", "watched").returncode == 0

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from .dev_cluster import DevCluster
-from .ledger import Ledger
+from .ledger_client import LedgerClient
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 OLD = {"HOLDFAST_FEATURE_LEVEL": "1"}
@@ -48,7 +48,7 @@ def formats(world: DevCluster, nodes: range) -> set[int]:
 def test_upgrade_expand_drain_and_remove_under_load(world: DevCluster, tmp_path: Path) -> None:
     old, new = world.pool(1), world.pool(2)
     world.client(1).create_bucket(Bucket="ledger")
-    first = Ledger(world, tmp_path / "first", *old)
+    first = LedgerClient(world, tmp_path / "first", *old)
     first.start("--failover")
     # Upgrade node by node, downgrade one node, and upgrade again.
     world.settings = {}
@@ -69,7 +69,7 @@ def test_upgrade_expand_drain_and_remove_under_load(world: DevCluster, tmp_path:
     result = first.stop()
     assert result["ok"]["put"] > 100
     # Move all objects to the new nodes while clients use them.
-    second = Ledger(world, tmp_path / "second", *new)
+    second = LedgerClient(world, tmp_path / "second", *new)
     second.start("--failover")
     world.command("pool", "drain", "1", "--force")  # all drives are on one disk
     world.until(lambda: not pools(world, 4)["change"], "the old nodes to be empty", 300)

@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
-from chaos.cluster import REPAIR_S, START_S, Cluster, wait_for_client_result
+from chaos.cluster import REPAIR_S, START_S, ClusterHarness, wait_for_client_result
+from chaos.cluster_probe import OPEN, wait_for
 from chaos.environments import NODES
-from chaos.observer import OPEN, wait_for
 
-from .report import REPORT
+from .poweroff_report import REPORT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
@@ -27,7 +27,9 @@ def seed() -> str:
     return os.environ.get("POWER_SEED") or str(random.SystemRandom().randrange(1 << 32))
 
 
-def one_round(cluster: Cluster, rng: random.Random, journal: str, count: int) -> dict[str, Any]:
+def one_round(
+    cluster: ClusterHarness, rng: random.Random, journal: str, count: int
+) -> dict[str, Any]:
     """Cuts the power of `count` nodes simultaneously under load, and restores it in random order."""
     world = cluster.world
     victims = rng.sample(list(NODES), count)
@@ -39,15 +41,17 @@ def one_round(cluster: Cluster, rng: random.Random, journal: str, count: int) ->
     returned = time.monotonic()
     for node in rng.sample(victims, count):
         world.poweron(node)
-    ready_s = wait_for("all nodes accept writes", cluster.ready, START_S, since=returned)
+    ready_s = wait_for("all nodes accept writes", cluster.is_ready, START_S, since=returned)
     cluster.wait_for_writes(list(NODES))
     figures = wait_for_client_result(writer, stop_line="stop")
     acknowledged = sum(figures["ok"].get(kind, 0) for kind in ("put", "delete"))
     assert acknowledged > 0 and figures["wrong"] == [], figures["wrong"]
     ends = [end for _, end, _, ok in figures["operations"] if ok]
     assert min(ends) < cut and max(ends) > returned, "it took writes before and again after"
-    cluster.verify(list(NODES), journal)
-    repaired_s = wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
+    cluster.verify_journal(list(NODES), journal)
+    repaired_s = wait_for(
+        "every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5
+    )
     return {
         "victims": victims,
         "acknowledged": acknowledged,
@@ -61,7 +65,9 @@ def one_round(cluster: Cluster, rng: random.Random, journal: str, count: int) ->
 @pytest.mark.parametrize(
     "rounds", [3, pytest.param(20, marks=[pytest.mark.full, pytest.mark.timeout(3600)])]
 )
-def test_rounds_of_power_failures_lose_nothing_acknowledged(cluster: Cluster, rounds: int) -> None:
+def test_rounds_of_power_failures_lose_nothing_acknowledged(
+    cluster: ClusterHarness, rounds: int
+) -> None:
     chosen = seed()
     print(f"\nPOWER_SEED={chosen}")
     rng = random.Random(chosen)
@@ -71,7 +77,7 @@ def test_rounds_of_power_failures_lose_nothing_acknowledged(cluster: Cluster, ro
         done.append(one_round(cluster, rng, f"r{rounds}-{number}", (1, 2, 4)[number % 3]))
         print(number, done[-1])
     for number in range(rounds):  # later rounds must not lose earlier writes
-        cluster.verify(list(NODES), f"r{rounds}-{number}")
+        cluster.verify_journal(list(NODES), f"r{rounds}-{number}")
     name = f"6 rounds {rounds}"
     total = sum(each["acknowledged"] for each in done)
     REPORT.figure(name, f"acknowledged writes lost (of {total})", 0, unit="", limit=0)
@@ -79,28 +85,28 @@ def test_rounds_of_power_failures_lose_nothing_acknowledged(cluster: Cluster, ro
     REPORT.figure(name, "slowest repair to 16 shards", max(each["repaired_s"] for each in done))
 
 
-def test_two_nodes_lose_power_simultaneously_under_load(cluster: Cluster) -> None:
+def test_two_nodes_lose_power_simultaneously_under_load(cluster: ClusterHarness) -> None:
     """Committed objects stay readable. Writes are refused without hanging, and resume automatically."""
     world, survivors = cluster.world, [1, 2]
     before = ["--seconds", "3", "--rate", "60", "--conns", "4"]
-    assert cluster.ledger("write", [1, 2, 3, 4], "committed", *before)["failed"] == 0
-    wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
+    assert cluster.run_ledger("write", [1, 2, 3, 4], "committed", *before)["failed"] == 0
+    wait_for("every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5)
     writer = cluster.start_ledger("write", survivors, "pair", *LOAD)
     cluster.wait_for_writes(survivors)
     cut = world.poweroff(3, 4)
-    cluster.verify(survivors, "committed")  # starts immediately after the cut
+    cluster.verify_journal(survivors, "committed")  # starts immediately after the cut
     REPORT.figure("6 pair", "all committed keys read, begun at the cut", time.monotonic() - cut)
     for peer in (3, 4):
-        opened = lambda peer=peer: cluster.breakers_everywhere(peer, OPEN)  # noqa: E731
+        opened = lambda peer=peer: cluster.all_breakers_in_state(peer, OPEN)  # noqa: E731
         wait_for(f"breakers of node {peer} are open", opened, 8, since=cut)
     begun = time.monotonic()
-    assert cluster.put(1, "refused-by-two", 1) == 503
+    assert cluster.put_object(1, "refused-by-two", 1) == 503
     assert time.monotonic() - begun < 2
-    cluster.verify(survivors, "committed")
+    cluster.verify_journal(survivors, "committed")
     returned = time.monotonic()
     world.poweron(3)
     world.poweron(4)
-    wait_for("all nodes accept writes", cluster.ready, START_S, since=returned)
+    wait_for("all nodes accept writes", cluster.is_ready, START_S, since=returned)
     cluster.wait_for_writes(survivors)
     figures = wait_for_client_result(writer, stop_line="stop")
     stall_s = max(end - start for start, end, _, _ in figures["operations"])
@@ -108,5 +114,5 @@ def test_two_nodes_lose_power_simultaneously_under_load(cluster: Cluster) -> Non
     refused = [op for op in figures["failures"] if not op["why"].startswith("503")]
     assert figures["wrong"] == [] and not refused, refused
     assert stall_s <= 15
-    cluster.verify(list(NODES), "pair")
-    wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
+    cluster.verify_journal(list(NODES), "pair")
+    wait_for("every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5)

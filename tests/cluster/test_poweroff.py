@@ -13,12 +13,12 @@ from functools import partial
 
 import pytest
 
-from chaos.cluster import REPAIR_S, START_S, Cluster, wait_for_client_result
+from chaos.cluster import REPAIR_S, START_S, ClusterHarness, wait_for_client_result
+from chaos.cluster_probe import CLOSED, OPEN, wait_for
 from chaos.environments import NODES
-from chaos.ledger import longest_gap, value
-from chaos.observer import CLOSED, OPEN, wait_for
+from chaos.ledger import expected_body, longest_gap
 
-from .report import REPORT
+from .poweroff_report import REPORT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
@@ -57,17 +57,17 @@ class Sampler:
             thread.join()
 
 
-def test_1_idle_cluster_console_responds_and_breakers_open(cluster: Cluster) -> None:
+def test_1_idle_cluster_console_responds_and_breakers_open(cluster: ClusterHarness) -> None:
     survivors, observer = [1, 2, 3], cluster.observer
     for node in survivors:
-        observer.api(node, "/api/cluster")  # the session must survive the cut
+        observer.fetch_console_json(node, "/api/cluster")  # the session must survive the cut
     cut = cluster.world.poweroff(4)
 
     def page(node: int) -> None:
-        assert observer.console(node, "GET", "/login", timeout_s=10).status == 200
+        assert observer.request_console(node, "GET", "/login", timeout_s=10).status == 200
 
     def status(node: int) -> None:
-        observer.api(node, "/api/cluster", 10)
+        observer.fetch_console_json(node, "/api/cluster", 10)
 
     def login(node: int) -> None:
         observer.login(node, 10)
@@ -75,12 +75,12 @@ def test_1_idle_cluster_console_responds_and_breakers_open(cluster: Cluster) -> 
     pages = Sampler([partial(get, n) for n in survivors for get in (page, status)], 10)
     logins = Sampler([partial(login, n) for n in survivors], 10)
     opened: dict[tuple[int, str], float] = {}
-    known = {n: set(observer.breakers(n, 4)) for n in survivors}
+    known = {n: set(observer.fetch_breaker_states(n, 4)) for n in survivors}
     assert all(known.values()), f"no holdfast_breaker_state for node 4: {known}"
     wanted = {(n, kind) for n in survivors for kind in known[n]}
     while set(opened) != wanted and time.monotonic() < cut + 20:
         for node in survivors:
-            for kind, state in observer.breakers(node, 4).items():
+            for kind, state in observer.fetch_breaker_states(node, 4).items():
                 if state == OPEN:
                     opened.setdefault((node, kind), time.monotonic() - cut)
         time.sleep(0.1)
@@ -110,12 +110,12 @@ UPLOADS = [
 
 @pytest.mark.parametrize(("size_mb", "how"), UPLOADS)
 def test_2_upload_through_a_survivor_completes(
-    cluster: Cluster, size_mb: int, how: list[str]
+    cluster: ClusterHarness, size_mb: int, how: list[str]
 ) -> None:
     name = f"2 {'streamed' if how else 'multipart'}"
-    address = "{}:{}".format(*cluster.world.s3(1))
+    address = "{}:{}".format(*cluster.world.s3_address(1))
     common = ["--endpoint", address, "--size-mb", str(size_mb), "--key", f"big-{size_mb}"]
-    process = cluster.program("upload", "put", *common, *how)
+    process = cluster.start_client("upload", "put", *common, *how)
     assert process.stdout is not None
     mark = process.stdout.readline()
     assert mark.startswith("mark 45"), mark
@@ -130,9 +130,9 @@ def test_2_upload_through_a_survivor_completes(
     REPORT.figure(name, "finished after the cut in", figures["end"] - cut)
     assert gap_s <= 15
     for node in (1, 3):
-        reader = "{}:{}".format(*cluster.world.s3(node))
+        reader = "{}:{}".format(*cluster.world.s3_address(node))
         back = wait_for_client_result(
-            cluster.program("upload", "verify", *common, "--endpoint", reader), 1200
+            cluster.start_client("upload", "verify", *common, "--endpoint", reader), 1200
         )
         assert back == {"failure": None, "mib": size_mb, "wrong_mib": 0}
 
@@ -140,46 +140,46 @@ def test_2_upload_through_a_survivor_completes(
 # -- 3. the node returns
 
 
-def test_3_returned_node_is_repaired_and_another_may_fail(cluster: Cluster) -> None:
+def test_3_returned_node_is_repaired_and_another_may_fail(cluster: ClusterHarness) -> None:
     world, observer = cluster.world, cluster.observer
     before = ["--seconds", "3", "--rate", "60", "--conns", "4"]
-    assert cluster.ledger("write", [1, 2, 3, 4], "before", *before)["failed"] == 0
+    assert cluster.run_ledger("write", [1, 2, 3, 4], "before", *before)["failed"] == 0
     world.poweroff(4)
-    wait_for("breakers of node 4 are open", partial(cluster.breakers_everywhere, 4, OPEN), 20)
+    wait_for("breakers of node 4 are open", partial(cluster.all_breakers_in_state, 4, OPEN), 20)
     missed = ["--seconds", "5", "--rate", "60", "--conns", "4"]
-    figures = cluster.ledger("write", [1, 2, 3], "missed", *missed)
+    figures = cluster.run_ledger("write", [1, 2, 3], "missed", *missed)
     assert figures["failed"] == 0, figures["failures"]
 
     returned = time.monotonic()
     world.poweron(4)
-    closed = partial(cluster.breakers_everywhere, 4, CLOSED)
+    closed = partial(cluster.all_breakers_in_state, 4, CLOSED)
     closed_s = wait_for("breakers of node 4 are closed", closed, 60, since=returned)
     REPORT.figure("3 return", "breakers closed after power-on", closed_s, limit=30, aim=None)
-    ready_s = wait_for("node 4 accepts writes", partial(observer.healthy, 4), 60, since=returned)
+    ready_s = wait_for("node 4 accepts writes", partial(observer.is_healthy, 4), 60, since=returned)
     REPORT.figure("3 return", "node 4 accepts writes after power-on", ready_s, limit=30, aim=None)
     assert closed_s <= 30 and ready_s <= 30
 
-    assert cluster.put(4, "through4", 1) == 200
-    assert cluster.get(4, "through4") == (200, value("through4", 1, 4096))
-    cluster.verify([4], "missed")
+    assert cluster.put_object(4, "through4", 1) == 200
+    assert cluster.get_object(4, "through4") == (200, expected_body("through4", 1, 4096))
+    cluster.verify_journal([4], "missed")
 
-    redundant = cluster.fully_redundant
+    redundant = cluster.is_fully_redundant
     repaired_s = wait_for(
         "every object has its 16 shards", redundant, REPAIR_S, 0.5, since=returned
     )
     REPORT.figure("3 return", "every shard in place after power-on", repaired_s)
-    wait_for("the repair queues are empty", cluster.repaired, 30, step_s=0.5)
+    wait_for("the repair queues are empty", cluster.is_repair_queue_empty, 30, step_s=0.5)
 
     world.poweroff(3)
-    cluster.verify([1, 2, 4], "before")
-    cluster.verify([1, 2, 4], "missed")
-    assert cluster.get(1, "through4") == (200, value("through4", 1, 4096))
+    cluster.verify_journal([1, 2, 4], "before")
+    cluster.verify_journal([1, 2, 4], "missed")
+    assert cluster.get_object(1, "through4") == (200, expected_body("through4", 1, 4096))
 
 
 # -- 4. small requests during a power cut, then two nodes off
 
 
-def test_4_small_requests_continue_and_two_nodes_off_refuse_writes(cluster: Cluster) -> None:
+def test_4_small_requests_continue_and_two_nodes_off_refuse_writes(cluster: ClusterHarness) -> None:
     world = cluster.world
     survivors = [1, 2, 3]
     load = ["--seconds", "60", "--rate", "120", "--conns", "16"]
@@ -204,51 +204,51 @@ def test_4_small_requests_continue_and_two_nodes_off_refuse_writes(cluster: Clus
     assert figures["failed"] == 0, figures["failures"]
     assert figures["wrong"] == []
     assert stall_s <= 15
-    cluster.verify(survivors, "through")
+    cluster.verify_journal(survivors, "through")
 
     two_nodes_off(cluster)
 
 
-def two_nodes_off(cluster: Cluster) -> None:
+def two_nodes_off(cluster: ClusterHarness) -> None:
     """With node 4 already off, cuts and restores the power of node 3."""
     world = cluster.world
     time.sleep(2)  # commit notifications are synced within 1 s, so no write stays in doubt
     second_cut = world.poweroff(3)
     begun = time.monotonic()
-    assert cluster.put(1, "at-the-cut", 1) != 200  # may block until the timeout
+    assert cluster.put_object(1, "at-the-cut", 1) != 200  # may block until the timeout
     REPORT.figure(
         "4 two off", "a write at the very cut is refused after", time.monotonic() - begun, limit=15
     )
     assert time.monotonic() - begun <= 15
-    opened = partial(cluster.breakers_everywhere, 3, OPEN)
+    opened = partial(cluster.all_breakers_in_state, 3, OPEN)
     wait_for("breakers of node 3 are open", opened, 8, since=second_cut)
     slowest_s = 0.0
     for n in range(6):
         begun = time.monotonic()
-        assert cluster.put(1 + n % 2, f"refused{n}", 1) == 503
+        assert cluster.put_object(1 + n % 2, f"refused{n}", 1) == 503
         slowest_s = max(slowest_s, time.monotonic() - begun)
     REPORT.figure("4 two off", "slowest refusal of a write (503)", slowest_s, limit=2, aim=0.1)
     assert slowest_s <= 2
-    cluster.verify([1, 2], "through")  # reads continue
+    cluster.verify_journal([1, 2], "through")  # reads continue
 
     returned = time.monotonic()
     world.poweron(3)
     attempt = iter(range(1, 10_000))
     resumed_s = wait_for(
         "writes are taken again",
-        lambda: cluster.put(1, f"resumed{next(attempt)}", 1) == 200,
+        lambda: cluster.put_object(1, f"resumed{next(attempt)}", 1) == 200,
         60,
         since=returned,
     )
     REPORT.figure("4 two off", "writes resume after power-on", resumed_s, limit=30)
     assert resumed_s <= 30
-    cluster.verify([1, 2, 3], "through")
+    cluster.verify_journal([1, 2, 3], "through")
 
 
 # -- 5. all nodes simultaneously, under load
 
 
-def test_5_all_nodes_off_lose_nothing_acknowledged(cluster: Cluster) -> None:
+def test_5_all_nodes_off_lose_nothing_acknowledged(cluster: ClusterHarness) -> None:
     world = cluster.world
     load = ["--seconds", "60", "--rate", "120", "--conns", "16", "--timeout", "8"]
     writer = cluster.start_ledger("write", list(NODES), "blackout", *load)
@@ -261,9 +261,9 @@ def test_5_all_nodes_off_lose_nothing_acknowledged(cluster: Cluster) -> None:
     returned = time.monotonic()
     for node in NODES:
         world.poweron(node)
-    ready_s = wait_for("all nodes accept writes", cluster.ready, START_S, since=returned)
+    ready_s = wait_for("all nodes accept writes", cluster.is_ready, START_S, since=returned)
     REPORT.figure("5 blackout", "all nodes accept writes after the first power-on", ready_s)
-    cluster.verify(list(NODES), "blackout")
+    cluster.verify_journal(list(NODES), "blackout")
     REPORT.figure(
         "5 blackout",
         f"acknowledged writes lost (of {acknowledged} operations)",
@@ -271,4 +271,4 @@ def test_5_all_nodes_off_lose_nothing_acknowledged(cluster: Cluster) -> None:
         unit="",
         limit=0,
     )
-    wait_for("the repair queues are empty", cluster.repaired, REPAIR_S, step_s=0.5)
+    wait_for("the repair queues are empty", cluster.is_repair_queue_empty, REPAIR_S, step_s=0.5)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from .dev_cluster import DevCluster
-from .ledger import Ledger
+from .ledger_client import LedgerClient
 
 pytestmark = pytest.mark.timeout(400)
 VICTIM, DISK = 4, 1
@@ -33,7 +33,7 @@ def drive_state(world: DevCluster) -> tuple[str, str]:
 
 def test_drive_wiped_under_load_is_accepted_and_rebuilt(world: DevCluster, tmp_path: Path) -> None:
     world.client().create_bucket(Bucket="ledger")
-    ledger = Ledger(world, tmp_path / "journal", *world.numbers)
+    ledger = LedgerClient(world, tmp_path / "journal", *world.numbers)
     ledger.start("--large", str(1 << 20))
     world.until(lambda: len(list(world.drive(VICTIM, DISK).glob("shards/*/*"))) > 3, "some shards")
     _, before = drive_state(world)

@@ -26,7 +26,7 @@ from botocore.exceptions import ClientError
 from tests.contract import encryption_scenario, object_lock_scenario, versioning_scenario
 
 from .dev_cluster import CREDENTIALS, DevCluster
-from .snapshots import connect
+from .snapshots import make_client
 
 pytestmark = pytest.mark.timeout(300)
 KIB, MIB = 1024, 1024 * 1024
@@ -388,7 +388,7 @@ def test_wrong_digests_and_credentials_leave_the_object_unchanged(
         ("dev-root", "wrong-secret", "SignatureDoesNotMatch"),
         ("unknown", "wrong-secret", "InvalidAccessKeyId"),
     ):
-        stranger = connect(world.s3_url(2), (key, secret))
+        stranger = make_client(world.s3_url(2), (key, secret))
         with pytest.raises(ClientError) as refused:
             stranger.put_object(Bucket=bucket, Key="k", Body=b"new")
         assert code(refused) == (403, want)

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.fakes.authority import Authority
+from tests.fakes.certificate_authority import CertAuthority
 
 from .dev_cluster import DevCluster
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 
 
 def test_all_ports_use_tls_and_load_renewed_certificates(tmp_path: Path) -> None:
-    authority = Authority(tmp_path)
+    authority = CertAuthority(tmp_path)
     files = authority.files()
     with DevCluster(
         nodes=3,

@@ -15,7 +15,7 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 from tests.contract.test_tls_renewals import knock
-from tests.fakes.authority import Authority
+from tests.fakes.certificate_authority import CertAuthority
 
 from .dev_cluster import DevCluster
 
@@ -53,14 +53,14 @@ class Writers:
         return True
 
 
-def _renew(authority: Authority, until: float) -> None:
+def _renew(authority: CertAuthority, until: float) -> None:
     while time.monotonic() < until:
         time.sleep(RENEW_EVERY_S)
         authority.files()
 
 
 def test_no_node_crashes(tmp_path: Path) -> None:
-    authority = Authority(tmp_path)
+    authority = CertAuthority(tmp_path)
     files = authority.files()
     with DevCluster(
         drives=1,

@@ -14,10 +14,17 @@ from pathlib import Path
 import pytest
 
 from .dev_cluster import CREDENTIALS, ROOT, DevCluster
-from .ledger import Ledger
+from .ledger_client import LedgerClient
 from .mixed_requests import alternate_requests
-from .release import LEVELS, unpack
-from .snapshots import Snapshot, account_snapshot, connect, differences, identity_snapshot, outcome
+from .release import LEVELS, unpack_release
+from .snapshots import (
+    Snapshot,
+    account_snapshot,
+    diff_snapshots,
+    identity_snapshot,
+    make_client,
+    result_or_code,
+)
 
 pytestmark = pytest.mark.timeout(600)
 LEDGER = "ledger"
@@ -31,7 +38,7 @@ def commit(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture(scope="module")
 def released(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return unpack(tmp_path_factory.mktemp("released"), commit)
+    return unpack_release(tmp_path_factory.mktemp("released"), commit)
 
 
 @pytest.fixture
@@ -59,7 +66,7 @@ def replace(world: DevCluster, nodes: Iterable[int], program: Path, *, kill: boo
 
 def exchange(world: DevCluster, one: int, other: int, bucket: str) -> None:
     alternate_requests(
-        connect(world.s3_url(one), ROOT_KEY), connect(world.s3_url(other), ROOT_KEY), bucket
+        make_client(world.s3_url(one), ROOT_KEY), make_client(world.s3_url(other), ROOT_KEY), bucket
     )
     for by, at in ((one, other), (other, one)):
         grant_access(world, by, at, bucket)
@@ -67,10 +74,10 @@ def exchange(world: DevCluster, one: int, other: int, bucket: str) -> None:
 
 def grant_access(world: DevCluster, by: int, at: int, bucket: str) -> None:
     """Creates a user and a bucket policy at node `by`, and checks that node `at` applies both."""
-    iam, name = connect(world.s3_url(by), ROOT_KEY, "iam"), f"guest-{bucket}-{by}"
+    iam, name = make_client(world.s3_url(by), ROOT_KEY, "iam"), f"guest-{bucket}-{by}"
     arn = iam.create_user(UserName=name)["User"]["Arn"]
     made = iam.create_access_key(UserName=name)["AccessKey"]
-    guest = connect(world.s3_url(at), (made["AccessKeyId"], made["SecretAccessKey"]))
+    guest = make_client(world.s3_url(at), (made["AccessKeyId"], made["SecretAccessKey"]))
     statement = {
         "Effect": "Allow",
         "Principal": {"AWS": arn},
@@ -78,18 +85,18 @@ def grant_access(world: DevCluster, by: int, at: int, bucket: str) -> None:
         "Resource": f"arn:aws:s3:::{bucket}/turns",
     }
     policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
-    connect(world.s3_url(by), ROOT_KEY).put_bucket_policy(Bucket=bucket, Policy=policy)
-    reads = partial(outcome, guest.get_object, Bucket=bucket, Key="turns")
+    make_client(world.s3_url(by), ROOT_KEY).put_bucket_policy(Bucket=bucket, Policy=policy)
+    reads = partial(result_or_code, guest.get_object, Bucket=bucket, Key="turns")
     world.until(lambda: isinstance(reads(), dict), f"{name} to get access", 15)
-    assert outcome(guest.get_object, Bucket=bucket, Key="held") == "AccessDenied"
+    assert result_or_code(guest.get_object, Bucket=bucket, Key="held") == "AccessDenied"
 
 
 def write_new_formats(world: DevCluster, node: int, bucket: str) -> None:
     """Writes with checksums that 76d3550 lacks. Each write must be refused or be readable by the older version."""
-    s3 = connect(world.s3_url(node), ROOT_KEY)
+    s3 = make_client(world.s3_url(node), ROOT_KEY)
     for algorithm in ("SHA512", "XXHASH3", "XXHASH64", "XXHASH128"):
         at = {"Bucket": bucket, "Key": f"new/{algorithm}"}
-        outcome(s3.put_object, **at, Body=b"new", ChecksumAlgorithm=algorithm)
+        result_or_code(s3.put_object, **at, Body=b"new", ChecksumAlgorithm=algorithm)
 
 
 def snapshot(world: DevCluster, node: int) -> Snapshot:
@@ -99,7 +106,7 @@ def snapshot(world: DevCluster, node: int) -> Snapshot:
     )
 
 
-def stop_and_verify(world: DevCluster, ledger: Ledger) -> None:
+def stop_and_verify(world: DevCluster, ledger: LedgerClient) -> None:
     """Checks that no request failed at every node, and that every acknowledged write is fully redundant."""
     result = ledger.stop()
     assert result["failed"] == 0, result["failures"]
@@ -110,22 +117,22 @@ def stop_and_verify(world: DevCluster, ledger: Ledger) -> None:
 
 def test_rolling_upgrade_and_downgrade(world: DevCluster, released: Path, tmp_path: Path) -> None:
     world.client(1).create_bucket(Bucket=LEDGER)
-    ledger = Ledger(world, tmp_path / "journal", *world.numbers)
+    ledger = LedgerClient(world, tmp_path / "journal", *world.numbers)
     ledger.start("--failover")
 
     replace(world, (1, 2), ROOT)
     exchange(world, 2, 3, "half-way")
     write_new_formats(world, 2, "half-way")
     halfway = snapshot(world, 3)
-    assert differences(halfway, snapshot(world, 2)) == []
+    assert diff_snapshots(halfway, snapshot(world, 2)) == []
 
     replace(world, (3, 4), ROOT)
     exchange(world, 1, 4, "upgraded")
     upgraded = snapshot(world, 1)
-    assert differences(halfway, {name: upgraded[name] for name in halfway}) == []
+    assert diff_snapshots(halfway, {name: upgraded[name] for name in halfway}) == []
 
     replace(world, (4, 3, 2, 1), released)
-    assert differences(upgraded, snapshot(world, 3)) == []
+    assert diff_snapshots(upgraded, snapshot(world, 3)) == []
     stop_and_verify(world, ledger)
 
 
@@ -136,7 +143,7 @@ def test_mixed_versions_survive_random_restarts_and_kills(
 ) -> None:
     """Switches versions in random order, killing the node every second time, and then upgrades permanently."""
     world.client(1).create_bucket(Bucket=LEDGER)
-    ledger = Ledger(world, tmp_path / "journal", *world.numbers)
+    ledger = LedgerClient(world, tmp_path / "journal", *world.numbers)
     ledger.start("--failover", "--rate", "60", "--conns", "12", "--seconds", "1700")
     chance, held = random.Random(7), {}
     for step in range(24):
@@ -148,12 +155,12 @@ def test_mixed_versions_survive_random_restarts_and_kills(
             exchange(world, one, other, f"turn-{step}")
             write_new_formats(world, one, f"turn-{step}")
             now = snapshot(world, one)
-            assert differences(held, {name: now[name] for name in held}) == []
-            assert differences(now, snapshot(world, other)) == []
+            assert diff_snapshots(held, {name: now[name] for name in held}) == []
+            assert diff_snapshots(now, snapshot(world, other)) == []
             held = now
     # Release the feature level.
     world.settings = {}
     replace(world, world.numbers, ROOT)
-    assert differences(held, snapshot(world, 1)) == []
+    assert diff_snapshots(held, snapshot(world, 1)) == []
     exchange(world, 1, 4, "for-good")
     stop_and_verify(world, ledger)

@@ -18,11 +18,11 @@ from pathlib import Path
 
 import pytest
 
-from chaos.environments import find_worker_processes, process_tree
+from chaos.environments import find_worker_processes, list_process_tree
 
 from .dev_cluster import CREDENTIALS, DevCluster
-from .ledger import Ledger
-from .snapshots import connect, outcome
+from .ledger_client import LedgerClient
+from .snapshots import make_client, result_or_code
 
 pytestmark = pytest.mark.timeout(300)
 ROOT_KEY = (CREDENTIALS.user, CREDENTIALS.password)
@@ -47,7 +47,7 @@ def node(audit: Path) -> Iterator[DevCluster]:
 
 
 def worker_pids(world: DevCluster) -> list[int]:
-    return find_worker_processes(process_tree(world.processes[1].pid))
+    return find_worker_processes(list_process_tree(world.processes[1].pid))
 
 
 def all_workers_run(world: DevCluster, count: int = 3) -> bool:
@@ -64,7 +64,7 @@ def test_every_worker_sees_the_latest_change(node: DevCluster) -> None:
     owner = node.client(1)
     owner.create_bucket(Bucket="changed")
     owner.put_object(Bucket="changed", Key="k", Body=b"0")
-    iam = connect(node.s3_url(1), ROOT_KEY, "iam")
+    iam = make_client(node.s3_url(1), ROOT_KEY, "iam")
     arn = iam.create_user(UserName="guest")["User"]["Arn"]
     made = iam.create_access_key(UserName="guest")["AccessKey"]
     key = (made["AccessKeyId"], made["SecretAccessKey"])
@@ -72,7 +72,9 @@ def test_every_worker_sees_the_latest_change(node: DevCluster) -> None:
     def outcomes() -> set[object]:
         found = set()
         for _ in range(CONNECTIONS):
-            result = outcome(connect(node.s3_url(1), key).get_object, Bucket="changed", Key="k")
+            result = result_or_code(
+                make_client(node.s3_url(1), key).get_object, Bucket="changed", Key="k"
+            )
             found.add(result if isinstance(result, str) else "read")
         return found
 
@@ -99,11 +101,11 @@ def test_metrics_trace_and_audit_cover_all_workers(node: DevCluster, audit: Path
     def noted(words: str) -> int:
         return sum(words in line for line in audit.read_text().splitlines())
 
-    connect(node.s3_url(1), ROOT_KEY, "iam").create_user(UserName="written-down")
+    make_client(node.s3_url(1), ROOT_KEY, "iam").create_user(UserName="written-down")
     sample = 'holdfast_requests_total{operation="HeadBucket",status="404"}'
     before = counted(node, sample)
     for _ in range(CONNECTIONS):
-        assert outcome(node.client(1).head_bucket, Bucket="missing-bucket") == "404"
+        assert result_or_code(node.client(1).head_bucket, Bucket="missing-bucket") == "404"
     node.until(
         lambda: counted(node, sample) == before + CONNECTIONS, "all requests to be counted", 10
     )
@@ -114,7 +116,7 @@ def test_metrics_trace_and_audit_cover_all_workers(node: DevCluster, audit: Path
 
 def test_killed_workers_lose_nothing_and_are_replaced(node: DevCluster, tmp_path: Path) -> None:
     node.client(1).create_bucket(Bucket="ledger")
-    ledger = Ledger(node, tmp_path / "journal", 1, 1)  # a failed request is retried once
+    ledger = LedgerClient(node, tmp_path / "journal", 1, 1)  # a failed request is retried once
     ledger.start("--failover", "--rate", "60", "--conns", "12", "--seconds", "60")
     chance, ended = random.Random(17), counted(node, "holdfast_workers_ended_total")
 
@@ -150,7 +152,7 @@ def test_stop_drains_requests_and_kill_ends_all_processes(node: DevCluster) -> N
         client.sendall(b"abc")
         stopping = threading.Timer(0.5, client.sendall, [b"def"])
         stopping.start()
-        before = process_tree(node.processes[1].pid)
+        before = list_process_tree(node.processes[1].pid)
         assert node.stop(1) == 0
         assert client.recv(100).startswith(b"HTTP/1.1 200")
         stopping.join()
@@ -158,7 +160,7 @@ def test_stop_drains_requests_and_kill_ends_all_processes(node: DevCluster) -> N
     node.start(1)
     node.wait_ready(1)
     assert node.client(1).get_object(Bucket="last", Key="words")["Body"].read() == b"abcdef"
-    every = process_tree(node.processes[1].pid)
+    every = list_process_tree(node.processes[1].pid)
     node.kill(1)
     node.until(lambda: not any(map(alive, every)), "its processes to end", 20)
     node.start(1)

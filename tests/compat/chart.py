@@ -9,8 +9,8 @@ from typing import Any
 
 import yaml
 
-from tests.compat.installing import TOOLS, from_npm
-from tests.servers.process import program
+from tests.compat.client_installer import TOOLS, install_npm
+from tests.servers.process import find_program
 from tests.unit.documents import ROOT
 
 CHART = ROOT / "deploy/helm/holdfast"
@@ -62,7 +62,7 @@ TOPOLOGIES: dict[str, dict[str, Any]] = {
 
 def run_helm(*words: str, values: object = None) -> str:
     done = subprocess.run(
-        [program("helm"), *words, *(["--values", "-"] if values is not None else [])],
+        [find_program("helm"), *words, *(["--values", "-"] if values is not None else [])],
         input=json.dumps(values),
         capture_output=True,
         text=True,
@@ -80,7 +80,7 @@ def render(values: object = None, release: str = "holdfast") -> list[Document]:
     return [each for each in yaml.safe_load_all(text) if each]
 
 
-def of_kind(documents: list[Document], kind: str) -> list[Document]:
+def filter_by_kind(documents: list[Document], kind: str) -> list[Document]:
     return [each for each in documents if each["kind"] == kind]
 
 
@@ -104,7 +104,7 @@ def validate_custom(documents: list[Document]) -> None:
     documents = [each for each in documents if is_custom(each)]
     if not documents:
         return
-    folder = from_npm("kubernetes-models", *_MODELS)
+    folder = install_npm("kubernetes-models", *_MODELS)
     (folder / "validate.mjs").write_text(_VALIDATE)
     done = subprocess.run(
         ["node", "validate.mjs"],

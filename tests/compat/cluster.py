@@ -11,7 +11,7 @@ ONE_NODE, HEALTHY, ONE_OFFLINE = "one node", "healthy", "one node offline"
 
 
 @contextmanager
-def cluster(state: str) -> Iterator[DevCluster]:
+def run_cluster(state: str) -> Iterator[DevCluster]:
     """Runs a cluster in the given state. HEALTHY and ONE_OFFLINE have four nodes."""
     world = DevCluster(nodes=1, drives=4) if state == ONE_NODE else DevCluster(nodes=4, drives=2)
     with world:

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.dev_cluster import DevCluster
-from tests.compat.cluster import HEALTHY, ONE_NODE, ONE_OFFLINE, cluster
-from tests.compat.tool import MIB, content
+from tests.compat.cli_client import MIB, make_data
+from tests.compat.cluster import HEALTHY, ONE_NODE, ONE_OFFLINE, run_cluster
 
 
 @pytest.fixture(
@@ -21,7 +21,7 @@ from tests.compat.tool import MIB, content
     ],
 )
 def world(request: pytest.FixtureRequest) -> Iterator[DevCluster]:
-    with cluster(request.param) as world:
+    with run_cluster(request.param) as world:
         yield world
 
 
@@ -37,5 +37,5 @@ def files(tmp_path: Path) -> Path:
     ):
         path = tmp_path / "from" / name
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(content(size, size))
+        path.write_bytes(make_data(size, size))
     return tmp_path

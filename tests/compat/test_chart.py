@@ -16,8 +16,8 @@ import pytest
 import yaml
 
 from erasure.geometry import compute_tolerance
-from node.cli.client import get_status
-from node.config.settings import Settings, load
+from node.cli.client import probe_http_status
+from node.config.settings import Settings, load_settings
 from node.config.volumes import parse_volumes
 from tests.cluster.dev_cluster import free_base_port
 from tests.compat.chart import (
@@ -27,7 +27,7 @@ from tests.compat.chart import (
     NAMESPACE,
     TOPOLOGIES,
     Document,
-    of_kind,
+    filter_by_kind,
     render,
     run_helm,
     validate_custom,
@@ -40,7 +40,7 @@ def pods(documents: list[Document]) -> dict[str, Document]:
     """Returns each pod's container by pod name."""
     return {
         f"{each['metadata']['name']}-{number}": each["spec"]["template"]["spec"]["containers"][0]
-        for each in of_kind(documents, "StatefulSet")
+        for each in filter_by_kind(documents, "StatefulSet")
         for number in range(each["spec"]["replicas"])
     }
 
@@ -55,7 +55,7 @@ def settings_of(pod: str, container: Document, secrets: Path) -> Settings:
     environ = environment(pod, container)
     for name in ("root-user", "root-password", "cluster-secret"):
         (secrets / name).write_text("of-a-test-with-enough-characters")
-    return load(
+    return load_settings(
         {}, {k: v.replace("/etc/holdfast/secrets", str(secrets)) for k, v in environ.items()}
     )
 
@@ -76,13 +76,15 @@ def test_every_pod_is_a_node(values: Document, tmp_path: Path) -> None:
         assert settings.warnings == ()
     claims = {
         f"{claim['metadata']['name']}-{each['metadata']['name']}-{number}"
-        for each in of_kind(documents, "StatefulSet")
+        for each in filter_by_kind(documents, "StatefulSet")
         for claim in each["spec"]["volumeClaimTemplates"]
         for number in range(each["spec"]["replicas"])
     }
-    bound = {each["spec"]["claimRef"]["name"] for each in of_kind(documents, "PersistentVolume")}
+    bound = {
+        each["spec"]["claimRef"]["name"] for each in filter_by_kind(documents, "PersistentVolume")
+    }
     assert bound == (claims if bound else set())
-    for certificate in of_kind(documents, "Certificate"):
+    for certificate in filter_by_kind(documents, "Certificate"):
         assert {f"{each}.{domain}" for each in every} < set(certificate["spec"]["dnsNames"])
 
 
@@ -122,7 +124,7 @@ def test_disruption_budget_matches_failure_tolerance() -> None:
         tolerates = compute_tolerance(nodes, drives, parity).write_nodes_dark > 0
         pool = {"name": "pool0", "nodes": nodes, "drives": drives, "size": "1Ti"}
         documents = render({"pools": [pool], "parity": parity})
-        (budget,) = of_kind(documents, "PodDisruptionBudget")
+        (budget,) = filter_by_kind(documents, "PodDisruptionBudget")
         assert budget["spec"]["maxUnavailable"] == int(tolerates), (nodes, drives, parity)
         assert all(("lifecycle" in each) is tolerates for each in pods(documents).values())
 
@@ -130,7 +132,7 @@ def test_disruption_budget_matches_failure_tolerance() -> None:
 def test_rendering_is_repeatable_and_contains_no_credentials() -> None:
     documents = render()
     assert documents == render()
-    assert "data" not in of_kind(documents, "Secret")[0]
+    assert "data" not in filter_by_kind(documents, "Secret")[0]
     own = render({"secrets": {"existing": "mine"}})
     assert not {"Secret", "Job", "Role"} & {each["kind"] for each in own}
 
@@ -143,17 +145,17 @@ def test_kubernetes_before_1_30_gets_no_admission_policy() -> None:
 
 def test_rules_and_dashboard_are_those_of_the_project() -> None:
     documents = render(EVERYTHING)
-    (rules,) = of_kind(documents, "PrometheusRule")
+    (rules,) = filter_by_kind(documents, "PrometheusRule")
     assert rules["spec"] == yaml.safe_load((ROOT / "alerts.yml").read_text())
-    (shown,) = of_kind(documents, "ConfigMap")
+    (shown,) = filter_by_kind(documents, "ConfigMap")
     dashboard = (ROOT / "monitoring/grafana/holdfast.json").read_text()
     assert shown["data"]["holdfast.json"].strip() == dashboard.strip()
 
 
 def test_documented_examples_render() -> None:
-    text = documents.read("docs/KUBERNETES.md")
+    text = documents.read_document("docs/KUBERNETES.md")
     found = 0
-    for block in documents.blocks(text):
+    for block in documents.parse_blocks(text):
         if block.language == "yaml":
             assert render(yaml.safe_load(block.text))
             found += 1
@@ -219,7 +221,7 @@ class Pods:
         probe = self.containers[pod][name]["httpGet"]
         assert probe["port"] == "s3"
         url = f"{probe['scheme'].lower()}://127.0.0.1:{self.ports[pod]}"
-        return 200 <= get_status(url, probe["path"]) < 400
+        return 200 <= probe_http_status(url, probe["path"]) < 400
 
     def until(self, pod: str, name: str) -> None:
         end = time.monotonic() + 90

@@ -13,7 +13,14 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.dev_cluster import CREDENTIALS, DevCluster
-from tests.compat.tool import CLIENTS, MIB, Tool, base_environ, content, same
+from tests.compat.cli_client import (
+    CLIENTS,
+    MIB,
+    CliClient,
+    assert_same_files,
+    base_environ,
+    make_data,
+)
 
 pytestmark = pytest.mark.timeout(240)
 SCENARIO = Path(__file__).with_name("minio_scenario.py")
@@ -25,8 +32,8 @@ def clients() -> None:
         pytest.skip("scripts/test-setup.sh could not install the AWS CLI and s3cmd")
 
 
-def aws_cli(world: DevCluster, files: Path) -> Tool:
-    return Tool(
+def aws_cli(world: DevCluster, files: Path) -> CliClient:
+    return CliClient(
         [str(CLIENTS / "aws"), "--endpoint-url", world.s3_url(1)],
         {
             **base_environ(files),
@@ -60,7 +67,7 @@ def test_aws_cli_makes_a_bucket_public(world: DevCluster, files: Path) -> None:
     tags = "TagSet=[{Key=open,Value=yes}]"
     aws("s3api", "put-object-tagging", *name, "--key", "one.txt", "--tagging", tags)
     with urllib.request.urlopen(address, timeout=30) as answer:
-        assert answer.read() == content(12, 12)
+        assert answer.read() == make_data(12, 12)
 
 
 def test_the_aws_cli(world: DevCluster, files: Path) -> None:
@@ -69,20 +76,20 @@ def test_the_aws_cli(world: DevCluster, files: Path) -> None:
     assert "cli-bucket" in aws("s3", "ls")
     aws("s3", "cp", "from/small.txt", "s3://cli-bucket/one.txt")
     aws("s3", "cp", "s3://cli-bucket/one.txt", "back.txt")
-    assert (files / "back.txt").read_bytes() == content(12, 12)
+    assert (files / "back.txt").read_bytes() == make_data(12, 12)
     aws("s3", "sync", "from", "s3://cli-bucket/tree")
     assert aws("s3", "sync", "from", "s3://cli-bucket/tree").strip() == "", "nothing is new"
     listed = aws("s3", "ls", "--recursive", "s3://cli-bucket/")
     assert len(listed.splitlines()) == 6 and "sub/ümläut" in listed
     assert "PRE tree/" in aws("s3", "ls", "s3://cli-bucket/")
     aws("s3", "sync", "s3://cli-bucket/tree", "to")
-    same(files / "from", files / "to")
+    assert_same_files(files / "from", files / "to")
     aws("s3", "mv", "s3://cli-bucket/tree/sub/deep/large.bin", "s3://cli-bucket/moved.bin")
     aws("s3", "cp", "s3://cli-bucket/moved.bin", "moved.bin")
-    assert (files / "moved.bin").read_bytes() == content(21 * MIB, 21 * MIB)
+    assert (files / "moved.bin").read_bytes() == make_data(21 * MIB, 21 * MIB)
     url = aws("s3", "presign", "s3://cli-bucket/one.txt").strip()
     with urllib.request.urlopen(url, timeout=30) as answer:
-        assert answer.read() == content(12, 12)
+        assert answer.read() == make_data(12, 12)
     head = aws("s3api", "head-object", "--bucket", "cli-bucket", "--key", "moved.bin")
     assert f'"ContentLength": {21 * MIB}' in head
     put = aws(
@@ -118,7 +125,7 @@ def test_the_aws_cli_on_a_versioned_bucket(world: DevCluster, files: Path) -> No
     assert [found["IsLatest"] for found in small] == [True, False]
     first = ("--key", "small.txt", "--version-id", small[1]["VersionId"])
     aws("s3api", "get-object", *name, *first, "first.txt")
-    assert (files / "first.txt").read_bytes() == content(12, 12)
+    assert (files / "first.txt").read_bytes() == make_data(12, 12)
     marker = ("--key", "empty", "--version-id", listed["DeleteMarkers"][0]["VersionId"])
     aws("s3api", "delete-object", *name, *marker)
     aws("s3", "cp", "s3://cli-versions/empty", "undeleted")
@@ -128,7 +135,7 @@ def test_the_aws_cli_on_a_versioned_bucket(world: DevCluster, files: Path) -> No
 def test_curl(world: DevCluster, files: Path) -> None:
     if shutil.which("curl") is None:
         pytest.skip("curl is not installed")
-    curl = Tool(
+    curl = CliClient(
         [
             "curl", "--silent", "--show-error", "--fail", "--aws-sigv4", "aws:amz:us-east-1:s3",
             "--user", f"{CREDENTIALS.user}:{CREDENTIALS.password}",
@@ -141,7 +148,7 @@ def test_curl(world: DevCluster, files: Path) -> None:
     curl("--request", "PUT", bucket)
     curl("--upload-file", "from/sub/with space+plus", f"{bucket}/a%20b%2Bc")
     curl("--output", "back", f"{bucket}/a%20b%2Bc")
-    assert (files / "back").read_bytes() == content(70_000, 70_000)
+    assert (files / "back").read_bytes() == make_data(70_000, 70_000)
     assert "<Key>a b+c</Key>" in curl(f"{bucket}?list-type=2")
     curl("--request", "DELETE", f"{bucket}/a%20b%2Bc")
     assert "404" in curl(f"{bucket}/a%20b%2Bc", fails=True)
@@ -149,7 +156,7 @@ def test_curl(world: DevCluster, files: Path) -> None:
 
 def test_s3cmd(world: DevCluster, files: Path) -> None:
     host = world.s3_url(1).removeprefix("http://")
-    s3cmd = Tool(
+    s3cmd = CliClient(
         [
             str(CLIENTS / "s3cmd"), "--no-ssl", f"--host={host}", f"--host-bucket={host}",
             f"--access_key={CREDENTIALS.user}", f"--secret_key={CREDENTIALS.password}",
@@ -164,14 +171,14 @@ def test_s3cmd(world: DevCluster, files: Path) -> None:
     assert "s3://cmd-bucket" in s3cmd("ls")
     s3cmd("put", "from/small.txt", "s3://cmd-bucket/one.txt")
     s3cmd("get", "s3://cmd-bucket/one.txt", "back.txt")
-    assert (files / "back.txt").read_bytes() == content(12, 12)
+    assert (files / "back.txt").read_bytes() == make_data(12, 12)
     s3cmd("put", "from/sub/deep/large.bin", "s3://cmd-bucket/large.bin")
     s3cmd("get", "s3://cmd-bucket/large.bin", "large.back")
-    assert (files / "large.back").read_bytes() == content(21 * MIB, 21 * MIB)
+    assert (files / "large.back").read_bytes() == make_data(21 * MIB, 21 * MIB)
     s3cmd("sync", "from/", "s3://cmd-bucket/tree/")
     (files / "to").mkdir()
     s3cmd("sync", "s3://cmd-bucket/tree/", "to/")
-    same(files / "from", files / "to")
+    assert_same_files(files / "from", files / "to")
     s3cmd("cp", "s3://cmd-bucket/one.txt", "s3://cmd-bucket/two.txt")
     s3cmd("mv", "s3://cmd-bucket/two.txt", "s3://cmd-bucket/three.txt")
     names = [line.split()[-1] for line in s3cmd("ls", "s3://cmd-bucket/").splitlines()]
@@ -192,7 +199,7 @@ def test_minio_py(world: DevCluster, files: Path) -> None:
     if subprocess.run([python, "-c", "import minio"], capture_output=True).returncode:
         pytest.skip("minio-py is not installed; run `make test-setup`")
     host = world.s3_url(1).removeprefix("http://")
-    scenario = Tool([str(python), str(SCENARIO), host], base_environ(files), files)
+    scenario = CliClient([str(python), str(SCENARIO), host], base_environ(files), files)
     scenario(CREDENTIALS.user, CREDENTIALS.password)
 
 
@@ -200,7 +207,7 @@ def test_rclone(world: DevCluster, files: Path) -> None:
     program = shutil.which("rclone", path=f"{CLIENTS}:{os.environ['PATH']}")
     if program is None:
         pytest.skip("rclone is not installed; run `make test-setup`")
-    rclone = Tool(
+    rclone = CliClient(
         [program, "--config", os.devnull, "--retries", "1", "--low-level-retries", "1"],
         {
             **base_environ(files),
@@ -218,21 +225,21 @@ def test_rclone(world: DevCluster, files: Path) -> None:
     many = files / "from" / "many"
     many.mkdir()
     for number in range(100):
-        (many / f"{number} +ü").write_bytes(content(number * 100, number))
+        (many / f"{number} +ü").write_bytes(make_data(number * 100, number))
     rclone("mkdir", "h:rclone-bucket")
     rclone("sync", "from", "h:rclone-bucket/tree")
     rclone("check", "from", "h:rclone-bucket/tree")
     rclone("copy", "h:rclone-bucket/tree", "to")
-    same(files / "from", files / "to")
+    assert_same_files(files / "from", files / "to")
     large = "h:rclone-bucket/tree/sub/deep/large.bin"
     rclone("copyto", large, "h:rclone-bucket/copied")
     rclone("moveto", "h:rclone-bucket/copied", "h:rclone-bucket/moved")
     rclone("copyto", "h:rclone-bucket/moved", "moved.bin")
-    assert (files / "moved.bin").read_bytes() == content(21 * MIB, 21 * MIB)
+    assert (files / "moved.bin").read_bytes() == make_data(21 * MIB, 21 * MIB)
     listed = rclone("lsf", "-R", "--files-only", "h:rclone-bucket").splitlines()
     assert len(listed) == 106 and "moved" in listed
     url = rclone("link", "h:rclone-bucket/tree/small.txt").split()[-1]
     with urllib.request.urlopen(url, timeout=30) as answer:
-        assert answer.read() == content(12, 12)
+        assert answer.read() == make_data(12, 12)
     rclone("purge", "h:rclone-bucket")
     assert "rclone-bucket" not in rclone("lsd", "h:")

@@ -15,7 +15,7 @@ import jsonschema
 import pytest
 import yaml
 
-from tests.unit.rules import CASES, ROOT, read_cases
+from tests.unit.alert_rules import CASES, ROOT, read_cases
 from tests.unit.test_compose_file import compose_file
 from tests.unit.test_dashboard import expressions
 from tests.unit.test_systemd_unit import unit

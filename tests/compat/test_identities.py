@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from tests.compat.tool import CLIENTS
+from tests.compat.cli_client import CLIENTS
 from tests.contract.test_iam_botocore import document, trust
-from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, serve_s3
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.timeout(240)
 def world() -> Iterator[S3TestServer]:
     if not (CLIENTS / "aws").exists():
         pytest.skip("scripts/test-setup.sh could not install the AWS CLI")
-    with listening(S3TestServer()) as found:
+    with serve_s3(S3TestServer()) as found:
         yield found
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.dev_cluster import CREDENTIALS, DevCluster
-from tests.compat.installing import from_go
+from tests.compat.client_installer import build_go
 from tests.fakes.minio_archives import iam_archive
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
@@ -17,7 +17,7 @@ SCENARIO = Path(__file__).with_name("madmin_scenario.go")
 
 
 def test_madmin_go_scenario(world: DevCluster, tmp_path: Path) -> None:
-    scenario = from_go("madmin", SCENARIO, "github.com/minio/madmin-go/v3@v3.0.109")
+    scenario = build_go("madmin", SCENARIO, "github.com/minio/madmin-go/v3@v3.0.109")
     archive = tmp_path / "old-iam-info.zip"
     archive.write_bytes(iam_archive())
     environ = {

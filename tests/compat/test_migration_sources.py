@@ -15,10 +15,10 @@ import pytest
 
 from node.config.options import RemoteTargetConfig, Secret
 from node.errors import CodedError
-from node.migration.job import Task
+from node.migration.job import TaskKind
 from node.runtime.http_client import HttpResponse
-from tests.compat.tool import CLIENTS
-from tests.conformance.one_node import running
+from tests.compat.cli_client import CLIENTS
+from tests.conformance.one_node import run_one_node
 from tests.contract.test_migration import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
 from tests.servers.process import Servers, aws_client, free_port, request
 
@@ -52,7 +52,7 @@ def operator(rclone: Any) -> Iterator[Operator]:
     ClusterWithTargets.replication_targets = {
         "rclone": remote(rclone), "wrong": remote(rclone, "not-the-secret")
     }  # fmt: skip
-    with running(ClusterWithTargets) as one:
+    with run_one_node(ClusterWithTargets) as one:
         yield Operator(one)
 
 
@@ -96,7 +96,7 @@ def check(s3: Any, operator: Operator, target: str, bucket: str, versions: int) 
         assert found["ETag"] == there["ETag"]
         names = {name.lower(): text for name, text in there["Metadata"].items()}
         assert found["Metadata"] == names
-    report = operator.round(bucket, Task.CONTENT)
+    report = operator.round(bucket, TaskKind.CONTENT)
     assert (report.different, report.failed) == (0, 0), report.named
     operator.finish(bucket)
 

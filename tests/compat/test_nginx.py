@@ -18,9 +18,9 @@ import pytest
 from botocore.config import Config
 
 from tests.cluster.dev_cluster import ROOT
-from tests.compat.installing import from_debian
+from tests.compat.client_installer import unpack_debian
 from tests.fakes.s3_server import ROOT as KEY
-from tests.fakes.s3_server import ROOT_SECRET, FakeSettings, S3TestServer, listening
+from tests.fakes.s3_server import ROOT_SECRET, FakeSettings, S3TestServer, serve_s3
 from tests.servers.process import free_port
 
 PAGES = [
@@ -50,7 +50,7 @@ def configuration(directory: Path, port: int, upstream: int) -> str:
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[S3TestServer]:
-    with listening(S3TestServer(FakeSettings(trusted_proxies=("127.0.0.1/32",)))) as found:
+    with serve_s3(S3TestServer(FakeSettings(trusted_proxies=("127.0.0.1/32",)))) as found:
         yield found
 
 
@@ -59,7 +59,7 @@ def proxy(
     world: S3TestServer, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[tuple[str, Path, httpx.Client]]:
     """Yields nginx's URL, its certificate and a client that trusts it."""
-    program = from_debian("nginx", "nginx") / "usr/sbin/nginx"
+    program = unpack_debian("nginx", "nginx") / "usr/sbin/nginx"
     directory = tmp_path_factory.mktemp("nginx")
     certificate, key = (directory / f"s3.example.com.{end}" for end in ("pem", "key"))
     subprocess.run(

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.dev_cluster import CREDENTIALS, DevCluster
-from tests.compat.browser import browser_scenario
-from tests.compat.cluster import HEALTHY, ONE_OFFLINE, cluster
-from tests.compat.installing import from_debian, from_npm, from_pypi
-from tests.compat.tool import MIB, Tool, base_environ, content, same
+from tests.compat.cli_client import MIB, CliClient, assert_same_files, base_environ, make_data
+from tests.compat.client_installer import install_npm, install_pypi, unpack_debian
+from tests.compat.cluster import HEALTHY, ONE_OFFLINE, run_cluster
+from tests.compat.cross_origin_site import check_browser_uploads
 from tests.contract import encryption_scenario, object_lock_scenario, versioning_scenario
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.full]
@@ -26,7 +26,7 @@ KEYS = (CREDENTIALS.user, CREDENTIALS.password)
 
 @pytest.fixture(scope="module", params=[HEALTHY, ONE_OFFLINE])
 def world(request: pytest.FixtureRequest) -> Iterator[DevCluster]:
-    with cluster(request.param) as world:
+    with run_cluster(request.param) as world:
         yield world
 
 
@@ -40,8 +40,10 @@ def aws_environ(home: Path) -> dict[str, str]:
 
 
 def test_s3fs_pandas_and_pyarrow(world: DevCluster, tmp_path: Path) -> None:
-    python = from_pypi("data", "s3fs", "pandas", "pyarrow") / "python"
-    scenario = Tool([str(python), str(HERE / "data_scenario.py")], base_environ(tmp_path), tmp_path)
+    python = install_pypi("data", "s3fs", "pandas", "pyarrow") / "python"
+    scenario = CliClient(
+        [str(python), str(HERE / "data_scenario.py")], base_environ(tmp_path), tmp_path
+    )
     scenario(world.s3_url(1), *KEYS)
 
 
@@ -55,7 +57,7 @@ def test_boto3(world: DevCluster) -> None:
         here.create_bucket(Bucket=bucket)
         scenario.run(here, there, bucket)
     object_lock_scenario.run(here, there, "boto-locked")
-    data = content(23 * MIB, 1)
+    data = make_data(23 * MIB, 1)
     here.upload_fileobj(io.BytesIO(data), "boto-secrets", "large")
     back = io.BytesIO()
     there.download_fileobj("boto-secrets", "large", back)
@@ -63,8 +65,8 @@ def test_boto3(world: DevCluster) -> None:
 
 
 def test_aioboto3(world: DevCluster, tmp_path: Path) -> None:
-    python = from_pypi("aioboto3", "aioboto3") / "python"
-    scenario = Tool(
+    python = install_pypi("aioboto3", "aioboto3") / "python"
+    scenario = CliClient(
         [str(python), str(HERE / "aioboto3_scenario.py")], base_environ(tmp_path), tmp_path
     )
     scenario(world.s3_url(1), *KEYS)
@@ -72,24 +74,26 @@ def test_aioboto3(world: DevCluster, tmp_path: Path) -> None:
 
 def test_the_javascript_sdk(world: DevCluster, tmp_path: Path) -> None:
     packages = ("client-s3", "lib-storage", "s3-request-presigner")
-    modules = from_npm("aws-sdk-js", *(f"@aws-sdk/{name}" for name in packages))
-    scenario = Tool(["node", str(HERE / "sdk_scenario.mjs")], base_environ(tmp_path), modules)
+    modules = install_npm("aws-sdk-js", *(f"@aws-sdk/{name}" for name in packages))
+    scenario = CliClient(["node", str(HERE / "sdk_scenario.mjs")], base_environ(tmp_path), modules)
     scenario(world.s3_url(1), *KEYS)
 
 
 def test_minio_js(world: DevCluster, tmp_path: Path) -> None:
-    modules = from_npm("minio-js", "minio")
-    scenario = Tool(["node", str(HERE / "minio_scenario.mjs")], base_environ(tmp_path), modules)
+    modules = install_npm("minio-js", "minio")
+    scenario = CliClient(
+        ["node", str(HERE / "minio_scenario.mjs")], base_environ(tmp_path), modules
+    )
     scenario(world.s3_url(1), *KEYS)
 
 
 def test_a_browser(world: DevCluster, tmp_path: Path) -> None:
-    browser_scenario(world.client(signature_version="s3v4"), tmp_path / "profile")
+    check_browser_uploads(world.client(signature_version="s3v4"), tmp_path / "profile")
 
 
 def test_restic(world: DevCluster, files: Path) -> None:
-    restic = Tool(
-        [str(from_debian("restic", "restic") / "usr/bin/restic")],
+    restic = CliClient(
+        [str(unpack_debian("restic", "restic") / "usr/bin/restic")],
         {
             **aws_environ(files),
             "RESTIC_REPOSITORY": f"s3:{world.s3_url(1)}/restic-bucket/backups",
@@ -104,7 +108,7 @@ def test_restic(world: DevCluster, files: Path) -> None:
     restic("backup", "from")
     restic("check", "--read-data")
     restic("restore", "latest", "--target", "to")
-    same(files / "from", files / "to/from")
+    assert_same_files(files / "from", files / "to/from")
     restic("forget", "--keep-last", "1", "--prune")
     assert restic("list", "snapshots").count("\n") == 1
     restic("check")
@@ -113,9 +117,9 @@ def test_restic(world: DevCluster, files: Path) -> None:
 def test_duplicity(world: DevCluster, files: Path) -> None:
     if shutil.which("gpg") is None:
         pytest.skip("gpg is not installed")
-    duplicity = Tool(
+    duplicity = CliClient(
         [
-            str(from_pypi("duplicity", "boto3", "fasteners", bare="duplicity") / "duplicity"),
+            str(install_pypi("duplicity", "boto3", "fasteners", bare="duplicity") / "duplicity"),
             f"--s3-endpoint-url={world.s3_url(1)}", "--volsize=5",
         ],
         {**aws_environ(files), "PASSPHRASE": "a passphrase"},
@@ -129,7 +133,7 @@ def test_duplicity(world: DevCluster, files: Path) -> None:
         duplicity("incremental", "from", target)
         duplicity("verify", target, "from")
         duplicity("restore", target, "to")
-        same(files / "from", files / "to")
+        assert_same_files(files / "from", files / "to")
         duplicity("remove-all-but-n-full", "1", "--force", target)
     finally:  # gpg leaves its agent behind
         kill = ["gpgconf", "--homedir", str(files / ".gnupg"), "--kill", "gpg-agent"]
@@ -139,7 +143,7 @@ def test_duplicity(world: DevCluster, files: Path) -> None:
 def test_s3fs_fuse(world: DevCluster, files: Path) -> None:
     if os.geteuid() != 0 or not Path("/dev/fuse").exists():
         pytest.skip("mounting needs root and /dev/fuse")
-    tree = from_debian("s3fs-fuse", "s3fs", "fuse3", "libfuse2")
+    tree = unpack_debian("s3fs-fuse", "s3fs", "fuse3", "libfuse2")
     (files / "passwd").write_text(":".join(KEYS))
     (files / "passwd").chmod(0o600)
     mounted = files / "mounted"
@@ -163,11 +167,11 @@ def test_s3fs_fuse(world: DevCluster, files: Path) -> None:
             assert s3fs.stdout is not None
             pytest.skip(f"s3fs cannot mount here: {s3fs.stdout.read().strip()[-300:]}")
         shutil.copytree(files / "from", mounted / "tree")
-        same(files / "from", mounted / "tree")
+        assert_same_files(files / "from", mounted / "tree")
         (mounted / "tree/small.txt").rename(mounted / "renamed")
         with open(mounted / "renamed", "ab") as file:
             file.write(b"appended")
-        assert (mounted / "renamed").read_bytes() == content(12, 12) + b"appended"
+        assert (mounted / "renamed").read_bytes() == make_data(12, 12) + b"appended"
         assert sorted(found.name for found in mounted.iterdir()) == ["renamed", "tree"]
         shutil.rmtree(mounted / "tree")
         assert [found.name for found in mounted.iterdir()] == ["renamed"]

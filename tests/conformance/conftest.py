@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from tests.conformance.one_node import OneNode, running
+from tests.conformance.one_node import OneNode, run_one_node
 from tests.fakes.s3_server import S3TestServer
 
 
@@ -21,7 +21,7 @@ def unthrottled_iam() -> Iterator[None]:
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[OneNode]:
-    with running() as one:
+    with run_one_node() as one:
         yield one
 
 

@@ -12,7 +12,7 @@ from botocore import UNSIGNED
 from iam import directory, policies
 from iam.model import Directory
 from tests.fakes.in_process_cluster import InProcessCluster
-from tests.fakes.s3_server import S3TestServer, client_of, error_of, listening
+from tests.fakes.s3_server import S3TestServer, error_of, make_s3_client, serve_s3
 
 MASTER_KEY = "main"  # the master key for SSE-KMS
 
@@ -31,12 +31,12 @@ class OneNode:
         self.keys = {name: key for name, (_, key) in accounts.items()}
         self.owner: Any = self.client("owner")
         self.other: Any = self.client("other")
-        self.anonymous: Any = client_of(server, signature_version=UNSIGNED)
+        self.anonymous: Any = make_s3_client(server, signature_version=UNSIGNED)
 
     def user(self, account: str) -> Any:
         """Creates an administrator user in the account and returns its client."""
         identity, name = self.server.identity, f"user-{next(self._numbers)}"
-        key = identity.changes.new_key()
+        key = identity.changes.new_access_key()
 
         def add(found: Directory) -> Directory:
             found = directory.add_user(found, name, now_s=key.created_s)
@@ -44,12 +44,12 @@ class OneNode:
 
         by = self.server.deadline()
         self.server.in_loop(
-            identity.changes.change_within(self.account_ids[account], add, deadline=by)
+            identity.changes.modify_account(self.account_ids[account], add, deadline=by)
         )
-        return client_of(self.server, key.id, key.secret)
+        return make_s3_client(self.server, key.id, key.secret)
 
     def client(self, account: str, **config: Any) -> Any:
-        return client_of(self.server, *self.keys[account], **config)
+        return make_s3_client(self.server, *self.keys[account], **config)
 
     def new_name(self) -> str:
         """Returns an unused bucket name."""
@@ -74,14 +74,14 @@ class OneNode:
         return self._filled[keys]
 
 
-def refused(call: Callable[..., Any], **arguments: Any) -> tuple[int, str]:
+def expect_error(call: Callable[..., Any], **arguments: Any) -> tuple[int, str]:
     """Returns the status and error code of a call that must fail."""
     return error_of(call, **arguments)[::-1]
 
 
 @contextmanager
-def running(kind: type[InProcessCluster] = InProcessCluster) -> Iterator[OneNode]:
-    with listening(S3TestServer(cluster=kind, drives=4)) as server:
+def run_one_node(kind: type[InProcessCluster] = InProcessCluster) -> Iterator[OneNode]:
+    with serve_s3(S3TestServer(cluster=kind, drives=4)) as server:
         server.in_loop(
             server.identity.changes.create_master_key(MASTER_KEY, deadline=server.deadline())
         )

@@ -10,7 +10,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from iam.signer import presign
-from tests.conformance.one_node import OneNode, refused
+from tests.conformance.one_node import OneNode, expect_error
 from tests.fakes.s3_server import HTTP
 
 Json = dict[str, Any]
@@ -149,7 +149,7 @@ def test_group_empty_and_unknown_grantees(node: OneNode, ids: dict[str, str]) ->
         ),
     ):
         policy = {"Owner": owner, "Grants": [{"Grantee": who, "Permission": "FULL_CONTROL"}]}
-        assert refused(s3.put_bucket_acl, **name, AccessControlPolicy=policy) == (400, code)
+        assert expect_error(s3.put_bucket_acl, **name, AccessControlPolicy=policy) == (400, code)
     to_all = {"Grantee": {"Type": "Group", "URI": ALL_USERS}, "Permission": "READ"}
     s3.put_bucket_acl(**name, AccessControlPolicy={"Owner": owner, "Grants": [to_all]})
     assert granted(s3.get_bucket_acl(**name)) == {("READ", ALL_USERS)}
@@ -183,14 +183,14 @@ def test_acls_control_anonymous_access(node: OneNode) -> None:
         s3.put_object(**name, ACL=of_object)
         assert allowed(anonymous.get_object, **name) is (of_object != "private")
         assert allowed(s3.get_object, **name)
-        assert refused(anonymous.put_object, **name, Body=b"x") == DENIED
+        assert expect_error(anonymous.put_object, **name, Body=b"x") == DENIED
     s3.delete_object(**name)
     for client in (anonymous, s3):
-        assert refused(client.get_object, **name) == (404, "NoSuchKey")
+        assert expect_error(client.get_object, **name) == (404, "NoSuchKey")
     s3.delete_bucket(Bucket=name["Bucket"])
     for client in (anonymous, s3):
-        assert refused(client.get_object, **name) == (404, "NoSuchBucket")
-        assert refused(client.delete_object, **name) == (404, "NoSuchBucket")
+        assert expect_error(client.get_object, **name) == (404, "NoSuchBucket")
+        assert expect_error(client.delete_object, **name) == (404, "NoSuchBucket")
     anonymous.put_object(Bucket=node.bucket_with_acls("public-read-write"), Key="k", Body=b"x")
 
 

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from botocore.handlers import validate_bucket_name
 
-from tests.conformance.one_node import OneNode, refused
-from tests.fakes.s3_server import client_of
+from tests.conformance.one_node import OneNode, expect_error
+from tests.fakes.s3_server import make_s3_client
 
 
 @pytest.mark.parametrize(
@@ -33,7 +33,7 @@ def test_invalid_bucket_names(node: OneNode, name: str) -> None:
     """Disables botocore's own name validation."""
     s3 = node.client("owner")
     s3.meta.events.unregister("before-parameter-build.s3", validate_bucket_name)
-    assert refused(s3.create_bucket, Bucket=name) == (400, "InvalidBucketName")
+    assert expect_error(s3.create_bucket, Bucket=name) == (400, "InvalidBucketName")
 
 
 def test_put_without_bucket_name_is_rejected(node: OneNode) -> None:
@@ -47,15 +47,15 @@ def test_put_without_bucket_name_is_rejected(node: OneNode) -> None:
 def test_create_and_delete_bucket(node: OneNode, s3: Any) -> None:
     name = {"Bucket": node.new_name()}
     missing = (404, "NoSuchBucket")
-    assert refused(s3.delete_bucket, **name) == missing
-    assert refused(s3.head_bucket, **name)[0] == 404
+    assert expect_error(s3.delete_bucket, **name) == missing
+    assert expect_error(s3.head_bucket, **name)[0] == 404
     s3.create_bucket(**name)
     assert s3.get_bucket_location(**name)["LocationConstraint"] is None
     s3.put_object(**name, Key="k")
-    assert refused(s3.delete_bucket, **name) == (409, "BucketNotEmpty")
+    assert expect_error(s3.delete_bucket, **name) == (409, "BucketNotEmpty")
     s3.delete_object(**name, Key="k")
     s3.delete_bucket(**name)
-    assert refused(s3.delete_bucket, **name) == missing
+    assert expect_error(s3.delete_bucket, **name) == missing
 
 
 def test_create_bucket_with_tags(node: OneNode, s3: Any) -> None:
@@ -63,7 +63,7 @@ def test_create_bucket_with_tags(node: OneNode, s3: Any) -> None:
     s3.create_bucket(**name, CreateBucketConfiguration={"Tags": tags})
     assert s3.get_bucket_tagging(**name)["TagSet"] == tags
     wrong = {"Bucket": node.new_name(), "CreateBucketConfiguration": {"Tags": tags * 2}}
-    assert refused(s3.create_bucket, **wrong) == (400, "InvalidTag")
+    assert expect_error(s3.create_bucket, **wrong) == (400, "InvalidTag")
 
 
 def test_recreating_bucket_is_a_no_op_for_owner_and_conflict_for_others(
@@ -72,7 +72,7 @@ def test_recreating_bucket_is_a_no_op_for_owner_and_conflict_for_others(
     name = {"Bucket": node.bucket(["k"])}
     s3.create_bucket(**name)
     assert s3.list_objects_v2(**name)["KeyCount"] == 1
-    assert refused(node.other.create_bucket, **name) == (409, "BucketAlreadyExists")
+    assert expect_error(node.other.create_bucket, **name) == (409, "BucketAlreadyExists")
 
 
 def test_list_buckets_shows_only_own_buckets(node: OneNode, s3: Any) -> None:
@@ -83,9 +83,12 @@ def test_list_buckets_shows_only_own_buckets(node: OneNode, s3: Any) -> None:
     assert all(one["CreationDate"] > a_day_ago for one in shown)
     assert not mine & {one["Name"] for one in node.other.list_buckets()["Buckets"]}
     key, secret = node.keys["owner"]
-    unknown, wrong = client_of(node.server, "unknown", secret), client_of(node.server, key, "wrong")
-    assert refused(unknown.list_buckets) == (403, "InvalidAccessKeyId")
-    assert refused(wrong.list_buckets) == (403, "SignatureDoesNotMatch")
+    unknown, wrong = (
+        make_s3_client(node.server, "unknown", secret),
+        make_s3_client(node.server, key, "wrong"),
+    )
+    assert expect_error(unknown.list_buckets) == (403, "InvalidAccessKeyId")
+    assert expect_error(wrong.list_buckets) == (403, "SignatureDoesNotMatch")
 
 
 def test_list_buckets_pagination(node: OneNode) -> None:
@@ -102,8 +105,11 @@ def test_list_buckets_pagination(node: OneNode) -> None:
 
 def test_expected_bucket_owner(node: OneNode) -> None:
     name = {"Bucket": node.bucket_with_acls("public-read-write"), "ExpectedBucketOwner": "1" * 12}
-    assert refused(node.anonymous.list_objects, **name) == (403, "AccessDenied")
-    assert refused(node.anonymous.put_object, **name, Key="k", Body=b"x") == (403, "AccessDenied")
+    assert expect_error(node.anonymous.list_objects, **name) == (403, "AccessDenied")
+    assert expect_error(node.anonymous.put_object, **name, Key="k", Body=b"x") == (
+        403,
+        "AccessDenied",
+    )
 
 
 def test_expected_source_bucket_owner(node: OneNode, s3: Any) -> None:
@@ -116,5 +122,5 @@ def test_expected_source_bucket_owner(node: OneNode, s3: Any) -> None:
     }
     for call, arguments in ((s3.copy_object, copy), (s3.upload_part_copy, part)):
         params = {**arguments, "ExpectedSourceBucketOwner": node.account_ids["other"]}
-        assert refused(call, **params) == (403, "AccessDenied")
+        assert expect_error(call, **params) == (403, "AccessDenied")
         call(**{**params, "ExpectedSourceBucketOwner": node.account_ids["owner"]})

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import OneNode, refused
-from tests.conformance.uploads import MIB, PART, Json, Upload, in_parts, noise
+from tests.conformance.one_node import OneNode, expect_error
+from tests.conformance.uploads import MIB, PART, Json, Upload, random_bytes, upload_parts
 from tests.fakes.checksums import checksum
 
 ALL = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"]
@@ -30,7 +30,7 @@ WHOLE = "FULL_OBJECT"
 
 @pytest.mark.parametrize("algorithm", SUMS)
 def test_put_object_checksums(s3: Any, bucket: str, algorithm: str) -> None:
-    data, expected = noise(1024), f"Checksum{algorithm}"
+    data, expected = random_bytes(1024), f"Checksum{algorithm}"
     right, name = checksum(algorithm, data), {"Bucket": bucket, "Key": "k", "Body": data}
     name["ChecksumAlgorithm"] = algorithm
     assert s3.put_object(**name, **{expected: right})[expected] == right
@@ -42,10 +42,10 @@ def test_put_object_checksums(s3: Any, bucket: str, algorithm: str) -> None:
     (listed,) = s3.list_objects_v2(Bucket=bucket)["Contents"]
     assert (listed["ChecksumAlgorithm"], listed["ChecksumType"]) == ([algorithm], "FULL_OBJECT")
     wrong = checksum(algorithm, b"other")
-    assert refused(s3.put_object, **name, **{expected: wrong}) == (400, "BadDigest")
+    assert expect_error(s3.put_object, **name, **{expected: wrong}) == (400, "BadDigest")
     other = name | {"ChecksumAlgorithm": "SHA1" if algorithm != "SHA1" else "SHA256"}
-    assert refused(s3.put_object, **other, **{expected: right}) == (400, "BadDigest")
-    assert refused(s3.put_object, **name, **{expected: "bad"})[0] == 400
+    assert expect_error(s3.put_object, **other, **{expected: right}) == (400, "BadDigest")
+    assert expect_error(s3.put_object, **name, **{expected: "bad"})[0] == 400
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,7 @@ def test_put_object_checksums(s3: Any, bucket: str, algorithm: str) -> None:
 )
 def test_multipart_checksums(s3: Any, bucket: str, algorithm: str, kind: str) -> None:
     expected, name = f"Checksum{algorithm}", {"Bucket": bucket, "Key": "k"}
-    parts = [noise(PART, 1), noise(PART, 2), noise(MIB, 3)]
+    parts = [random_bytes(PART, 1), random_bytes(PART, 2), random_bytes(MIB, 3)]
     upload = Upload(s3, bucket, ChecksumAlgorithm=algorithm, ChecksumType=kind)
     assert upload.begun["ChecksumAlgorithm"] == algorithm
     sums = [checksum(algorithm, data) for data in parts]
@@ -71,8 +71,11 @@ def test_multipart_checksums(s3: Any, bucket: str, algorithm: str, kind: str) ->
     if kind == "COMPOSITE":
         whole = checksum(algorithm, b"".join(base64.b64decode(one) for one in sums)) + "-3"
     wrong = checksum(algorithm, b"other") + whole[len(sums[0]) :]
-    assert refused(upload.complete, **{expected: wrong, "ChecksumType": kind}) == (400, "BadDigest")
-    assert refused(upload.complete, **{expected: "bad", "ChecksumType": kind})[0] == 400
+    assert expect_error(upload.complete, **{expected: wrong, "ChecksumType": kind}) == (
+        400,
+        "BadDigest",
+    )
+    assert expect_error(upload.complete, **{expected: "bad", "ChecksumType": kind})[0] == 400
     done = [upload.complete(**{expected: whole, "ChecksumType": kind}) for _ in range(2)]
     assert [(one["ETag"], one[expected], one["ChecksumType"]) for one in done] == [
         (done[0]["ETag"], whole, kind)
@@ -102,23 +105,23 @@ def kept(s3: Any, bucket: str, key: str = "k") -> Json:
 
 
 def test_default_checksum_is_crc64nvme(node: OneNode, s3: Any, bucket: str) -> None:
-    plain, parts = without_checksums(node), [noise(PART, 1), noise(100, 2)]
+    plain, parts = without_checksums(node), [random_bytes(PART, 1), random_bytes(100, 2)]
     name = {"Bucket": bucket, "Key": "k"}
-    for data in (b"123456789", b"", noise(3 * MIB)):
+    for data in (b"123456789", b"", random_bytes(3 * MIB)):
         expected = {"ChecksumCRC64NVME": checksum("CRC64NVME", data), "ChecksumType": WHOLE}
         response = plain.put_object(**name, Body=data)
         assert {n: response[n] for n in expected} == kept(s3, bucket) == expected
         assert s3.get_object(**name)["Body"].read() == data
     expected = {"ChecksumCRC64NVME": checksum("CRC64NVME", b"".join(parts)), "ChecksumType": WHOLE}
     for client in (plain, s3):  # the default client sends a CRC32 with each part
-        done = in_parts(client, bucket, "parts", *parts)
+        done = upload_parts(client, bucket, "parts", *parts)
         assert {n: done[n] for n in expected} == kept(s3, bucket, "parts") == expected
 
 
 @pytest.mark.parametrize("algorithm", SUMS)
 def test_checksums_of_copies(node: OneNode, s3: Any, bucket: str, algorithm: str) -> None:
     """A copy gets a full-object checksum with the requested algorithm, or else the source's."""
-    data = [noise(PART, 1), noise(100, 2)]
+    data = [random_bytes(PART, 1), random_bytes(100, 2)]
     for number, part in enumerate(data):
         s3.put_object(Bucket=bucket, Key=f"{number}", Body=part)
     upload = Upload(s3, bucket, "parts", ChecksumAlgorithm=algorithm)
@@ -142,13 +145,13 @@ def test_checksums_of_copies(node: OneNode, s3: Any, bucket: str, algorithm: str
 def test_multipart_upload_enforces_its_checksum_algorithm(
     node: OneNode, s3: Any, bucket: str
 ) -> None:
-    plain, data = without_checksums(node), noise(100)
+    plain, data = without_checksums(node), random_bytes(100)
     upload = Upload(plain, bucket, ChecksumAlgorithm="SHA256")
     wrong = {"PartNumber": 1, "Body": data, "ChecksumAlgorithm": "CRC32"}
-    assert refused(plain.upload_part, **upload.name, **wrong) == (400, "InvalidRequest")
+    assert expect_error(plain.upload_part, **upload.name, **wrong) == (400, "InvalidRequest")
     part = upload.send(1, data, ChecksumAlgorithm="SHA256")
     for kind, status in (("FULL_OBJECT", 400), ("OTHER", 400)):
-        assert refused(upload.complete, ChecksumType=kind) == (status, "InvalidRequest")
+        assert expect_error(upload.complete, ChecksumType=kind) == (status, "InvalidRequest")
     bare = {"PartNumber": 1, "ETag": part["ETag"]}
     for params, code in (
         ({}, "InvalidRequest"),
@@ -156,24 +159,24 @@ def test_multipart_upload_enforces_its_checksum_algorithm(
         ({"ChecksumSHA256": checksum("SHA256", b"other")}, "InvalidPart"),
     ):
         parts = {"Parts": [bare | params]}
-        done = refused(plain.complete_multipart_upload, **upload.name, MultipartUpload=parts)
+        done = expect_error(plain.complete_multipart_upload, **upload.name, MultipartUpload=parts)
         assert done == (400, code)
-    assert refused(upload.complete, ChecksumSHA512=checksum("SHA512", data))[0] == 400
+    assert expect_error(upload.complete, ChecksumSHA512=checksum("SHA512", data))[0] == 400
     upload.complete(ChecksumType="COMPOSITE")
     for made, kind in (("CRC64NVME", "COMPOSITE"), ("XXHASH3", "FULL_OBJECT")):
         params = {"ChecksumAlgorithm": made, "ChecksumType": kind}
-        begun = refused(s3.create_multipart_upload, Bucket=bucket, Key="k", **params)
+        begun = expect_error(s3.create_multipart_upload, Bucket=bucket, Key="k", **params)
         assert begun == (400, "InvalidRequest")
 
 
 def test_full_object_checksum_given_only_at_completion(s3: Any, bucket: str) -> None:
     """The server verifies it against the checksums that the client sent with the parts."""
     upload = Upload(s3, bucket)
-    parts = [noise(PART), noise(100, 2)]
+    parts = [random_bytes(PART), random_bytes(100, 2)]
     for number, data in enumerate(parts, 1):
         upload.send(number, data, ChecksumAlgorithm="CRC32")
     wrong, right = checksum("CRC32", b"other"), checksum("CRC32", b"".join(parts))
-    assert refused(upload.complete, ChecksumCRC32=wrong) == (400, "BadDigest")
+    assert expect_error(upload.complete, ChecksumCRC32=wrong) == (400, "BadDigest")
     upload.complete(ChecksumCRC32=right)
 
 
@@ -190,7 +193,7 @@ def test_attributes_of_single_part_objects(s3: Any, bucket: str) -> None:
     for params in ({}, CUSTOMER_KEY):
         etag = s3.put_object(**name, Body=b"foo", **params)["ETag"].strip('"')
         if params:
-            assert refused(s3.get_object_attributes, **name, ObjectAttributes=ALL)[0] == 400
+            assert expect_error(s3.get_object_attributes, **name, ObjectAttributes=ALL)[0] == 400
         found = s3.get_object_attributes(**name, ObjectAttributes=ALL, **params)
         assert (found["ObjectSize"], found["ETag"]) == (3, etag)
         assert found["StorageClass"] == "STANDARD"
@@ -210,7 +213,7 @@ def test_attributes_of_versions(s3: Any, bucket: str) -> None:
 
 def test_attributes_paginate_parts(s3: Any, bucket: str) -> None:
     sizes = [PART, PART, PART, MIB]
-    in_parts(s3, bucket, "k", *[bytes(size) for size in sizes], ChecksumAlgorithm="SHA256")
+    upload_parts(s3, bucket, "k", *[bytes(size) for size in sizes], ChecksumAlgorithm="SHA256")
     for asked, numbers, more in (
         ({}, [1, 2, 3, 4], False),
         ({"MaxParts": 1, "PartNumberMarker": 2}, [3], True),
@@ -227,6 +230,6 @@ def test_attributes_paginate_parts(s3: Any, bucket: str) -> None:
 
 
 def test_attributes_of_multipart_object_with_one_part(s3: Any, bucket: str) -> None:
-    etag = in_parts(s3, bucket, "k", b"1")["ETag"].strip('"')
+    etag = upload_parts(s3, bucket, "k", b"1")["ETag"].strip('"')
     found = s3.get_object_attributes(Bucket=bucket, Key="k", ObjectAttributes=ALL)
     assert (found["ETag"], found["ObjectParts"]["TotalPartsCount"]) == (etag, 1)

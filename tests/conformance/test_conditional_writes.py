@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import refused
-from tests.conformance.uploads import Json, in_parts
+from tests.conformance.one_node import expect_error
+from tests.conformance.uploads import Json, upload_parts
 
 MISSING, DIFFERENT = (404, "NoSuchKey"), (412, "PreconditionFailed")
 Write = Callable[..., Json]
@@ -23,7 +23,7 @@ def write(request: pytest.FixtureRequest, s3: Any, bucket: str) -> Write:
         return response
 
     def parts(data: bytes = b"abc", **params: str) -> Json:
-        return in_parts(s3, bucket, "k", data, on_completion=params)
+        return upload_parts(s3, bucket, "k", data, on_completion=params)
 
     return whole if request.param == "whole" else parts
 
@@ -33,24 +33,24 @@ def test_conditional_writes(s3: Any, bucket: str, write: Write, versioned: bool)
     if versioned:
         s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     for tag in ("*", "badetag"):
-        assert refused(write, IfMatch=tag) == MISSING
+        assert expect_error(write, IfMatch=tag) == MISSING
     first = write(b"1", IfNoneMatch="*")["ETag"]
-    assert refused(write, IfNoneMatch="*") == DIFFERENT
-    assert refused(write, IfMatch="badetag") == DIFFERENT
+    assert expect_error(write, IfNoneMatch="*") == DIFFERENT
+    assert expect_error(write, IfMatch="badetag") == DIFFERENT
     second = write(b"2", IfMatch=first)["ETag"]
-    assert refused(write, IfMatch=first) == DIFFERENT
+    assert expect_error(write, IfMatch=first) == DIFFERENT
     write(b"2", IfMatch=second)
     write(b"2", IfMatch="*")
     s3.delete_object(Bucket=bucket, Key="k")
     for tag in ("*", second):
-        assert refused(write, IfMatch=tag) == MISSING
+        assert expect_error(write, IfMatch=tag) == MISSING
     write(b"3", IfNoneMatch="*")
 
 
 def test_if_none_match_with_etag(s3: Any, bucket: str, write: Write) -> None:
     etag = write(b"1")["ETag"]
     for same in (etag, etag.strip('"')):
-        assert refused(write, IfNoneMatch=same) == DIFFERENT
+        assert expect_error(write, IfNoneMatch=same) == DIFFERENT
     write(b"2", IfNoneMatch="badetag")
     write(b"3", IfNoneMatch=etag)
     s3.delete_object(Bucket=bucket, Key="k")
@@ -73,7 +73,7 @@ def test_copy_source_conditions(s3: Any, bucket: str, params: str, tag: str, cop
         s3.copy_object(**asked)
         assert s3.get_object(Bucket=bucket, Key="copy")["Body"].read() == b"content"
     else:
-        assert refused(s3.copy_object, **asked) == DIFFERENT
+        assert expect_error(s3.copy_object, **asked) == DIFFERENT
 
 
 @pytest.mark.parametrize("versioned", [False, True])
@@ -83,13 +83,13 @@ def test_conditional_deletes(s3: Any, bucket: str, versioned: bool) -> None:
         s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     name = {"Bucket": bucket, "Key": "k"}
     etag = s3.put_object(**name, Body=b"")["ETag"]
-    assert refused(s3.delete_object, **name, IfMatch="badetag") == DIFFERENT
+    assert expect_error(s3.delete_object, **name, IfMatch="badetag") == DIFFERENT
     (failed,) = s3.delete_objects(
         Bucket=bucket, Delete={"Objects": [{"Key": "k", "ETag": "badetag"}]}
     )["Errors"]
     assert failed["Code"] == "PreconditionFailed"
     s3.delete_object(**name, IfMatch=etag)
-    assert refused(s3.get_object, **name) == MISSING
+    assert expect_error(s3.get_object, **name) == MISSING
 
 
 def test_conditional_delete_of_version(s3: Any, bucket: str) -> None:
@@ -97,7 +97,7 @@ def test_conditional_delete_of_version(s3: Any, bucket: str) -> None:
     put = s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     s3.put_object(Bucket=bucket, Key="k", Body=b"newer")
     name = {"Bucket": bucket, "Key": "k", "VersionId": put["VersionId"]}
-    assert refused(s3.delete_object, **name, IfMatch="badetag") == DIFFERENT
+    assert expect_error(s3.delete_object, **name, IfMatch="badetag") == DIFFERENT
     assert s3.get_object(**name)["Body"].read() == b"x"
     s3.delete_object(**name, IfMatch=put["ETag"])
-    assert refused(s3.delete_object, **name, IfMatch=put["ETag"]) == MISSING
+    assert expect_error(s3.delete_object, **name, IfMatch=put["ETag"]) == MISSING

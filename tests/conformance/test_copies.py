@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from node.limits import MIB
-from tests.conformance.one_node import OneNode, refused
+from tests.conformance.one_node import OneNode, expect_error
 from tests.conformance.test_policies import allow, set_policy
 
 ON = {"Status": "Enabled"}
@@ -35,7 +35,7 @@ def test_copy_keeps_or_replaces_metadata(s3: Any, bucket: str, size: int) -> Non
 def test_copy_onto_itself_requires_a_change(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"x")
-    assert refused(s3.copy_object, **name, **source(bucket)) == (400, "InvalidRequest")
+    assert expect_error(s3.copy_object, **name, **source(bucket)) == (400, "InvalidRequest")
     s3.copy_object(**name, **source(bucket), Metadata={"a": "b"}, MetadataDirective="REPLACE")
     got = s3.get_object(**name)
     assert (got["Metadata"], got["Body"].read()) == ({"a": "b"}, b"x")
@@ -58,8 +58,8 @@ def test_copy_onto_itself_changes_encryption_or_storage_class(
 
 def test_copy_from_missing_source(node: OneNode, s3: Any, bucket: str) -> None:
     to = {"Bucket": bucket, "Key": "copy"}
-    assert refused(s3.copy_object, **to, **source(bucket)) == (404, "NoSuchKey")
-    assert refused(s3.copy_object, **to, **source(node.new_name())) == (404, "NoSuchBucket")
+    assert expect_error(s3.copy_object, **to, **source(bucket)) == (404, "NoSuchKey")
+    assert expect_error(s3.copy_object, **to, **source(node.new_name())) == (404, "NoSuchBucket")
 
 
 def test_cross_account_copy(node: OneNode) -> None:
@@ -69,11 +69,11 @@ def test_cross_account_copy(node: OneNode) -> None:
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     other.create_bucket(Bucket=elsewhere)
     denied = (403, "AccessDenied")
-    assert refused(other.copy_object, Bucket=elsewhere, Key="copy", **source(bucket)) == denied
+    assert expect_error(other.copy_object, Bucket=elsewhere, Key="copy", **source(bucket)) == denied
     other_id = other.list_buckets()["Owner"]["ID"]
     s3.put_object_acl(Bucket=bucket, Key="k", GrantFullControl=f"id={other_id}")
     other.copy_object(Bucket=elsewhere, Key="copy", **source(bucket))
-    assert refused(other.copy_object, Bucket=bucket, Key="copy", **source(bucket)) == denied
+    assert expect_error(other.copy_object, Bucket=bucket, Key="copy", **source(bucket)) == denied
     s3.put_bucket_acl(Bucket=bucket, GrantFullControl=f"id={other_id}")
     other.copy_object(Bucket=bucket, Key="copy", **source(bucket))
 
@@ -84,7 +84,7 @@ def test_copying_tags_requires_tagging_permissions(node: OneNode) -> None:
     other.create_bucket(Bucket=elsewhere)
     copy = {"Bucket": elsewhere, "Key": "copy", **source(bucket)}
     set_policy(s3, bucket, [allow(bucket, "s3:GetObject")])
-    assert refused(other.copy_object, **copy) == (403, "AccessDenied")
+    assert expect_error(other.copy_object, **copy) == (403, "AccessDenied")
     other.copy_object(**copy, TaggingDirective="REPLACE", Tagging="c=d")
     set_policy(s3, bucket, [allow(bucket, "s3:GetObject", "s3:GetObjectTagging")])
     other.copy_object(**copy)
@@ -165,9 +165,9 @@ def test_copy_of_delete_marker_is_rejected(s3: Any, bucket: str) -> None:
     to = {"Bucket": bucket, "Key": "copy"}
     part = {**to, "PartNumber": 1, "UploadId": s3.create_multipart_upload(**to)["UploadId"]}
     for call, arguments in ((s3.copy_object, to), (s3.upload_part_copy, part)):
-        assert refused(call, **arguments, **source(bucket)) == (404, "NoSuchKey")
+        assert expect_error(call, **arguments, **source(bucket)) == (404, "NoSuchKey")
         named = source(bucket, VersionId=marker)
-        assert refused(call, **arguments, **named) == (400, "InvalidRequest")
+        assert expect_error(call, **arguments, **named) == (400, "InvalidRequest")
 
 
 def test_upload_part_copy_validates_range(s3: Any, bucket: str) -> None:
@@ -179,7 +179,7 @@ def test_upload_part_copy_validates_range(s3: Any, bucket: str) -> None:
         "0-2",
         *(f"bytes={text}" for text in ("0", "a-b", "0-b", "a-", "0-2,3-5", "0-21")),
     ):
-        response = refused(s3.upload_part_copy, **copy, CopySourceRange=wrong)
+        response = expect_error(s3.upload_part_copy, **copy, CopySourceRange=wrong)
         assert response == (400, "InvalidArgument"), wrong
     part = s3.upload_part_copy(**copy, CopySourceRange="bytes=0-0")["CopyPartResult"]["ETag"]
     parts = {"Parts": [{"PartNumber": 1, "ETag": part}]}
@@ -191,7 +191,7 @@ def test_upload_part_copy_validates_range(s3: Any, bucket: str) -> None:
 def test_completing_empty_or_unknown_upload_is_rejected(s3: Any, bucket: str) -> None:
     to = {"Bucket": bucket, "Key": "k"}
     to["UploadId"] = s3.create_multipart_upload(**to)["UploadId"]
-    assert refused(s3.complete_multipart_upload, **to) == (400, "MalformedXML")
+    assert expect_error(s3.complete_multipart_upload, **to) == (400, "MalformedXML")
     parts = {"Parts": [{"PartNumber": 1, "ETag": "1234"}]}
     never_begun = {**to, "UploadId": "abc1234def", "MultipartUpload": parts}
-    assert refused(s3.complete_multipart_upload, **never_begun) == (404, "NoSuchUpload")
+    assert expect_error(s3.complete_multipart_upload, **never_begun) == (404, "NoSuchUpload")

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import OneNode, refused
+from tests.conformance.one_node import OneNode, expect_error
 from tests.conformance.uploads import Json
 from tests.fakes.s3_server import HTTP
 
@@ -22,12 +22,12 @@ def set_rules(s3: Any, bucket: str, *rules: Json) -> None:
 
 
 def test_cors_rules_round_trip(s3: Any, bucket: str) -> None:
-    assert refused(s3.get_bucket_cors, Bucket=bucket) == (404, "NoSuchCORSConfiguration")
+    assert expect_error(s3.get_bucket_cors, Bucket=bucket) == (404, "NoSuchCORSConfiguration")
     rules = [{"AllowedMethods": ["GET", "PUT"], "AllowedOrigins": ["*.get", "*.put"]}]
     set_rules(s3, bucket, *rules)
     assert s3.get_bucket_cors(Bucket=bucket)["CORSRules"] == rules
     s3.delete_bucket_cors(Bucket=bucket)
-    assert refused(s3.get_bucket_cors, Bucket=bucket) == (404, "NoSuchCORSConfiguration")
+    assert expect_error(s3.get_bucket_cors, Bucket=bucket) == (404, "NoSuchCORSConfiguration")
 
 
 @pytest.fixture(scope="module")

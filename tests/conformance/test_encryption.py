@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import MASTER_KEY, OneNode, refused
-from tests.conformance.uploads import MIB, PART, Json, Upload, noise
+from tests.conformance.one_node import MASTER_KEY, OneNode, expect_error
+from tests.conformance.uploads import MIB, PART, Json, Upload, random_bytes
 
 SSE = "x-amz-server-side-encryption"
 
@@ -40,7 +40,7 @@ def seen(response: Json, params: Json) -> bool:
 @pytest.mark.parametrize("size", [0, 1, 13, 1024, MIB, 8 * MIB])
 @pytest.mark.parametrize("params", METHODS, ids=IDS)
 def test_encrypted_round_trip(s3: Any, bucket: str, size: int, params: Json) -> None:
-    data, name = noise(size), {"Bucket": bucket, "Key": "k"}
+    data, name = random_bytes(size), {"Bucket": bucket, "Key": "k"}
     assert seen(s3.put_object(**name, Body=data, **params), params)
     assert seen(s3.head_object(**name, **to_read(params)), params)
     got = s3.get_object(**name, **to_read(params))
@@ -50,7 +50,7 @@ def test_encrypted_round_trip(s3: Any, bucket: str, size: int, params: Json) -> 
 @pytest.mark.parametrize("size", [PART, PART + 1])
 @pytest.mark.parametrize("params", METHODS, ids=IDS)
 def test_encrypted_multipart_upload(s3: Any, bucket: str, size: int, params: Json) -> None:
-    data, again = noise(size + MIB), to_read(params)
+    data, again = random_bytes(size + MIB), to_read(params)
     more = {name: value for name, value in params.items() if name not in again}
     upload = Upload(s3, bucket, each=again, Metadata={"foo": "bar"}, ContentType="text/x", **more)
     assert seen(upload.begun, params)
@@ -74,8 +74,8 @@ def test_sse_c_read_requires_the_key(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"secret", **customer_key())
     for call in (s3.get_object, s3.head_object):
-        assert refused(call, **name)[0] == 400
-        assert refused(call, **name, **customer_key("x"))[0] in (400, 403)
+        assert expect_error(call, **name)[0] == 400
+        assert expect_error(call, **name, **customer_key("x"))[0] in (400, 403)
     s3.head_object(**name, **customer_key())
 
 
@@ -117,7 +117,7 @@ def test_inconsistent_encryption_headers_are_rejected(
 ) -> None:
     client = with_headers(node.client("owner"), "PutObject", **headers)
     put = {"Bucket": bucket, "Key": "k", "Body": b"A" * 100}
-    assert refused(client.put_object, **put) == (400, "InvalidArgument")
+    assert expect_error(client.put_object, **put) == (400, "InvalidArgument")
 
 
 @pytest.mark.parametrize("operation", ["GetObject", "HeadObject"])
@@ -128,24 +128,24 @@ def test_encryption_header_on_read_is_rejected(
     s3.put_object(Bucket=bucket, Key="k", Body=b"A" * 100)
     client = with_headers(node.client("owner"), operation, **{SSE: method})
     call = client.get_object if operation == "GetObject" else client.head_object
-    assert refused(call, Bucket=bucket, Key="k")[0] == 400
+    assert expect_error(call, Bucket=bucket, Key="k")[0] == 400
 
 
 def test_completion_with_wrong_key_is_rejected(s3: Any, bucket: str) -> None:
     upload = Upload(s3, bucket, each=customer_key())
     upload.send(1, b"secret")
-    assert refused(upload.complete, **customer_key("x")) == (400, "InvalidRequest")
+    assert expect_error(upload.complete, **customer_key("x")) == (400, "InvalidRequest")
     upload.complete()
     plain = Upload(s3, bucket)
     plain.send(1, b"known")
-    assert refused(plain.complete, **customer_key()) == (400, "InvalidRequest")
+    assert expect_error(plain.complete, **customer_key()) == (400, "InvalidRequest")
 
 
 def test_part_with_wrong_key_is_rejected(s3: Any, bucket: str) -> None:
     upload = Upload(s3, bucket, each=customer_key())
     for wrong in (PLAIN, customer_key("x"), customer_key(SSECustomerKeyMD5="A" * 22 + "==")):
         part = {**upload.name, "PartNumber": 1, "Body": b"1", **wrong}
-        assert refused(s3.upload_part, **part)[0] == 400
+        assert expect_error(s3.upload_part, **part)[0] == 400
 
 
 # ---- copies ------------------------------------------------------------------------------------------
@@ -155,7 +155,7 @@ def test_part_with_wrong_key_is_rejected(s3: Any, bucket: str) -> None:
 def test_copy_between_encryption_methods(
     s3: Any, bucket: str, size: int, before: Json, after: Json
 ) -> None:
-    data = noise(size)
+    data = random_bytes(size)
     s3.put_object(Bucket=bucket, Key="k", Body=data, **before)
     source = {f"CopySource{name}": value for name, value in to_read(before).items()}
     to = {"Bucket": bucket, "Key": "copy"}
@@ -169,7 +169,7 @@ def test_copy_between_encryption_methods(
 def test_part_copy_between_encryption_methods(
     s3: Any, bucket: str, before: Json, after: Json
 ) -> None:
-    data, again = noise(PART), to_read(after)
+    data, again = random_bytes(PART), to_read(after)
     s3.put_object(Bucket=bucket, Key="k", Body=data, **before)
     source = {f"CopySource{name}": value for name, value in to_read(before).items()}
     more = {name: value for name, value in after.items() if name not in again}
@@ -177,7 +177,7 @@ def test_part_copy_between_encryption_methods(
     if again:
         part = {**upload.name, "PartNumber": 1, "CopySource": f"{bucket}/k", **source}
         for wrong in (PLAIN, customer_key("y")):
-            assert refused(s3.upload_part_copy, **part, **wrong)[0] == 400
+            assert expect_error(s3.upload_part_copy, **part, **wrong)[0] == 400
     assert seen(upload.copy(1, {"Bucket": bucket, "Key": "k"}, **source), after)
     upload.send(2, data)
     upload.complete()
@@ -205,20 +205,20 @@ def test_bucket_default_encryption(
 ) -> None:
     missing = (404, "ServerSideEncryptionConfigurationNotFoundError")
     s3.delete_bucket_encryption(Bucket=bucket)
-    assert refused(s3.get_bucket_encryption, Bucket=bucket) == missing
+    assert expect_error(s3.get_bucket_encryption, Bucket=bucket) == missing
     wanted = by_default(s3, bucket, **params)
     found = s3.get_bucket_encryption(Bucket=bucket)["ServerSideEncryptionConfiguration"]
     assert found == wanted
     for size in (1, 1024, MIB, 8 * MIB):
-        data = noise(size)
+        data = random_bytes(size)
         assert seen(s3.put_object(Bucket=bucket, Key="k", Body=data), expected)
         got = s3.get_object(Bucket=bucket, Key="k")
         assert seen(got, expected) and got["Body"].read() == data
     upload = Upload(s3, bucket)
-    upload.send(1, noise(PART))
+    upload.send(1, random_bytes(PART))
     upload.send(2, b"end")
     upload.complete()
     got = s3.get_object(Bucket=bucket, Key="k")
-    assert seen(got, expected) and got["Body"].read() == noise(PART) + b"end"
+    assert seen(got, expected) and got["Body"].read() == random_bytes(PART) + b"end"
     s3.delete_bucket_encryption(Bucket=bucket)
-    assert refused(s3.get_bucket_encryption, Bucket=bucket) == missing
+    assert expect_error(s3.get_bucket_encryption, Bucket=bucket) == missing

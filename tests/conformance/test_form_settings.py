@@ -12,7 +12,7 @@ from tests.conformance.one_node import MASTER_KEY, OneNode
 from tests.conformance.test_checksums import SUMS, kept
 from tests.conformance.test_encryption import by_default
 from tests.conformance.test_forms import send, signed, utc
-from tests.conformance.uploads import PART, Json, noise
+from tests.conformance.uploads import PART, Json, random_bytes
 from tests.fakes.checksums import checksum
 
 SSE = "x-amz-server-side-encryption"
@@ -80,7 +80,7 @@ def test_tags(node: OneNode, s3: Any, anonymous: bool) -> None:
 
 
 @pytest.mark.parametrize("algorithm", SUMS)
-@pytest.mark.parametrize("data", [b"text", noise(PART + 1)], ids=["small", "large"])
+@pytest.mark.parametrize("data", [b"text", random_bytes(PART + 1)], ids=["small", "large"])
 def test_checksums(node: OneNode, s3: Any, bucket: str, algorithm: str, data: bytes) -> None:
     header = f"x-amz-checksum-{algorithm.lower()}"
     right, wrong = checksum(algorithm, data), checksum(algorithm, b"other")

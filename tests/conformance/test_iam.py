@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import refused
+from tests.conformance.one_node import expect_error
 from tests.conformance.uploads import Json, Upload
 from tests.fakes.s3_server import S3TestServer
 
@@ -51,17 +51,17 @@ def named(kind: str, name: str) -> dict[str, str]:
 def test_names_are_case_insensitive(iam: Any, kind: str) -> None:
     find, end = (getattr(iam, f"{op}_{kind}") for op in ("get", "delete"))
     lower, upper = named(kind, "u1"), named(kind, "U1")
-    assert refused(end, **upper) == refused(find, **upper) == MISSING
+    assert expect_error(end, **upper) == expect_error(find, **upper) == MISSING
     first = made(iam, kind, "U1", Path="/a/")
     title = kind.title()
     assert (first["Path"], first[f"{title}Name"]) == ("/a/", "U1")
     assert first["Arn"].startswith("arn:aws:iam:") and first["Arn"].endswith(f":{kind}/a/U1")
     assert datetime.now(UTC) - first["CreateDate"] < timedelta(minutes=5)
     for name in ("U1", "u1"):
-        assert refused(made, iam=iam, kind=kind, name=name, Path="/b/") == EXISTS
+        assert expect_error(made, iam=iam, kind=kind, name=name, Path="/b/") == EXISTS
     assert find(**lower)[title][f"{title}Id"] == first[f"{title}Id"]
     end(**lower)
-    assert refused(find, **upper) == MISSING
+    assert expect_error(find, **upper) == MISSING
     assert made(iam, kind, "U1")[f"{title}Id"] != first[f"{title}Id"]
 
 
@@ -86,11 +86,11 @@ def test_listings_are_sorted_by_name(iam: Any, kind: str) -> None:
 
 
 def test_rename_user(iam: Any) -> None:
-    assert refused(iam.update_user, UserName="a", NewUserName="z") == MISSING
+    assert expect_error(iam.update_user, UserName="a", NewUserName="z") == MISSING
     first = made(iam, "user", "a", Path="/p/")
     made(iam, "user", "b", Path="/p/m/")
     iam.update_user(UserName="a", NewUserName="z")
-    assert refused(iam.get_user, UserName="a") == MISSING
+    assert expect_error(iam.get_user, UserName="a") == MISSING
     found = iam.get_user(UserName="z")["User"]
     assert (found["UserName"], found["UserId"]) == ("z", first["UserId"])
     assert found["Arn"].endswith(":user/p/z")
@@ -98,7 +98,7 @@ def test_rename_user(iam: Any) -> None:
 
 
 def test_change_user_path(iam: Any) -> None:
-    assert refused(iam.update_user, UserName="a", NewPath="/z/") == MISSING
+    assert expect_error(iam.update_user, UserName="a", NewPath="/z/") == MISSING
     first = made(iam, "user", "a", Path="/p/")
     iam.update_user(UserName="a", NewPath="/p/m/")
     found = iam.get_user(UserName="a")["User"]
@@ -107,7 +107,7 @@ def test_change_user_path(iam: Any) -> None:
 
 
 def test_update_role(iam: Any) -> None:
-    assert refused(iam.update_role, RoleName="r") == MISSING
+    assert expect_error(iam.update_role, RoleName="r") == MISSING
     first = made(iam, "role", "r", Description="one", MaxSessionDuration=43200)
     assert first["AssumeRolePolicyDocument"] == json.loads(TRUST)
     found = iam.get_role(RoleName="r")["Role"]
@@ -122,13 +122,13 @@ def test_update_role(iam: Any) -> None:
 @pytest.mark.parametrize("whose", [{"UserName": "u"}, {}], ids=["a user's", "one's own"])
 def test_access_keys(iam: Any, whose: dict[str, str]) -> None:
     if whose:
-        assert refused(iam.create_access_key, **whose) == MISSING
-        assert refused(iam.list_access_keys, **whose) == MISSING
+        assert expect_error(iam.create_access_key, **whose) == MISSING
+        assert expect_error(iam.list_access_keys, **whose) == MISSING
         made(iam, "user", "u")
     before = [one["AccessKeyId"] for one in iam.list_access_keys(**whose)["AccessKeyMetadata"]]
     unknown = {**whose, "AccessKeyId": "abcdefghijklmnopqrstu"}
-    assert refused(iam.update_access_key, **unknown, Status="Active") == MISSING
-    assert refused(iam.delete_access_key, **unknown) == MISSING
+    assert expect_error(iam.update_access_key, **unknown, Status="Active") == MISSING
+    assert expect_error(iam.delete_access_key, **unknown) == MISSING
     key = iam.create_access_key(**whose)["AccessKey"]
     assert key["SecretAccessKey"] and key["Status"] == "Active"
     name = {**whose, "AccessKeyId": key["AccessKeyId"]}
@@ -142,7 +142,7 @@ def test_access_keys(iam: Any, whose: dict[str, str]) -> None:
         found = listed[key["AccessKeyId"]]
         assert (found["Status"], found["CreateDate"]) == (status, key["CreateDate"])
     iam.delete_access_key(**name)
-    assert refused(iam.delete_access_key, **name) == MISSING
+    assert expect_error(iam.delete_access_key, **name) == MISSING
     after = [one["AccessKeyId"] for one in iam.list_access_keys(**whose)["AccessKeyMetadata"]]
     assert after == before
 
@@ -153,11 +153,13 @@ def test_inline_policies(iam: Any) -> None:
     texts = [policy(effect, ["s3:ListBucket"]) for effect in ("Deny", "Allow")]
     for _ in range(2):
         assert (
-            refused(iam.get_user_policy, **at) == refused(iam.delete_user_policy, **at) == MISSING
+            expect_error(iam.get_user_policy, **at)
+            == expect_error(iam.delete_user_policy, **at)
+            == MISSING
         )
         if not iam.list_users()["Users"]:
-            assert refused(iam.put_user_policy, **at, PolicyDocument=texts[0]) == MISSING
-            assert refused(iam.list_user_policies, UserName="u") == MISSING
+            assert expect_error(iam.put_user_policy, **at, PolicyDocument=texts[0]) == MISSING
+            assert expect_error(iam.list_user_policies, UserName="u") == MISSING
             made(iam, "user", "u")
     for text in texts:
         iam.put_user_policy(**at, PolicyDocument=text)
@@ -165,7 +167,11 @@ def test_inline_policies(iam: Any) -> None:
         assert iam.list_user_policies(UserName="u")["PolicyNames"] == ["p"]
     iam.put_user_policy(UserName="u", PolicyName="q", PolicyDocument=texts[0])
     iam.delete_user_policy(**at)
-    assert refused(iam.get_user_policy, **at) == refused(iam.delete_user_policy, **at) == MISSING
+    assert (
+        expect_error(iam.get_user_policy, **at)
+        == expect_error(iam.delete_user_policy, **at)
+        == MISSING
+    )
     assert iam.list_user_policies(UserName="u")["PolicyNames"] == ["q"]
 
 
@@ -190,7 +196,7 @@ def test_inline_policies(iam: Any) -> None:
 def test_malformed_policies_are_rejected(iam: Any, text: str) -> None:
     made(iam, "user", "u")
     at = {"UserName": "u", "PolicyName": "p"}
-    assert refused(iam.put_user_policy, **at, PolicyDocument=text)[0] == 400
+    assert expect_error(iam.put_user_policy, **at, PolicyDocument=text)[0] == 400
 
 
 def test_oversized_policies_are_rejected(iam: Any) -> None:
@@ -200,7 +206,7 @@ def test_oversized_policies_are_rejected(iam: Any) -> None:
     long = json.dumps({"Version": "2012-10-17", "Statement": statements})
     for name, text in (("p" * 150, short), ("p", long)):
         params = {"UserName": "u", "PolicyName": name, "PolicyDocument": text}
-        assert refused(iam.put_user_policy, **params)[0] in (400, 409)
+        assert expect_error(iam.put_user_policy, **params)[0] in (400, 409)
 
 
 def test_managed_policies(iam: Any) -> None:
@@ -209,13 +215,13 @@ def test_managed_policies(iam: Any) -> None:
         for name in ("Full", "ReadOnly")
     )
     assert (
-        refused(iam.attach_user_policy, **full)
-        == refused(iam.detach_user_policy, **full)
+        expect_error(iam.attach_user_policy, **full)
+        == expect_error(iam.detach_user_policy, **full)
         == MISSING
     )
-    assert refused(iam.list_attached_user_policies, UserName="u") == MISSING
+    assert expect_error(iam.list_attached_user_policies, UserName="u") == MISSING
     made(iam, "user", "u")
-    assert refused(iam.detach_user_policy, **full) == MISSING
+    assert expect_error(iam.detach_user_policy, **full) == MISSING
     for one in (full, full, readers):
         iam.attach_user_policy(**one)
     attached = iam.list_attached_user_policies(UserName="u")["AttachedPolicies"]
@@ -225,8 +231,8 @@ def test_managed_policies(iam: Any) -> None:
         "AmazonS3ReadOnlyAccess",
     }
     iam.detach_user_policy(**readers)
-    assert refused(iam.detach_user_policy, **readers) == MISSING
-    assert refused(iam.delete_user, UserName="u") == (409, "DeleteConflict")
+    assert expect_error(iam.detach_user_policy, **readers) == MISSING
+    assert expect_error(iam.delete_user, UserName="u") == (409, "DeleteConflict")
 
 
 # ---- effect of policies ----
@@ -277,25 +283,25 @@ def test_user_policy_allows_and_denies_operations(
         arguments = {**arguments, "Bucket": account.bucket}
     for call, action in calls.items():
         ask = getattr(account.user, call)
-        assert refused(ask, **arguments) == DENIED
+        assert expect_error(ask, **arguments) == DENIED
         account.set_policy("Allow", f"s3:{action}")
         ask(**arguments)
         account.set_policy("Deny", f"s3:{action}", name="q")  # an explicit deny wins
-        assert refused(ask, **arguments) == DENIED
+        assert expect_error(ask, **arguments) == DENIED
         account.iam.delete_user_policy(UserName="u", PolicyName="q")
         ask(**arguments)
         account.iam.delete_user_policy(UserName="u", PolicyName="p")
-        assert refused(ask, **arguments) == DENIED
+        assert expect_error(ask, **arguments) == DENIED
 
 
 def test_user_policy_allows_abort_and_delete_bucket(account: UserSetup) -> None:
     upload = Upload(account.owner, account.bucket).name
-    assert refused(account.user.abort_multipart_upload, **upload) == DENIED
+    assert expect_error(account.user.abort_multipart_upload, **upload) == DENIED
     account.set_policy("Allow", "s3:AbortMultipartUpload", "s3:DeleteBucket")
     account.user.abort_multipart_upload(**upload)
     account.owner.delete_object(Bucket=account.bucket, Key="k")
     account.user.delete_bucket(Bucket=account.bucket)
-    assert refused(account.owner.list_objects, Bucket=account.bucket) == (404, "NoSuchBucket")
+    assert expect_error(account.owner.list_objects, Bucket=account.bucket) == (404, "NoSuchBucket")
 
 
 def test_deny_statement_overrides_allow(account: UserSetup) -> None:
@@ -305,7 +311,7 @@ def test_deny_statement_overrides_allow(account: UserSetup) -> None:
     ]
     text = json.dumps({"Version": "2012-10-17", "Statement": statements})
     account.iam.put_user_policy(UserName="u", PolicyName="p", PolicyDocument=text)
-    assert refused(account.user.list_objects, Bucket=account.bucket) == DENIED
+    assert expect_error(account.user.list_objects, Bucket=account.bucket) == DENIED
 
 
 def test_bucket_policy_grants_access_to_user(account: UserSetup) -> None:
@@ -315,7 +321,7 @@ def test_bucket_policy_grants_access_to_user(account: UserSetup) -> None:
         "Action": "s3:ListBucket",
         "Resource": f"arn:aws:s3:::{account.bucket}",
     }
-    assert refused(account.user.list_objects, Bucket=account.bucket) == DENIED
+    assert expect_error(account.user.list_objects, Bucket=account.bucket) == DENIED
     text = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
     account.owner.put_bucket_policy(Bucket=account.bucket, Policy=text)
     account.user.list_objects(Bucket=account.bucket)
@@ -323,11 +329,11 @@ def test_bucket_policy_grants_access_to_user(account: UserSetup) -> None:
 
 def test_user_can_be_allowed_to_manage_own_policies(account: UserSetup) -> None:
     at = {"UserName": "u", "PolicyName": "p"}
-    assert refused(account.user_iam.get_user_policy, **at) == DENIED
+    assert expect_error(account.user_iam.get_user_policy, **at) == DENIED
     actions = [f"iam:{op}UserPolicy" for op in ("Put", "Get", "Delete")]
     text = policy("Allow", [*actions, "iam:ListUserPolicies"], account.arn)
     account.iam.put_user_policy(**at, PolicyDocument=text)
     assert account.user_iam.get_user_policy(**at)["PolicyDocument"] == json.loads(text)
     assert account.user_iam.list_user_policies(UserName="u")["PolicyNames"] == ["p"]
     account.user_iam.delete_user_policy(**at)
-    assert refused(account.user_iam.list_user_policies, UserName="u") == DENIED
+    assert expect_error(account.user_iam.list_user_policies, UserName="u") == DENIED

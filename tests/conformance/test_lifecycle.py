@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import refused
+from tests.conformance.one_node import expect_error
 from tests.conformance.uploads import Json
 
 
@@ -57,13 +57,13 @@ MARKERS = {"Expiration": {"ExpiredObjectDeleteMarker": True}}
 )
 def test_lifecycle_rules_round_trip(s3: Any, bucket: str, rules: tuple[Json, ...]) -> None:
     missing = (404, "NoSuchLifecycleConfiguration")
-    assert refused(s3.get_bucket_lifecycle_configuration, Bucket=bucket) == missing
+    assert expect_error(s3.get_bucket_lifecycle_configuration, Bucket=bucket) == missing
     put(s3, bucket, rules)
     assert s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"] == list(rules)
     for _ in range(2):
         response = s3.delete_bucket_lifecycle(Bucket=bucket)
         assert response["ResponseMetadata"]["HTTPStatusCode"] == 204
-        assert refused(s3.get_bucket_lifecycle_configuration, Bucket=bucket) == missing
+        assert expect_error(s3.get_bucket_lifecycle_configuration, Bucket=bucket) == missing
 
 
 def test_rule_without_id_gets_one(s3: Any, bucket: str) -> None:
@@ -89,7 +89,7 @@ def test_rule_without_id_gets_one(s3: Any, bucket: str) -> None:
     ],
 )
 def test_invalid_rules(s3: Any, bucket: str, rules: tuple[Json, ...], code: str) -> None:
-    assert refused(put, s3=s3, bucket=bucket, rules=rules) == (400, code)
+    assert expect_error(put, s3=s3, bucket=bucket, rules=rules) == (400, code)
 
 
 @pytest.mark.parametrize("day", [datetime(2020, 1, 1, 1, tzinfo=UTC), 20200101])
@@ -98,7 +98,7 @@ def test_dates_must_be_midnight(s3: Any, bucket: str, day: Any) -> None:
         {"Expiration": {"Date": day}},
         {"Expiration": {"Days": 1}, "Transitions": [{"Date": day, "StorageClass": "GLACIER"}]},
     ):
-        code = refused(put, s3=s3, bucket=bucket, rules=(rule(**wrong),))
+        code = expect_error(put, s3=s3, bucket=bucket, rules=(rule(**wrong),))
         assert code == (400, "InvalidArgument")
 
 

@@ -7,7 +7,7 @@ from urllib.parse import unquote
 
 import pytest
 
-from tests.conformance.one_node import OneNode, refused
+from tests.conformance.one_node import OneNode, expect_error
 
 Json = dict[str, Any]
 
@@ -133,7 +133,10 @@ def test_pagination(
 def test_continuation_tokens(node: OneNode) -> None:
     """A token overrides StartAfter, and an empty token is invalid."""
     s3, name = node.owner, {"Bucket": node.filled(*FRUITS)}
-    assert refused(s3.list_objects_v2, **name, ContinuationToken="") == (400, "InvalidArgument")
+    assert expect_error(s3.list_objects_v2, **name, ContinuationToken="") == (
+        400,
+        "InvalidArgument",
+    )
     first = s3.list_objects_v2(**name, StartAfter="apple", MaxKeys=1)
     token = first["NextContinuationToken"]
     second = s3.list_objects_v2(**name, StartAfter="apple", ContinuationToken=token)
@@ -163,7 +166,7 @@ def test_invalid_max_keys(node: OneNode) -> None:
         "before-sign.s3.ListObjects",
         lambda request, **_: setattr(request, "url", f"{request.url}&max-keys=x"),
     )
-    assert refused(s3.list_objects, Bucket=node.filled(*FRUITS)) == (400, "InvalidArgument")
+    assert expect_error(s3.list_objects, Bucket=node.filled(*FRUITS)) == (400, "InvalidArgument")
 
 
 @pytest.mark.parametrize("versioned", [False, True])

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import OneNode, refused
-from tests.conformance.uploads import MIB, PART, Json, Upload, in_parts, noise
+from tests.conformance.one_node import OneNode, expect_error
+from tests.conformance.uploads import MIB, PART, Json, Upload, random_bytes, upload_parts
 
 CUSTOMER_KEY: Json = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
 
@@ -18,7 +18,7 @@ def content(client: Any, bucket: str, key: str = "k", **params: Any) -> bytes:
 
 
 def test_upload_keeps_metadata_and_completion_is_idempotent(s3: Any, bucket: str) -> None:
-    data = noise(PART + MIB)
+    data = random_bytes(PART + MIB)
     upload = Upload(s3, bucket, ContentType="text/x", Metadata={"a": "b"})
     upload.send(1, data[:PART])
     upload.send(2, data[PART:])
@@ -35,16 +35,16 @@ def test_upload_keeps_metadata_and_completion_is_idempotent(s3: Any, bucket: str
 
 @pytest.mark.parametrize("sizes", [(PART,), (PART, 100), (PART + 1, MIB), (PART, PART), (1,), (0,)])
 def test_part_sizes(s3: Any, bucket: str, sizes: tuple[int, ...]) -> None:
-    parts = [noise(size, seed) for seed, size in enumerate(sizes)]
+    parts = [random_bytes(size, seed) for seed, size in enumerate(sizes)]
     s3.put_object(Bucket=bucket, Key="k", Body=b"what was there before")
-    assert in_parts(s3, bucket, "k", *parts)["ETag"].endswith(f'-{len(parts)}"')
+    assert upload_parts(s3, bucket, "k", *parts)["ETag"].endswith(f'-{len(parts)}"')
     assert content(s3, bucket) == b"".join(parts)
 
 
 @pytest.mark.parametrize("again", [(1,), (2,), (1, 2)])
 def test_resent_part_replaces_earlier_one(s3: Any, bucket: str, again: tuple[int, ...]) -> None:
     upload = Upload(s3, bucket)
-    sent = {1: noise(PART, 1), 2: noise(MIB, 2)}
+    sent = {1: random_bytes(PART, 1), 2: random_bytes(MIB, 2)}
     for number in (1, 2):
         upload.send(number, b"not this" * MIB if number in again else sent[number])
     for number in again:
@@ -57,24 +57,24 @@ def test_invalid_completions(s3: Any, bucket: str) -> None:
     upload = Upload(s3, bucket)
     upload.send(1, b"too small to be followed by another")
     upload.send(2, b"x")
-    assert refused(upload.complete) == (400, "EntityTooSmall")
+    assert expect_error(upload.complete) == (400, "EntityTooSmall")
     del upload.parts[2]
     right = upload.parts[1]
     for wrong in ({"PartNumber": 9999}, {"ETag": "f" * 32}):
         upload.parts[1] = {**right, **wrong}
-        assert refused(upload.complete) == (400, "InvalidPart")
+        assert expect_error(upload.complete) == (400, "InvalidPart")
     upload.parts[1] = right
     upload.complete()
 
 
 def test_abort_upload(s3: Any, bucket: str) -> None:
     upload = Upload(s3, bucket)
-    upload.send(1, noise(PART))
+    upload.send(1, random_bytes(PART))
     s3.abort_multipart_upload(**upload.name)
     assert "Contents" not in s3.list_objects_v2(Bucket=bucket)
     assert "Uploads" not in s3.list_multipart_uploads(Bucket=bucket)
     unknown = {**upload.name, "UploadId": "56788"}
-    assert refused(s3.abort_multipart_upload, **unknown) == (404, "NoSuchUpload")
+    assert expect_error(s3.abort_multipart_upload, **unknown) == (404, "NoSuchUpload")
 
 
 def test_upload_operations_on_missing_bucket(s3: Any, node: OneNode, bucket: str) -> None:
@@ -88,7 +88,7 @@ def test_upload_operations_on_missing_bucket(s3: Any, node: OneNode, bucket: str
         (s3.list_parts, {}),
         (s3.upload_part, {"PartNumber": 1, "Body": b""}),
     ):
-        assert refused(call, **name, **params) == (404, "NoSuchBucket")
+        assert expect_error(call, **name, **params) == (404, "NoSuchBucket")
 
 
 def test_uploads_are_listed_by_key_and_start_time(s3: Any, bucket: str) -> None:
@@ -125,10 +125,10 @@ def test_upload_listing_shows_initiator(node: OneNode, s3: Any) -> None:
 def test_get_by_part_number(s3: Any, bucket: str, sizes: tuple[int, ...], each: Json) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     upload = Upload(s3, bucket, each=each)
-    parts = [noise(size, size) for size in sizes]
+    parts = [random_bytes(size, size) for size in sizes]
     for number, data in enumerate(parts, 1):
         upload.send(number, data)
-    assert refused(s3.get_object, **name, PartNumber=1) == (404, "NoSuchKey")
+    assert expect_error(s3.get_object, **name, PartNumber=1) == (404, "NoSuchKey")
     etag = upload.complete()["ETag"]
     for number, data in enumerate(parts, 1):
         head = s3.head_object(**name, PartNumber=number, **each)
@@ -137,7 +137,7 @@ def test_get_by_part_number(s3: Any, bucket: str, sizes: tuple[int, ...], each: 
         for response in (head, got):
             assert (response["PartsCount"], response["ETag"]) == (len(parts), etag)
             assert response["ContentLength"] == len(data)
-    assert refused(s3.get_object, **name, PartNumber=5, **each) == (416, "InvalidPartNumber")
+    assert expect_error(s3.get_object, **name, PartNumber=5, **each) == (416, "InvalidPartNumber")
 
 
 @pytest.mark.parametrize("each", [{}, CUSTOMER_KEY], ids=["plain", "customer key"])
@@ -146,7 +146,7 @@ def test_plain_object_has_one_part(s3: Any, bucket: str, each: Json) -> None:
     etag = s3.put_object(**name, Body=b"whole")["ETag"]
     got = s3.get_object(**name, PartNumber=1)
     assert (got["ETag"], got["Body"].read()) == (etag, b"whole")
-    assert refused(s3.get_object, **name, PartNumber=2) == (416, "InvalidPartNumber")
+    assert expect_error(s3.get_object, **name, PartNumber=2) == (416, "InvalidPartNumber")
 
 
 # ---- copying parts ----
@@ -164,12 +164,12 @@ def test_copy_source_is_decoded_once(s3: Any, bucket: str) -> None:
     s3.put_object(Bucket=bucket, Key="k", Body=b"target")
     upload = Upload(s3, bucket)
     source = {"Bucket": bucket, "Key": "a%b"}
-    assert refused(upload.copy, number=1, source=source) == (404, "NoSuchKey")
+    assert expect_error(upload.copy, number=1, source=source) == (404, "NoSuchKey")
     assert content(s3, bucket) == b"target"
 
 
 def test_copy_ranges_as_parts(s3: Any, bucket: str) -> None:
-    data = noise(2 * PART + MIB)
+    data = random_bytes(2 * PART + MIB)
     s3.put_object(Bucket=bucket, Key="source", Body=data)
     for size in (PART, PART + 100_000, 2 * PART):
         upload = Upload(s3, bucket)

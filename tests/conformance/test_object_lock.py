@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import OneNode, refused
+from tests.conformance.one_node import OneNode, expect_error
 from tests.conformance.uploads import Json, Upload
 
 DENIED = (403, "AccessDenied")
@@ -41,7 +41,7 @@ def test_configuration_round_trip(s3: Any, locked: str) -> None:
         assert found == wanted
     assert s3.get_bucket_versioning(Bucket=locked)["Status"] == "Enabled"
     suspended = {"VersioningConfiguration": {"Status": "Suspended"}}
-    assert refused(s3.put_bucket_versioning, Bucket=locked, **suspended) == (
+    assert expect_error(s3.put_bucket_versioning, Bucket=locked, **suspended) == (
         409,
         "InvalidBucketState",
     )
@@ -60,12 +60,12 @@ def test_configuration_round_trip(s3: Any, locked: str) -> None:
 )
 def test_invalid_configurations(s3: Any, locked: str, wrong: Json, code: str) -> None:
     asked = {"Bucket": locked, "ObjectLockConfiguration": wrong}
-    assert refused(s3.put_object_lock_configuration, **asked) == (400, code)
+    assert expect_error(s3.put_object_lock_configuration, **asked) == (400, code)
 
 
 def test_lock_needs_versioning(s3: Any, bucket: str) -> None:
     missing = (404, "ObjectLockConfigurationNotFoundError")
-    assert refused(s3.get_object_lock_configuration, Bucket=bucket) == missing
+    assert expect_error(s3.get_object_lock_configuration, Bucket=bucket) == missing
     asked = {
         "Bucket": bucket,
         "ObjectLockConfiguration": configuration(Mode="GOVERNANCE", Days=1),
@@ -73,7 +73,10 @@ def test_lock_needs_versioning(s3: Any, bucket: str) -> None:
     for state in ("", "Suspended"):
         if state:
             s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": state})
-        assert refused(s3.put_object_lock_configuration, **asked) == (409, "InvalidBucketState")
+        assert expect_error(s3.put_object_lock_configuration, **asked) == (
+            409,
+            "InvalidBucketState",
+        )
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     s3.put_object_lock_configuration(**asked)
 
@@ -87,7 +90,7 @@ def test_lock_operations_require_object_lock(s3: Any, bucket: str) -> None:
         (s3.put_object_legal_hold, {"LegalHold": {"Status": "ON"}}),
         (s3.get_object_legal_hold, {}),
     ):
-        assert refused(call, **name, **params) == (400, "InvalidRequest")
+        assert expect_error(call, **name, **params) == (400, "InvalidRequest")
 
 
 # ---- retention ---------------------------------------------------------------------------------------
@@ -102,9 +105,9 @@ def test_retention_prevents_deletion(s3: Any, locked: str, by_id: bool, until: d
     s3.put_object_retention(**asked, Retention=wanted)
     assert s3.get_object_retention(**asked)["Retention"] == wanted
     marker = s3.delete_object(**name)["VersionId"]
-    assert refused(s3.delete_object, **version) == DENIED
+    assert expect_error(s3.delete_object, **version) == DENIED
     s3.delete_object(**name, VersionId=marker)
-    assert refused(s3.delete_object, **version) == DENIED
+    assert expect_error(s3.delete_object, **version) == DENIED
     gone = s3.delete_object(**version, BypassGovernanceRetention=True)
     assert gone["ResponseMetadata"]["HTTPStatusCode"] == 204
 
@@ -113,7 +116,10 @@ def test_retention_prevents_deletion(s3: Any, locked: str, by_id: bool, until: d
 def test_unknown_modes(s3: Any, locked: str, mode: str) -> None:
     name, _ = put(s3, locked)
     retention = {"Mode": mode, "RetainUntilDate": LATER}
-    assert refused(s3.put_object_retention, **name, Retention=retention) == (400, "MalformedXML")
+    assert expect_error(s3.put_object_retention, **name, Retention=retention) == (
+        400,
+        "MalformedXML",
+    )
 
 
 def test_shortening_retention_requires_bypass(s3: Any, locked: str) -> None:
@@ -122,7 +128,7 @@ def test_shortening_retention_requires_bypass(s3: Any, locked: str) -> None:
     for retention in (GOVERNED, longer):
         s3.put_object_retention(**name, Retention=retention)
         assert s3.get_object_retention(**name)["Retention"] == retention
-    assert refused(s3.put_object_retention, **name, Retention=GOVERNED) == DENIED
+    assert expect_error(s3.put_object_retention, **name, Retention=GOVERNED) == DENIED
     s3.put_object_retention(**name, Retention=GOVERNED, BypassGovernanceRetention=True)
     assert s3.get_object_retention(**name)["Retention"] == GOVERNED
 
@@ -148,7 +154,7 @@ def test_retention_mode_changes(
         s3.put_object_retention(**name, **params)
         assert s3.get_object_retention(**name)["Retention"]["Mode"] == after
     else:
-        assert refused(s3.put_object_retention, **name, **params) == DENIED
+        assert expect_error(s3.put_object_retention, **name, **params) == DENIED
 
 
 def test_batch_delete_skips_protected_versions(s3: Any, locked: str) -> None:
@@ -176,9 +182,9 @@ def test_legal_hold_prevents_deletion(s3: Any, locked: str) -> None:
     for status in ("ON", "OFF", "ON"):
         s3.put_object_legal_hold(**name, LegalHold={"Status": status})
         assert s3.get_object_legal_hold(**name)["LegalHold"] == {"Status": status}
-    assert refused(s3.delete_object, **version) == DENIED
+    assert expect_error(s3.delete_object, **version) == DENIED
     wrong = {"Status": "abc"}
-    assert refused(s3.put_object_legal_hold, **name, LegalHold=wrong) == (400, "MalformedXML")
+    assert expect_error(s3.put_object_legal_hold, **name, LegalHold=wrong) == (400, "MalformedXML")
     s3.put_object_legal_hold(**name, LegalHold={"Status": "OFF"})
     s3.delete_object(**version)
 
@@ -202,7 +208,7 @@ def test_protection_set_at_upload(s3: Any, locked: str, params: Json, in_parts: 
         version = put(s3, locked, **params)[1]["VersionId"]
     head = s3.head_object(Bucket=locked, Key="k")
     assert {name: head.get(name) for name in params} == params
-    assert refused(s3.delete_object, Bucket=locked, Key="k", VersionId=version) == DENIED
+    assert expect_error(s3.delete_object, Bucket=locked, Key="k", VersionId=version) == DENIED
 
 
 def test_head_reports_retention_and_legal_hold(s3: Any, locked: str) -> None:

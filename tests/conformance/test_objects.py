@@ -14,7 +14,7 @@ from botocore.exceptions import ClientError
 
 from node.model.objects import NewObject
 from node.shards.upload_bodies import BytesBody
-from tests.conformance.one_node import OneNode, refused
+from tests.conformance.one_node import OneNode, expect_error
 from tests.fakes.s3_server import HTTP
 
 
@@ -30,7 +30,7 @@ def test_put_get_overwrite_and_delete(s3: Any, bucket: str) -> None:
     s3.put_object(**name, Body=b"x")
     assert s3.get_object(**name)["Metadata"] == {}
     s3.delete_object(**name)
-    assert refused(s3.get_object, **name) == (404, "NoSuchKey")
+    assert expect_error(s3.get_object, **name) == (404, "NoSuchKey")
 
 
 def test_stored_and_overridden_response_headers(s3: Any, bucket: str) -> None:
@@ -83,7 +83,7 @@ def test_control_characters_in_metadata_are_rejected(
     node: OneNode, bucket: str, value: str
 ) -> None:
     call = node.client("owner").put_object
-    status, _ = refused(call, Bucket=bucket, Key="k", Metadata={"note": value})
+    status, _ = expect_error(call, Bucket=bucket, Key="k", Metadata={"note": value})
     assert status == 400
 
 
@@ -115,10 +115,10 @@ def test_concurrent_batch_deletes_of_versions(s3: Any, bucket: str) -> None:
 
 def test_missing_bucket_and_key(node: OneNode, s3: Any, bucket: str) -> None:
     missing = {"Bucket": node.new_name(), "Key": "k"}
-    assert refused(s3.put_object, **missing, Body=b"x") == (404, "NoSuchBucket")
-    assert refused(s3.get_object, **missing) == (404, "NoSuchBucket")
+    assert expect_error(s3.put_object, **missing, Body=b"x") == (404, "NoSuchBucket")
+    assert expect_error(s3.get_object, **missing) == (404, "NoSuchBucket")
     for client in (node.anonymous, s3):
-        assert refused(client.delete_object, **missing) == (404, "NoSuchBucket")
+        assert expect_error(client.delete_object, **missing) == (404, "NoSuchBucket")
     signer = node.client("owner", signature_version="s3v4")
     response = HTTP.get(signer.generate_presigned_url("get_object", {"Bucket": bucket, "Key": "k"}))
     document = ET.fromstring(response.text)
@@ -182,7 +182,7 @@ def test_listings_and_batch_deletes_are_limited_to_1000_keys(node: OneNode) -> N
         assert [one["Key"] for one in folded["Contents"]] == keys[-4:]
         assert [one["Prefix"] for one in folded["CommonPrefixes"]] == ["0/"]
     named = [{"Key": key} for key in keys]
-    status, _ = refused(s3.delete_objects, Bucket=bucket, Delete={"Objects": named[:1001]})
+    status, _ = expect_error(s3.delete_objects, Bucket=bucket, Delete={"Objects": named[:1001]})
     assert status == 400
     for _ in range(2):  # deleting a missing key succeeds
         response = s3.delete_objects(Bucket=bucket, Delete={"Objects": named[:1000]})

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import OneNode, refused
-from tests.conformance.uploads import MIB, Upload, half_sent
+from tests.conformance.one_node import OneNode, expect_error
+from tests.conformance.uploads import MIB, Upload, unfinished_put
 
 SIZES = pytest.mark.parametrize("size", [MIB, 4 * MIB, 8 * MIB])
 
@@ -40,14 +40,14 @@ def test_download_continues_after_overwrite(s3: Any, bucket: str, size: int) -> 
 @SIZES
 def test_upload_is_invisible_until_finished(s3: Any, signer: Any, bucket: str, size: int) -> None:
     s3.put_object(Bucket=bucket, Key="k", Body=b"a" * size)
-    with half_sent(url_of(signer, bucket), b"b" * size) as status:
+    with unfinished_put(url_of(signer, bucket), b"b" * size) as status:
         assert content(s3, bucket) == b"a" * size
     assert (status, content(s3, bucket)) == ([200], b"b" * size)
 
 
 @SIZES
 def test_last_upload_to_finish_wins(s3: Any, signer: Any, bucket: str, size: int) -> None:
-    with half_sent(url_of(signer, bucket), b"b" * size) as status:
+    with unfinished_put(url_of(signer, bucket), b"b" * size) as status:
         s3.put_object(Bucket=bucket, Key="k", Body=b"a" * size)
     assert (status, content(s3, bucket)) == ([200], b"b" * size)
 
@@ -55,16 +55,16 @@ def test_last_upload_to_finish_wins(s3: Any, signer: Any, bucket: str, size: int
 def test_upload_fails_if_condition_stops_holding(s3: Any, signer: Any, bucket: str) -> None:
     etag = s3.put_object(Bucket=bucket, Key="k", Body=b"a")["ETag"]
     url = url_of(signer, bucket, IfMatch=etag)
-    with half_sent(url, b"c" * MIB, {"If-Match": etag}) as status:
+    with unfinished_put(url, b"c" * MIB, {"If-Match": etag}) as status:
         s3.put_object(Bucket=bucket, Key="k", Body=b"b", IfMatch=etag)
     assert (status, content(s3, bucket)) == ([412], b"b")
 
 
 def test_upload_fails_if_bucket_is_deleted(s3: Any, signer: Any, bucket: str) -> None:
-    with half_sent(url_of(signer, bucket), b"a" * MIB) as status:
+    with unfinished_put(url_of(signer, bucket), b"a" * MIB) as status:
         s3.delete_bucket(Bucket=bucket)
     assert status == [404]
-    assert refused(s3.get_object, Bucket=bucket, Key="k") == (404, "NoSuchBucket")
+    assert expect_error(s3.get_object, Bucket=bucket, Key="k") == (404, "NoSuchBucket")
 
 
 def test_parts_are_invisible_until_completion(s3: Any, bucket: str) -> None:
@@ -79,7 +79,7 @@ def test_parts_are_invisible_until_completion(s3: Any, bucket: str) -> None:
 def test_last_part_to_finish_wins(s3: Any, signer: Any, bucket: str) -> None:
     upload = Upload(s3, bucket)
     url = signer.generate_presigned_url("upload_part", {**upload.name, "PartNumber": 1})
-    with half_sent(url, b"slow") as status:
+    with unfinished_put(url, b"slow") as status:
         upload.send(1, b"fast")
     assert status == [200]
     (part,) = s3.list_parts(**upload.name)["Parts"]

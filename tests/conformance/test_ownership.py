@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import OneNode, refused
+from tests.conformance.one_node import OneNode, expect_error
 from tests.conformance.test_policies import allow, set_policy
 from tests.conformance.uploads import Json, Upload
 
@@ -72,14 +72,14 @@ def test_owner_of_cross_account_writes(
     for acl, by_bucket in owned_by_the_bucket.items():
         assert write(**({"ACL": acl} if acl else {})) == owners[by_bucket]
     if wanted == "BucketOwnerEnforced":
-        assert refused(write, ACL="private") == NO_ACLS
+        assert expect_error(write, ACL="private") == NO_ACLS
     node.other.put_object(Bucket=bucket, Key="k", Body=b"")
     for call, name in (
         (node.other.put_bucket_acl, {"Bucket": bucket}),
         (node.other.put_object_acl, {"Bucket": bucket, "Key": "k"}),
     ):
         if wanted == "BucketOwnerEnforced":
-            assert refused(call, **name, ACL="private") == NO_ACLS
+            assert expect_error(call, **name, ACL="private") == NO_ACLS
         else:
             call(**name, ACL="private")
 
@@ -88,7 +88,7 @@ def test_acls_cannot_be_disabled_while_they_grant_access(node: OneNode, s3: Any)
     bucket = node.bucket_with_acls("public-read")
     rules = {"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}
     asked = {"Bucket": bucket, "OwnershipControls": rules}
-    response = refused(s3.put_bucket_ownership_controls, **asked)
+    response = expect_error(s3.put_bucket_ownership_controls, **asked)
     assert response == (400, "InvalidBucketAclWithObjectOwnership")
     s3.put_bucket_acl(Bucket=bucket, ACL="private")
     s3.put_bucket_ownership_controls(**asked)
@@ -98,5 +98,5 @@ def test_delete_ownership_controls(s3: Any, bucket: str) -> None:
     set_ownership(s3, bucket, "BucketOwnerEnforced")
     for _ in range(2):
         s3.delete_bucket_ownership_controls(Bucket=bucket)
-        response = refused(s3.get_bucket_ownership_controls, Bucket=bucket)
+        response = expect_error(s3.get_bucket_ownership_controls, Bucket=bucket)
         assert response == (404, "OwnershipControlsNotFoundError")

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import OneNode, refused
-from tests.conformance.uploads import Json, Upload, in_parts
+from tests.conformance.one_node import OneNode, expect_error
+from tests.conformance.uploads import Json, Upload, upload_parts
 
 DENIED = (403, "AccessDenied")
 SSE = "s3:x-amz-server-side-encryption"
@@ -38,7 +38,7 @@ def test_policy_text_is_stored_unchanged(s3: Any, bucket: str) -> None:
     text = set_policy(s3, bucket, [allow(bucket, "s3:ListBucket")])
     assert s3.get_bucket_policy(Bucket=bucket)["Policy"] == text
     s3.delete_bucket_policy(Bucket=bucket)
-    assert refused(s3.get_bucket_policy, Bucket=bucket) == (404, "NoSuchBucketPolicy")
+    assert expect_error(s3.get_bucket_policy, Bucket=bucket) == (404, "NoSuchBucketPolicy")
 
 
 @pytest.mark.parametrize("version", ["list_objects", "list_objects_v2"])
@@ -59,16 +59,16 @@ def test_policy_deny_overrides_acl(node: OneNode, s3: Any, version: str) -> None
     call = getattr(node.other, version)
     call(Bucket=bucket)
     set_policy(s3, bucket, [deny(bucket, "s3:ListBucket")])
-    assert refused(call, Bucket=bucket) == DENIED
+    assert expect_error(call, Bucket=bucket) == DENIED
 
 
 def test_account_owner_cannot_be_locked_out(node: OneNode, s3: Any, bucket: str) -> None:
     actions = [f"s3:{op}BucketPolicy" for op in ("Put", "Get", "Delete")]
     text = set_policy(s3, bucket, [deny(bucket, *actions)])
     user = node.user("owner")
-    assert refused(user.get_bucket_policy, Bucket=bucket) == DENIED
-    assert refused(user.delete_bucket_policy, Bucket=bucket) == DENIED
-    assert refused(user.put_bucket_policy, Bucket=bucket, Policy=text) == DENIED
+    assert expect_error(user.get_bucket_policy, Bucket=bucket) == DENIED
+    assert expect_error(user.delete_bucket_policy, Bucket=bucket) == DENIED
+    assert expect_error(user.put_bucket_policy, Bucket=bucket, Policy=text) == DENIED
     assert s3.get_bucket_policy(Bucket=bucket)["Policy"] == text
     s3.delete_bucket_policy(Bucket=bucket)
     s3.put_bucket_policy(Bucket=bucket, Policy=text)
@@ -76,20 +76,20 @@ def test_account_owner_cannot_be_locked_out(node: OneNode, s3: Any, bucket: str)
 
 def test_cross_account_multipart_upload(node: OneNode, s3: Any, bucket: str) -> None:
     upload = {"Bucket": bucket, "Key": "k"}
-    assert refused(node.other.create_multipart_upload, **upload) == DENIED
+    assert expect_error(node.other.create_multipart_upload, **upload) == DENIED
     set_policy(s3, bucket, [allow(bucket, "s3:PutObject", Resource=f"arn:aws:s3:::{bucket}")])
-    assert refused(node.other.create_multipart_upload, **upload) == DENIED
+    assert expect_error(node.other.create_multipart_upload, **upload) == DENIED
     set_policy(s3, bucket, [allow(bucket, "s3:PutObject", path="k")])
-    in_parts(node.other, bucket, "k", b"1")
+    upload_parts(node.other, bucket, "k", b"1")
     set_policy(s3, bucket, [allow(bucket, "*", Principal="*")])
-    in_parts(s3, bucket, "k", b"2")
+    upload_parts(s3, bucket, "k", b"2")
 
 
 def test_missing_key_is_404_only_with_list_permission(node: OneNode, s3: Any, bucket: str) -> None:
     condition = {"StringLike": {"s3:prefix": "public/*"}}
     set_policy(s3, bucket, [allow(bucket, "s3:ListBucket", Condition=condition)])
     for key, status in (("public/object", 404), ("private/object", 403)):
-        assert refused(node.other.head_object, Bucket=bucket, Key=key)[0] == status
+        assert expect_error(node.other.head_object, Bucket=bucket, Key=key)[0] == status
 
 
 def test_if_range_does_not_reveal_missing_key(node: OneNode, s3: Any, bucket: str) -> None:
@@ -99,7 +99,7 @@ def test_if_range_does_not_reveal_missing_key(node: OneNode, s3: Any, bucket: st
         "before-call.s3.GetObject",
         lambda params, **_: params["headers"].update({"If-Range": '"1"'}),
     )
-    assert refused(client.get_object, Bucket=bucket, Key="none", Range="bytes=0-1") == DENIED
+    assert expect_error(client.get_object, Bucket=bucket, Key="none", Range="bytes=0-1") == DENIED
 
 
 # ---- tags --------------------------------------------------------------------------------------------
@@ -108,10 +108,10 @@ def test_tagging_permissions(node: OneNode, s3: Any) -> None:
     name, tags = {"Bucket": bucket, "Key": "k"}, [{"Key": "a", "Value": "1"}]
     set_policy(s3, bucket, [allow(bucket, "s3:PutObjectTagging", path="k")])
     node.other.put_object_tagging(**name, Tagging={"TagSet": tags})
-    assert refused(node.other.get_object_tagging, **name) == DENIED
+    assert expect_error(node.other.get_object_tagging, **name) == DENIED
     set_policy(s3, bucket, [allow(bucket, "s3:GetObjectTagging", path="k")])
     assert node.other.get_object_tagging(**name)["TagSet"] == tags
-    assert refused(node.other.delete_object_tagging, **name) == DENIED
+    assert expect_error(node.other.delete_object_tagging, **name) == DENIED
     set_policy(s3, bucket, [allow(bucket, "s3:DeleteObjectTagging", path="k")])
     node.other.delete_object_tagging(**name)
     assert s3.get_object_tagging(**name)["TagSet"] == []
@@ -129,10 +129,10 @@ def test_existing_object_tag_condition(node: OneNode, s3: Any, call: str) -> Non
     set_policy(s3, bucket, [allow(bucket, action, Condition=condition)])
     getattr(node.other, call)(Bucket=bucket, Key="open")
     for key in ("closed", "other"):
-        assert refused(getattr(node.other, call), Bucket=bucket, Key=key) == DENIED
+        assert expect_error(getattr(node.other, call), Bucket=bucket, Key=key) == DENIED
     for other in calls:
         if other != call:
-            assert refused(getattr(node.other, other), Bucket=bucket, Key="open") == DENIED
+            assert expect_error(getattr(node.other, other), Bucket=bucket, Key="open") == DENIED
 
 
 def test_tag_condition_uses_tags_before_the_change(node: OneNode, s3: Any, bucket: str) -> None:
@@ -145,7 +145,7 @@ def test_tag_condition_uses_tags_before_the_change(node: OneNode, s3: Any, bucke
         if allowed:
             node.other.put_object_tagging(**name, Tagging=tagging)
         else:
-            assert refused(node.other.put_object_tagging, **name, Tagging=tagging) == DENIED
+            assert expect_error(node.other.put_object_tagging, **name, Tagging=tagging) == DENIED
 
 
 def test_request_object_tag_condition(node: OneNode, s3: Any, bucket: str) -> None:
@@ -153,8 +153,8 @@ def test_request_object_tag_condition(node: OneNode, s3: Any, bucket: str) -> No
     both = ("s3:PutObject", "s3:PutObjectTagging")
     set_policy(s3, bucket, [allow(bucket, *both, Condition=condition)])
     put = {"Bucket": bucket, "Key": "k", "Body": b""}
-    assert refused(node.other.put_object, **put) == DENIED
-    assert refused(node.other.put_object, **put, Tagging="security=private") == DENIED
+    assert expect_error(node.other.put_object, **put) == DENIED
+    assert expect_error(node.other.put_object, **put, Tagging="security=private") == DENIED
     node.other.put_object(**put, Tagging="security=public")
 
 
@@ -167,12 +167,12 @@ def test_copy_conditions(node: OneNode, s3: Any) -> None:
     copy = {"Bucket": target, "Key": "k"}
     node.other.copy_object(**copy, CopySource=f"{source}/public/a")
     assert s3.get_object(**copy)["Body"].read() == b"public/a"
-    assert refused(node.other.copy_object, **copy, CopySource=f"{source}/private/a") == DENIED
+    assert expect_error(node.other.copy_object, **copy, CopySource=f"{source}/private/a") == DENIED
     condition = {"StringEquals": {"s3:x-amz-metadata-directive": "COPY"}}
     set_policy(s3, target, [allow(target, "s3:PutObject", Condition=condition)])
     copy["CopySource"] = f"{source}/private/a"
     node.other.copy_object(**copy, MetadataDirective="COPY")
-    assert refused(node.other.copy_object, **copy) == DENIED
+    assert expect_error(node.other.copy_object, **copy) == DENIED
 
 
 def test_cross_account_part_copy(node: OneNode, s3: Any) -> None:
@@ -181,7 +181,7 @@ def test_cross_account_part_copy(node: OneNode, s3: Any) -> None:
     node.other.create_bucket(Bucket=mine)
     upload = Upload(node.other, mine)
     private = {"Bucket": source, "Key": "private/a"}
-    assert refused(upload.copy, number=1, source=private) == DENIED
+    assert expect_error(upload.copy, number=1, source=private) == DENIED
     upload.copy(1, {"Bucket": source, "Key": "public/a"})
     upload.complete()
     assert node.other.get_object(Bucket=mine, Key="k")["Body"].read() == b"public/a"
@@ -195,7 +195,7 @@ def test_acl_condition(node: OneNode, s3: Any) -> None:
     put = {"Bucket": bucket, "Key": "k", "Body": b""}
     node.other.put_object(**put)
     node.other.put_object(**put, ACL="private")
-    assert refused(node.other.put_object, **put, ACL="public-read") == DENIED
+    assert expect_error(node.other.put_object, **put, ACL="public-read") == DENIED
 
 
 @pytest.mark.parametrize("there", [False, True])
@@ -206,7 +206,7 @@ def test_put_with_acl_requires_put_object_acl(node: OneNode, s3: Any, there: boo
     put = {"Bucket": bucket, "Key": "k", "Body": b""}
     if there:
         node.other.put_object(**put)
-    assert refused(node.other.put_object, **put, ACL="public-read") == DENIED
+    assert expect_error(node.other.put_object, **put, ACL="public-read") == DENIED
 
 
 def test_grant_condition(node: OneNode, s3: Any) -> None:
@@ -217,12 +217,12 @@ def test_grant_condition(node: OneNode, s3: Any) -> None:
     set_policy(s3, bucket, [allow(bucket, *both, Condition=condition)])
     set_policy(s3, free, [allow(free, *both)])
     put = {"Key": "k", "Body": b""}
-    assert refused(node.other.put_object, Bucket=bucket, **put) == DENIED
+    assert expect_error(node.other.put_object, Bucket=bucket, **put) == DENIED
     node.other.put_object(Bucket=bucket, **put, GrantFullControl=f"id={mine}")
     node.other.put_object(Bucket=free, **put)
     (grant,) = s3.get_object_acl(Bucket=bucket, Key="k")["Grants"]
     assert grant["Grantee"]["ID"] == mine
-    assert refused(s3.get_object_acl, Bucket=free, Key="k") == DENIED
+    assert expect_error(s3.get_object_acl, Bucket=free, Key="k") == DENIED
     (grant,) = node.other.get_object_acl(Bucket=free, Key="k")["Grants"]
     assert grant["Grantee"]["ID"] == other
 
@@ -240,7 +240,7 @@ def test_referer_condition(node: OneNode, s3: Any) -> None:
         extra.update({"referer": referer} if referer else {})
         client.get_object(Bucket=bucket, Key="k")
     extra["referer"] = "http://example.com"
-    assert refused(client.get_object, Bucket=bucket, Key="k") == DENIED
+    assert expect_error(client.get_object, Bucket=bucket, Key="k") == DENIED
 
 
 @pytest.mark.parametrize(
@@ -271,5 +271,5 @@ def test_encryption_conditions(
     set_policy(s3, bucket, [deny(bucket, "s3:PutObject", Condition=one) for one in conditions])
     put = {"Bucket": bucket, "Key": "k", "Body": b"content"}
     for params in wrong:
-        assert refused(s3.put_object, **put, **params) == DENIED
+        assert expect_error(s3.put_object, **put, **params) == DENIED
     s3.put_object(**put, **right)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import OneNode, refused
+from tests.conformance.one_node import OneNode, expect_error
 from tests.conformance.test_policies import DENIED, allow, deny, set_policy
 
 FLAGS = ("BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets")
@@ -46,38 +46,38 @@ def test_allow_with_not_principal_is_rejected(node: OneNode, s3: Any, bucket: st
     statement = allow(bucket, "s3:ListBucket")
     statement["NotPrincipal"] = {"AWS": f"arn:aws:iam::{node.account_ids['other']}:root"}
     del statement["Principal"]
-    wrong = refused(set_policy, s3=s3, bucket=bucket, statements=[statement])
+    wrong = expect_error(set_policy, s3=s3, bucket=bucket, statements=[statement])
     assert wrong == (400, "MalformedPolicy")
 
 
 def test_public_access_block_round_trip(s3: Any, bucket: str) -> None:
     missing = (404, "NoSuchPublicAccessBlockConfiguration")
     s3.delete_public_access_block(Bucket=bucket)
-    assert refused(s3.get_public_access_block, Bucket=bucket) == missing
+    assert expect_error(s3.get_public_access_block, Bucket=bucket) == missing
     wanted = block(s3, bucket, "BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy")
     found = s3.get_public_access_block(Bucket=bucket)["PublicAccessBlockConfiguration"]
     assert found == wanted
     set_policy(s3, bucket, [deny(bucket, "s3:GetBucketPublicAccessBlock")])
-    assert refused(s3.get_public_access_block, Bucket=bucket) == DENIED
+    assert expect_error(s3.get_public_access_block, Bucket=bucket) == DENIED
     s3.delete_bucket_policy(Bucket=bucket)
     s3.delete_public_access_block(Bucket=bucket)
-    assert refused(s3.get_public_access_block, Bucket=bucket) == missing
+    assert expect_error(s3.get_public_access_block, Bucket=bucket) == missing
 
 
 @pytest.mark.parametrize("acl", ["public-read", "public-read-write", "authenticated-read"])
 def test_public_acls_are_blocked(node: OneNode, s3: Any, acl: str) -> None:
     bucket = node.bucket_with_acls()
     block(s3, bucket, "BlockPublicAcls")
-    assert refused(s3.put_bucket_acl, Bucket=bucket, ACL=acl) == DENIED
+    assert expect_error(s3.put_bucket_acl, Bucket=bucket, ACL=acl) == DENIED
     put = {"Bucket": bucket, "Key": "k", "Body": b""}
-    assert refused(s3.put_object, **put, ACL=acl) == DENIED
+    assert expect_error(s3.put_object, **put, ACL=acl) == DENIED
     s3.put_object(**put, ACL="private")
 
 
 def test_public_policies_are_blocked(node: OneNode, s3: Any, bucket: str) -> None:
     block(s3, bucket, "BlockPublicPolicy")
     public = allow(bucket, "s3:GetObject")
-    assert refused(set_policy, s3=s3, bucket=bucket, statements=[public]) == DENIED
+    assert expect_error(set_policy, s3=s3, bucket=bucket, statements=[public]) == DENIED
     other = {"AWS": f"arn:aws:iam::{node.account_ids['other']}:root"}
     set_policy(s3, bucket, [{**public, "Principal": other}])
 
@@ -87,7 +87,7 @@ def test_public_buckets_are_restricted(node: OneNode, s3: Any) -> None:
     set_policy(s3, bucket, [allow(bucket, "s3:GetObject")])
     assert node.anonymous.get_object(Bucket=bucket, Key="k")["Body"].read() == b"k"
     block(s3, bucket, "RestrictPublicBuckets")
-    assert refused(node.anonymous.get_object, Bucket=bucket, Key="k") == DENIED
+    assert expect_error(node.anonymous.get_object, Bucket=bucket, Key="k") == DENIED
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"k"
 
 
@@ -98,5 +98,5 @@ def test_public_acls_are_ignored(node: OneNode, s3: Any) -> None:
     assert node.other.get_object(Bucket=bucket, Key="k")["Body"].read() == b"content"
     block(s3, bucket, "IgnorePublicAcls")
     s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
-    assert refused(node.other.list_objects, Bucket=bucket) == DENIED
-    assert refused(node.other.get_object, Bucket=bucket, Key="k") == DENIED
+    assert expect_error(node.other.list_objects, Bucket=bucket) == DENIED
+    assert expect_error(node.other.get_object, Bucket=bucket, Key="k") == DENIED

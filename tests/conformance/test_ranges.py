@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import refused
-from tests.conformance.uploads import MIB, noise
+from tests.conformance.one_node import expect_error
+from tests.conformance.uploads import MIB, random_bytes
 
 
 @pytest.mark.parametrize(
@@ -22,7 +22,7 @@ from tests.conformance.uploads import MIB, noise
     ],
 )
 def test_ranges(s3: Any, bucket: str, size: int, asked: str, start: int, end: int) -> None:
-    data = noise(size)
+    data = random_bytes(size)
     s3.put_object(Bucket=bucket, Key="k", Body=data)
     got = s3.get_object(Bucket=bucket, Key="k", Range=f"bytes={asked}")
     assert got["Body"].read() == data[start:end]
@@ -38,11 +38,11 @@ def test_suffix_range_of_empty_object(s3: Any, bucket: str) -> None:
         got = call(**asked)
         assert (got["ResponseMetadata"]["HTTPStatusCode"], got["ContentLength"]) == (200, 0)
         assert "ContentRange" not in got
-        assert refused(call, **{**asked, "Range": "bytes=-0"})[0] == 416
+        assert expect_error(call, **{**asked, "Range": "bytes=-0"})[0] == 416
 
 
 @pytest.mark.parametrize("size", [0, 11])
 def test_range_past_the_end_is_rejected(s3: Any, bucket: str, size: int) -> None:
     s3.put_object(Bucket=bucket, Key="k", Body=bytes(size))
     asked = {"Bucket": bucket, "Key": "k", "Range": "bytes=40-50"}
-    assert refused(s3.get_object, **asked) == (416, "InvalidRange")
+    assert expect_error(s3.get_object, **asked) == (416, "InvalidRange")

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import refused
+from tests.conformance.one_node import expect_error
 from tests.conformance.test_iam import DENIED, TRUST, policy
 from tests.conformance.uploads import Json
 from tests.fakes.s3_server import S3TestServer
@@ -68,7 +68,7 @@ def test_session_has_role_permissions(setup: RoleSetup, effect: str) -> None:
         session.create_bucket(**name)
         session.delete_bucket(**name)
     else:
-        assert refused(session.create_bucket, **name) == DENIED
+        assert expect_error(session.create_bucket, **name) == DENIED
 
 
 @pytest.mark.parametrize(("actions", "status"), [(GET, 403), ([*GET, "s3:ListBucket"], 404)])
@@ -76,7 +76,7 @@ def test_missing_key_is_404_only_with_list_permission(
     setup: RoleSetup, actions: list[str], status: int
 ) -> None:
     setup.set_role_policy("Allow", actions)
-    assert refused(setup.assume().head_object, Bucket=setup.bucket, Key="k")[0] == status
+    assert expect_error(setup.assume().head_object, Bucket=setup.bucket, Key="k")[0] == status
 
 
 @pytest.mark.parametrize(
@@ -110,9 +110,9 @@ def test_session_policy_limits_permissions(
         if allowed:
             call(**name)
         else:
-            assert refused(call, **name) == DENIED
+            assert expect_error(call, **name) == DENIED
     copy = {**name, "CopySource": f"{setup.bucket}/k", "MetadataDirective": "REPLACE"}
     if puts and gets:
         client.copy_object(**copy)
     else:
-        assert refused(client.copy_object, **copy) == DENIED
+        assert expect_error(client.copy_object, **copy) == DENIED

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import refused
+from tests.conformance.one_node import expect_error
 from tests.conformance.uploads import Upload
 
 
@@ -20,11 +20,11 @@ def numbered(count: int, name: int = 1, value: int = 1) -> list[dict[str, str]]:
 
 
 def test_bucket_tags(s3: Any, bucket: str) -> None:
-    assert refused(s3.get_bucket_tagging, Bucket=bucket) == (404, "NoSuchTagSet")
+    assert expect_error(s3.get_bucket_tagging, Bucket=bucket) == (404, "NoSuchTagSet")
     s3.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": tags(("Hello", "World"))})
     assert s3.get_bucket_tagging(Bucket=bucket)["TagSet"] == tags(("Hello", "World"))
     assert s3.delete_bucket_tagging(Bucket=bucket)["ResponseMetadata"]["HTTPStatusCode"] == 204
-    assert refused(s3.get_bucket_tagging, Bucket=bucket) == (404, "NoSuchTagSet")
+    assert expect_error(s3.get_bucket_tagging, Bucket=bucket) == (404, "NoSuchTagSet")
 
 
 def test_object_tags(s3: Any, bucket: str) -> None:
@@ -62,7 +62,7 @@ def test_tagging_responses_name_the_version(s3: Any, bucket: str) -> None:
 def test_invalid_tags(s3: Any, bucket: str, them: list[dict[str, str]], code: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"")
-    assert refused(s3.put_object_tagging, **name, Tagging={"TagSet": them}) == (400, code)
+    assert expect_error(s3.put_object_tagging, **name, Tagging={"TagSet": them}) == (400, code)
     assert s3.get_object_tagging(**name)["TagSet"] == []
 
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.one_node import OneNode, refused
-from tests.conformance.uploads import PART, Json, in_parts, noise
+from tests.conformance.one_node import OneNode, expect_error
+from tests.conformance.uploads import PART, Json, random_bytes, upload_parts
 
 Version = tuple[str, bytes]  # version ID and content
 
@@ -88,9 +88,9 @@ def test_delete_markers_accumulate(s3: Any, versioned: str) -> None:
 
 
 def test_multipart_uploads_create_versions(s3: Any, versioned: str) -> None:
-    contents = [noise(PART, seed) + bytes([seed]) for seed in range(3)]
+    contents = [random_bytes(PART, seed) + bytes([seed]) for seed in range(3)]
     expected = [
-        (in_parts(s3, versioned, "k", data[:PART], data[PART:])["VersionId"], data)
+        (upload_parts(s3, versioned, "k", data[:PART], data[PART:])["VersionId"], data)
         for data in contents
     ]
     check(s3, versioned, "k", expected)
@@ -114,7 +114,7 @@ def test_version_id_is_returned_only_when_enabled(node: OneNode, s3: Any, upload
         if upload == "whole":
             response = s3.put_object(Bucket=bucket, Key="k", Body=b"")
         else:
-            response = in_parts(s3, bucket, "k", b"1")
+            response = upload_parts(s3, bucket, "k", b"1")
         ids[state] = response.get("VersionId")
         (there,), _ = listed(s3, bucket)
         assert there["VersionId"] == (ids[state] or "null")
@@ -132,7 +132,7 @@ def test_existing_object_becomes_null_version(s3: Any, bucket: str) -> None:
     s3.delete_object(**name, VersionId=newer)
     assert s3.get_object(**name)["Body"].read() == b"before"
     s3.delete_object(**name, VersionId="null")
-    assert refused(s3.get_object, **name) == (404, "NoSuchKey")
+    assert expect_error(s3.get_object, **name) == (404, "NoSuchKey")
     assert listed(s3, bucket) == ([], [])
 
 
@@ -144,7 +144,7 @@ def test_a_suspended_bucket_has_one_null_version(s3: Any, bucket: str) -> None:
     s3.put_object(**name, Body=b"after")
     check(s3, bucket, "k", [("null", b"after")])
     s3.delete_object(**name, VersionId="null")
-    assert refused(s3.get_object, **name) == (404, "NoSuchKey")
+    assert expect_error(s3.get_object, **name) == (404, "NoSuchKey")
     assert listed(s3, bucket) == ([], [])
 
 

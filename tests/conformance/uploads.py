@@ -17,7 +17,7 @@ Json = dict[str, Any]
 
 
 @lru_cache(maxsize=8)
-def noise(size: int, seed: int = 1) -> bytes:
+def random_bytes(size: int, seed: int = 1) -> bytes:
     return random.Random(seed).randbytes(size)
 
 
@@ -62,7 +62,7 @@ def _described(number: int, response: Json) -> Json:
     return {"PartNumber": number, "ETag": response["ETag"], **sums}
 
 
-def in_parts(
+def upload_parts(
     client: Any,
     bucket: str,
     key: str,
@@ -79,7 +79,7 @@ def in_parts(
 
 
 @contextmanager
-def half_sent(
+def unfinished_put(
     url: str, data: bytes, headers: Mapping[str, str] | None = None
 ) -> Iterator[list[int]]:
     """Starts a PUT to a presigned URL. Sends its last byte when the block ends, and appends the status to the list."""

@@ -9,23 +9,23 @@ import pytest
 from botocore import UNSIGNED
 
 from tests.conformance.conftest import unthrottled_iam  # noqa: F401
-from tests.fakes.s3_server import S3TestServer, client_of, listening
+from tests.fakes.s3_server import S3TestServer, make_s3_client, serve_s3
 
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[S3TestServer]:
-    with listening(S3TestServer()) as found:
+    with serve_s3(S3TestServer()) as found:
         yield found
 
 
 @pytest.fixture(scope="module")
 def s3(world: S3TestServer) -> Any:
-    return client_of(world)
+    return make_s3_client(world)
 
 
 @pytest.fixture(scope="module")
 def guest(world: S3TestServer) -> Any:
-    return client_of(world, *world.guest_key)
+    return make_s3_client(world, *world.guest_key)
 
 
 @pytest.fixture(scope="module")
@@ -37,4 +37,4 @@ def guest_id(guest: Any, world: S3TestServer) -> str:
 
 @pytest.fixture(scope="module")
 def anonymous(world: S3TestServer) -> Any:
-    return client_of(world, signature_version=UNSIGNED)
+    return make_s3_client(world, signature_version=UNSIGNED)

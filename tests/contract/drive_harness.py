@@ -14,21 +14,21 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.runtime.arena import Arena
-from node.runtime.drive_client import DriveProcess, DriveSettings
+from node.runtime.drive_client import DriveProcess, DriveProcessOptions
 from tests.fakes.waiting import until
 
 NO_DRIVE = bytes(16)
 DRIVE = bytes(range(1, 17))
 FORMAT = json.dumps({"drive_id": DRIVE.hex()}).encode()
 NO_RESERVE = DriveReserve(fraction=0.0, size_bytes=0)
-SETTINGS = DriveSettings(reserve=NO_RESERVE, unlink_after_s=0.0)
+SETTINGS = DriveProcessOptions(reserve=NO_RESERVE, unlink_after_s=0.0)
 LONG_S = 30.0  # only guards against hangs
 
 _attempts = ep.AttemptIdGenerator("test", 1)
 
 
 def new_epoch(number: int = 1) -> bytes:
-    return ep.make(number, _attempts.next())
+    return ep.make_epoch(number, _attempts.next_id())
 
 
 def object_record(
@@ -45,7 +45,7 @@ def object_record(
         rec.Record(
             epoch=of,
             base=base,
-            kind=rec.Kind.OBJECT,
+            kind=rec.RecordKind.OBJECT,
             mtime_ns=1,
             bucket_generation=generation,
             size=size,
@@ -56,11 +56,11 @@ def object_record(
 
 
 def tombstone(of: bytes, base: bytes) -> bytes:
-    return rec.encode(rec.tombstone(of, base, 1, 0))
+    return rec.encode(rec.new_tombstone(of, base, 1, 0))
 
 
 class DriveHarness:
-    def __init__(self, path: Path, settings: DriveSettings) -> None:
+    def __init__(self, path: Path, settings: DriveProcessOptions) -> None:
         self.path = path
         self.arena = Arena(1 << 20)
         self.drive = DriveProcess(str(path), self.arena, settings)
@@ -98,12 +98,12 @@ class DriveHarness:
         reply = await self.ask(drive_ops.ShardRead(data_id, offset, length, slab.offset))
         content = bytes(slab.view)
         slab.release()
-        return content[: reply.count] if isinstance(reply, drive_ops.Count) else reply
+        return content[: reply.count] if isinstance(reply, drive_ops.ByteCount) else reply
 
     def file(self, data_id: bytes) -> Path:
         return self.path / "shards" / data_id.hex()[:2] / data_id.hex()
 
-    async def gone(self, data_id: bytes) -> None:
+    async def wait_unlinked(self, data_id: bytes) -> None:
         """Waits until the file is unlinked, which a drive does during an operation after the next flush."""
         async with asyncio.timeout(LONG_S):
             while self.file(data_id).exists():
@@ -116,7 +116,7 @@ class DriveHarness:
         self.drive.restart()
         await until(lambda: self.drive.starts > starts and self.drive.running)
 
-    async def ended(self) -> None:
+    async def wait_exited(self) -> None:
         pid = self.drive.pid
         self.drive.stop()
         await until(lambda: pid is None or not _alive(pid))
@@ -132,7 +132,7 @@ def _alive(pid: int) -> bool:
 
 @asynccontextmanager
 async def running_drive(
-    path: Path, *, formatted: bool = True, settings: DriveSettings | None = None
+    path: Path, *, formatted: bool = True, settings: DriveProcessOptions | None = None
 ) -> AsyncIterator[DriveHarness]:
     os.makedirs(path, exist_ok=True)
     world = DriveHarness(path, settings or SETTINGS)
@@ -142,10 +142,10 @@ async def running_drive(
             await world.format()
         yield world
     finally:
-        await world.ended()
+        await world.wait_exited()
         world.arena.close()
 
 
-def fault(reply: drive_ops.Reply | bytes) -> str:
+def fault_code(reply: drive_ops.Reply | bytes) -> str:
     assert isinstance(reply, drive_ops.Failed), reply
     return reply.fault

@@ -5,13 +5,13 @@ from __future__ import annotations
 import hashlib
 from typing import Any
 
-from tests.contract.versioning_scenario import refused
+from tests.contract.versioning_scenario import expect_error
 
 DATA = hashlib.shake_128(b"data").digest(2_000_003)
 KEY, OTHER = bytes(range(32)), bytes(32)
 
 
-def customer(key: bytes, prefix: str = "") -> dict[str, Any]:
+def sse_c_params(key: bytes, prefix: str = "") -> dict[str, Any]:
     return {f"{prefix}SSECustomerAlgorithm": "AES256", f"{prefix}SSECustomerKey": key}
 
 
@@ -30,22 +30,22 @@ def run(s3: Any, other: Any, bucket: str) -> None:
     assert tail["Body"].read() == DATA[-17:]
 
     at = {"Bucket": bucket, "Key": "customer"}
-    s3.put_object(**at, Body=DATA, **customer(KEY))
-    assert other.get_object(**at, **customer(KEY))["Body"].read() == DATA
-    assert refused(other.get_object, **at)[:2] == ("InvalidRequest", 400)
-    assert refused(other.get_object, **at, **customer(OTHER))[:2] == ("AccessDenied", 403)
-    assert refused(other.head_object, **at)[1] == 400
+    s3.put_object(**at, Body=DATA, **sse_c_params(KEY))
+    assert other.get_object(**at, **sse_c_params(KEY))["Body"].read() == DATA
+    assert expect_error(other.get_object, **at)[:2] == ("InvalidRequest", 400)
+    assert expect_error(other.get_object, **at, **sse_c_params(OTHER))[:2] == ("AccessDenied", 403)
+    assert expect_error(other.head_object, **at)[1] == 400
     plain = {"Bucket": bucket, "Key": "plain", "CopySource": at}
-    s3.copy_object(**plain, **customer(KEY, "CopySource"))
+    s3.copy_object(**plain, **sse_c_params(KEY, "CopySource"))
     assert other.get_object(Bucket=bucket, Key="plain")["Body"].read() == DATA
 
     upload = {"Bucket": bucket, "Key": "parts"}
-    upload["UploadId"] = s3.create_multipart_upload(**upload, **customer(KEY))["UploadId"]
+    upload["UploadId"] = s3.create_multipart_upload(**upload, **sse_c_params(KEY))["UploadId"]
     pieces = [DATA * 3, DATA[:77]]
     parts = [
         {
             "PartNumber": number,
-            "ETag": s3.upload_part(**upload, PartNumber=number, Body=piece, **customer(KEY))[
+            "ETag": s3.upload_part(**upload, PartNumber=number, Body=piece, **sse_c_params(KEY))[
                 "ETag"
             ],
         }
@@ -53,9 +53,9 @@ def run(s3: Any, other: Any, bucket: str) -> None:
     ]
     s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
     del upload["UploadId"]
-    assert other.get_object(**upload, **customer(KEY))["Body"].read() == b"".join(pieces)
+    assert other.get_object(**upload, **sse_c_params(KEY))["Body"].read() == b"".join(pieces)
     across = f"bytes={len(pieces[0]) - 5}-{len(pieces[0]) + 4}"
-    assert other.get_object(**upload, Range=across, **customer(KEY))["Body"].read() == (
+    assert other.get_object(**upload, Range=across, **sse_c_params(KEY))["Body"].read() == (
         pieces[0][-5:] + pieces[1][:5]
     )
 
@@ -65,6 +65,6 @@ def run(s3: Any, other: Any, bucket: str) -> None:
     assert s3.put_object(**at, Body=b"1")["ServerSideEncryption"] == "aws:kms"
     assert other.get_object(**at)["SSEKMSKeyId"] == "holdfast"
     unknown = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "missing"}
-    assert refused(s3.put_object, **at, Body=b"1", **unknown)[0] == "KMS.NotFoundException"
+    assert expect_error(s3.put_object, **at, Body=b"1", **unknown)[0] == "KMS.NotFoundException"
     s3.delete_bucket_encryption(Bucket=bucket)
     assert "ServerSideEncryption" not in s3.put_object(**at, Body=b"1")

@@ -5,14 +5,14 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from tests.contract.versioning_scenario import refused
+from tests.contract.versioning_scenario import expect_error
 
 
 def run(s3: Any, other: Any, bucket: str) -> None:
     """Runs the scenario. `other` is a second client, preferably of another node."""
 
     def is_refused(call: Any, **arguments: Any) -> tuple[str, int]:
-        return refused(call, **arguments)[:2]
+        return expect_error(call, **arguments)[:2]
 
     s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
     name, at = {"Bucket": bucket}, {"Bucket": bucket, "Key": "k"}

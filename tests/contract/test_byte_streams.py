@@ -10,28 +10,28 @@ from pathlib import Path
 import pytest
 
 from node.errors import TargetFailed
-from node.runtime.byte_streams import (
-    AcceptedStream,
+from node.runtime.grpc_transport import GrpcConnection, GrpcServer, GrpcServerStream, GrpcTransport
+from node.runtime.tcp_streams import (
     FramedConnection,
     FrameKind,
-    Listener,
+    InboundTcpStream,
     TcpConnectionPool,
+    TcpStreamListener,
 )
-from node.runtime.grpc_wire import GrpcConnection, GrpcServer, GrpcServerStream, GrpcWire
-from node.runtime.tls import Certificates
-from tests.fakes.authority import Authority
+from node.runtime.tls import CertificateStore
+from tests.fakes.certificate_authority import CertAuthority
 
 MIB = 1 << 20
 
 
-async def echo(_kind: str, stream: GrpcServerStream | AcceptedStream) -> None:
+async def echo(_kind: str, stream: GrpcServerStream | InboundTcpStream) -> None:
     while message := await stream.receive():
         await stream.send(message)
 
 
-async def reached(port: int, certificates: Certificates | None = None) -> GrpcConnection:
-    connection = GrpcWire(certificates).dial(f"127.0.0.1:{port}", "bulk")
-    await connection.find_byte_lane()
+async def reached(port: int, certificates: CertificateStore | None = None) -> GrpcConnection:
+    connection = GrpcTransport(certificates).dial(f"127.0.0.1:{port}", "bulk")
+    await connection.discover_tcp_listener()
     return connection
 
 
@@ -40,24 +40,24 @@ async def exchange(connection: GrpcConnection | TcpConnectionPool, message: byte
     await stream.send(message)
     answer = await stream.receive()
     await stream.send(b"")
-    await stream.end()
+    await stream.half_close()
     assert await stream.receive() is None
     return answer
 
 
 @pytest.mark.parametrize("secure", [False, True])
 async def test_consecutive_streams_reuse_one_connection(secure: bool, tmp_path: Path) -> None:
-    certificates = Certificates(Authority(tmp_path).files()) if secure else None
+    certificates = CertificateStore(CertAuthority(tmp_path).files()) if secure else None
     serving = set()  # the listener has one task per connection
 
-    async def noted(kind: str, stream: AcceptedStream) -> None:
+    async def noted(kind: str, stream: InboundTcpStream) -> None:
         serving.add(asyncio.current_task())
         await echo(kind, stream)
 
     server = GrpcServer(noted, lambda beat: beat, certificates)
     connection = await reached(await server.start("127.0.0.1", 0), certificates)
     try:
-        assert connection.byte_lane.is_usable
+        assert connection.tcp_pool.is_usable
         for size in (1, 3 * MIB, 5):
             message = bytes([size % 251]) * size
             assert await exchange(connection, message) == message
@@ -68,17 +68,17 @@ async def test_consecutive_streams_reuse_one_connection(secure: bool, tmp_path: 
 
 
 async def test_stream_requires_certificate_from_the_ca(tmp_path: Path) -> None:
-    mine = Certificates(Authority(tmp_path).files())
-    stranger = Certificates(Authority(tmp_path, "another").files("stranger"))
+    mine = CertificateStore(CertAuthority(tmp_path).files())
+    stranger = CertificateStore(CertAuthority(tmp_path, "another").files("stranger"))
     server = GrpcServer(echo, lambda beat: beat, mine)
     port = await server.start("127.0.0.1", 0)
     connection = await reached(port, mine)
-    place = server.listener.place
+    place = server.listener.advertised_address
     try:
         for certificates in (stranger, None):
-            other = GrpcWire(certificates).dial(f"127.0.0.1:{port}", "bulk")
+            other = GrpcTransport(certificates).dial(f"127.0.0.1:{port}", "bulk")
             with pytest.raises(TargetFailed):
-                await other.byte_lane.find(place)
+                await other.tcp_pool.probe_listener(place)
             other.close()
         assert await exchange(connection, b"mine") == b"mine"
     finally:
@@ -98,10 +98,12 @@ async def test_falls_back_to_grpc_if_advertised_port_is_not_the_peer(port_use: s
     port = stranger.sockets[0].getsockname()[1]
     if port_use == "closed":
         stranger.close()
-    server.listener.place = port.to_bytes(2, "big") + server.listener.place[2:]
+    server.listener.advertised_address = (
+        port.to_bytes(2, "big") + server.listener.advertised_address[2:]
+    )
     connection = await reached(bound)
     try:
-        assert not connection.byte_lane.is_usable
+        assert not connection.tcp_pool.is_usable
         assert await exchange(connection, b"x" * MIB) == b"x" * MIB
     finally:
         connection.close()
@@ -112,7 +114,7 @@ async def test_falls_back_to_grpc_if_advertised_port_is_not_the_peer(port_use: s
 async def test_invalid_opening_closes_the_connection() -> None:
     server = GrpcServer(echo, lambda beat: beat)
     connection = await reached(await server.start("127.0.0.1", 0))
-    port = int.from_bytes(server.listener.place[:2], "big")
+    port = int.from_bytes(server.listener.advertised_address[:2], "big")
     try:
         for junk in (b"GET / HTTP/1.1\r\n\r\n", b"\x00\xff\xff\xff\xff", b"\x01\x00\x00\x00\x00"):
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -153,20 +155,23 @@ async def test_probe_connection_is_not_reused() -> None:
 
     async with await asyncio.start_server(greet, "127.0.0.1", 0) as server:
         lane = TcpConnectionPool("127.0.0.1")
-        await lane.find(server.sockets[0].getsockname()[1].to_bytes(2, "big") + greeting)
+        await lane.probe_listener(server.sockets[0].getsockname()[1].to_bytes(2, "big") + greeting)
         assert lane.is_usable
         assert await asyncio.wait_for(received, 10) == b""
 
 
 async def test_streams_survive_certificate_renewal(tmp_path: Path) -> None:
-    authority = Authority(tmp_path)
-    certificates = Certificates(authority.files())
-    listener, lane = Listener(echo, certificates), TcpConnectionPool("127.0.0.1", certificates)
+    authority = CertAuthority(tmp_path)
+    certificates = CertificateStore(authority.files())
+    listener, lane = (
+        TcpStreamListener(echo, certificates),
+        TcpConnectionPool("127.0.0.1", certificates),
+    )
     await listener.start("127.0.0.1")
     try:
-        await lane.find(listener.place)
-        certificates.material = Certificates(authority.files("renewed")).material
-        await listener.renew()
+        await lane.probe_listener(listener.advertised_address)
+        certificates.bundle = CertificateStore(authority.files("renewed")).bundle
+        await listener.reload_certificate()
         together = await asyncio.gather(exchange(lane, b"one"), exchange(lane, b"other"))
         assert together == [b"one", b"other"]
     finally:

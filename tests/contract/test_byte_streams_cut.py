@@ -10,13 +10,19 @@ import itertools
 import pytest
 
 from node.errors import TargetFailed
-from node.runtime import byte_streams
-from tests.contract.wire_harness import Callee, caller, listening, use_direct_streams, within
+from node.runtime import tcp_streams
+from tests.contract.wire_harness import (
+    ListeningPeer,
+    deadline_in,
+    open_client,
+    serve_peer,
+    use_direct_streams,
+)
 
 MESSAGES = [b"first", b"second"]
 
 
-class CutPipe(byte_streams.FramedConnection):
+class CutPipe(tcp_streams.FramedConnection):
     """Receives one byte at a time. Both ends share the budget `left`; the end that exceeds it aborts."""
 
     left: int | None = None
@@ -35,19 +41,19 @@ class CutPipe(byte_streams.FramedConnection):
 
 
 async def upload(peers, name):
-    transfer = await peers.open_upload(name, b"", deadline=within(30))
+    transfer = await peers.open_upload(name, b"", deadline=deadline_in(30))
     for message in MESSAGES:
         await transfer.send(message)
     return (await transfer.finish()).split()
 
 
 async def download(peers, name):
-    return [message async for message in peers.open_download(name, b"", deadline=within(30))]
+    return [message async for message in peers.open_download(name, b"", deadline=deadline_in(30))]
 
 
 @pytest.mark.parametrize("transfer", [upload, download])
 async def test_cut_transfer_is_never_truncated_and_the_next_succeeds(transfer, monkeypatch):
-    monkeypatch.setattr(byte_streams, "FramedConnection", CutPipe)
+    monkeypatch.setattr(tcp_streams, "FramedConnection", CutPipe)
     monkeypatch.setattr(CutPipe, "left", None)
     stored = []
 
@@ -59,8 +65,8 @@ async def test_cut_transfer_is_never_truncated_and_the_next_succeeds(transfer, m
         for message in MESSAGES:
             yield message
 
-    callee = Callee(upload=take, download=give)
-    async with listening(callee), caller(callee.name) as peers:
+    callee = ListeningPeer(upload=take, download=give)
+    async with serve_peer(callee), open_client(callee.name) as peers:
         await use_direct_streams(peers, callee.name)
         for cut_at in itertools.count():
             assert await transfer(peers, callee.name) == MESSAGES

@@ -11,7 +11,7 @@ import pytest
 
 from node.config.options import RemoteTargetConfig, Secret
 from node.limits import MIB
-from tests.conformance.one_node import OneNode, refused, running
+from tests.conformance.one_node import OneNode, expect_error, run_one_node
 from tests.contract.test_migration import ClusterWithTargets
 
 DATA = bytes(range(256)) * (20 * MIB // 1024)  # 5 MiB
@@ -30,7 +30,7 @@ class ClusterWithColdStorage(ClusterWithTargets):
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[OneNode]:
-    with running() as old:
+    with run_one_node() as old:
         access_key, secret = old.keys["owner"]
         old.owner.create_bucket(Bucket="archive")
         ClusterWithTargets.replication_targets = {
@@ -38,7 +38,7 @@ def node() -> Iterator[OneNode]:
                 endpoint=old.url, region="us-east-1", access_key=access_key, secret=Secret(secret)
             )
         }
-        with running(ClusterWithColdStorage) as one:
+        with run_one_node(ClusterWithColdStorage) as one:
             services: Any = one.server.app.services
             object.__setattr__(services, "storage_classes", frozenset({"COLD"}))
             yield one
@@ -87,7 +87,7 @@ def test_storage_class_is_reported_and_object_can_be_restored(node: OneNode) -> 
     for key in ("old/large", "young"):
         s3.put_object(**at, Key=key, Body=DATA, Metadata={"a": "b"}, ContentType="text/x")
     other = {**RULE, "Transitions": [{"Days": 1, "StorageClass": "GLACIER"}]}
-    assert refused(
+    assert expect_error(
         s3.put_bucket_lifecycle_configuration, **at, LifecycleConfiguration={"Rules": [other]}
     ) == (501, "NotImplemented")
     s3.put_bucket_lifecycle_configuration(**at, LifecycleConfiguration={"Rules": [RULE]})
@@ -109,7 +109,7 @@ def test_storage_class_is_reported_and_object_can_be_restored(node: OneNode) -> 
     assert s3.get_object(**large, Range="bytes=-7")["Body"].read() == DATA[-7:]
 
     wanted = {"Days": 3}
-    assert refused(s3.restore_object, **at, Key="young", RestoreRequest=wanted) == (
+    assert expect_error(s3.restore_object, **at, Key="young", RestoreRequest=wanted) == (
         403,
         "InvalidObjectState",
     )

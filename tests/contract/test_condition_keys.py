@@ -25,11 +25,11 @@ from iam.document import PolicyKind
 from iam.errors import MalformedPolicy
 from iam.evaluate import Decision
 from iam.evaluate import Request as Asked
-from iam.new_policies import parse_new
 from iam.patterns import normalize_key
-from node.runtime.tls import Certificates
-from tests.fakes.authority import Authority
-from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, error_of, listening
+from iam.strict_validation import parse_new
+from node.runtime.tls import CertificateStore
+from tests.fakes.certificate_authority import CertAuthority
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, error_of, serve_s3
 
 DENIED = ("AccessDenied", 403)
 ADMIN = "arn:aws:iam::aws:policy/AdministratorAccess"
@@ -71,8 +71,8 @@ class Clients:
 
 @pytest.fixture(scope="module")
 def clients(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clients]:
-    authority = Authority(tmp_path_factory.mktemp("tls"))
-    with listening(S3TestServer(), Certificates(authority.files()).context) as world:
+    authority = CertAuthority(tmp_path_factory.mktemp("tls"))
+    with serve_s3(S3TestServer(), CertificateStore(authority.files()).context) as world:
         yield Clients(world, authority.ca)
 
 

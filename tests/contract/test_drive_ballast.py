@@ -11,8 +11,8 @@ import pytest
 
 from node.limits import MIB
 from node.protocol import drive_ops
-from node.runtime.drive_client import DriveSettings
-from node.storage_engine.catalog.ballast import PARTS, Ballast
+from node.runtime.drive_client import DriveProcessOptions
+from node.storage_engine.catalog.ballast import PARTS, BallastFile
 from tests.contract.drive_harness import new_epoch, object_record, running_drive, tombstone
 
 
@@ -28,11 +28,11 @@ class FakeFreeSpace:
 
 def test_ballast_is_released_in_parts_and_regrown(tmp_path: Path) -> None:
     space = FakeFreeSpace()
-    ballast = Ballast(str(tmp_path), space)  # type: ignore[arg-type]
+    ballast = BallastFile(str(tmp_path), space)  # type: ignore[arg-type]
 
     def balance(free: int) -> None:
         space.free = free
-        ballast.balance()
+        ballast.adjust_size()
 
     balance(100 * MIB)
     assert ballast.size_bytes == 4 * MIB
@@ -84,7 +84,7 @@ def fill(path: Path) -> None:
 
 async def test_full_file_system_still_allows_open_read_and_delete(small: Path) -> None:
     key, epoch = b"bucket\0key", new_epoch(1)
-    async with running_drive(small, settings=DriveSettings(unlink_after_s=0.0)) as world:
+    async with running_drive(small, settings=DriveProcessOptions(unlink_after_s=0.0)) as world:
         committed = await world.ask(drive_ops.Commit(key, object_record(epoch), b"shard"))
         assert isinstance(committed, drive_ops.CommitVote) and committed.accepted
         assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveUsage)

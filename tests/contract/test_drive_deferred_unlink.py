@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 from node.protocol import drive_ops
-from node.runtime.drive_client import DriveSettings
+from node.runtime.drive_client import DriveProcessOptions
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
 from tests.contract.drive_harness import (
     NO_RESERVE,
@@ -33,11 +33,11 @@ async def write_and_delete(world: DriveHarness) -> bytes:
 
 
 async def test_deleted_file_stays_readable_until_clean_shutdown(tmp_path: Path) -> None:
-    settings = DriveSettings(reserve=NO_RESERVE)
+    settings = DriveProcessOptions(reserve=NO_RESERVE)
     async with running_drive(tmp_path / "disk", settings=settings) as world:
         await write_and_delete(world)
         assert await world.read(DATA, 7) == b"content"
-        await world.ended()  # before the lazy flush and the unlink delay
+        await world.wait_exited()  # before the lazy flush and the unlink delay
         assert not world.file(DATA).exists()
 
 
@@ -64,19 +64,19 @@ def test_files_are_unlinked_in_order_once_durable_and_old_enough() -> None:
     unlinks = DeferredUnlinks(owned.__contains__, 10.0, lambda: now)
     first, second = unlinks.add([b"a", b"owned"]), unlinks.add([b"b"])
     second()
-    assert unlinks.due(all_of_them=True) == [], "the first is not durable"
+    assert unlinks.pop_due(all_of_them=True) == [], "the first is not durable"
     first()
-    assert unlinks.due() == []
+    assert unlinks.pop_due() == []
     now = 109.0
     third = unlinks.add([b"c"])
     third()
     now = 110.0
-    assert unlinks.due() == [b"a", b"b"]
-    assert unlinks.due() == []
-    assert unlinks.due(all_of_them=True) == [b"c"]
+    assert unlinks.pop_due() == [b"a", b"b"]
+    assert unlinks.pop_due() == []
+    assert unlinks.pop_due(all_of_them=True) == [b"c"]
     unlinks.add([b"d", b"owned"])
-    assert unlinks.all() == [b"d"]
-    assert unlinks.all() == []
+    assert unlinks.pop_all() == [b"d"]
+    assert unlinks.pop_all() == []
 
 
 def test_unlink_is_postponed_while_a_file_is_read() -> None:
@@ -87,11 +87,11 @@ def test_unlink_is_postponed_while_a_file_is_read() -> None:
     unlinks.mark_being_read([b"read"])
     now = 118.0
     unlinks.mark_being_read([b"read", b"of another drive"])
-    assert unlinks.due() == [b"unread"]
+    assert unlinks.pop_due() == [b"unread"]
     now = 127.0
-    assert unlinks.due() == []
+    assert unlinks.pop_due() == []
     now = 128.0
-    assert unlinks.due() == [b"read"], "no reader renewed it"
+    assert unlinks.pop_due() == [b"read"], "no reader renewed it"
     unlinks.add([b"wanted for its room"])()
     unlinks.mark_being_read([b"wanted for its room"])
-    assert unlinks.due(all_of_them=True) == [b"wanted for its room"]
+    assert unlinks.pop_due(all_of_them=True) == [b"wanted for its room"]

@@ -29,7 +29,7 @@ class Drive:
     """Writes one shard file with random content through `ShardFiles`."""
 
     def __init__(self, path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        block = direct_io.block_bytes(str(path))
+        block = direct_io.direct_io_block_size(str(path))
         if not block:
             pytest.skip("the temporary folder is on neither ext4 nor XFS")
         self.arena = mmap.mmap(-1, 4 * MIB)
@@ -37,7 +37,7 @@ class Drive:
         self.files = files.ShardFiles(
             str(path), self.arena, space, relaxed=False, direct_block_bytes=block
         )
-        self.path = Path(self.files.path_of(DATA))
+        self.path = Path(self.files.file_path(DATA))
         self.path.parent.mkdir(parents=True)
         self.cached_bytes = 0  # bytes written through the page cache
         self.refuses: int | None = None  # the errno with which direct writes fail
@@ -93,7 +93,7 @@ def test_only_the_last_partial_block_is_buffered(drive, seed):
         begin, at = at, min(at + step, drive.size)
         assert drive.write(begin, at) == drive_ops.Done()
     assert drive.is_whole()
-    assert drive.cached_bytes == drive.size % direct_io.block_bytes(str(drive.path))
+    assert drive.cached_bytes == drive.size % direct_io.direct_io_block_size(str(drive.path))
     assert drive.descriptors() == 0
 
 
@@ -153,4 +153,8 @@ async def test_drive_process_honours_direct_io_settings(drive, tmp_path, setting
 
 
 def test_no_direct_io_on_other_file_systems():
-    assert direct_io.block_bytes("/proc") == direct_io.block_bytes("/no/such/folder") == 0
+    assert (
+        direct_io.direct_io_block_size("/proc")
+        == direct_io.direct_io_block_size("/no/such/folder")
+        == 0
+    )

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from node.protocol import drive_ops
 from node.runtime.arena import Arena
-from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.catalog.rocksdb import RocksDatabase
 from tests.contract.drive_harness import (
     DRIVE,
     new_epoch,
@@ -22,7 +22,7 @@ from tests.contract.drive_harness import (
     running_drive,
     tombstone,
 )
-from tests.fakes.memory_drive import Disk, MemoryDrive, MemoryEngine
+from tests.fakes.memory_drive import MemoryDisk, MemoryDrive, MemoryEngine
 
 _name = st.binary(min_size=1, max_size=3).map(lambda tail: b"r" + tail)
 _batch = st.dictionaries(_name, st.none() | st.binary(max_size=4), max_size=5)
@@ -34,26 +34,26 @@ def test_memory_engine_matches_rocksdb(
     batches: list[tuple[dict[bytes, bytes | None], dict[bytes, bytes | None]]], starts: list[bytes]
 ) -> None:
     with tempfile.TemporaryDirectory() as directory:
-        real, fake = Engine(directory), MemoryEngine()
+        real, fake = RocksDatabase(directory), MemoryEngine()
         try:
             for number, (rows, shards) in enumerate(batches):
                 for engine in (real, fake):
                     engine.write(rows, shards)
                     if number % 2:
-                        engine.flush()
+                        engine.sync_wal()
             for start in (b"r", *starts):
                 assert list(real.scan(start, b"s")) == list(fake.scan(start, b"s"))
                 assert real.get(start) == fake.get(start)
                 assert real.get_shard(start) == fake.get_shard(start)
-            one, two = real.cursor(b"s"), fake.cursor(b"s")
+            one, two = real.open_cursor(b"s"), fake.open_cursor(b"s")
             for start in (b"r", *starts):
                 for cursor in (one, two):
                     cursor.seek(start)
-                while one.item() is not None:
-                    assert one.item() == two.item()
+                while one.current_row() is not None:
+                    assert one.current_row() == two.current_row()
                     one.next()
                     two.next()
-                assert two.item() is None
+                assert two.current_row() is None
         finally:
             real.close()
 
@@ -61,7 +61,7 @@ def test_memory_engine_matches_rocksdb(
 def test_rows_that_were_not_flushed_are_gone_after_a_power_off() -> None:
     engine = MemoryEngine()
     engine.write({b"ra": b"1", b"rb": b"1"}, {b"s": b"1"})
-    engine.flush()
+    engine.sync_wal()
     engine.write({b"ra": b"2", b"rb": None, b"rc": b"2"}, {b"s": None})
     engine.write({b"ra": b"3"}, {b"t": b"3"})
     engine.forget_unsynced()
@@ -87,7 +87,7 @@ async def drive_client(kind: str, path: Path) -> AsyncIterator[DriveClient]:
             yield DriveClient(world.drive.submit, world.arena)
         return
     arena = Arena(1 << 20)
-    drive = MemoryDrive(Disk(DRIVE), arena.memory, lambda: 1.0)
+    drive = MemoryDrive(MemoryDisk(DRIVE), arena.memory, lambda: 1.0)
     drive.start()
     try:
         yield DriveClient(drive.submit, arena)
@@ -115,7 +115,7 @@ async def test_shard_file_lifecycle(kind: str, tmp_path: Path) -> None:
             reply = await ask(drive_ops.ShardRead(DATA, offset, length, back.offset))
             content = bytes(back.view)
             back.release()
-            assert isinstance(reply, drive_ops.Count), reply
+            assert isinstance(reply, drive_ops.ByteCount), reply
             return content[: reply.count]
 
         record = object_record(first := new_epoch(), data=(DATA,))
@@ -135,7 +135,7 @@ async def test_shard_file_lifecycle(kind: str, tmp_path: Path) -> None:
             assert await ask(op) == drive_ops.Done()
         assert await read(2, 10) == b"ad" + bytes(range(8))
         assert await read(100, 10) == bytes(range(96, 100))
-        assert await ask(drive_ops.ShardCheck(DATA, 104)) == drive_ops.Count(104)
+        assert await ask(drive_ops.ShardCheck(DATA, 104)) == drive_ops.ByteCount(104)
         assert fault(await ask(drive_ops.ShardCheck(DATA, 103))) == "corrupt"
         assert fault(await ask(drive_ops.ShardCheck(DATA, 104, deep=True))) == "corrupt"
         assert await ask(drive_ops.Commit(key, record)) == drive_ops.CommitVote(True, first)
@@ -185,11 +185,11 @@ async def test_real_and_fake_drive_respond_alike(kind: str, tmp_path: Path) -> N
 @pytest.mark.parametrize("kind", ["real", "fake"])
 async def test_identity_copy_is_replaced_only_by_a_newer_version(kind: str, tmp_path: Path) -> None:
     async with drive_client(kind, tmp_path / "disk") as ask:
-        assert await ask(drive_ops.IdentityRead()) == drive_ops.Blob(b"")
+        assert await ask(drive_ops.IdentityRead()) == drive_ops.FileContents(b"")
         assert await ask(drive_ops.IdentityWrite(3, b"three" * 1000)) == drive_ops.Done()
         assert await ask(drive_ops.IdentityWrite(5, b"five")) == drive_ops.Done()
         assert await ask(drive_ops.IdentityWrite(4, b"late")) == drive_ops.Done()
-        assert await ask(drive_ops.IdentityRead()) == drive_ops.Blob(b"five")
+        assert await ask(drive_ops.IdentityRead()) == drive_ops.FileContents(b"five")
 
 
 async def test_identity_copy_survives_a_crash(tmp_path: Path) -> None:
@@ -197,8 +197,8 @@ async def test_identity_copy_survives_a_crash(tmp_path: Path) -> None:
         assert await world.ask(drive_ops.IdentityWrite(3, b"three")) == drive_ops.Done()
         (world.path / "identity.new").write_bytes(b"a write that power ended")
         await world.crash()
-        assert await world.ask(drive_ops.IdentityRead()) == drive_ops.Blob(b"three")
+        assert await world.ask(drive_ops.IdentityRead()) == drive_ops.FileContents(b"three")
         # After a restart an older version is accepted, because it may come from a quorum read.
         assert await world.ask(drive_ops.IdentityWrite(2, b"two")) == drive_ops.Done()
-        assert await world.ask(drive_ops.IdentityRead()) == drive_ops.Blob(b"two")
+        assert await world.ask(drive_ops.IdentityRead()) == drive_ops.FileContents(b"two")
         assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveUsage)

@@ -16,14 +16,14 @@ from node.limits import DRIVE_WRITE_BEHIND_BYTES, MIB
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol.drive_ops import DriveFault
-from node.protocol.register import RepairTransition
+from node.protocol.register import RepairOutcome
 from node.storage_engine import layout
 from node.storage_engine.shards import files
 from node.storage_engine.shards.writeback import start_writeback
 from tests.contract.drive_harness import (
     NO_RESERVE,
     DriveHarness,
-    fault,
+    fault_code,
     new_epoch,
     object_record,
     running_drive,
@@ -50,18 +50,18 @@ async def test_file_is_staged_committed_read_and_deleted_with_its_record(tmp_pat
         assert await world.stage(first, b"first content") == STAGED
         assert await world.read(first, 5, 6) == b"conte"
         assert await world.read(first, 100, 6) == b"content", "short at the end of the file"
-        assert await world.ask(drive_ops.ShardCheck(first, 13)) == drive_ops.Count(13)
-        assert fault(await world.ask(drive_ops.ShardCheck(first, 14))) == DriveFault.CORRUPT
-        assert fault(await world.read(second, 1)) == DriveFault.NOT_FOUND
+        assert await world.ask(drive_ops.ShardCheck(first, 13)) == drive_ops.ByteCount(13)
+        assert fault_code(await world.ask(drive_ops.ShardCheck(first, 14))) == DriveFault.CORRUPT
+        assert fault_code(await world.read(second, 1)) == DriveFault.NOT_FOUND
         old = await commit(world, KEY, ep.ZERO, (first,), 1)
         await world.stage(second, b"second")
         new = await commit(world, KEY, old, (second,), 2)
         assert world.file(first).exists(), "in doubt: the older version is kept"
         page = await world.ask(drive_ops.ListEntries())
-        assert isinstance(page, drive_ops.RawPage)
+        assert isinstance(page, drive_ops.CatalogPage)
         assert page.entries[0].data == ((second, 6),) and not page.entries[0].alone
         await world.ask(drive_ops.MarkCommitted(KEY, new))
-        await world.gone(first)
+        await world.wait_unlinked(first)
         assert await world.read(second, 6) == b"second"
         await world.ask(drive_ops.Discard(KEY, new))  # refused: the write is committed
         assert await world.read(second, 6) == b"second"
@@ -93,8 +93,8 @@ async def test_file_is_kept_while_any_record_references_it(tmp_path: Path) -> No
         assert isinstance(state, drive_ops.KeyState)
         await world.ask(drive_ops.Commit(KEY, tombstone(deleted, state.highest)))
         await world.ask(drive_ops.MarkCommitted(KEY, deleted))
-        await world.gone(part)
-        await world.gone(more)
+        await world.wait_unlinked(part)
+        await world.wait_unlinked(more)
 
 
 async def test_staged_files_survive_a_kill_once_synced_and_can_be_dropped(tmp_path: Path) -> None:
@@ -104,12 +104,12 @@ async def test_staged_files_survive_a_kill_once_synced_and_can_be_dropped(tmp_pa
         await world.stage(dropped, b"not wanted")
         await world.call_group(drive_ops.StageOpen(unsynced, b"header"))
         await world.crash()
-        assert fault(await world.ask(drive_ops.StageSync(unsynced, 6))) == DriveFault.NOT_FOUND
+        assert fault_code(await world.ask(drive_ops.StageSync(unsynced, 6))) == DriveFault.NOT_FOUND
         await commit(world, KEY, ep.ZERO, (synced,), 1)
         await world.ask(drive_ops.StageDrop(dropped))
-        await world.gone(dropped)
+        await world.wait_unlinked(dropped)
         missing = object_record(new_epoch(2), data=(dropped,))
-        assert fault(await world.ask(drive_ops.Commit(OTHER, missing))) == DriveFault.NOT_FOUND
+        assert fault_code(await world.ask(drive_ops.Commit(OTHER, missing))) == DriveFault.NOT_FOUND
         await until(lambda: (tmp_path / "quarantine" / unsynced.hex()).exists())
         assert not world.file(unsynced).exists()
         assert await world.read(synced, 5) == b"whole"
@@ -124,9 +124,9 @@ async def test_unsynced_file_is_reported_missing(tmp_path: Path) -> None:
         opened = drive_ops.StageOpen(data, b"")
         await world.call_group(opened, drive_ops.StageWrite(data, 0, slab.offset, 5))
         slab.release()
-        assert fault(await world.ask(check)) == DriveFault.NOT_FOUND
+        assert fault_code(await world.ask(check)) == DriveFault.NOT_FOUND
         assert await world.stage(data, b"whole") == STAGED
-        assert await world.ask(check) == drive_ops.Count(5)
+        assert await world.ask(check) == drive_ops.ByteCount(5)
 
 
 async def test_sweep_runs_only_after_unclean_shutdown(tmp_path: Path) -> None:
@@ -153,7 +153,7 @@ async def test_file_stays_readable_while_it_is_repaired(tmp_path: Path) -> None:
         assert await world.stage(data, b"whole bytes!") == STAGED
         assert await world.read(data, 12) == b"whole bytes!"
         repair = drive_ops.Repair(KEY, object_record(epoch, data=(data,)))
-        assert await world.ask(repair) == drive_ops.RepairDone(RepairTransition.PRESENT)
+        assert await world.ask(repair) == drive_ops.RepairDone(RepairOutcome.PRESENT)
         await world.crash()
         await world.ask(drive_ops.HealthCheck())
         assert await world.read(data, 12) == b"whole bytes!"
@@ -171,7 +171,7 @@ def test_large_file_is_written_back_incrementally(
     arena = mmap.mmap(-1, step)
     space = layout.FreeSpace(str(tmp_path), NO_RESERVE)
     store = files.ShardFiles(str(tmp_path), arena, space, relaxed=False)
-    os.makedirs(os.path.dirname(store.path_of(b"1" * 16)))
+    os.makedirs(os.path.dirname(store.file_path(b"1" * 16)))
     done: queue.SimpleQueue[object] = queue.SimpleQueue()
     store.open(drive_ops.StageOpen(b"1" * 16, b""), referenced=False, staged=False, finish=done.put)
     for number in range(count):
@@ -190,9 +190,9 @@ async def test_sync_rejects_a_size_mismatch(tmp_path: Path) -> None:
     async with running_drive(tmp_path) as world:
         data = b"1" * 16
         await world.ask(drive_ops.StageOpen(data, b"header"))
-        assert fault(await world.ask(drive_ops.StageSync(data, 7))) == DriveFault.BAD_REQUEST
+        assert fault_code(await world.ask(drive_ops.StageSync(data, 7))) == DriveFault.BAD_REQUEST
         record = object_record(new_epoch(), data=(data,))
-        assert fault(await world.ask(drive_ops.Commit(KEY, record))) == DriveFault.NOT_FOUND
+        assert fault_code(await world.ask(drive_ops.Commit(KEY, record))) == DriveFault.NOT_FOUND
         await world.ask(drive_ops.StageDrop(data))
         assert not world.file(data).exists()
 
@@ -221,9 +221,9 @@ async def test_a_deep_check_finds_one_flipped_bit_anywhere(tmp_path: Path, size:
     async with running_drive(tmp_path) as world:
         await world.stage(data_id, bytes(content))
         whole = drive_ops.ShardCheck(data_id, len(content), True)
-        assert await world.ask(whole) == drive_ops.Count(len(content))
+        assert await world.ask(whole) == drive_ops.ByteCount(len(content))
         for at in {0, len(content) // 2, len(content) - 1}:
             corrupt = bytearray(content)
             corrupt[at] ^= 0x10
             world.file(data_id).write_bytes(corrupt)
-            assert fault(await world.ask(whole)) == DriveFault.CORRUPT
+            assert fault_code(await world.ask(whole)) == DriveFault.CORRUPT

@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from node.drives import gate as drive_gate
-from node.drives.gate import DriveGate, DriveState
+from node.drives import dispatcher as drive_gate
+from node.drives.dispatcher import DriveDispatcher, DriveState
 from node.errors import DeadlineExceeded, TargetDown
 from node.guard.guard import Guard
 from node.guard.policy import DRIVE_OPERATIONS
 from node.protocol import drive_ops
 from node.runtime.arena import Arena
-from node.runtime.drive_client import DriveProcess, DriveSettings
+from node.runtime.drive_client import DriveProcess, DriveProcessOptions
 from node.runtime.system_resources import SystemClock, SystemRng
 from tests.contract.drive_harness import DRIVE, FORMAT, NO_RESERVE
 from tests.fakes.waiting import until
@@ -31,13 +31,13 @@ async def test_hung_drive_fails_fast_and_recovers(
     monkeypatch.setattr(drive_gate, "DRIVE_OPERATIONS", rows)
     monkeypatch.setattr(drive_gate, "DRIVE_STATE_CHECK_S", 0.5)
     clock, arena, metrics = SystemClock(), Arena(1 << 20), Metrics()
-    settings = DriveSettings(reserve=NO_RESERVE)
+    settings = DriveProcessOptions(reserve=NO_RESERVE)
     paths = [tmp_path / "a", tmp_path / "b"]
     for path in paths:
         path.mkdir()
     services = [DriveProcess(str(path), arena, settings) for path in paths]
     guard = Guard(clock, SystemRng())
-    gate = DriveGate(
+    gate = DriveDispatcher(
         [(str(p), s) for p, s in zip(paths, services, strict=True)], guard, clock, metrics
     )
     gate.start()
@@ -49,8 +49,8 @@ async def test_hung_drive_fails_fast_and_recovers(
     for index, drive_id in enumerate(ids):
         data = FORMAT.replace(DRIVE.hex().encode(), drive_id.hex().encode())
         await until_formatted(gate, index, data)
-        gate.bind(index, drive_id)
-        await until(lambda d=drive_id: gate.state(d) is DriveState.ONLINE)  # type: ignore[misc]
+        gate.bind_drive_id(index, drive_id)
+        await until(lambda d=drive_id: gate.drive_state(d) is DriveState.ONLINE)  # type: ignore[misc]
     hung = services[0].pid
     assert hung is not None
     os.kill(hung, signal.SIGSTOP)
@@ -66,30 +66,30 @@ async def test_hung_drive_fails_fast_and_recovers(
             await reading
         slab.release()
         assert arena.free_bytes < arena.size_bytes, "the hung process may still write there"
-        await until(lambda: gate.state(ids[0]) is DriveState.HUNG)
+        await until(lambda: gate.drive_state(ids[0]) is DriveState.HUNG)
         with pytest.raises(TargetDown):
             await gate.call(ids[0], drive_ops.Read(b"b\0k"), deadline=soon())
-        other = await gate.ask(ids[1], drive_ops.Read(b"b\0k"), deadline=soon())
+        other = await gate.request(ids[1], drive_ops.Read(b"b\0k"), deadline=soon())
         assert isinstance(other, drive_ops.KeyState)
     finally:
         os.kill(hung, signal.SIGCONT)
-    await until(lambda: gate.state(ids[0]) is DriveState.ONLINE)
+    await until(lambda: gate.drive_state(ids[0]) is DriveState.ONLINE)
     assert services[0].pid == hung and services[0].starts == 1, "it was never restarted"
     assert isinstance(
-        await gate.ask(ids[0], drive_ops.Read(b"b\0k"), deadline=soon()), drive_ops.KeyState
+        await gate.request(ids[0], drive_ops.Read(b"b\0k"), deadline=soon()), drive_ops.KeyState
     )
     await until(lambda: arena.free_bytes == arena.size_bytes)
     gate.stop()
     arena.close()
 
 
-async def until_formatted(gate: DriveGate, index: int, data: bytes) -> None:
+async def until_formatted(gate: DriveDispatcher, index: int, data: bytes) -> None:
     """Formats the drive. With this test's short timeouts, a busy machine may need several attempts."""
     async with asyncio.timeout(30):
         while True:
             try:
                 deadline = asyncio.get_running_loop().time() + 10
-                await gate.call_by_index(index, drive_ops.FormatWrite(data), deadline=deadline)
+                await gate.request_by_index(index, drive_ops.FormatWrite(data), deadline=deadline)
                 return
             except (DeadlineExceeded, TargetDown):
                 await asyncio.sleep(0.1)

@@ -19,15 +19,15 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol.drive_ops import DriveFault
-from node.runtime.drive_client import DriveSettings
-from node.storage_engine.catalog.engine import Engine
+from node.runtime.drive_client import DriveProcessOptions
+from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError
 from tests.contract.drive_harness import (
     DRIVE,
     FORMAT,
     NO_DRIVE,
     NO_RESERVE,
-    fault,
+    fault_code,
     new_epoch,
     object_record,
     running_drive,
@@ -41,18 +41,19 @@ KEY = b"bucket\0key"
 async def test_unformatted_drive_accepts_only_formatting(tmp_path: Path) -> None:
     async with running_drive(tmp_path, formatted=False) as world:
         (tmp_path / "lost+found").mkdir()
-        assert await world.ask(drive_ops.FormatRead(), NO_DRIVE) == drive_ops.Blob(b"")
+        assert await world.ask(drive_ops.FormatRead(), NO_DRIVE) == drive_ops.FileContents(b"")
         assert isinstance(await world.ask(drive_ops.HealthCheck(), NO_DRIVE), drive_ops.DriveUsage)
-        assert fault(await world.ask(drive_ops.Read(KEY))) == DriveFault.UNFORMATTED
+        assert fault_code(await world.ask(drive_ops.Read(KEY))) == DriveFault.UNFORMATTED
         assert sorted(os.listdir(tmp_path)) == ["lost+found"], "nothing is written before bootstrap"
         await world.format()
-        assert await world.ask(drive_ops.FormatRead(), NO_DRIVE) == drive_ops.Blob(FORMAT)
+        assert await world.ask(drive_ops.FormatRead(), NO_DRIVE) == drive_ops.FileContents(FORMAT)
         assert await world.ask(drive_ops.FormatWrite(FORMAT), NO_DRIVE) == drive_ops.Done()
         newer = FORMAT.replace(b"}", b', "sets": [1]}')
         assert await world.ask(drive_ops.FormatWrite(newer), DRIVE) == drive_ops.Done()
         other = FORMAT.replace(DRIVE.hex().encode(), b"77" * 16)
         assert (
-            fault(await world.ask(drive_ops.FormatWrite(other), NO_DRIVE)) == DriveFault.WRONG_DRIVE
+            fault_code(await world.ask(drive_ops.FormatWrite(other), NO_DRIVE))
+            == DriveFault.WRONG_DRIVE
         )
         assert (tmp_path / "format.json").read_bytes() == newer
 
@@ -64,8 +65,8 @@ async def test_a_foreign_directory_is_never_written_to(tmp_path: Path, name: str
     before = sorted(os.listdir(tmp_path))
     async with running_drive(tmp_path, formatted=False) as world:
         for op in (drive_ops.FormatRead(), drive_ops.FormatWrite(FORMAT), drive_ops.HealthCheck()):
-            assert fault(await world.ask(op, NO_DRIVE)) == DriveFault.FOREIGN
-        assert fault(await world.ask(drive_ops.Read(KEY))) == DriveFault.FOREIGN
+            assert fault_code(await world.ask(op, NO_DRIVE)) == DriveFault.FOREIGN
+        assert fault_code(await world.ask(drive_ops.Read(KEY))) == DriveFault.FOREIGN
     assert sorted(os.listdir(tmp_path)) == before
 
 
@@ -73,11 +74,12 @@ async def test_a_message_for_another_drive_is_refused(tmp_path: Path) -> None:
     async with running_drive(tmp_path) as world:
         record = object_record(new_epoch())
         for wrong in (NO_DRIVE, b"\xff" * 16):
-            assert fault(await world.ask(drive_ops.Read(KEY), wrong)) == DriveFault.WRONG_DRIVE
+            assert fault_code(await world.ask(drive_ops.Read(KEY), wrong)) == DriveFault.WRONG_DRIVE
             reply = await world.ask(drive_ops.Commit(KEY, record), wrong)
-            assert fault(reply) == DriveFault.WRONG_DRIVE
+            assert fault_code(reply) == DriveFault.WRONG_DRIVE
         assert (
-            fault(await world.ask(drive_ops.HealthCheck(), b"\xff" * 16)) == DriveFault.WRONG_DRIVE
+            fault_code(await world.ask(drive_ops.HealthCheck(), b"\xff" * 16))
+            == DriveFault.WRONG_DRIVE
         )
         state = await world.ask(drive_ops.Read(KEY))
         assert isinstance(state, drive_ops.KeyState) and not state.entries
@@ -138,7 +140,7 @@ async def test_deleted_bucket_missing_file_and_lost_race_are_distinguished(
         missing = drive_ops.Commit(
             KEY, object_record(second, first, data=(b"d" * 16,), generation=5)
         )
-        assert fault(await world.ask(missing)) == DriveFault.NOT_FOUND
+        assert fault_code(await world.ask(missing)) == DriveFault.NOT_FOUND
         # An accepted commit stays accepted even if its bucket is deleted later.
         await world.ask(drive_ops.BucketFence("bucket", 9))
         assert await world.ask(accepted) == drive_ops.CommitVote(True, first)
@@ -150,16 +152,20 @@ async def test_full_drive_rejects_writes_but_allows_deletes(tmp_path: Path) -> N
         assert await world.ask(
             drive_ops.Commit(KEY, object_record(epoch), b"x")
         ) == drive_ops.CommitVote(True, epoch)
-    full = DriveSettings(reserve=DriveReserve(fraction=1.0))
+    full = DriveProcessOptions(reserve=DriveReserve(fraction=1.0))
     async with running_drive(tmp_path, settings=full) as world:
         add = object_record(new_epoch(1))
         assert (
-            fault(await world.ask(drive_ops.Commit(b"bucket\0b", add, b"x"))) == DriveFault.NO_SPACE
+            fault_code(await world.ask(drive_ops.Commit(b"bucket\0b", add, b"x")))
+            == DriveFault.NO_SPACE
         )
         assert (
-            fault(await world.ask(drive_ops.Repair(b"bucket\0b", add, b"x"))) == DriveFault.NO_SPACE
+            fault_code(await world.ask(drive_ops.Repair(b"bucket\0b", add, b"x")))
+            == DriveFault.NO_SPACE
         )
-        assert fault(await world.ask(drive_ops.StageOpen(b"d" * 16, b"h"))) == DriveFault.NO_SPACE
+        assert (
+            fault_code(await world.ask(drive_ops.StageOpen(b"d" * 16, b"h"))) == DriveFault.NO_SPACE
+        )
         gone = new_epoch(2)
         assert await world.ask(
             drive_ops.Commit(KEY, tombstone(gone, epoch))
@@ -176,16 +182,16 @@ async def test_full_drive_rejects_writes_but_allows_deletes(tmp_path: Path) -> N
 async def test_full_drive_allows_versioned_deletes(tmp_path: Path) -> None:
     """A versioned delete writes a delete marker, and stores the hidden object as a noncurrent version."""
     kept = rec.catalog_key(rec.SYSTEM_BUCKET, f"{rec.VERSION_PREFIX}bucket/key\0place")
-    deleted = rec.tombstone(new_epoch(2), ep.ZERO, 1, 0)
-    marker = rec.encode(rec.replace(deleted, kind=rec.Kind.MARKER))
-    full = DriveSettings(reserve=DriveReserve(fraction=1.0))
+    deleted = rec.new_tombstone(new_epoch(2), ep.ZERO, 1, 0)
+    marker = rec.encode(rec.replace(deleted, kind=rec.RecordKind.MARKER))
+    full = DriveProcessOptions(reserve=DriveReserve(fraction=1.0))
     async with running_drive(tmp_path, settings=full) as world:
         for key, record, shard in ((kept, object_record(new_epoch()), b"x"), (KEY, marker, b"")):
             reply = await world.ask(drive_ops.Commit(key, record, shard))
             assert isinstance(reply, drive_ops.CommitVote) and reply.accepted
         # Space for shard files is checked at staging, not at commit.
         large = drive_ops.Commit(b"bucket\0large", object_record(new_epoch(), data=(b"d" * 16,)))
-        assert fault(await world.ask(large)) == DriveFault.NOT_FOUND
+        assert fault_code(await world.ask(large)) == DriveFault.NOT_FOUND
 
 
 def _cut(file: Path) -> None:
@@ -212,7 +218,7 @@ async def test_damaged_drive_is_untouched_and_reports_the_remedy(
     async with running_drive(tmp_path, formatted=False) as world:
         for op in (drive_ops.Read(KEY), drive_ops.HealthCheck()):
             reply = await world.ask(op)
-            assert fault(reply) == DriveFault.CORRUPT
+            assert fault_code(reply) == DriveFault.CORRUPT
             assert (
                 isinstance(reply, drive_ops.Failed) and "`holdfast drive rebuild`" in reply.detail
             )
@@ -221,7 +227,7 @@ async def test_damaged_drive_is_untouched_and_reports_the_remedy(
 
 def test_vanished_catalog_is_an_io_fault_not_corruption(tmp_path: Path) -> None:
     """The device may return with its contents intact."""
-    engine = Engine(str(tmp_path / "catalog"))
+    engine = RocksDatabase(str(tmp_path / "catalog"))
     shutil.rmtree(tmp_path / "catalog")
     with pytest.raises(DriveError) as failed:
         for number in range(1000):
@@ -233,12 +239,12 @@ def test_vanished_catalog_is_an_io_fault_not_corruption(tmp_path: Path) -> None:
 async def test_a_drive_swapped_under_the_process_is_noticed(tmp_path: Path) -> None:
     async with running_drive(tmp_path) as world:
         (tmp_path / "format.json").write_bytes(FORMAT.replace(DRIVE.hex().encode(), b"77" * 16))
-        assert fault(await world.ask(drive_ops.HealthCheck())) == DriveFault.WRONG_DRIVE
+        assert fault_code(await world.ask(drive_ops.HealthCheck())) == DriveFault.WRONG_DRIVE
         reply = await world.ask(drive_ops.Commit(KEY, object_record(new_epoch())))
-        assert fault(reply) == DriveFault.CONDEMNED
+        assert fault_code(reply) == DriveFault.CONDEMNED
         await world.crash()
         # The catalog records its drive id and does not open under another.
-        assert fault(await world.ask(drive_ops.Read(KEY))) == DriveFault.CORRUPT
+        assert fault_code(await world.ask(drive_ops.Read(KEY))) == DriveFault.CORRUPT
 
 
 async def test_process_inherits_only_its_socket_and_arena(
@@ -279,12 +285,12 @@ async def test_pending_calls_fail_on_crash_and_the_process_restarts(tmp_path: Pa
 async def test_a_second_process_cannot_open_the_same_drive(tmp_path: Path) -> None:
     async with running_drive(tmp_path), running_drive(tmp_path, formatted=False) as second:
         reply = await second.ask(drive_ops.Read(KEY))
-        assert fault(reply) == DriveFault.IO
+        assert fault_code(reply) == DriveFault.IO
         assert isinstance(reply, drive_ops.Failed) and "another process" in reply.detail
 
 
 async def test_relaxed_durability_gives_the_same_responses(tmp_path: Path) -> None:
-    settings = DriveSettings(relaxed=True, reserve=NO_RESERVE)
+    settings = DriveProcessOptions(relaxed=True, reserve=NO_RESERVE)
     async with running_drive(tmp_path, settings=settings) as world:
         epoch = new_epoch()
         reply = await world.ask(drive_ops.Commit(KEY, object_record(epoch), b"x" * 5000))
@@ -296,13 +302,15 @@ async def test_relaxed_durability_gives_the_same_responses(tmp_path: Path) -> No
 async def test_invalid_requests_are_rejected_and_the_drive_keeps_serving(tmp_path: Path) -> None:
     async with running_drive(tmp_path) as world:
         garbage = asyncio.wait_for(world.drive.submit(DRIVE + b"\x93garbage"), 30)
-        assert fault(drive_ops.decode_reply(await garbage)) == DriveFault.BAD_REQUEST
+        assert fault_code(drive_ops.decode_reply(await garbage)) == DriveFault.BAD_REQUEST
         corrupt = bytearray(object_record(new_epoch()))
         corrupt[20] ^= 1
-        assert fault(await world.ask(drive_ops.Commit(KEY, bytes(corrupt)))) == DriveFault.CORRUPT
-        assert fault(await world.ask(drive_ops.Read(b""))) == DriveFault.BAD_REQUEST
+        assert (
+            fault_code(await world.ask(drive_ops.Commit(KEY, bytes(corrupt)))) == DriveFault.CORRUPT
+        )
+        assert fault_code(await world.ask(drive_ops.Read(b""))) == DriveFault.BAD_REQUEST
         outside = drive_ops.ShardRead(b"d" * 16, 0, 10, (1 << 20) - 5)
-        assert fault(await world.ask(outside)) == DriveFault.BAD_REQUEST
+        assert fault_code(await world.ask(outside)) == DriveFault.BAD_REQUEST
         assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveUsage)
 
 
@@ -319,10 +327,10 @@ async def test_catalog_corruption_at_run_time_is_reported_and_rebuildable(
                     for key in keys[begin : begin + 250]
                 )
             )
-        await world.ended()
+        await world.wait_exited()
         world.drive.start()  # recovery moves the log's rows into a table
         await world.ask(drive_ops.HealthCheck())
-        await world.ended()
+        await world.wait_exited()
         table = max((tmp_path / "catalog").glob("*.sst"), key=lambda file: file.stat().st_size)
         content = bytearray(table.read_bytes())
         content[len(content) // 2] ^= 1
@@ -331,9 +339,10 @@ async def test_catalog_corruption_at_run_time_is_reported_and_rebuildable(
         assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveUsage), (
             "not detected yet"
         )
-        assert fault(await world.ask(drive_ops.RetireContents())) == DriveFault.BAD_REQUEST
+        assert fault_code(await world.ask(drive_ops.RetireContents())) == DriveFault.BAD_REQUEST
         assert (
-            fault(await world.ask(drive_ops.Scan("bucket", limit=len(keys)))) == DriveFault.CORRUPT
+            fault_code(await world.ask(drive_ops.Scan("bucket", limit=len(keys))))
+            == DriveFault.CORRUPT
         )
         check = await world.ask(drive_ops.HealthCheck())
         assert isinstance(check, drive_ops.Failed) and check.fault == DriveFault.CORRUPT

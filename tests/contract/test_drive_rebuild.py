@@ -10,13 +10,13 @@ import pytest
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol.drive_ops import DriveFault
-from node.protocol.register import RepairTransition
+from node.protocol.register import RepairOutcome
 from node.runtime.mounts import may_adopt_drive
 from tests.contract.drive_harness import (
     DRIVE,
     FORMAT,
     NO_DRIVE,
-    fault,
+    fault_code,
     new_epoch,
     object_record,
     running_drive,
@@ -40,15 +40,15 @@ async def test_rebuilding_drive_rejects_requests_for_missing_keys(
             drive_ops.Commit(HAD, record, b"shard"),
             drive_ops.Scan("bucket"),
         ):
-            assert fault(await world.ask(op)) == DriveFault.REBUILDING
+            assert fault_code(await world.ask(op)) == DriveFault.REBUILDING
         for half in (
             drive_ops.Repair(HAD, record, b"shard"),
             drive_ops.Repair(HAD, record, b"shard", highest=later),  # not sent by the rebuild job
         ):
-            assert fault(await world.ask(half)) == DriveFault.REBUILDING
+            assert fault_code(await world.ask(half)) == DriveFault.REBUILDING
         whole = drive_ops.Repair(HAD, record, b"shard", highest=later, refill=True)
         repaired = await world.ask(whole)
-        assert repaired == drive_ops.RepairDone(RepairTransition.ADDED)
+        assert repaired == drive_ops.RepairDone(RepairOutcome.ADDED)
         state = await world.ask(drive_ops.Read(HAD, True))
         assert isinstance(state, drive_ops.KeyState) and state.entries[0].shard == b"shard"
         assert state.highest == later, "what the lost drive may have promised"
@@ -56,7 +56,7 @@ async def test_rebuilding_drive_rejects_requests_for_missing_keys(
         await world.crash()  # the rebuild state survives a restart
         usage = await world.ask(drive_ops.HealthCheck())
         assert isinstance(usage, drive_ops.DriveUsage) and usage.rebuilding
-        assert fault(await world.ask(drive_ops.Read(NEW))) == DriveFault.REBUILDING
+        assert fault_code(await world.ask(drive_ops.Read(NEW))) == DriveFault.REBUILDING
 
         assert await world.ask(drive_ops.FinishRebuild()) == drive_ops.Done()
         await world.crash()
@@ -83,7 +83,7 @@ async def test_rebuild_restores_promises_and_the_floor(tmp_path: Path) -> None:
         assert await world.ask(drive_ops.FormatWrite(FORMED), NO_DRIVE) == drive_ops.Done()
         low, middle, high = new_epoch(1), new_epoch(5), new_epoch(9)
         assert await world.ask(drive_ops.RestoreFence(HAD, high)) == drive_ops.Done()
-        assert fault(await world.ask(drive_ops.Read(HAD))) == DriveFault.REBUILDING, (
+        assert fault_code(await world.ask(drive_ops.Read(HAD))) == DriveFault.REBUILDING, (
             "until it is filled"
         )
         assert await world.ask(drive_ops.FinishRebuild(middle)) == drive_ops.Done()
@@ -99,10 +99,10 @@ async def test_rebuild_restores_promises_and_the_floor(tmp_path: Path) -> None:
             assert isinstance(refused, drive_ops.CommitVote)
             assert not refused.accepted and refused.highest == highest
         page = await world.ask(drive_ops.ListEntries(epochs=True))
-        assert isinstance(page, drive_ops.RawPage)
+        assert isinstance(page, drive_ops.CatalogPage)
         assert [(e.key, e.highest, e.newest) for e in page.entries] == [(HAD, high, b"")]
         page = await world.ask(drive_ops.ListEntries())
-        assert isinstance(page, drive_ops.RawPage) and not page.entries
+        assert isinstance(page, drive_ops.CatalogPage) and not page.entries
         assert await world.ask(drive_ops.RestoreFence(NEW, high)) == drive_ops.Done()
         state = await world.ask(drive_ops.Read(NEW))
         assert isinstance(state, drive_ops.KeyState) and state.highest == middle, (
@@ -119,24 +119,27 @@ async def test_commits_of_an_older_view_are_rejected_across_restarts(tmp_path: P
         await world.crash()
         for view in (0, 1):
             late = drive_ops.Commit(NEW, record, b"shard", view)
-            assert fault(await world.ask(late)) == DriveFault.OLD_VIEW
+            assert fault_code(await world.ask(late)) == DriveFault.OLD_VIEW
         assert isinstance(await world.ask(drive_ops.AdoptView(1)), drive_ops.FenceState), (
             "never falls"
         )
-        assert fault(await world.ask(drive_ops.Commit(NEW, record, b"s", 1))) == DriveFault.OLD_VIEW
+        assert (
+            fault_code(await world.ask(drive_ops.Commit(NEW, record, b"s", 1)))
+            == DriveFault.OLD_VIEW
+        )
         taken = await world.ask(drive_ops.Commit(NEW, record, b"shard", 2))
         assert isinstance(taken, drive_ops.CommitVote) and taken.accepted
 
 
 async def test_a_catalog_that_lost_its_rows_is_refused_until_it_is_retired(tmp_path: Path) -> None:
-    from node.storage_engine.catalog.engine import Engine
+    from node.storage_engine.catalog.rocksdb import RocksDatabase
 
     async with running_drive(tmp_path, formatted=False) as world:
         assert await world.ask(drive_ops.FormatWrite(FORMED), NO_DRIVE) == drive_ops.Done()
         refused = await world.ask(drive_ops.RetireContents(), NO_DRIVE)
         assert isinstance(refused, drive_ops.Failed) and "can be opened" in refused.detail
         shutil.rmtree(tmp_path / "catalog")
-        Engine(str(tmp_path / "catalog")).close()  # empty, as after a lost manifest
+        RocksDatabase(str(tmp_path / "catalog")).close()  # empty, as after a lost manifest
         await world.crash()
         for _ in range(2):  # each check tries to reopen it
             failed = await world.ask(drive_ops.HealthCheck())
@@ -145,11 +148,11 @@ async def test_a_catalog_that_lost_its_rows_is_refused_until_it_is_retired(tmp_p
         assert not may_adopt_drive(str(tmp_path))
         assert await world.ask(drive_ops.RetireContents(), NO_DRIVE) == drive_ops.Done()
         assert (tmp_path / "retired" / "format.json").read_bytes() == FORMED
-        assert await world.ask(drive_ops.FormatRead(), NO_DRIVE) == drive_ops.Blob(b"")
+        assert await world.ask(drive_ops.FormatRead(), NO_DRIVE) == drive_ops.FileContents(b"")
         assert may_adopt_drive(str(tmp_path)), "also where its node ends now"
         assert await world.ask(drive_ops.FormatWrite(FORMED), NO_DRIVE) == drive_ops.Done()
         assert not may_adopt_drive(str(tmp_path))
-        assert fault(await world.ask(drive_ops.Read(HAD))) == DriveFault.REBUILDING
+        assert fault_code(await world.ask(drive_ops.Read(HAD))) == DriveFault.REBUILDING
 
 
 async def test_formatting_an_emptied_directory_replaces_the_open_drive(
@@ -166,6 +169,6 @@ async def test_formatting_an_emptied_directory_replaces_the_open_drive(
         assert await world.ask(drive_ops.FormatWrite(fresh), NO_DRIVE) == drive_ops.Done()
         usage = await world.ask(drive_ops.HealthCheck(), other)
         assert isinstance(usage, drive_ops.DriveUsage) and usage.rebuilding
-        assert fault(await world.ask(drive_ops.HealthCheck())) == DriveFault.WRONG_DRIVE
+        assert fault_code(await world.ask(drive_ops.HealthCheck())) == DriveFault.WRONG_DRIVE
         await world.crash()
         assert isinstance(await world.ask(drive_ops.HealthCheck(), other), drive_ops.DriveUsage)

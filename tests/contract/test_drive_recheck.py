@@ -18,15 +18,15 @@ from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout, sync_failure_recovery
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import wal_truncation
-from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError
-from node.storage_engine.server import HEAD, Server
+from node.storage_engine.server import HEAD, DriveServer
 from node.storage_engine.store import DriveOptions
 from tests.contract.drive_harness import (
     DRIVE,
     LONG_S,
     NO_RESERVE,
-    fault,
+    fault_code,
     new_epoch,
     object_record,
     running_drive,
@@ -44,7 +44,7 @@ class ServerRun:
         self.socket, theirs = socket.socketpair()
         self.socket.settimeout(LONG_S)
         options = DriveOptions(path=str(path), reserve=NO_RESERVE)
-        self.server = Server(options, theirs, arena, acks)
+        self.server = DriveServer(options, theirs, arena, acks)
         self.thread = threading.Thread(target=self.server.run, daemon=True)
         self.thread.start()
 
@@ -72,14 +72,14 @@ class SyncFault:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.failing = False
-        flush = Engine.flush
+        flush = RocksDatabase.sync_wal
 
-        def flushed(engine: Engine) -> None:
+        def flushed(engine: RocksDatabase) -> None:
             if self.failing:
                 raise DriveError(DriveFault.IO, "log sync: Input/output error", condemns=True)
             flush(engine)
 
-        monkeypatch.setattr(Engine, "flush", flushed)
+        monkeypatch.setattr(RocksDatabase, "sync_wal", flushed)
 
 
 @pytest.fixture
@@ -112,7 +112,7 @@ def test_drive_is_rechecked_after_a_failed_sync(
     sync_fault.failing = True
     reply = run.ask(drive_ops.Commit(OTHER, object_record(new_epoch(1)), b"x"))
     assert isinstance(reply, drive_ops.Failed), "nothing is acknowledged after a failed sync"
-    assert fault(run.ask(drive_ops.Read(KEY))) == DriveFault.CONDEMNED
+    assert fault_code(run.ask(drive_ops.Read(KEY))) == DriveFault.CONDEMNED
     run.end()
 
     file = tmp_path / "shards" / DATA.hex()[:2] / DATA.hex()
@@ -122,20 +122,20 @@ def test_drive_is_rechecked_after_a_failed_sync(
         file.write_bytes(bytes(corrupt))
     run = ServerRun(tmp_path, arena, acks)
     assert isinstance(run.ask(drive_ops.Read(KEY)), drive_ops.Failed), "it cannot be opened yet"
-    assert acks.doubted
+    assert acks.has_sync_failure
     run.end()
 
     sync_fault.failing = False
     run = ServerRun(tmp_path, arena, acks)
     state = run.ask(drive_ops.Read(KEY))
     assert isinstance(state, drive_ops.KeyState) and state.entries[0].epoch == epoch
-    assert not acks.doubted
+    assert not acks.has_sync_failure
     check = run.ask(drive_ops.ShardCheck(DATA, len(content)))
     if damaged:
-        assert fault(check) == DriveFault.NOT_FOUND, "the redundancy scan will find it missing"
+        assert fault_code(check) == DriveFault.NOT_FOUND, "the redundancy scan will find it missing"
         assert quarantined(tmp_path) == [bytes(corrupt)]
     else:
-        assert check == drive_ops.Count(len(content))
+        assert check == drive_ops.ByteCount(len(content))
     usage = run.ask(drive_ops.HealthCheck())
     assert isinstance(usage, drive_ops.DriveUsage) and usage.scrub.started_s > 0, (
         "a scrub checks the remaining files"
@@ -151,7 +151,7 @@ def test_a_device_that_still_fails_is_not_opened(
     run = ServerRun(tmp_path, arena, acks)
     assert isinstance(run.ask(drive_ops.Read(KEY)), drive_ops.KeyState)
     run.end()
-    acks.doubt()
+    acks.record_sync_failure()
 
     def broken(*_: int) -> None:
         raise OSError(5, "Input/output error")
@@ -172,7 +172,7 @@ async def test_a_device_that_lost_synced_writes_never_votes_again(tmp_path: Path
     catalog, older = tmp_path / "drive" / "catalog", tmp_path / "older"
     async with running_drive(tmp_path / "drive") as world:
         await world.ask(drive_ops.Commit(KEY, object_record(new_epoch())))
-        await world.ended()
+        await world.wait_exited()
         shutil.copytree(catalog, older)
         world.drive.start()
         await world.ask(drive_ops.Commit(OTHER, object_record(new_epoch())))
@@ -180,7 +180,7 @@ async def test_a_device_that_lost_synced_writes_never_votes_again(tmp_path: Path
         assert isinstance(await world.ask(drive_ops.Read(OTHER)), drive_ops.KeyState), (
             "a crash loses nothing"
         )
-        await world.ended()
+        await world.wait_exited()
         shutil.rmtree(catalog)
         shutil.copytree(older, catalog)
         world.drive.start()
@@ -205,20 +205,25 @@ def test_failed_recheck_is_retried(
     epoch = new_epoch(1)
     run.ask(drive_ops.Commit(KEY, object_record(epoch, data=(DATA,))))
     run.end()
-    acks.doubt()
+    acks.record_sync_failure()
 
-    get, failures = Engine.get, [DriveError(DriveFault.IO, "catalog get: Input/output error")]
+    get, failures = (
+        RocksDatabase.get,
+        [DriveError(DriveFault.IO, "catalog get: Input/output error")],
+    )
 
-    def once(engine: Engine, row: bytes) -> bytes | None:
+    def once(engine: RocksDatabase, row: bytes) -> bytes | None:
         if row.startswith(b"d") and failures:
             raise failures.pop()
         return get(engine, row)
 
-    monkeypatch.setattr(Engine, "get", once)
+    monkeypatch.setattr(RocksDatabase, "get", once)
     run = ServerRun(tmp_path, arena, acks)
     assert isinstance(run.ask(drive_ops.Read(KEY)), drive_ops.Failed) and not failures
     assert isinstance(run.ask(drive_ops.HealthCheck()), drive_ops.DriveUsage)
-    assert isinstance(run.ask(drive_ops.Read(KEY)), drive_ops.KeyState) and not acks.doubted
+    assert (
+        isinstance(run.ask(drive_ops.Read(KEY)), drive_ops.KeyState) and not acks.has_sync_failure
+    )
     run.end()
 
 
@@ -241,5 +246,5 @@ def test_unreadable_log_tail_is_truncated_only_if_unallocated(
         monkeypatch.setattr(
             wal_truncation, "is_unallocated", lambda _, offset: offset >= len(synced)
         )
-    sync_failure_recovery.drop_cached(str(tmp_path))
+    sync_failure_recovery.evict_page_cache(str(tmp_path))
     assert (tmp_path / name).read_bytes() == (synced + tail if on_the_device else synced)

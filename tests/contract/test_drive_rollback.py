@@ -13,7 +13,7 @@ from tests.contract.drive_harness import (
     DRIVE,
     NO_DRIVE,
     DriveHarness,
-    fault,
+    fault_code,
     new_epoch,
     object_record,
     running_drive,
@@ -57,7 +57,7 @@ async def test_intact_drive_serves_after_the_rollback_check(
         assert mark.number > 0
     for again in range(3):
         async with running_drive(tmp_path, formatted=False) as world:
-            assert fault(await world.ask(drive_ops.Read(b"b\0one"))) == DriveFault.REBUILDING
+            assert fault_code(await world.ask(drive_ops.Read(b"b\0one"))) == DriveFault.REBUILDING
             usage = await world.ask(drive_ops.HealthCheck())
             assert isinstance(usage, drive_ops.DriveUsage) and not usage.rollback_checked
             assert isinstance(await world.pass_rollback_check(mark), drive_ops.RollbackStatus)
@@ -75,11 +75,11 @@ async def test_rolled_back_drive_never_serves(tmp_path: Path) -> None:
             await write(world, b"b\0new")
             mark = await watermark(world)
     async with running_drive(live, formatted=False) as world:
-        assert fault(await world.pass_rollback_check(mark)) == DriveFault.ROLLED_BACK
-        assert fault(await world.ask(drive_ops.Read(b"b\0old"))) == DriveFault.ROLLED_BACK
+        assert fault_code(await world.pass_rollback_check(mark)) == DriveFault.ROLLED_BACK
+        assert fault_code(await world.ask(drive_ops.Read(b"b\0old"))) == DriveFault.ROLLED_BACK
     async with running_drive(live, formatted=False) as world:  # also after a restart
         assert (
-            fault(await world.ask(drive_ops.StoreWatermarks(pass_rollback_check=True)))
+            fault_code(await world.ask(drive_ops.StoreWatermarks(pass_rollback_check=True)))
             == DriveFault.ROLLED_BACK
         )
         assert await world.ask(drive_ops.RetireContents(), NO_DRIVE) == drive_ops.Done()
@@ -95,11 +95,11 @@ async def test_operator_can_accept_a_rolled_back_drive(tmp_path: Path) -> None:
             await write(world, b"b\0new")
             mark = await watermark(world)
             assert (
-                fault(await world.ask(drive_ops.AcceptRollback((mark,)), NO_DRIVE))
+                fault_code(await world.ask(drive_ops.AcceptRollback((mark,)), NO_DRIVE))
                 == DriveFault.BAD_REQUEST
             )
     async with running_drive(live, formatted=False) as world:
-        assert fault(await world.pass_rollback_check(mark)) == DriveFault.ROLLED_BACK
+        assert fault_code(await world.pass_rollback_check(mark)) == DriveFault.ROLLED_BACK
         assert await world.ask(drive_ops.AcceptRollback((mark,)), NO_DRIVE) == drive_ops.Done()
         assert isinstance(await world.pass_rollback_check(mark), drive_ops.RollbackStatus)
         assert await holds(world, b"b\0old") and not await holds(world, b"b\0new")
@@ -128,7 +128,7 @@ async def test_late_watermark_still_reveals_a_rollback(tmp_path: Path) -> None:
         assert isinstance(await world.pass_rollback_check(after), drive_ops.RollbackStatus), (
             "its current watermark reveals nothing"
         )
-        assert fault(await world.pass_rollback_check(before)) == DriveFault.ROLLED_BACK
+        assert fault_code(await world.pass_rollback_check(before)) == DriveFault.ROLLED_BACK
 
 
 async def test_a_flipped_bit_in_the_log_is_noticed(tmp_path: Path) -> None:
@@ -146,7 +146,7 @@ async def test_a_flipped_bit_in_the_log_is_noticed(tmp_path: Path) -> None:
         assert isinstance(await world.pass_rollback_check(mark), drive_ops.RollbackStatus)
         assert await holds(world, b"b\x0049")
     async with running_drive(cut, formatted=False) as world:
-        assert fault(await world.pass_rollback_check(mark)) == DriveFault.ROLLED_BACK
+        assert fault_code(await world.pass_rollback_check(mark)) == DriveFault.ROLLED_BACK
 
 
 async def test_watermarks_of_other_drives_are_persisted(tmp_path: Path) -> None:

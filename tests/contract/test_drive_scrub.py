@@ -13,7 +13,7 @@ from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
 from tests.contract.drive_harness import (
     DriveHarness,
-    fault,
+    fault_code,
     new_epoch,
     object_record,
     running_drive,
@@ -54,7 +54,7 @@ async def test_file_is_verified_in_chunks_and_quarantined_when_repaired(tmp_path
         blocks, block = [], 0
         while True:
             answer = await scan(world, block, len(content))
-            assert isinstance(answer, drive_ops.ShardScanned), answer
+            assert isinstance(answer, drive_ops.ShardScanProgress), answer
             blocks.append(block)
             block = answer.next_block
             if not block:
@@ -66,16 +66,16 @@ async def test_file_is_verified_in_chunks_and_quarantined_when_repaired(tmp_path
         corrupt = bytearray(content)
         corrupt[-1] ^= 1
         world.file(DATA).write_bytes(bytes(corrupt))
-        assert isinstance(await scan(world, 0, len(content)), drive_ops.ShardScanned), (
+        assert isinstance(await scan(world, 0, len(content)), drive_ops.ShardScanProgress), (
             "not there yet"
         )
-        assert fault(await scan(world, 4, len(content))) == DriveFault.CORRUPT
-        assert fault(await scan(world, 0, len(content) + 1)) == DriveFault.CORRUPT
+        assert fault_code(await scan(world, 4, len(content))) == DriveFault.CORRUPT
+        assert fault_code(await scan(world, 0, len(content) + 1)) == DriveFault.CORRUPT
         await world.stage(DATA, content)
         assert world.file(DATA).read_bytes() == content
         assert quarantined(tmp_path) == [bytes(corrupt)], "the corrupt file is kept"
         world.file(DATA).unlink()
-        assert fault(await scan(world, 0, len(content))) == DriveFault.NOT_FOUND
+        assert fault_code(await scan(world, 0, len(content))) == DriveFault.NOT_FOUND
 
 
 async def test_progress_outlives_a_restart(tmp_path: Path) -> None:

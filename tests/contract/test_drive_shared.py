@@ -24,7 +24,7 @@ from tests.contract.drive_harness import (
     LONG_S,
     SETTINGS,
     DriveHarness,
-    fault,
+    fault_code,
     new_epoch,
     object_record,
     running_drive,
@@ -46,7 +46,7 @@ class Caller(DriveHarness):
         self.drive.start()
 
     def connect(self) -> None:
-        given = self.node.drive.connect(self.number, self.arena.descriptor, ARENA_BYTES)
+        given = self.node.drive.connect_worker(self.number, self.arena.descriptor, ARENA_BYTES)
         assert given is not None
         self.drive.attach(given)  # type: ignore[attr-defined]
 
@@ -96,7 +96,7 @@ async def test_worker_exit_does_not_affect_other_callers(tmp_path: Path) -> None
         assert await gone.ask(drive_ops.StageOpen(unfinished, b"")) == drive_ops.Done()
         assert node.file(unfinished).exists()
         gone.drive.stop()
-        await node.gone(unfinished)
+        await node.wait_unlinked(unfinished)
         assert await stays.read(data_id, len(content)) == content
         # The arena of an exited worker is invalid, even for a late operation.
         stray = drive_ops.ShardRead(data_id, 0, 100, gone.number << ARENA_SHIFT)
@@ -108,7 +108,7 @@ async def test_worker_exit_does_not_affect_other_callers(tmp_path: Path) -> None
         async with asyncio.timeout(LONG_S):
             while not await refused():  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
-        assert fault(await node.ask(drive_ops.ShardRead(data_id, 0, 100, 9 << ARENA_SHIFT)))
+        assert fault_code(await node.ask(drive_ops.ShardRead(data_id, 0, 100, 9 << ARENA_SHIFT)))
 
 
 async def test_worker_reconnects_after_a_drive_restart(tmp_path: Path) -> None:
@@ -127,7 +127,7 @@ async def test_worker_that_reads_no_responses_is_disconnected(tmp_path: Path) ->
         shard = os.urandom(100_000)
         commit = drive_ops.Commit(b"bucket\0key", data, shard, 0)
         assert await node.ask(commit) == drive_ops.CommitVote(True, of)
-        unread = node.drive.connect(3, hung.arena.descriptor, ARENA_BYTES)
+        unread = node.drive.connect_worker(3, hung.arena.descriptor, ARENA_BYTES)
         assert unread is not None
         read = DRIVE + drive_ops.encode(drive_ops.Read(b"bucket\0key", True))
         unread.sendall((HEAD.pack(len(read) + 4, 0) + read) * 64)

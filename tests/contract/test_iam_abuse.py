@@ -18,7 +18,7 @@ import pytest
 from iam.signer import sign_headers
 from node.guard.policy import ADMIN
 from node.iam_api.actions import ACTIONS, VERSIONS
-from node.iam_api.types import Action
+from node.iam_api.types import ActionSpec
 from tests.contract.test_iam_botocore import ACCOUNT, document, trust
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer
 
@@ -139,12 +139,12 @@ async def client() -> AsyncIterator[IamClient]:
     assert not unexpected, unexpected[:3]
 
 
-def form_of(row: Action, given: dict[str, str]) -> bytes:
+def form_of(row: ActionSpec, given: dict[str, str]) -> bytes:
     named = {"Action": row.name, "Version": VERSIONS[row.service], **given}
     return urlencode(named, errors="surrogatepass").encode()
 
 
-def good(row: Action) -> dict[str, str]:
+def good(row: ActionSpec) -> dict[str, str]:
     return {
         name: value
         for name, value in GOOD.items()
@@ -205,7 +205,7 @@ async def test_no_secret_is_in_logs_errors_or_metrics(client: IamClient) -> None
     reported = [text for text in client.responses[first:] if "<Credentials>" not in text]
     world = client.world
     everywhere = "\n".join((*reported, repr(world.logged), str(world.metrics.requests)))
-    known = world.identities.node(1).replica.known
+    known = world.identities.node(1).replica.snapshot
     everywhere += repr(known) + repr(vars(world.identity)) + repr(vars(world.identity.sessions))
     assert not [secret for secret in client.secrets if secret in everywhere]
 
@@ -240,8 +240,8 @@ async def test_unauthorized_request_is_rejected(name: str, client: IamClient) ->
         re.search(f"<{element}>(.*?)</{element}>", text)[1]  # type: ignore[index]
         for element in ("AccessKeyId", "SecretAccessKey")
     )
-    session, token = await client.world.identity.sessions.of_caller(
-        (await client.world.identity.credential(key, deadline=client.world.deadline())).caller,
+    session, token = await client.world.identity.sessions.issue_for_caller(
+        (await client.world.identity.get_credential(key, deadline=client.world.deadline())).caller,
         -1,
         deadline=client.world.deadline(),
     )
@@ -265,7 +265,7 @@ async def test_unauthorized_request_is_rejected(name: str, client: IamClient) ->
         ),
         *(
             [("AccessDenied", await client.ask(row.service, form, key=key, secret=secret))]
-            if not row.free
+            if not row.skips_authorization
             else []
         ),
     ):

@@ -16,11 +16,11 @@ from botocore.exceptions import ClientError
 from node.iam_api import api as face
 from node.iam_api import responses
 from node.iam_api.actions import ACTIONS, VERSIONS
-from node.iam_api.errors import Refused
-from node.iam_api.parameters import READERS
+from node.iam_api.errors import IamApiError
+from node.iam_api.parameters import PARSERS
 from node.iam_api.responses import MapEntries
 from tests.fakes.response_schema import service_model
-from tests.fakes.s3_server import S3TestServer, error_of, listening
+from tests.fakes.s3_server import S3TestServer, error_of, serve_s3
 from tests.unit.identity_cluster import REGION
 
 MODELS = {name: service_model(name) for name in VERSIONS}
@@ -82,7 +82,7 @@ def checked_responses() -> Iterator[set[str]]:
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[S3TestServer]:
-    with checked_responses() as asked, listening(S3TestServer()) as found:
+    with checked_responses() as asked, serve_s3(S3TestServer()) as found:
         yield found
     elsewhere = {name for name in ACTIONS if "MFA" in name or "WebIdentity" in name}
     elsewhere |= {"GetLoginProfile", "DeleteLoginProfile"}  # login profiles never exist
@@ -109,7 +109,7 @@ def test_action_table_matches_model() -> None:
         assert not set(row.parameters) & row.unsupported, row.name
         required = {name for name, needed in row.parameters.items() if needed}
         assert required == set(shape.required_members if shape is not None else ()), row.name
-        assert set(row.parameters) <= set(READERS), row.name
+        assert set(row.parameters) <= set(PARSERS), row.name
 
 
 def _example(shape: Any) -> Any:
@@ -131,8 +131,8 @@ def test_nested_parameters_are_supported() -> None:
                 continue
             seen.add(name)
             try:
-                READERS[name](name, _example(member))
-            except Refused as error:  # the example is not a valid document, code or thumbprint
+                PARSERS[name](name, _example(member))
+            except IamApiError as error:  # the example is not a valid document, code or thumbprint
                 assert not re.search("no such|must be a (list|structure)", str(error)), error
     assert {"Tags", "ContextEntries", "PolicyArns"} <= seen
 

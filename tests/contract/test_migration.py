@@ -12,15 +12,15 @@ import pytest
 
 from iam.errors import NodesTooOld
 from node.admin_api import models
-from node.admin_api.models.migrations import MigrationTask
-from node.buckets.quota import quota_of
+from node.admin_api.models.migrations import MigrationTaskOptions
+from node.buckets.quota import get_quota
 from node.config.options import RemoteTargetConfig, Secret
 from node.errors import CodedError
-from node.migration.admin import Migrations
-from node.migration.job import Task
+from node.migration.admin import MigrationAdmin
+from node.migration.job import TaskKind
 from node.protocol import record as records
 from node.runtime.http_client import HttpClient, HttpResponse
-from tests.conformance.one_node import OneNode, running
+from tests.conformance.one_node import OneNode, run_one_node
 from tests.fakes.in_process_cluster import InProcessCluster
 
 SCOPE = {
@@ -56,7 +56,7 @@ class Operator:
         self.node = node
         self.engine = node.cluster.node(1).engine
         there = self.engine.migration
-        self.api = Migrations(
+        self.api = MigrationAdmin(
             self.engine.objects,
             there.job_store,
             there.sources,
@@ -73,7 +73,7 @@ class Operator:
     def caller(self) -> Any:
         key = self.node.keys["owner"][0]
         identity = self.node.server.identity
-        return self.node.server.in_loop(identity.credential(key, deadline=self.by())).caller
+        return self.node.server.in_loop(identity.get_credential(key, deadline=self.by())).caller
 
     def do(self, work: Any) -> Any:
         return self.node.server.in_loop(work)
@@ -84,21 +84,25 @@ class Operator:
 
     def begin(self, bucket: str, *, target: str = "old", **options: Any) -> models.Migration:
         wanted = models.NewMigration(target=target, bucket=bucket, **options)
-        return self.do(self.api.begin(SCOPE, self.caller(), wanted, deadline=self.by()))
+        return self.do(self.api.start(SCOPE, self.caller(), wanted, deadline=self.by()))
 
-    def round(self, bucket: str, task: Task = Task.COPY, *accept: str) -> models.MigrationReport:
+    def round(
+        self, bucket: str, task: TaskKind = TaskKind.COPY, *accept: str
+    ) -> models.MigrationReport:
         """Runs one pass of the task over the bucket and returns its report."""
-        before = self.do(self.api.migration(bucket, deadline=self.by())).reports.get(task)
-        if task is not Task.COPY or before is not None:
-            options = MigrationTask(accept_losses=accept)
+        before = self.do(self.api.get_migration(bucket, deadline=self.by())).reports.get(task)
+        if task is not TaskKind.COPY or before is not None:
+            options = MigrationTaskOptions(accept_losses=accept)
             self.do(
-                self.api.request(SCOPE, self.caller(), bucket, task, options, deadline=self.by())
+                self.api.request_task(
+                    SCOPE, self.caller(), bucket, task, options, deadline=self.by()
+                )
             )
         end = time.monotonic() + 60
         while True:
             assert time.monotonic() < end
             self.do(self.engine.migration.worker.run_once())
-            found = self.do(self.api.migration(bucket, deadline=self.by()))
+            found = self.do(self.api.get_migration(bucket, deadline=self.by()))
             assert not found.waits
             if found.reports.get(task) != before:
                 return found.reports[task]
@@ -115,7 +119,7 @@ def no_poll_delay(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture(scope="module")
 def old() -> Iterator[OneNode]:
-    with running() as one:
+    with run_one_node() as one:
         yield one
 
 
@@ -132,7 +136,7 @@ def operator(old: OneNode) -> Iterator[Operator]:
         "wrong": remote(old.keys["owner"][0], "not-the-secret"),
         "down": remote("a", "b", "http://127.0.0.1:9"),
     }
-    with running(ClusterWithTargets) as one:
+    with run_one_node(ClusterWithTargets) as one:
         yield Operator(one)
 
 
@@ -198,11 +202,11 @@ def test_migration_preserves_objects_and_settings(old: OneNode, operator: Operat
     assert here.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"] == [rule]
     with pytest.raises(CodedError, match="no comparison"):
         operator.finish(bucket)
-    report = operator.round(bucket, Task.CONTENT)
+    report = operator.round(bucket, TaskKind.CONTENT)
     assert (report.versions, report.different, report.failed) == (6, 0, 0), report.named
     operator.finish(bucket)
     with pytest.raises(CodedError, match="is not being migrated"):
-        operator.do(operator.api.migration(bucket, deadline=operator.by()))
+        operator.do(operator.api.get_migration(bucket, deadline=operator.by()))
 
 
 @pytest.mark.parametrize("versions", [False, True])
@@ -245,15 +249,15 @@ def test_clients_may_switch_before_anything_was_copied(
     assert here.get_object(**at, Key="c")["Body"].read() == b"written here"
     with pytest.raises(here.exceptions.NoSuchKey):
         here.get_object(**at, Key="d")
-    report = operator.round(bucket, Task.VERIFY)
+    report = operator.round(bucket, TaskKind.VERIFY)
     assert not report.different, report.named
-    report = operator.round(bucket, Task.BACK)
+    report = operator.round(bucket, TaskKind.BACK)
     assert (report.copied, report.failed) == (4, 0), report.named
     assert [one["Key"] for one in there.list_objects_v2(**at)["Contents"]] == after
     assert there.get_object(**at, Key="c")["Body"].read() == b"written here"
     with pytest.raises(CodedError, match="changed since the last comparison"):
         operator.finish(bucket)
-    assert not operator.round(bucket, Task.VERIFY).named
+    assert not operator.round(bucket, TaskKind.VERIFY).named
     operator.finish(bucket)
     assert keys() == after
 
@@ -270,7 +274,7 @@ def test_a_faulty_copy_is_rewritten_after_the_migration_has_ended(
     operator.round(bucket)
     for one in old.owner.list_object_versions(Bucket=bucket)["Versions"]:
         operator.do(
-            operator.engine.objects.revise(
+            operator.engine.objects.update_metadata(
                 bucket,
                 "k",
                 lambda record: records.replace(record, metadata={}),
@@ -282,9 +286,9 @@ def test_a_faulty_copy_is_rewritten_after_the_migration_has_ended(
     operator.do(operator.engine.migration.worker.run_once())
 
     def recheck() -> None:
-        source = MigrationTask(target="old")
+        source = MigrationTaskOptions(target="old")
         operator.do(
-            operator.api.request(
+            operator.api.request_task(
                 SCOPE, operator.caller(), bucket, "verify", source, deadline=operator.by()
             )
         )
@@ -296,9 +300,9 @@ def test_a_faulty_copy_is_rewritten_after_the_migration_has_ended(
     finally:
         operator.behind = ()
     recheck()
-    named = operator.round(bucket, Task.VERIFY).named
+    named = operator.round(bucket, TaskKind.VERIFY).named
     assert [line.rpartition(": ")[2] for line in named] == ["differs in metadata"] * 2
-    report = operator.round(bucket, Task.REPAIR)
+    report = operator.round(bucket, TaskKind.REPAIR)
     assert (report.copied, report.named) == (2, ())
     assert seen(operator.node.owner, bucket) == seen(old.owner, bucket)
     operator.finish(bucket)
@@ -374,5 +378,5 @@ def test_minio_quota_and_notifications_are_migrated(old: OneNode, operator: Oper
         world.fault = lambda method, url: None
     objects = operator.engine.objects
     settings = operator.do(objects.head_bucket(bucket, deadline=operator.by())).settings
-    assert quota_of(settings).size_bytes == 1 << 30
+    assert get_quota(settings).size_bytes == 1 << 30
     assert "s3:ObjectCreated:*" in settings["notification"]

@@ -11,8 +11,8 @@ import pytest
 from node.s3.operations.table import IMPLEMENTED
 from node.s3.types import Operation, ResourceLevel
 from tests.contract.test_s3_unauthorized import Keys, Setup
-from tests.fakes.invalid_requests import BUCKET, RawClient, good, ids
-from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
+from tests.fakes.invalid_requests import BUCKET, RawClient, operation_id, valid_case
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, serve_s3
 
 ASKED = [
     row for row in IMPLEMENTED if row.level is ResourceLevel.OBJECT and row.method != "OPTIONS"
@@ -25,7 +25,7 @@ OLD = (("versionId", "null"),)
 def setup() -> Iterator[Setup]:
     """`guest` has every S3 permission except listing."""
     world = S3TestServer()
-    with listening(world):
+    with serve_s3(world):
         client = RawClient("127.0.0.1", world.port, ROOT, ROOT_SECRET)
         iam = world.client("iam")
         guest = Keys(key=world.guest_key[0], secret=world.guest_key[1])
@@ -38,12 +38,12 @@ def setup() -> Iterator[Setup]:
         yield Setup(client, client.prepare(), guest=guest, ended=guest)
 
 
-@pytest.mark.parametrize("row", ASKED, ids=ids)
+@pytest.mark.parametrize("row", ASKED, ids=operation_id)
 @pytest.mark.parametrize("more", [(), OLD, (("if-match", '"a"'),)])
 def test_missing_key_is_not_revealed(
     row: Operation, more: tuple[tuple[str, str], ...], setup: Setup
 ) -> None:
-    case, of_version = good(row, setup.upload), more == OLD
+    case, of_version = valid_case(row, setup.upload), more == OLD
     if row.name in ("CopyObject", "UploadPartCopy"):  # the source is the missing key
         headers = tuple(pair for pair in case.headers if pair[0] != "x-amz-copy-source")
         source = f"{MISSING}?versionId=null" if of_version else MISSING

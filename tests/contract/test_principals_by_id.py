@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from iam.model import canonical_id
-from node.s3.authorization.principals import PrincipalIdBackfill
+from node.s3.authorization.principal_ids import PrincipalIdBackfill
 from tests.fakes.s3_server import S3TestServer, error_of
 
 ANN = "arn:aws:iam::000000000000:user/ann"

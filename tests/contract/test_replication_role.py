@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from node.protocol.record import Record
-from node.s3.authorization.replication_role import ReplicationRole
+from node.s3.authorization.replication_role import ReplicationRoleAuthorizer
 from tests.contract.test_combined_permissions import User
-from tests.fakes.s3_server import FakeSettings, S3TestServer, error_of, listening
+from tests.fakes.s3_server import FakeSettings, S3TestServer, error_of, serve_s3
 
 DENIED = ("AccessDenied", 403)
 HOME = "arn:aws:iam::000000000000"
@@ -25,7 +25,7 @@ BY_S3 = {
 @pytest.fixture(scope="module")
 def world() -> Iterator[S3TestServer]:
     found = S3TestServer(FakeSettings(replication_targets={"default": ""}))
-    with listening(found):
+    with serve_s3(found):
         yield found
 
 
@@ -58,12 +58,12 @@ def bucket(world: S3TestServer, name: str) -> dict[str, Any]:
 
 def may_copy(world: S3TestServer, name: str) -> bool:
     """Returns whether the role may replicate the bucket's only object."""
-    checker = ReplicationRole(world.store, world.identity, world.clock)
+    checker = ReplicationRoleAuthorizer(world.store, world.identity, world.clock)
 
     async def ask() -> bool:
         deadline = world.deadline()
         record: Record = await world.store.head(name, "k", deadline=deadline)
-        return await checker.may_copy(name, "k", record, "mirror", deadline=deadline)
+        return await checker.may_replicate(name, "k", record, "mirror", deadline=deadline)
 
     return world.in_loop(ask())
 

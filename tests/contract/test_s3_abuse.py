@@ -16,17 +16,17 @@ from tests.fakes.invalid_requests import (
     Case,
     RawClient,
     checksum_cases,
-    ids,
-    odd_paths,
+    odd_path_cases,
+    operation_id,
 )
-from tests.fakes.s3_server import ROOT, ROOT_SECRET, FakeSettings, S3TestServer, listening
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, FakeSettings, S3TestServer, serve_s3
 from tests.unit.identity_cluster import create_user
 
 
 @pytest.fixture
 def world() -> Iterator[S3TestServer]:
     settings = FakeSettings(website_domain="web.s3.test", replication_targets={"default": ""})
-    with listening(S3TestServer(settings)) as found:
+    with serve_s3(S3TestServer(settings)) as found:
         # The valid bucket policy and inventory configuration refer to this user and this key.
         found.in_loop(create_user(found.identity, "x", deadline=found.deadline()))
         found.in_loop(found.identity.changes.create_master_key("k", deadline=found.deadline()))
@@ -41,16 +41,16 @@ def client(world: S3TestServer) -> Iterator[RawClient]:
     assert not unexpected, unexpected[:3]
 
 
-@pytest.mark.parametrize("row", OPERATIONS, ids=ids)
+@pytest.mark.parametrize("row", OPERATIONS, ids=operation_id)
 def test_invalid_requests_cause_no_server_error(row: Operation, client: RawClient) -> None:
-    client.abuse(row)
+    client.send_invalid_requests(row)
     assert not client.problems, "\n".join(client.problems[:20])
     assert client.sent > 20
 
 
 def test_odd_paths_and_methods(client: RawClient) -> None:
     client.prepare()
-    for case in odd_paths():
+    for case in odd_path_cases():
         client.check(case)
     assert not client.problems, "\n".join(client.problems[:20])
 

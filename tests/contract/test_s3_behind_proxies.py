@@ -17,8 +17,8 @@ from tests.fakes.s3_server import (
     ROOT_SECRET,
     FakeSettings,
     S3TestServer,
-    client_of,
-    listening,
+    make_s3_client,
+    serve_s3,
 )
 
 # The policy that AWS documents for requiring TLS.
@@ -55,8 +55,8 @@ TLS_ONLY = {
 def test_tls_that_ends_at_a_trusted_proxy_is_secure_transport(
     trusted: tuple[str, ...], protocol: str, served: bool
 ) -> None:
-    with listening(S3TestServer(FakeSettings(trusted_proxies=trusted))) as world:
-        root, guest = client_of(world), client_of(world, *world.guest_key)
+    with serve_s3(S3TestServer(FakeSettings(trusted_proxies=trusted))) as world:
+        root, guest = make_s3_client(world), make_s3_client(world, *world.guest_key)
         root.create_bucket(Bucket="secure")
         root.put_object(Bucket="secure", Key="k", Body=b"x")
         root.put_bucket_policy(Bucket="secure", Policy=json.dumps(TLS_ONLY))
@@ -75,8 +75,8 @@ def test_tls_that_ends_at_a_trusted_proxy_is_secure_transport(
 
 def test_sdk_waits_for_retry_after() -> None:
     """botocore's standard mode makes three attempts within 0.2 s, unless x-amz-retry-after delays them."""
-    with listening(S3TestServer()) as world:
-        client_of(world).create_bucket(Bucket="busy")
+    with serve_s3(S3TestServer()) as world:
+        make_s3_client(world).create_bucket(Bucket="busy")
         patient = boto3.client(
             "s3",
             endpoint_url=f"http://127.0.0.1:{world.port}",

@@ -34,8 +34,8 @@ from tests.fakes.s3_server import (
     ROOT_SECRET,
     FakeSettings,
     S3TestServer,
-    client_of,
-    listening,
+    make_s3_client,
+    serve_s3,
 )
 
 MIB = 1 << 20
@@ -123,7 +123,7 @@ def test_every_operation_of_the_model_has_its_row() -> None:
         assert (row.method, row.level) == (method, level), name
         # A row may omit required keys that routing does not need.
         optional = {"id", "annotationName", "select-type"}
-        assert keys - optional <= row.required_keys <= keys, name
+        assert keys - optional <= row.required_parameters <= keys, name
 
 
 def test_optional_query_keys_are_those_of_the_model() -> None:
@@ -137,7 +137,7 @@ def test_optional_query_keys_are_those_of_the_model() -> None:
             for value in (shape.members.values() if shape is not None else ())
             if value.serialization.get("location") == "querystring"
         }
-        unknown = known - row.optional - row.required_keys
+        unknown = known - row.optional - row.required_parameters
         assert unknown == set(), f"{row.name} does not know {unknown}"
 
 
@@ -200,7 +200,7 @@ def test_list_buckets_is_paged(s3: Any) -> None:
 
 
 def test_location_constraint_must_match_region() -> None:
-    with listening(S3TestServer(FakeSettings(region="eu-west-1"))) as world:
+    with serve_s3(S3TestServer(FakeSettings(region="eu-west-1"))) as world:
         s3 = boto3.client(
             "s3",
             endpoint_url=f"http://127.0.0.1:{world.port}",
@@ -225,8 +225,8 @@ def test_location_constraint_must_match_region() -> None:
 
 
 def test_virtual_host_style_reaches_the_same_objects() -> None:
-    with listening(S3TestServer(FakeSettings(domain="s3.test"))) as world:
-        s3 = client_of(world)
+    with serve_s3(S3TestServer(FakeSettings(domain="s3.test"))) as world:
+        s3 = make_s3_client(world)
         s3.create_bucket(Bucket="vhost")
         s3.put_object(Bucket="vhost", Key="health/live", Body=b"an object")
         url = s3.generate_presigned_url("get_object", Params={"Bucket": "vhost", "Key": "x"})
@@ -337,7 +337,7 @@ def test_all_payload_signing_modes(world: S3TestServer, bucket: str) -> None:
         {"s3": {"payload_signing_enabled": False}},
         {"request_checksum_calculation": "when_supported"},
     ):
-        s3 = client_of(world, **config)
+        s3 = make_s3_client(world, **config)
         for body in (data, io.BytesIO(data)):
             s3.put_object(Bucket=bucket, Key="k", Body=body)
             assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == data
@@ -683,7 +683,7 @@ def test_upload_part_copy(s3: Any, bucket: str) -> None:
 @pytest.mark.parametrize("config", [{}, {"signature_version": "s3v4"}], ids=["default", "v4"])
 def test_presigned_urls(world: S3TestServer, bucket: str, config: dict[str, str]) -> None:
     """By default, boto3 presigns with Signature Version 2 in us-east-1."""
-    signer = client_of(world, **config)
+    signer = make_s3_client(world, **config)
     name = {"Bucket": bucket, "Key": "p/ü +%"}
     url = signer.generate_presigned_url("put_object", Params={**name, "Metadata": {"a": "b"}})
     assert ("X-Amz-Signature" in url) == bool(config)
@@ -724,12 +724,12 @@ def test_authentication_and_authorization_errors_differ(
 ) -> None:
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     with pytest.raises(ClientError) as error:
-        client_of(world, ROOT, "wrong-secret").get_object(Bucket=bucket, Key="k")
+        make_s3_client(world, ROOT, "wrong-secret").get_object(Bucket=bucket, Key="k")
     assert code_of(error) == ("SignatureDoesNotMatch", 403)
     with pytest.raises(ClientError) as error:
-        client_of(world, "unknown", "x").get_object(Bucket=bucket, Key="k")
+        make_s3_client(world, "unknown", "x").get_object(Bucket=bucket, Key="k")
     assert code_of(error) == ("InvalidAccessKeyId", 403)
-    guest = client_of(world, *world.guest_key)
+    guest = make_s3_client(world, *world.guest_key)
     with pytest.raises(ClientError) as error:
         guest.get_object(Bucket=bucket, Key="k")
     assert code_of(error) == ("AccessDenied", 403)

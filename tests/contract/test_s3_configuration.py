@@ -17,7 +17,7 @@ from botocore.exceptions import ClientError
 from iam.model import canonical_id
 from node.buckets.access_log import TARGET, LogDestination, PartitionDateSource
 from tests.contract import object_lock_scenario
-from tests.contract.test_s3_botocore import client_of, code_of
+from tests.contract.test_s3_botocore import code_of, make_s3_client
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, error_of
 
 
@@ -290,7 +290,7 @@ def test_object_lock(s3: Any, world: S3TestServer) -> None:
 
 
 def test_object_lock_permissions(s3: Any, world: S3TestServer) -> None:
-    guest = client_of(world, *world.guest_key)
+    guest = make_s3_client(world, *world.guest_key)
     at = {"Bucket": "guarded-bucket", "Key": "k"}
     s3.create_bucket(Bucket=at["Bucket"], ObjectLockEnabledForBucket=True)
     until = datetime.now(UTC) + timedelta(days=1)
@@ -317,7 +317,7 @@ def test_access_log_lines(s3: Any, bucket: str, world: S3TestServer) -> None:
     assert s3.get_bucket_logging(Bucket=bucket)["LoggingEnabled"] == target
     world.store.access_lines.clear()
     s3.put_object(Bucket=bucket, Key='a "b" ü', Body=b"12345")
-    signer = client_of(world, signature_version="s3v4")
+    signer = make_s3_client(world, signature_version="s3v4")
     url = signer.generate_presigned_url("get_object", Params={"Bucket": bucket, "Key": 'a "b" ü'})
     agent = 'me" 200 - - "you'
     with urllib.request.urlopen(urllib.request.Request(url, headers={"User-Agent": agent})) as got:
@@ -383,7 +383,7 @@ def test_access_log_target_requires_write_permission(
         "NotImplemented",
         501,
     )
-    guest = client_of(world, *world.guest_key)
+    guest = make_s3_client(world, *world.guest_key)
     with world.guest_allowed("s3:PutBucketLogging"):
         assert error_of(guest.put_bucket_logging, **setting()) == ("AccessDenied", 403)
     with world.guest_allowed("s3:PutBucketLogging", "s3:PutObject"):

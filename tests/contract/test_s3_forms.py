@@ -15,12 +15,12 @@ from node.limits import MIB
 from node.s3.authorization.acl import ALL_USERS
 from tests.contract.test_s3_policies import put, statement
 from tests.fakes.checksums import checksum
-from tests.fakes.s3_server import HTTP, S3TestServer, client_of, error_of
+from tests.fakes.s3_server import HTTP, S3TestServer, error_of, make_s3_client
 
 
 @pytest.fixture(scope="module")
 def s3(world: S3TestServer) -> Any:
-    return client_of(world, signature_version="s3v4")
+    return make_s3_client(world, signature_version="s3v4")
 
 
 @pytest.fixture
@@ -152,7 +152,7 @@ def test_rejected_forms_store_nothing(s3: Any, bucket: str) -> None:
 
 
 def test_form_permissions(world: S3TestServer, s3: Any, bucket: str) -> None:
-    guest = client_of(world, *world.guest_key)
+    guest = make_s3_client(world, *world.guest_key)
     assert code_of(send(guest, bucket, b"x")) == (403, "AccessDenied")
     put(s3, bucket, statement(bucket, "s3:PutObject", {"AWS": "000000000000"}))
     assert send(guest, bucket, b"x").status_code == 204
@@ -194,7 +194,7 @@ def test_form_with_sse_c(s3: Any, bucket: str, size: int) -> None:
 
 def test_forms_of_signature_version_2(world: S3TestServer, bucket: str) -> None:
     """This is boto3's default."""
-    form = client_of(world).generate_presigned_post(bucket, "k", ExpiresIn=60)
+    form = make_s3_client(world).generate_presigned_post(bucket, "k", ExpiresIn=60)
     url, fields = form["url"], form["fields"]
     assert fields.keys() == {"key", "AWSAccessKeyId", "policy", "signature"}
     assert post(url, fields, b"x").status_code == 204

@@ -9,14 +9,14 @@ import pytest
 from botocore.exceptions import ClientError
 
 from node.limits import INVENTORIES_LISTED
-from tests.fakes.s3_server import S3TestServer, client_of, error_of, listening
+from tests.fakes.s3_server import S3TestServer, error_of, make_s3_client, serve_s3
 
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[S3TestServer]:
-    with listening(S3TestServer()) as found:
+    with serve_s3(S3TestServer()) as found:
         for bucket in ("photos", "reports"):
-            client_of(found).create_bucket(Bucket=bucket)
+            make_s3_client(found).create_bucket(Bucket=bucket)
         yield found
 
 
@@ -111,7 +111,7 @@ def test_id_must_match_document(s3: Any) -> None:
 
 
 def test_destination_requires_write_permission(s3: Any, world: S3TestServer) -> None:
-    guest = client_of(world, *world.guest_key)
+    guest = make_s3_client(world, *world.guest_key)
     with world.guest_allowed("s3:PutInventoryConfiguration"):
         assert error_of(put, guest, configuration()) == ("AccessDenied", 403)
     with world.guest_allowed("s3:PutInventoryConfiguration", "s3:PutObject"):

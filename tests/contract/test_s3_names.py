@@ -19,8 +19,8 @@ from tests.fakes.s3_server import (
     ROOT_SECRET,
     FakeSettings,
     S3TestServer,
-    client_of,
-    listening,
+    make_s3_client,
+    serve_s3,
 )
 
 DOMAIN = "s3.test"
@@ -29,7 +29,7 @@ NAMES = ("docs", "admin", "health", "metrics", "console", "minio", "redoc", "ope
 
 @pytest.fixture
 def world() -> Iterator[S3TestServer]:
-    with listening(S3TestServer(FakeSettings(domain=DOMAIN))) as found:
+    with serve_s3(S3TestServer(FakeSettings(domain=DOMAIN))) as found:
         yield found
 
 
@@ -58,7 +58,7 @@ def by_host(world: S3TestServer) -> Any:
 def test_bucket_may_be_named_like_a_server_path(
     world: S3TestServer, name: str, virtual: bool
 ) -> None:
-    s3 = by_host(world) if virtual else client_of(world)
+    s3 = by_host(world) if virtual else make_s3_client(world)
     s3.create_bucket(Bucket=name)
     assert s3.head_bucket(Bucket=name)["BucketRegion"] == "us-east-1"
     tags = {"TagSet": [{"Key": "a", "Value": "b"}]}
@@ -81,7 +81,7 @@ def test_bucket_may_be_named_like_a_server_path(
 def test_presigned_urls_and_forms_reach_bucket_named_like_a_server_path(
     world: S3TestServer, version: str
 ) -> None:
-    s3, signs = client_of(world), client_of(world, signature_version=version)
+    s3, signs = make_s3_client(world), make_s3_client(world, signature_version=version)
     for name, key, page in (("health", "live", b"status"), ("metrics", "", b"up 1")):
         s3.create_bucket(Bucket=name)
         form = signs.generate_presigned_post(name, "live")

@@ -8,30 +8,30 @@ from typing import Any
 
 import pytest
 
-from node.buckets.event_outbox import Outbox
-from node.model.notifications import Event
-from tests.fakes.s3_server import FakeSettings, S3TestServer, client_of, error_of, listening
+from node.buckets.event_outbox import EventOutbox
+from node.model.notifications import NotificationEvent
+from tests.fakes.s3_server import FakeSettings, S3TestServer, error_of, make_s3_client, serve_s3
 
 AT = {"Bucket": "events"}
-QUEUED: list[Event] = []  # added to the outbox since the last `configure`
+QUEUED: list[NotificationEvent] = []  # added to the outbox since the last `configure`
 
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[S3TestServer]:
-    with listening(S3TestServer(FakeSettings(webhooks={"hook": "", "other": ""}))) as world:
-        client_of(world).create_bucket(**AT)
+    with serve_s3(S3TestServer(FakeSettings(webhooks={"hook": "", "other": ""}))) as world:
+        make_s3_client(world).create_bucket(**AT)
         yield world
 
 
 @pytest.fixture(autouse=True)
 def record_events(monkeypatch: pytest.MonkeyPatch) -> None:
-    add = Outbox.add
+    add = EventOutbox.add
 
-    async def recording(outbox: Outbox, events: tuple[Event, ...]) -> None:
+    async def recording(outbox: EventOutbox, events: tuple[NotificationEvent, ...]) -> None:
         QUEUED.extend(events)
         await add(outbox, events)
 
-    monkeypatch.setattr(Outbox, "add", recording)
+    monkeypatch.setattr(EventOutbox, "add", recording)
 
 
 def queue(name: str, *events: str, **ends: str) -> dict[str, Any]:
@@ -45,7 +45,7 @@ def queue(name: str, *events: str, **ends: str) -> dict[str, Any]:
 
 
 def configure(world: S3TestServer, *queues: dict[str, Any]) -> None:
-    client_of(world).put_bucket_notification_configuration(
+    make_s3_client(world).put_bucket_notification_configuration(
         **AT, NotificationConfiguration={"QueueConfigurations": list(queues)}
     )
     QUEUED.clear()
@@ -57,7 +57,7 @@ def queued() -> list[tuple[str, str, str]]:
 
 
 def test_each_kind_of_write_has_its_event(world: S3TestServer) -> None:
-    s3 = client_of(world)
+    s3 = make_s3_client(world)
     configure(world, queue("hook", "ObjectCreated:*", "ObjectRemoved:*"))
     s3.put_object(**AT, Key="a b", Body=b"123")
     s3.copy_object(**AT, Key="copy", CopySource={**AT, "Key": "a b"})
@@ -84,7 +84,7 @@ def test_each_kind_of_write_has_its_event(world: S3TestServer) -> None:
 
 
 def test_filters_choose_keys_and_webhooks(world: S3TestServer) -> None:
-    s3 = client_of(world)
+    s3 = make_s3_client(world)
     configure(
         world,
         queue("hook", "ObjectCreated:Put", prefix="in/", suffix=".jpg"),
@@ -104,7 +104,7 @@ def test_filters_choose_keys_and_webhooks(world: S3TestServer) -> None:
 
 
 def test_events_in_versioned_bucket(world: S3TestServer) -> None:
-    s3 = client_of(world)
+    s3 = make_s3_client(world)
     at = {"Bucket": "versions"}
     s3.create_bucket(**at)
     s3.put_bucket_versioning(**at, VersioningConfiguration={"Status": "Enabled"})
@@ -124,7 +124,7 @@ def test_events_in_versioned_bucket(world: S3TestServer) -> None:
 
 
 def test_invalid_configurations_are_rejected(world: S3TestServer) -> None:
-    put = client_of(world).put_bucket_notification_configuration
+    put = make_s3_client(world).put_bucket_notification_configuration
     for wrong, response in (
         (queue("unknown", "ObjectCreated:*"), ("InvalidArgument", 400)),
         (queue("hook", "ObjectTagging:*"), ("NotImplemented", 501)),

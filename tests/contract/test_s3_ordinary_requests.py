@@ -12,9 +12,9 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
-from node.model.notifications import Rule
-from tests.conformance.one_node import running
-from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, client_of, listening
+from node.model.notifications import NotificationRule
+from tests.conformance.one_node import run_one_node
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, make_s3_client, serve_s3
 from tests.unit.test_s3_wire import Wire, read_answer
 
 H2C = {"Connection": "Upgrade, HTTP2-Settings", "Upgrade": "h2c", "HTTP2-Settings": "AAMAAABk"}
@@ -22,14 +22,14 @@ H2C = {"Connection": "Upgrade, HTTP2-Settings", "Upgrade": "h2c", "HTTP2-Setting
 
 @pytest.fixture(scope="module")
 def world():
-    with listening(S3TestServer()) as world:
-        client_of(world).create_bucket(Bucket="bucket")
+    with serve_s3(S3TestServer()) as world:
+        make_s3_client(world).create_bucket(Bucket="bucket")
         yield world
 
 
 @pytest.fixture
 def s3(world):
-    return client_of(world, signature_version="s3v4")
+    return make_s3_client(world, signature_version="s3v4")
 
 
 @pytest.fixture
@@ -153,9 +153,11 @@ def test_a_presigned_upload_may_add_the_payload_hash_but_no_other_header(s3, con
     ],
 )
 def test_event_filters_match_in_the_forms_of_aws_and_minio(name, value, matching, other):
-    rule = Rule(rule_id="", target="hook", events=("s3:ObjectCreated:*",), **{name: value})
-    assert rule.fits("ObjectCreated:Put", matching)
-    assert not rule.fits("ObjectCreated:Put", other)
+    rule = NotificationRule(
+        rule_id="", target="hook", events=("s3:ObjectCreated:*",), **{name: value}
+    )
+    assert rule.matches("ObjectCreated:Put", matching)
+    assert not rule.matches("ObjectCreated:Put", other)
 
 
 def test_an_event_filter_that_no_key_can_match_is_refused():
@@ -164,7 +166,7 @@ def test_an_event_filter_that_no_key_can_match_is_refused():
         "Events": ["s3:ObjectCreated:*"],
         "Filter": {"Key": {"FilterRules": [{"Name": "prefix", "Value": "k" * 1025}]}},
     }
-    with running() as node, pytest.raises(ClientError, match="cannot be longer than a key"):
+    with run_one_node() as node, pytest.raises(ClientError, match="cannot be longer than a key"):
         node.owner.put_bucket_notification_configuration(
             Bucket=node.bucket(), NotificationConfiguration={"QueueConfigurations": [queue]}
         )

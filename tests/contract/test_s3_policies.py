@@ -17,9 +17,9 @@ from tests.fakes.s3_server import (
     HTTP,
     FakeSettings,
     S3TestServer,
-    client_of,
     error_of,
-    listening,
+    make_s3_client,
+    serve_s3,
 )
 
 DENIED = ("AccessDenied", 403)
@@ -106,8 +106,8 @@ def test_anonymous_requests_where_a_policy_allows_them(
 def test_source_ip_header_is_used_only_from_trusted_proxy(
     proxies: tuple[str, ...], forwarded: str, inside: bool
 ) -> None:
-    with listening(S3TestServer(FakeSettings(trusted_proxies=proxies))) as world:
-        s3 = client_of(world)
+    with serve_s3(S3TestServer(FakeSettings(trusted_proxies=proxies))) as world:
+        s3 = make_s3_client(world)
         s3.create_bucket(Bucket="photos")
         s3.put_object(Bucket="photos", Key="k", Body=b"content")
         within = {"Condition": {"IpAddress": {"aws:SourceIp": "10.0.0.0/8"}}}
@@ -173,7 +173,7 @@ def test_unreadable_policy_gives_503_instead_of_403(
 ) -> None:
     put(s3, bucket, statement(bucket, "s3:GetObject"))
     name = {"Bucket": bucket, "Key": "k"}
-    wrong = client_of(world, world.guest_key[0], "wrong")
+    wrong = make_s3_client(world, world.guest_key[0], "wrong")
     assert error_of(wrong.get_object, **name) == ("SignatureDoesNotMatch", 403)
     world.store.failure = QuorumLost("the drives are away")
     try:

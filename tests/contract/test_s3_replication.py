@@ -19,9 +19,9 @@ from tests.fakes.s3_server import (
     ROOT_SECRET,
     FakeSettings,
     S3TestServer,
-    client_of,
     error_of,
-    listening,
+    make_s3_client,
+    serve_s3,
 )
 
 AT = {"Bucket": "copied"}
@@ -31,10 +31,10 @@ REPLICA = f"{ID} 1700000000000000000"
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[S3TestServer]:
-    with listening(
+    with serve_s3(
         S3TestServer(FakeSettings(replication_targets={"default": "", "far": ""}))
     ) as world:
-        client = client_of(world)
+        client = make_s3_client(world)
         client.create_bucket(**AT)
         client.put_bucket_versioning(**AT, VersioningConfiguration={"Status": "Enabled"})
         client.create_bucket(Bucket="plain")
@@ -54,18 +54,18 @@ def rule(name: str = "r", bucket: str = "arn:aws:s3:::there", **more: Any) -> di
 
 def configure(world: S3TestServer, *rules: dict[str, Any]) -> dict[str, Any]:
     document = {"Role": "arn:aws:iam::000000000000:role/any", "Rules": list(rules)}
-    client_of(world).put_bucket_replication(**AT, ReplicationConfiguration=document)
+    make_s3_client(world).put_bucket_replication(**AT, ReplicationConfiguration=document)
     return document
 
 
 def status_of(world: S3TestServer, key: str, **more: str) -> str:
-    client = client_of(world)
+    client = make_s3_client(world)
     client.put_object(**AT, Key=key, Body=b"", **more)
     return client.head_object(**AT, Key=key).get("ReplicationStatus", "")
 
 
 def test_configuration_round_trip(world: S3TestServer) -> None:
-    client = client_of(world)
+    client = make_s3_client(world)
     document = configure(world, rule(), rule("far", "arn:aws:s3:far::other", Priority=2))
     assert client.get_bucket_replication(**AT)["ReplicationConfiguration"] == document
     suspend = {"VersioningConfiguration": {"Status": "Suspended"}}
@@ -94,7 +94,7 @@ def test_rules_choose_versions_by_prefix_and_tags(world: S3TestServer) -> None:
 
 
 def test_invalid_configurations_are_rejected(world: S3TestServer) -> None:
-    put = client_of(world).put_bucket_replication
+    put = make_s3_client(world).put_bucket_replication
     tag = {"Tag": {"Key": "x", "Value": "1"}}
     slow = {"Bucket": "arn:aws:s3:::there", "Metrics": {"Status": "Enabled"}}
     without = {k: v for k, v in rule().items() if k != "Priority"}
@@ -131,12 +131,14 @@ def test_a_version_arrives_over_real_connections(world: S3TestServer) -> None:
         )
         there = RemoteBucket(remote, bucket, HttpClient().send, SystemClock())
         headers = {REPLICA_HEADER: replica, "x-amz-meta-a": "grün"}
-        response = await there.call("PUT", "x/../y +ü", headers=headers, body=data(), size=5)
+        response = await there.request_or_raise(
+            "PUT", "x/../y +ü", headers=headers, body=data(), size=5
+        )
         assert response.headers["x-amz-version-id"] == ID
 
     configure(world, rule())
     asyncio.run(bring("copied"))
-    found = client_of(world).get_object(**AT, Key="x/../y +ü")
+    found = make_s3_client(world).get_object(**AT, Key="x/../y +ü")
     assert (found["Body"].read(), found["ReplicationStatus"]) == (b"12345", "REPLICA")
     future = f"{'0' * 48} 1700000000000000000"
     with pytest.raises(CodedError, match="answered 400 InvalidArgument"):

@@ -15,7 +15,7 @@ from node.s3 import routing
 from node.s3.messages import header_support
 from node.s3.operations.table import IMPLEMENTED
 from tests.fakes.response_schema import service_model
-from tests.fakes.s3_server import HTTP, ROOT, ROOT_SECRET, S3TestServer, client_of, listening
+from tests.fakes.s3_server import HTTP, ROOT, ROOT_SECRET, S3TestServer, make_s3_client, serve_s3
 from tests.sim.sample_requests import SampleRequest, s3_requests
 
 MODEL = service_model()
@@ -109,7 +109,7 @@ ELSEWHERE = {"x-amz-request-payer"}
 
 @pytest.fixture
 def world() -> Iterator[S3TestServer]:
-    with listening(S3TestServer()) as server:
+    with serve_s3(S3TestServer()) as server:
         yield server
 
 
@@ -203,9 +203,9 @@ def test_header_tables_are_disjoint_and_in_the_model() -> None:
 @pytest.mark.parametrize("name", header_support.REFUSED)
 def test_unsupported_header_is_accepted_with_its_neutral_value(name: str) -> None:
     nothing = header_support.REFUSED[name]
-    header_support.check({name: nothing} if nothing else {})
+    header_support.reject_unsupported({name: nothing} if nothing else {})
     with pytest.raises(CodedError, match=name):
-        header_support.check({name: "1"})
+        header_support.reject_unsupported({name: "1"})
 
 
 @pytest.mark.parametrize(
@@ -243,7 +243,7 @@ def test_event_hold_is_rejected_in_header_and_query(world: S3TestServer) -> None
 
 
 def test_unsupported_header_is_rejected_as_form_field(world: S3TestServer) -> None:
-    s3 = client_of(world)
+    s3 = make_s3_client(world)
     s3.create_bucket(Bucket="forms")
     fields = {"x-amz-object-lock-event-hold": "ON"}
     form = s3.generate_presigned_post("forms", "k", Fields=fields, Conditions=[fields])

@@ -18,7 +18,7 @@ from node.s3.operations.table import IMPLEMENTED
 from node.s3.types import ResourceLevel
 from tests.contract.test_iam_botocore import document
 from tests.fakes.response_schema import service_model
-from tests.fakes.s3_server import HTTP, S3TestServer, error_of, listening
+from tests.fakes.s3_server import HTTP, S3TestServer, error_of, serve_s3
 
 DENIED = ("AccessDenied", 403)
 PAYS = {"RequestPayer": "requester"}
@@ -48,7 +48,7 @@ def callers() -> Iterator[Callers]:
     def client(key: str = "", secret: str = "", version: Any = "s3v4") -> Any:
         return world.client("s3", key, secret, config=Config(signature_version=version))
 
-    with listening(world):
+    with serve_s3(world):
         keys = world.create_account("red")[1]
         blue = world.create_account("blue")[1]
         owner, stranger = client(*keys), client(*blue)

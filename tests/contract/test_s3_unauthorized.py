@@ -13,8 +13,8 @@ import pytest
 from iam.signer import presign, sign_headers
 from node.s3.operations.table import IMPLEMENTED
 from node.s3.types import Operation
-from tests.fakes.invalid_requests import BUCKET, KEY, Case, RawClient, good, ids
-from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
+from tests.fakes.invalid_requests import BUCKET, KEY, Case, RawClient, operation_id, valid_case
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, serve_s3
 
 # A form is signed in its fields (test_s3_forms.py), and a preflight request is unsigned.
 SIGNED = [row for row in IMPLEMENTED if row.method != "OPTIONS" and row.name != "PostObject"]
@@ -74,11 +74,13 @@ class Setup:
 @pytest.fixture(scope="module")
 def setup() -> Iterator[Setup]:
     world = S3TestServer()
-    with listening(world):
+    with serve_s3(world):
         client = RawClient("127.0.0.1", world.port, ROOT, ROOT_SECRET)
         by = world.deadline()
-        root = world.in_loop(world.identity.credential(ROOT, deadline=by)).caller
-        session, token = world.in_loop(world.identity.sessions.of_caller(root, -1, deadline=by))
+        root = world.in_loop(world.identity.get_credential(ROOT, deadline=by)).caller
+        session, token = world.in_loop(
+            world.identity.sessions.issue_for_caller(root, -1, deadline=by)
+        )
         yield Setup(
             client,
             client.prepare(),
@@ -95,9 +97,9 @@ def test_authorized_request_succeeds(setup: Setup) -> None:
         assert response is not None and response.body == b"content"
 
 
-@pytest.mark.parametrize("row", SIGNED, ids=ids)
+@pytest.mark.parametrize("row", SIGNED, ids=operation_id)
 def test_unauthorized_request_is_rejected(row: Operation, setup: Setup) -> None:
-    case, signed = good(row, setup.upload), setup.signed
+    case, signed = valid_case(row, setup.upload), setup.signed
     elsewhere = replace(case, path="/another-bucket")
     refused = [
         ("AccessDenied", 403, replace(case, secret="")),

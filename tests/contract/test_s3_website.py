@@ -10,17 +10,17 @@ from typing import Any
 import pytest
 
 from node.errors import QuorumLost
-from tests.fakes.s3_server import FakeSettings, S3TestServer, client_of, error_of, listening
+from tests.fakes.s3_server import FakeSettings, S3TestServer, error_of, make_s3_client, serve_s3
 
 SITE = {"Bucket": "site"}
 
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[S3TestServer]:
-    with listening(
+    with serve_s3(
         S3TestServer(FakeSettings(domain="s3.test", website_domain="web.s3.test"))
     ) as world:
-        s3 = client_of(world)
+        s3 = make_s3_client(world)
         s3.create_bucket(**SITE)
         for key, text in {
             "index.html": "home",
@@ -42,7 +42,7 @@ def world() -> Iterator[S3TestServer]:
 
 
 def configure(world: S3TestServer, **document: Any) -> None:
-    client_of(world).put_bucket_website(**SITE, WebsiteConfiguration=document)
+    make_s3_client(world).put_bucket_website(**SITE, WebsiteConfiguration=document)
 
 
 def visit(
@@ -129,7 +129,7 @@ def test_unavailable_store_is_not_hidden_by_error_document(
 
 def test_object_redirect(world: S3TestServer) -> None:
     configure(world, **INDEX)
-    s3 = client_of(world)
+    s3 = make_s3_client(world)
     moved = {**SITE, "Key": "moved.html"}
     for location in ("/docs/", "https://example.com/x"):
         s3.put_object(**moved, Body=b"gone", WebsiteRedirectLocation=location)
@@ -143,14 +143,14 @@ def test_object_redirect(world: S3TestServer) -> None:
 def test_cors_applies_to_website(world: S3TestServer) -> None:
     configure(world, **INDEX)
     rule = {"AllowedMethods": ["GET"], "AllowedOrigins": ["http://other.test"]}
-    client_of(world).put_bucket_cors(**SITE, CORSConfiguration={"CORSRules": [rule]})
+    make_s3_client(world).put_bucket_cors(**SITE, CORSConfiguration={"CORSRules": [rule]})
     asked = {"Access-Control-Request-Method": "GET"}
     assert visit(world, "/", "OPTIONS", Origin="http://other.test", **asked)[0] == 200
     assert visit(world, "/", "OPTIONS", Origin="http://third.test", **asked)[0] == 403
 
 
 def test_configuration_round_trip_and_validation(world: S3TestServer) -> None:
-    s3 = client_of(world)
+    s3 = make_s3_client(world)
     document = INDEX | {"ErrorDocument": {"Key": "sorry.html"}}
     configure(world, **document)
     found = s3.get_bucket_website(**SITE)

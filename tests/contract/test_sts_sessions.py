@@ -19,8 +19,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from iam import mfa
 from node import limits
 from tests.contract.test_iam_botocore import ACCOUNT, checked_responses, document, trust
-from tests.fakes.issuer import Issuer
-from tests.fakes.s3_server import HTTP, S3TestServer, error_of, listening
+from tests.fakes.openid_issuer import FakeIssuer
+from tests.fakes.s3_server import HTTP, S3TestServer, error_of, serve_s3
 
 SIGV4 = Config(signature_version="s3v4")  # boto3 presigns with version 2 by default
 CREDENTIALS = ("AccessKeyId", "SecretAccessKey", "SessionToken")
@@ -28,7 +28,7 @@ CREDENTIALS = ("AccessKeyId", "SecretAccessKey", "SessionToken")
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[S3TestServer]:
-    with checked_responses(), listening(S3TestServer()) as found:
+    with checked_responses(), serve_s3(S3TestServer()) as found:
         yield found
 
 
@@ -270,9 +270,11 @@ def test_accounts_are_isolated_unless_both_allow_access(world: S3TestServer, iam
 
     # An account has no access to other accounts' identities or to cluster administration.
     assert error_of(red_iam.get_user, UserName="ann") == ("NoSuchEntity", 404)
-    caller = world.in_loop(world.identity.credential(red_key[0], deadline=world.deadline())).caller
-    assert world.identity.allows(caller, "iam:GetUser", "*", {})
-    assert not world.identity.allows(caller, "admin:GetCluster", "*", {})
+    caller = world.in_loop(
+        world.identity.get_credential(red_key[0], deadline=world.deadline())
+    ).caller
+    assert world.identity.is_allowed(caller, "iam:GetUser", "*", {})
+    assert not world.identity.is_allowed(caller, "admin:GetCluster", "*", {})
 
     # A role can trust another account.
     blue_iam.put_user_policy(UserName="sam", PolicyName="a", PolicyDocument=document("sts:*"))
@@ -288,13 +290,13 @@ def test_accounts_are_isolated_unless_both_allow_access(world: S3TestServer, iam
 
 # ---- web identities ----------------------------------------------------------------------------------
 @pytest.fixture(scope="module")
-def issuer() -> Iterator[Issuer]:
-    with Issuer() as found:
+def issuer() -> Iterator[FakeIssuer]:
+    with FakeIssuer() as found:
         yield found
 
 
 @pytest.fixture(scope="module")
-def web_role(iam: Any, issuer: Issuer) -> str:
+def web_role(iam: Any, issuer: FakeIssuer) -> str:
     provider = iam.create_open_id_connect_provider(Url=issuer.url, ClientIDList=["ci"])
     name = issuer.url.removeprefix("http://")
     policy = trust(
@@ -307,7 +309,7 @@ def web_role(iam: Any, issuer: Issuer) -> str:
     return str(role["Arn"])
 
 
-def test_web_identity_assumes_role(world: S3TestServer, issuer: Issuer, web_role: str) -> None:
+def test_web_identity_assumes_role(world: S3TestServer, issuer: FakeIssuer, web_role: str) -> None:
     sts = world.client("sts", config=Config(signature_version=UNSIGNED))
     asked = {"RoleArn": web_role, "RoleSessionName": "build"}
     given = sts.assume_role_with_web_identity(**asked, WebIdentityToken=issuer.token())
@@ -349,7 +351,7 @@ def test_web_identity_assumes_role(world: S3TestServer, issuer: Issuer, web_role
         assert found == expected, (token, found)
 
 
-def test_session_tags(world: S3TestServer, iam: Any, issuer: Issuer, web_role: str) -> None:
+def test_session_tags(world: S3TestServer, iam: Any, issuer: FakeIssuer, web_role: str) -> None:
     """Tags come from the token or the request. The trust policy must allow them, and other policies can test them."""
     (provider,) = iam.list_open_id_connect_providers()["OpenIDConnectProviderList"]
     issued = {"Federated": provider["Arn"]}
@@ -441,7 +443,7 @@ def test_transitive_tags_pass_to_chained_role(world: S3TestServer, iam: Any) -> 
 
 
 def test_issuer_key_rotation_and_outage(
-    world: S3TestServer, issuer: Issuer, web_role: str, monkeypatch: pytest.MonkeyPatch
+    world: S3TestServer, issuer: FakeIssuer, web_role: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sts = world.client("sts")
     asked = {"RoleArn": web_role, "RoleSessionName": "build"}

@@ -20,18 +20,18 @@ from botocore.config import Config
 from node.config.tls import TlsFiles
 from node.errors import ConfigError, TargetFailed
 from node.runtime import file_reader
-from node.runtime.grpc_wire import GrpcServer, GrpcWire
-from node.runtime.tls import Certificates
-from tests.fakes.authority import Authority
-from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
+from node.runtime.grpc_transport import GrpcServer, GrpcTransport
+from node.runtime.tls import CertificateStore
+from tests.fakes.certificate_authority import CertAuthority
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, serve_s3
 
 DATA = hashlib.shake_128(b"tls").digest(9_000_001)
 
 
 def test_s3_round_trip_over_tls(tmp_path: Path) -> None:
-    authority = Authority(tmp_path)
-    certificates = Certificates(authority.files())
-    with listening(S3TestServer(), certificates.context) as world:
+    authority = CertAuthority(tmp_path)
+    certificates = CertificateStore(authority.files())
+    with serve_s3(S3TestServer(), certificates.context) as world:
         s3 = boto3.client(
             "s3",
             endpoint_url=f"https://127.0.0.1:{world.port}",
@@ -54,37 +54,37 @@ def test_s3_round_trip_over_tls(tmp_path: Path) -> None:
 
 
 async def test_a_renewed_certificate_needs_no_restart(tmp_path: Path) -> None:
-    authority = Authority(tmp_path)
+    authority = CertAuthority(tmp_path)
     files = authority.files()
-    certificates = Certificates(files)
-    before = certificates.material
-    assert not await certificates.renew()
+    certificates = CertificateStore(files)
+    before = certificates.bundle
+    assert not await certificates.reload()
     authority.files(lasts=datetime.timedelta(days=9))
-    assert await certificates.renew()
-    assert certificates.material.expires_s > before.expires_s + 7 * 86400
-    authority.spoil(files.key)
+    assert await certificates.reload()
+    assert certificates.bundle.expires_s > before.expires_s + 7 * 86400
+    authority.corrupt_key(files.key)
     with pytest.raises(ConfigError, match="does not match"):
-        await certificates.renew()
-    assert certificates.material.key.startswith(b"-----BEGIN")
+        await certificates.reload()
+    assert certificates.bundle.key.startswith(b"-----BEGIN")
 
 
 async def test_hung_mount_blocks_one_thread_and_keeps_the_certificate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(file_reader, "FILE_READ_TIMEOUT_S", 0.05)
-    certificates = Certificates(Authority(tmp_path).files())
-    used = certificates.material
+    certificates = CertificateStore(CertAuthority(tmp_path).files())
+    used = certificates.bundle
     threads = []
     with hung(certificates.files.certificate) as answer:
         for _ in range(3):
             with pytest.raises(ConfigError, match="timed out"):
-                await certificates.renew()
+                await certificates.reload()
             threads.append(threading.active_count())
         assert len(set(threads)) == 1, "each attempt blocks another thread"
         answer(used.certificate)
     monkeypatch.undo()
-    assert not await certificates.renew(), "the same read has ended, and nothing is new"
-    assert certificates.material is used
+    assert not await certificates.reload(), "the same read has ended, and nothing is new"
+    assert certificates.bundle is used
 
 
 @contextmanager
@@ -97,32 +97,32 @@ def hung(path: str) -> Iterator[Callable[[bytes], object]]:
 
 
 def test_error_names_the_unusable_file(tmp_path: Path) -> None:
-    files = Authority(tmp_path).files()
+    files = CertAuthority(tmp_path).files()
     for wrong in (
         TlsFiles(certificate=str(tmp_path / "none"), key=files.key),
         TlsFiles(certificate=files.key, key=files.key),
     ):
         with pytest.raises(ConfigError, match=r"none|node\.key"):
-            Certificates(wrong)
+            CertificateStore(wrong)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_pem_files_may_use_any_common_encoding(tmp_path: Path, encoding: str) -> None:
-    files = Authority(tmp_path).files()
-    plain = Certificates(files).material
+    files = CertAuthority(tmp_path).files()
+    plain = CertificateStore(files).bundle
     for path in (files.certificate, files.key, files.ca or ""):
         text = Path(path).read_text()
         Path(path).write_bytes(text.replace("\n", "\r\n").encode(encoding))
-    assert Certificates(files).material == plain
+    assert CertificateStore(files).bundle == plain
     Path(files.key).write_bytes(
         "für uns\n".encode("latin-1") + plain.key
     )  # text outside the PEM block is ignored
-    Certificates(files)
+    CertificateStore(files)
 
 
 async def test_link_requires_certificate_from_the_ca(tmp_path: Path) -> None:
-    mine = Certificates(Authority(tmp_path).files())
-    stranger = Certificates(Authority(tmp_path, "another").files("stranger"))
+    mine = CertificateStore(CertAuthority(tmp_path).files())
+    stranger = CertificateStore(CertAuthority(tmp_path, "another").files("stranger"))
 
     async def accept(_kind: str, stream) -> None:
         await stream.send(b"welcome")
@@ -131,7 +131,7 @@ async def test_link_requires_certificate_from_the_ca(tmp_path: Path) -> None:
     port = await server.start("127.0.0.1", 0)
     try:
         for certificates, expected in ((mine, b"welcome"), (stranger, None), (None, None)):
-            connection = GrpcWire(certificates).dial(f"127.0.0.1:{port}", "fast")
+            connection = GrpcTransport(certificates).dial(f"127.0.0.1:{port}", "fast")
             stream = connection.open("frames")
             if expected is None:
                 with pytest.raises(TargetFailed):
@@ -144,5 +144,5 @@ async def test_link_requires_certificate_from_the_ca(tmp_path: Path) -> None:
 
 
 def test_old_protocols_are_refused(tmp_path: Path) -> None:
-    certificates = Certificates(Authority(tmp_path).files())
+    certificates = CertificateStore(CertAuthority(tmp_path).files())
     assert certificates.context.minimum_version >= ssl.TLSVersion.TLSv1_2

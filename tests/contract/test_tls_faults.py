@@ -10,10 +10,10 @@ import pytest
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from node.config.tls import TlsFiles
-from node.runtime.grpc_wire import GrpcServer
-from node.runtime.tls import Certificates
+from node.runtime.grpc_transport import GrpcServer
+from node.runtime.tls import CertificateStore
 from node.runtime.tls_diagnosis import local_certificate_problem, peer_certificate_problem
-from tests.fakes.authority import DAY, Authority
+from tests.fakes.certificate_authority import DAY, CertAuthority
 
 SERVER, CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
 EXPECTED_FAULTS = {
@@ -27,7 +27,7 @@ EXPECTED_FAULTS = {
 }
 
 
-def certificate(kind: str, authority: Authority, directory: Path) -> TlsFiles:
+def certificate(kind: str, authority: CertAuthority, directory: Path) -> TlsFiles:
     if kind == "both uses":
         return authority.files("peer", uses=[SERVER, CLIENT])
     if kind == "no clientAuth":
@@ -39,7 +39,7 @@ def certificate(kind: str, authority: Authority, directory: Path) -> TlsFiles:
     if kind == "another host":
         return authority.files("peer", address="10.1.1.1")
     if kind == "another CA":
-        return replace(Authority(directory, "another").files("peer"), ca=str(authority.ca))
+        return replace(CertAuthority(directory, "another").files("peer"), ca=str(authority.ca))
     return authority.files("peer")
 
 
@@ -49,16 +49,16 @@ async def no_streams(_kind: str, stream: Any) -> None:
 
 @pytest.mark.parametrize("kind", EXPECTED_FAULTS)
 async def test_certificate_fault_is_diagnosed(tmp_path: Path, kind: str) -> None:
-    authority = Authority(tmp_path)
+    authority = CertAuthority(tmp_path)
     files = certificate(kind, authority, tmp_path)
     by_its_node, by_a_peer = EXPECTED_FAULTS[kind]
-    fault = local_certificate_problem(Certificates(files), "127.0.0.1")
+    fault = local_certificate_problem(CertificateStore(files), "127.0.0.1")
     assert by_its_node in fault and bool(fault) == bool(by_its_node)
-    server = GrpcServer(no_streams, lambda beat: beat, Certificates(files))
+    server = GrpcServer(no_streams, lambda beat: beat, CertificateStore(files))
     port = await server.start("127.0.0.1", 0)
     try:
         fault = await peer_certificate_problem(
-            Certificates(authority.files("mine")), f"127.0.0.1:{port}"
+            CertificateStore(authority.files("mine")), f"127.0.0.1:{port}"
         )
         assert by_a_peer in fault and bool(fault) == bool(by_a_peer)
     finally:
@@ -68,10 +68,10 @@ async def test_certificate_fault_is_diagnosed(tmp_path: Path, kind: str) -> None
 async def test_rejected_certificate_is_distinguished_from_offline_peer(
     tmp_path: Path,
 ) -> None:
-    authority = Authority(tmp_path)
-    server = GrpcServer(no_streams, lambda beat: beat, Certificates(authority.files()))
+    authority = CertAuthority(tmp_path)
+    server = GrpcServer(no_streams, lambda beat: beat, CertificateStore(authority.files()))
     port = await server.start("127.0.0.1", 0)
-    refused = Certificates(authority.files("refused", uses=[SERVER]))
+    refused = CertificateStore(authority.files("refused", uses=[SERVER]))
     try:
         fault = await peer_certificate_problem(refused, f"127.0.0.1:{port}")
         assert "does not accept this node's certificate" in fault
@@ -85,7 +85,7 @@ async def test_peer_without_tls_is_diagnosed(tmp_path: Path) -> None:
     port = await server.start("127.0.0.1", 0)
     try:
         fault = await peer_certificate_problem(
-            Certificates(Authority(tmp_path).files()), f"127.0.0.1:{port}"
+            CertificateStore(CertAuthority(tmp_path).files()), f"127.0.0.1:{port}"
         )
         assert "not use TLS" in fault
     finally:

@@ -19,9 +19,9 @@ import pytest
 
 from node.config.tls import TlsFiles
 from node.runtime import grpc_tls
-from node.runtime.grpc_wire import GrpcServer, GrpcWire
-from node.runtime.tls import Certificates
-from tests.fakes.authority import Authority
+from node.runtime.grpc_transport import GrpcServer, GrpcTransport
+from node.runtime.tls import CertificateStore
+from tests.fakes.certificate_authority import CertAuthority
 
 ROOT = Path(__file__).resolve().parents[2]
 KNOCKING_S = 5.0
@@ -78,7 +78,7 @@ async def test_renewal_during_handshakes_does_not_crash_the_process(
 ) -> None:
     assert listener.stdout is not None
     port = int(listener.stdout.readline().split()[0])
-    mine = Certificates(
+    mine = CertificateStore(
         TlsFiles(
             certificate=str(tmp_path / "peer.crt"),
             key=str(tmp_path / "peer.key"),
@@ -92,7 +92,7 @@ async def test_renewal_during_handshakes_does_not_crash_the_process(
     served = 0
     try:
         while time.monotonic() < until:
-            connection = GrpcWire(mine).dial(f"127.0.0.1:{port}", "fast")
+            connection = GrpcTransport(mine).dial(f"127.0.0.1:{port}", "fast")
             stream = connection.open("frames")
             await stream.send(b"hello")
             assert await stream.receive() == b"hello"
@@ -118,8 +118,8 @@ async def test_grpc_is_given_certificates_once_for_each_renewal(
         return make(*what, **more)
 
     monkeypatch.setattr(grpc, "ssl_server_certificate_configuration", counted)
-    authority = Authority(tmp_path)
-    certificates = Certificates(authority.files())
+    authority = CertAuthority(tmp_path)
+    certificates = CertificateStore(authority.files())
     server = GrpcServer(echo, lambda beat: beat, certificates)
     port = await server.start("127.0.0.1", 0)
     try:
@@ -127,8 +127,8 @@ async def test_grpc_is_given_certificates_once_for_each_renewal(
             await asyncio.to_thread(lambda: [shown(port) for _ in range(5)])
             assert len(given) == renewals
             authority.files()
-            await certificates.renew()
-            await server.renew()
+            await certificates.reload()
+            await server.reload_certificate()
     finally:
         await server.stop()
 
@@ -137,22 +137,20 @@ async def test_peers_see_the_renewed_certificate_and_open_links_continue(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(grpc_tls, "KEPT_S", 0.01)
-    authority = Authority(tmp_path)
-    certificates = Certificates(authority.files())
+    authority = CertAuthority(tmp_path)
+    certificates = CertificateStore(authority.files())
     server = GrpcServer(echo, lambda beat: beat, certificates)
     port = await server.start("127.0.0.1", 0)
-    link = GrpcWire(certificates).dial(f"127.0.0.1:{port}", "fast")
+    link = GrpcTransport(certificates).dial(f"127.0.0.1:{port}", "fast")
     try:
         stream = link.open("frames")
         for _ in range(3):
-            assert (
-                await asyncio.to_thread(shown, port) == certificates.material.certificate.decode()
-            )
+            assert await asyncio.to_thread(shown, port) == certificates.bundle.certificate.decode()
             await stream.send(b"as before")
             assert await stream.receive() == b"as before"
             authority.files()
-            assert await certificates.renew()
-            await server.renew()
+            assert await certificates.reload()
+            await server.reload_certificate()
     finally:
         link.close()
         await server.stop()

@@ -8,27 +8,27 @@ import threading
 import time
 from collections.abc import AsyncIterator, Callable
 
-from node.cluster.failure_detector import DetectorRules, PeerStatus
+from node.cluster.failure_detector import DetectorTimeouts, PeerStatus
 from node.cluster.membership import Membership
 from node.observe.metrics import Metrics
 from node.rpc.auth import ClusterKeys, IncarnationTable
 from node.rpc.errors import WRONG_SECRET
-from node.rpc.link import Identity
-from node.runtime.grpc_wire import GrpcHeartbeatSender, GrpcServer
+from node.rpc.link import NodeCredentials
+from node.runtime.grpc_transport import GrpcHeartbeatSender, GrpcServer
 from tests.contract.wire_harness import CLOCK, SECRET
 from tests.fakes.waiting import until
 
-RULES = DetectorRules(interval_s=0.05)
+RULES = DetectorTimeouts(interval_s=0.05)
 
 
 class NoLinks:
     def __init__(self) -> None:
         self.log: list[tuple[str, str]] = []
 
-    def lost(self, peer: str) -> None:
+    def on_peer_offline(self, peer: str) -> None:
         self.log.append(("lost", peer))
 
-    def returned(self, peer: str) -> None:
+    def on_peer_online(self, peer: str) -> None:
         self.log.append(("returned", peer))
 
     def retry_now(self, peer: str) -> None:
@@ -52,14 +52,14 @@ class Node:
         self._server = GrpcServer(no_streams, self._beat)
 
     def _beat(self, data: bytes) -> bytes:
-        return b"" if self.membership is None else self.membership.receive(data)
+        return b"" if self.membership is None else self.membership.handle_heartbeat(data)
 
     async def listen(self, port: int = 0) -> None:
         self.name = f"127.0.0.1:{await self._server.start('127.0.0.1', port)}"
 
     def begin(self, *peers: str, incarnation: int = 1, secret: bytes = SECRET) -> None:
         self.membership = Membership(
-            me=Identity(node=self.name, incarnation=incarnation, keys=ClusterKeys(secret)),
+            me=NodeCredentials(node=self.name, incarnation=incarnation, keys=ClusterKeys(secret)),
             peers=peers,
             heartbeats=GrpcHeartbeatSender(),
             links=self.links,
@@ -72,7 +72,7 @@ class Node:
 
     def status(self, peer: str) -> PeerStatus:
         assert self.membership is not None
-        return self.membership.state(peer).status
+        return self.membership.peer_state(peer).status
 
     async def stop(self) -> None:
         if self.membership is not None:
@@ -99,10 +99,10 @@ async def test_two_nodes_find_each_other_and_exchange_versions() -> None:
         await until(lambda: a.status(b.name) is PeerStatus.UP and b.status(a.name) is PeerStatus.UP)
         assert a.membership is not None and b.membership is not None
         a.membership.publish("identity", 42)
-        await until(lambda: b.membership.state(a.name).versions == {"identity": 42})  # type: ignore[union-attr]
-        await until(lambda: a.membership.state(b.name).rtt_s > 0)  # type: ignore[union-attr]
-        assert b.membership.state(a.name).incarnation == 11
-        assert a.membership.alive() == (b.name,)
+        await until(lambda: b.membership.peer_state(a.name).versions == {"identity": 42})  # type: ignore[union-attr]
+        await until(lambda: a.membership.peer_state(b.name).rtt_s > 0)  # type: ignore[union-attr]
+        assert b.membership.peer_state(a.name).incarnation == 11
+        assert a.membership.online_peers() == (b.name,)
 
 
 async def test_stopped_node_goes_offline_and_online_again() -> None:
@@ -129,7 +129,7 @@ async def test_nodes_of_different_secrets_never_count_as_up() -> None:
         assert a.membership is not None
         await until(lambda: a.membership.refused.get(WRONG_SECRET, 0) >= 3)  # type: ignore[union-attr]
         assert a.status(b.name) is PeerStatus.UNKNOWN
-        assert a.membership.alive() == ()
+        assert a.membership.online_peers() == ()
 
 
 async def test_heartbeats_continue_and_report_lag_while_the_loop_is_blocked() -> None:
@@ -148,7 +148,7 @@ async def test_heartbeats_continue_and_report_lag_while_the_loop_is_blocked() ->
         b.begin(names["a"])
         while not stop.is_set():
             assert b.membership is not None
-            lags.append(b.membership.state(names["a"]).lag_s)
+            lags.append(b.membership.peer_state(names["a"]).lag_s)
             await asyncio.sleep(0.02)
         await b.stop()
 

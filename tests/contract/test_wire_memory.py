@@ -8,9 +8,9 @@ import os
 from pathlib import Path
 
 from node.limits import KIB, MIB
-from node.rpc.methods import Method
+from node.rpc.methods import RpcMethod
 
-from .wire_harness import Callee, caller, echo, listening, within
+from .wire_harness import ListeningPeer, deadline_in, echo, open_client, serve_peer
 
 
 def resident_bytes() -> int:
@@ -19,14 +19,14 @@ def resident_bytes() -> int:
 
 async def talk(count: int, payload: bytes) -> None:
     async with (
-        listening(Callee(handlers={Method.DRIVE_OPS: echo})) as callee,
-        caller(callee.name) as peers,
+        serve_peer(ListeningPeer(handlers={RpcMethod.DRIVE_OPS: echo})) as callee,
+        open_client(callee.name) as peers,
     ):
-        await peers.call(callee.name, Method.DRIVE_OPS, payload, deadline=within(20))
+        await peers.call(callee.name, RpcMethod.DRIVE_OPS, payload, deadline=deadline_in(20))
         gc.collect()
         before = resident_bytes()
         for _ in range(count):
-            answer = peers.call(callee.name, Method.DRIVE_OPS, payload, deadline=within(20))
+            answer = peers.call(callee.name, RpcMethod.DRIVE_OPS, payload, deadline=deadline_in(20))
             assert await answer == payload
         kept = resident_bytes() - before
     allowed = count * len(payload) / 4

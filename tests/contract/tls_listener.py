@@ -12,17 +12,17 @@ from pathlib import Path
 from typing import Any
 
 from node.runtime import grpc_tls
-from node.runtime.grpc_wire import GrpcServer
-from node.runtime.tls import Certificates
-from tests.fakes.authority import Authority
+from node.runtime.grpc_transport import GrpcServer
+from node.runtime.tls import CertificateStore
+from tests.fakes.certificate_authority import CertAuthority
 
 RENEW_EVERY_S = 0.05
 
 
 async def main(directory: Path) -> None:
-    authority = Authority(directory)
+    authority = CertAuthority(directory)
     authority.files("peer")  # for the client
-    certificates = Certificates(authority.files())
+    certificates = CertificateStore(authority.files())
     grpc_tls.KEPT_S = RENEW_EVERY_S
 
     async def welcome(_kind: str, stream: Any) -> None:
@@ -35,8 +35,8 @@ async def main(directory: Path) -> None:
         # Print the port and the number of renewals so far.
         print(port, renewals, flush=True)
         authority.files()
-        await certificates.renew()
-        await server.renew()
+        await certificates.reload()
+        await server.reload_certificate()
 
 
 if __name__ == "__main__":

@@ -8,7 +8,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 
-def refused(call: Any, **arguments: Any) -> tuple[str, int, dict[str, str]]:
+def expect_error(call: Any, **arguments: Any) -> tuple[str, int, dict[str, str]]:
     """Returns the error code, status and headers of a call that must fail."""
     with pytest.raises(ClientError) as error:
         call(**arguments)
@@ -33,11 +33,11 @@ def run(s3: Any, other: Any, bucket: str) -> None:
 
     marker = s3.delete_object(**at)
     assert marker["DeleteMarker"] and marker["VersionId"] not in (one, two)
-    code, status, headers = refused(other.get_object, **at)
+    code, status, headers = expect_error(other.get_object, **at)
     assert (code, status, headers["x-amz-delete-marker"]) == ("NoSuchKey", 404, "true")
-    code, status, _ = refused(s3.get_object, **at, VersionId=marker["VersionId"])
+    code, status, _ = expect_error(s3.get_object, **at, VersionId=marker["VersionId"])
     assert (code, status) == ("MethodNotAllowed", 405)
-    assert refused(s3.get_object, **at, VersionId="f" * 48)[:2] == ("NoSuchVersion", 404)
+    assert expect_error(s3.get_object, **at, VersionId="f" * 48)[:2] == ("NoSuchVersion", 404)
     assert "Contents" not in s3.list_objects_v2(Bucket=bucket)
 
     listed = other.list_object_versions(Bucket=bucket)
@@ -58,7 +58,7 @@ def run(s3: Any, other: Any, bucket: str) -> None:
     copied = s3.copy_object(Bucket=bucket, Key="copy", CopySource=source)
     assert copied["CopySourceVersionId"] == one
     assert s3.get_object(Bucket=bucket, Key="copy")["Body"].read() == b"one"
-    assert refused(s3.delete_bucket, Bucket=bucket)[0] == "BucketNotEmpty"
+    assert expect_error(s3.delete_bucket, Bucket=bucket)[0] == "BucketNotEmpty"
 
     gone = s3.delete_object(**at, VersionId=marker["VersionId"])
     assert gone["DeleteMarker"]

@@ -7,13 +7,13 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 
 from node.guard.guard import Guard
-from node.peer_api.inbound import Answer, Handler, PeerContext, PeerServer
+from node.peer_api.server import CallContext, Handler, HandlerResult, PeerServer
 from node.rpc.auth import ClusterKeys, IncarnationTable
 from node.rpc.client import PeerClient
-from node.rpc.link import Identity
-from node.rpc.methods import LINK_LANES, Lane, Method
-from node.runtime.grpc_wire import GrpcConnection, GrpcServer, GrpcWire
-from node.runtime.interfaces import Wire
+from node.rpc.link import NodeCredentials
+from node.rpc.methods import LINK_LANES, Lane, RpcMethod
+from node.runtime.grpc_transport import GrpcConnection, GrpcServer, GrpcTransport
+from node.runtime.interfaces import PeerTransport
 from node.runtime.system_resources import SystemClock, SystemRng
 from tests.fakes.waiting import until
 
@@ -23,12 +23,12 @@ RNG = SystemRng()
 
 
 @dataclass(slots=True, kw_only=True)
-class Callee:
+class ListeningPeer:
     """A listening node, named after the port that it binds."""
 
-    handlers: dict[Method, Handler] = field(default_factory=dict)
-    upload: Callable[[PeerContext, bytes, AsyncIterator[bytes]], object] | None = None
-    download: Callable[[PeerContext, bytes], AsyncIterator[bytes]] | None = None
+    handlers: dict[RpcMethod, Handler] = field(default_factory=dict)
+    upload: Callable[[CallContext, bytes, AsyncIterator[bytes]], object] | None = None
+    download: Callable[[CallContext, bytes], AsyncIterator[bytes]] | None = None
     secret: bytes = SECRET
     incarnation: int = 100
     callers: tuple[str, ...] = ("caller:1",)
@@ -46,7 +46,7 @@ class Callee:
         bound = await self.server.start("127.0.0.1", port)
         self.name = f"127.0.0.1:{bound}"
         self.inbound = PeerServer(
-            me=Identity(
+            me=NodeCredentials(
                 node=self.name, incarnation=self.incarnation, keys=ClusterKeys(self.secret)
             ),
             peers=self.callers,
@@ -73,14 +73,14 @@ def make_peers(
     secret: bytes = SECRET,
     incarnation: int = 7,
     guard: Guard | None = None,
-    wire: Wire | None = None,
+    wire: PeerTransport | None = None,
     clock: SystemClock = CLOCK,
     request_id: Callable[[], str] = str,
 ) -> PeerClient:
     return PeerClient(
-        me=Identity(node=me, incarnation=incarnation, keys=ClusterKeys(secret)),
+        me=NodeCredentials(node=me, incarnation=incarnation, keys=ClusterKeys(secret)),
         peers=names,
-        wire=wire or GrpcWire(),
+        wire=wire or GrpcTransport(),
         guard=guard or Guard(CLOCK, RNG),
         clock=clock,
         rng=RNG,
@@ -89,21 +89,25 @@ def make_peers(
     )
 
 
-def echo(_context: PeerContext, payload: bytes) -> Answer:
+def echo(_context: CallContext, payload: bytes) -> HandlerResult:
     return payload
 
 
-def within(seconds: float) -> float:
+def deadline_in(seconds: float) -> float:
     return CLOCK.monotonic() + seconds
 
 
 @contextlib.asynccontextmanager
-async def caller(*names: str, linked: bool = True, **options: object) -> AsyncIterator[PeerClient]:
+async def open_client(
+    *names: str, linked: bool = True, **options: object
+) -> AsyncIterator[PeerClient]:
     peers = make_peers(*names, **options)  # type: ignore[arg-type]
     peers.start()
     try:
         if linked:
-            await until(lambda: all(peers.linked(n, lane) for n in names for lane in LINK_LANES))
+            await until(
+                lambda: all(peers.is_connected(n, lane) for n in names for lane in LINK_LANES)
+            )
         yield peers
     finally:
         await peers.stop()
@@ -111,14 +115,14 @@ async def caller(*names: str, linked: bool = True, **options: object) -> AsyncIt
 
 async def use_direct_streams(peers: PeerClient, name: str) -> None:
     """Sets up direct TCP streams now, so that even the first transfer uses them."""
-    session = await peers.links[name, Lane.BULK].ready()
+    session = await peers.links[name, Lane.BULK].wait_for_session()
     assert isinstance(session.connection, GrpcConnection)
-    await session.connection.find_byte_lane()
-    assert session.connection.byte_lane.is_usable
+    await session.connection.discover_tcp_listener()
+    assert session.connection.tcp_pool.is_usable
 
 
 @contextlib.asynccontextmanager
-async def listening(callee: Callee) -> AsyncIterator[Callee]:
+async def serve_peer(callee: ListeningPeer) -> AsyncIterator[ListeningPeer]:
     await callee.start()
     try:
         yield callee

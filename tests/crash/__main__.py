@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import sys
 
-from tests.crash.points import Point, Victim
-from tests.crash.run import crash, crash_twice, events_of
+from tests.crash.points import CrashPoint, Victim
+from tests.crash.run import crash_once, crash_twice, record_events
 from tests.crash.scenarios import SCENARIOS
 
 
@@ -15,14 +15,14 @@ def main(wanted: str) -> None:
     if text:
         first, _, second = text.partition("+")
         if second:
-            crash_twice(scenario, Point.parse(first), Point.parse(second), print)
+            crash_twice(scenario, CrashPoint.parse(first), CrashPoint.parse(second), print)
         else:
-            crash(scenario, Point.parse(first), print)
+            crash_once(scenario, CrashPoint.parse(first), print)
         print("no violation")
         return
     for victim in (Victim.COORDINATOR, Victim.OTHER):
         print(f"{name}, {victim}:")
-        for event in events_of(scenario, victim):
+        for event in record_events(scenario, victim):
             visible = "" if event.visible else "  (reads)"
             print(f"  {event.kind} {event.k:3}  {event.label}{visible}  unsynced {event.unsynced}")
 

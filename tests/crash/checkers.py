@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Mapping
 
-from node.protocol.record import Kind, decode
+from node.protocol.record import RecordKind, decode
 from node.storage_engine.catalog import row_format
+from tests.crash.cluster import CrashCluster
 from tests.crash.drive import CrashDrive
 from tests.crash.scenario import Scenario
-from tests.crash.world import CrashCluster
 
 DEADLINE_SLACK_S = 1.0
 
@@ -52,7 +52,7 @@ class Observations:
         return repr(state)
 
 
-async def observe(
+async def observe_state(
     world: CrashCluster, scenario: Scenario, seen: Observations, when: str, *, final: bool = False
 ) -> None:
     """Reads the state from every online node. With `final`, the first state observed must never change."""
@@ -62,34 +62,34 @@ async def observe(
         seen.final |= final
 
 
-def ended_in_time(took_s: float, allowed_s: float) -> None:
+def check_duration(took_s: float, allowed_s: float) -> None:
     assert took_s <= allowed_s + DEADLINE_SLACK_S, f"the request took {took_s:.1f} s"
 
 
-def locks_free(world: CrashCluster) -> None:
+def check_locks_released(world: CrashCluster) -> None:
     for node in world.up():
         table = node.engine.locks.table
         held = [entry.resource for entry in table.snapshot(world.clock.monotonic())]
         assert not table.size and not table.waiters, f"{node.name} still locks {held}"
 
 
-def buffers_free(world: CrashCluster) -> None:
+def check_buffers_released(world: CrashCluster) -> None:
     for node in world.up():
         used = node.arena.size_bytes - node.arena.free_bytes
         assert not used, f"{node.name} holds {used} bytes of buffers"
 
 
-def no_leftovers(world: CrashCluster) -> None:
+def check_no_leftovers(world: CrashCluster) -> None:
     """Checks that no drive holds in-doubt writes, staged or orphaned files, or queued repairs."""
     found: list[str] = []
     for node in world.up():
         for index, drive in enumerate(node.drives):
             assert isinstance(drive, CrashDrive)
-            found += [f"{node.name} drive {index + 1}: {what}" for what in drive.leftovers()]
+            found += [f"{node.name} drive {index + 1}: {what}" for what in drive.list_leftovers()]
     assert not found, "\n".join(found)
 
 
-def registers_agree(world: CrashCluster) -> None:
+def check_drives_agree(world: CrashCluster) -> None:
     """Checks that all drives hold the same single version of each key, and only the shard files that it references."""
     versions: dict[bytes, dict[tuple[bytes, ...], list[str]]] = {}
     remaining: list[str] = []
@@ -110,7 +110,7 @@ def registers_agree(world: CrashCluster) -> None:
                     for part in record.parts if not record.inline else ():
                         named[part.data_id] = named.get(part.data_id, 0) + 1
             for data_id, count in named.items():
-                data = drive.catalog.data(data_id)
+                data = drive.catalog.get_file_row(data_id)
                 if not data_id:
                     continue
                 if data is None or data.references != count:
@@ -126,7 +126,7 @@ def registers_agree(world: CrashCluster) -> None:
     assert not remaining, "\n".join(remaining)
 
 
-def no_orphaned_parts(world: CrashCluster) -> None:
+def check_no_orphaned_parts(world: CrashCluster) -> None:
     """Checks that finished uploads left no part or upload records."""
     drive = world.up()[0].drives[0]
     found = []
@@ -137,13 +137,15 @@ def no_orphaned_parts(world: CrashCluster) -> None:
         if bucket != b".holdfast.sys" or not name.startswith((b"part/", b"multipart/")):
             continue
         entries = row_format.decode_register(row, value).entries
-        if entries and decode(entries[-1].record).kind == Kind.OBJECT:
+        if entries and decode(entries[-1].record).kind == RecordKind.OBJECT:
             found.append(name)
     assert not found, f"an upload that has ended left {found}"
 
 
-async def fully_redundant(world: CrashCluster) -> None:
+async def check_redundancy(world: CrashCluster) -> None:
     """Checks with a redundancy scan that every object has all its shards."""
     census = await world.census(world.online()[0])
-    lacking = [(short.key, sorted(short.missed)) for short in census.lacking]
-    assert census.whole, f"missing shards: {lacking}, objects by shards {dict(census.by_shards)}"
+    lacking = [(short.key, sorted(short.missed)) for short in census.degraded]
+    assert census.is_healthy, (
+        f"missing shards: {lacking}, objects by shards {dict(census.by_shards)}"
+    )

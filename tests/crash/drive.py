@@ -1,6 +1,6 @@
 """Extends `MemoryDrive`, whose flushes are instant, with flushes that take time and a power-off at any operation.
 
-As in node.storage_engine.catalog.syncer, a write is visible immediately and durable after the next flush, and its
+As in node.storage_engine.catalog.wal_flusher, a write is visible immediately and durable after the next flush, and its
 response waits for that flush. A power-off keeps, loses or tears unflushed data: a prefix of the catalog's batches
 survives, and any part of a shard file that was being written.
 """
@@ -12,11 +12,11 @@ import random
 from collections.abc import Callable
 from typing import Protocol
 
-from node.drives.gate import operation_name_from_tag
+from node.drives.dispatcher import operation_name_from_tag
 from node.limits import DRIVE_LAZY_SYNC_S
 from node.protocol import drive_ops
 from tests.crash.points import Unsynced
-from tests.fakes.memory_drive import Disk, MemoryDrive
+from tests.fakes.memory_drive import MemoryDisk, MemoryDrive
 
 SYNC_S = 0.0003
 _READING = frozenset(
@@ -27,7 +27,7 @@ _READING = frozenset(
 )
 
 
-class Watch(Protocol):
+class DriveObserver(Protocol):
     """Counts the operations of a drive."""
 
     def before(self, label: str, visible: bool) -> bool:
@@ -39,10 +39,10 @@ class Watch(Protocol):
 
 class CrashDrive(MemoryDrive):
     # Both are set by the drive's node.
-    watch: Watch
+    watch: DriveObserver
     fate: Callable[[], tuple[Unsynced, random.Random]]
 
-    def __init__(self, disk: Disk, arena: memoryview, wall: Callable[[], float]) -> None:
+    def __init__(self, disk: MemoryDisk, arena: memoryview, wall: Callable[[], float]) -> None:
         super().__init__(disk, arena, wall)
         self._flushing = False
         self._unanswered: list[Callable[[], None]] = []
@@ -111,7 +111,7 @@ class CrashDrive(MemoryDrive):
     ) -> None:
         if not self.running or not self.watch.before("flush", batches > 0):
             return
-        self.disk.engine.flush(batches)
+        self.disk.engine.sync_wal(batches)
         self.catalog.durable = written
         self._flushing = False
         self.watch.after()
@@ -142,18 +142,18 @@ class CrashDrive(MemoryDrive):
                 # A referenced file is rebuilt under a temporary name, so it stays unchanged.
                 self.disk.files.setdefault(data_id, _left(written, unsynced, rng))
 
-    def age(self, now_s: float) -> None:
+    def expire_all(self, now_s: float) -> None:
         """Removes everything that has expired at wall clock time `now_s`."""
         self.housekeep(now_s)
-        self.disk.engine.flush()
+        self.disk.engine.sync_wal()
         unreferenced, self._unreferenced = self._unreferenced, []
         if unreferenced:
             self._unlinks.add(unreferenced)()
-        for data_id in self._unlinks.due(all_of_them=True):
+        for data_id in self._unlinks.pop_due(all_of_them=True):
             if data_id not in self.stages:
                 self.disk.files.pop(data_id, None)
 
-    def leftovers(self) -> list[str]:
+    def list_leftovers(self) -> list[str]:
         """Describes everything that should not be on an idle drive."""
         catalog = self.catalog
         found = [f"in-doubt write of {key!r}" for key in catalog.in_doubt]
@@ -162,7 +162,7 @@ class CrashDrive(MemoryDrive):
         found += [
             f"file {data_id.hex()} without a record"
             for data_id in self.disk.files
-            if catalog.data(data_id) is None
+            if catalog.get_file_row(data_id) is None
         ]
         if catalog.queue_depth:
             found.append(f"{catalog.queue_depth} entries in the repair queue")

@@ -11,8 +11,9 @@ from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
-from node.repair.work_assignment import rank_of
+from node.repair.work_assignment import node_rank
 from node.storage_engine.catalog import row_format
+from tests.crash.cluster import COORDINATOR, OTHER, CrashCluster, retry_unavailable
 from tests.crash.scenario import (
     KEY,
     LARGE_NEW,
@@ -21,10 +22,9 @@ from tests.crash.scenario import (
     SMALL_OLD,
     Scenario,
     Step,
-    bucket_with,
     observe_object,
+    prepare_bucket,
 )
-from tests.crash.world import COORDINATOR, OTHER, CrashCluster, retrying
 from tests.unit.identity_cluster import create_user
 
 
@@ -40,10 +40,10 @@ async def _create_user(world: CrashCluster) -> None:
 async def _users_seen(world: CrashCluster, at: int) -> Hashable:
     async def users() -> Hashable:
         identity = world.node(at).engine.identity
-        directory = await world.on(at, lambda o, d: identity.directory(deadline=d))
+        directory = await world.on(at, lambda o, d: identity.get_directory(deadline=d))
         return tuple(sorted(user.name for user in directory.users))
 
-    seen: Hashable = await retrying(users)
+    seen: Hashable = await retry_unavailable(users)
     return seen
 
 
@@ -52,7 +52,7 @@ def _key_repaired_by(world: CrashCluster, number: int) -> str:
     for count in range(1000):
         key = f"key{count}"
         encoded = records.catalog_key("bucket", key)
-        if rank_of(encoded, world.names[number - 1], world.names) == 0:
+        if node_rank(encoded, world.names[number - 1], world.names) == 0:
             return key
     raise AssertionError("no such key")
 
@@ -80,7 +80,7 @@ async def _lose_a_shard(world: CrashCluster) -> None:
     entry = drive_ops.EnqueueRepair(encoded, found.record.epoch, (slot,))
     await world.on(
         3,
-        lambda o, d: node.engine.data_path.repairer.ask(
+        lambda o, d: node.engine.data_path.repairer.request_slots(
             view, dict.fromkeys(range(view.n), entry), d
         ),
     )
@@ -88,7 +88,7 @@ async def _lose_a_shard(world: CrashCluster) -> None:
 
 async def _repair(world: CrashCluster) -> None:
     node = world.node(COORDINATOR)
-    await world.on(COORDINATOR, lambda o, d: node.engine.repairs.round())
+    await world.on(COORDINATOR, lambda o, d: node.engine.repairs.run_once())
 
 
 async def _repaired_seen(world: CrashCluster, at: int) -> Hashable:
@@ -99,7 +99,7 @@ def _half_written(data: bytes, reached: int, nodes: tuple[int, ...]) -> Step:
     """Returns a step that leaves an in-doubt write on `reached` drives of these nodes."""
 
     async def prepare(world: CrashCluster) -> None:
-        await bucket_with(SMALL_OLD)(world)
+        await prepare_bucket(SMALL_OLD)(world)
         await asyncio.sleep(5)
         disks = [disk for disks in world.disks.values() for disk in disks]
         chosen = [disk for node in nodes for disk in world.disks[world.names[node - 1]]][:reached]
@@ -123,7 +123,7 @@ def _half_written(data: bytes, reached: int, nodes: tuple[int, ...]) -> Step:
 
 async def _read(world: CrashCluster) -> str:
     """Returns the name of the state that a read sees, which must then persist."""
-    seen = await retrying(lambda: world.get(KEY, at=COORDINATOR))
+    seen = await retry_unavailable(lambda: world.get(KEY, at=COORDINATOR))
     return "old" if seen == SMALL_OLD else "new"
 
 
@@ -131,7 +131,7 @@ async def _resolve(world: CrashCluster) -> str:
     """Runs the coordinator's resolver job until its drives have no in-doubt writes."""
     node = world.node(COORDINATOR)
     for _ in range(30):
-        await world.on(COORDINATOR, lambda o, d: node.engine.resolver.round())
+        await world.on(COORDINATOR, lambda o, d: node.engine.resolver.run_once())
         await asyncio.sleep(2.0)
         if not any(drive.catalog.in_doubt for drive in node.drives):
             break
@@ -160,7 +160,7 @@ async def _rebuild(world: CrashCluster) -> None:
         if not node.drives[1].catalog.rebuilding:
             return
         await asyncio.sleep(3.0)
-    raise AssertionError(f"the drive is not rebuilt: {node.engine.rebuilder.walks}")
+    raise AssertionError(f"the drive is not rebuilt: {node.engine.rebuilder.rebuilds}")
 
 
 async def _rebuilt_seen(world: CrashCluster, at: int) -> Hashable:

@@ -6,6 +6,7 @@ from node.errors import NoSuchBucket
 from node.model.objects import Conditions, NewObject
 from node.protocol.record import replace
 from node.shards.upload_bodies import BytesBody
+from tests.crash.cluster import COORDINATOR, CrashCluster, retry_unavailable
 from tests.crash.scenario import (
     KEY,
     LARGE_NEW,
@@ -14,11 +15,10 @@ from tests.crash.scenario import (
     SMALL_OLD,
     Scenario,
     Step,
-    bucket_with,
     etag_of,
     observe_object,
+    prepare_bucket,
 )
-from tests.crash.world import COORDINATOR, CrashCluster, retrying
 
 
 def _put(data: bytes, conditions: Conditions | None = None) -> Step:
@@ -52,7 +52,7 @@ async def _copy(world: CrashCluster) -> None:
 async def _tag(world: CrashCluster) -> None:
     await world.on(
         COORDINATOR,
-        lambda o, d: o.revise(
+        lambda o, d: o.update_metadata(
             "bucket", KEY, lambda record: replace(record, tags={"a": "new"}), deadline=d
         ),
     )
@@ -60,14 +60,16 @@ async def _tag(world: CrashCluster) -> None:
 
 async def _tagged_seen(world: CrashCluster, at: int) -> tuple[bytes | None, str]:
     data = await observe_object(world, at)
-    record = await retrying(lambda: world.on(at, lambda o, d: o.head("bucket", KEY, deadline=d)))
+    record = await retry_unavailable(
+        lambda: world.on(at, lambda o, d: o.head("bucket", KEY, deadline=d))
+    )
     return data, record.tags.get("a", "")
 
 
 def _object_scenario(name: str, old: bytes | None, new: bytes | None, act: Step) -> Scenario:
     return Scenario(
         name=name,
-        prepare=bucket_with(old),
+        prepare=prepare_bucket(old),
         act=act,
         observe=observe_object,
         states={"old": old, "new": new},
@@ -82,8 +84,8 @@ async def _bucket_seen(world: CrashCluster, at: int) -> bool:
             return False
         return True
 
-    there: bool = await retrying(head)
-    listed = await retrying(lambda: world.on(at, lambda o, d: o.list_buckets(deadline=d)))
+    there: bool = await retry_unavailable(head)
+    listed = await retry_unavailable(lambda: world.on(at, lambda o, d: o.list_buckets(deadline=d)))
     assert ("bucket" in {b.name for b in listed}) == there, f"node {at}: list and HEAD disagree"
     return there
 
@@ -100,7 +102,9 @@ async def _bucket_works(world: CrashCluster) -> None:
                 return False
             return True
 
-        assert await retrying(put) == there, f"node {at}: the bucket is there ({there}), a PUT not"
+        assert await retry_unavailable(put) == there, (
+            f"node {at}: the bucket is there ({there}), a PUT not"
+        )
     if there:
         assert await observe_object(world, 1) == b"%d" % world.online()[-1]
 
@@ -133,14 +137,14 @@ OBJECT_SCENARIOS = [
     _object_scenario("put-if-match", SMALL_OLD, SMALL_NEW, _put(SMALL_NEW, _MATCH)),
     Scenario(
         name="tag",
-        prepare=bucket_with(LARGE_OLD),
+        prepare=prepare_bucket(LARGE_OLD),
         act=_tag,
         observe=_tagged_seen,
         states={"old": (LARGE_OLD, ""), "new": (LARGE_OLD, "new")},
     ),
     Scenario(
         name="copy",
-        prepare=bucket_with(LARGE_NEW, "source"),
+        prepare=prepare_bucket(LARGE_NEW, "source"),
         act=_copy,
         observe=observe_object,
         states={"old": None, "new": LARGE_NEW},
@@ -157,7 +161,7 @@ BUCKET_SCENARIOS = [
     ),
     Scenario(
         name="delete-bucket",
-        prepare=bucket_with(None),
+        prepare=prepare_bucket(None),
         act=_delete_bucket,
         observe=_bucket_seen,
         states={"old": True, "new": False},

@@ -25,12 +25,12 @@ class Victim(enum.StrEnum):
     ALL = "all"  # every node, at an event of the coordinator
 
 
-class Kind(enum.StrEnum):
+class EventKind(enum.StrEnum):
     DRIVE = "drive"
     MESSAGE = "message"
 
 
-class When(enum.StrEnum):
+class CrashTiming(enum.StrEnum):
     BEFORE = "before"
     AFTER = "after"
 
@@ -43,7 +43,7 @@ class Unsynced(enum.StrEnum):
     TORN = "torn"  # each drive keeps a random prefix, seeded by the point
 
 
-class Restart(enum.StrEnum):
+class RestartTiming(enum.StrEnum):
     EARLY = "early"  # the node restarts before the first read
     LATE = "late"  # the node restarts after all other nodes were read
 
@@ -52,7 +52,7 @@ class Restart(enum.StrEnum):
 class Event:
     """A drive operation or message of a node. It is `visible` if a drive changed or a message left."""
 
-    kind: Kind
+    kind: EventKind
     k: int
     label: str
     visible: bool
@@ -60,15 +60,15 @@ class Event:
 
 
 @dataclass(frozen=True, slots=True)
-class Point:
+class CrashPoint:
     """One crash point. Its text form replays it."""
 
     victim: Victim
-    kind: Kind
+    kind: EventKind
     k: int
-    when: When
+    when: CrashTiming
     unsynced: Unsynced
-    restart: Restart
+    restart: RestartTiming
 
     def __str__(self) -> str:
         return ":".join(
@@ -76,36 +76,45 @@ class Point:
         )
 
     @classmethod
-    def parse(cls, text: str) -> Point:
+    def parse(cls, text: str) -> CrashPoint:
         victim, kind, k, when, unsynced, restart = text.split(":")
         return cls(
-            Victim(victim), Kind(kind), int(k), When(when), Unsynced(unsynced), Restart(restart)
+            Victim(victim),
+            EventKind(kind),
+            int(k),
+            CrashTiming(when),
+            Unsynced(unsynced),
+            RestartTiming(restart),
         )
 
 
-def _moments(events: Iterable[Event]) -> Iterator[tuple[Kind, int, When, int]]:
+def _moments(events: Iterable[Event]) -> Iterator[tuple[EventKind, int, CrashTiming, int]]:
     """Yields (kind, k, when, unsynced) for each moment that other nodes can distinguish."""
     last: Event | None = None
     for event in events:
         if event.visible:
-            yield event.kind, event.k, When.BEFORE, event.unsynced
+            yield event.kind, event.k, CrashTiming.BEFORE, event.unsynced
             last = event
     if last is not None:
-        yield last.kind, last.k, When.AFTER, 2
+        yield last.kind, last.k, CrashTiming.AFTER, 2
 
 
-def distinct(victim: Victim, events: Iterable[Event]) -> Iterator[Point]:
+def distinct_points(victim: Victim, events: Iterable[Event]) -> Iterator[CrashPoint]:
     """Yields two points per moment: an early and a late restart, one of which loses the unsynced data."""
     for kind, k, when, unsynced in _moments(events):
         other = Unsynced.LOST
         if unsynced:
             other = Unsynced.TORN if unsynced > 1 and k % 3 == 0 else Unsynced.KEPT
         lost_first = k % 2 == 0
-        yield Point(victim, kind, k, when, Unsynced.LOST if lost_first else other, Restart.EARLY)
-        yield Point(victim, kind, k, when, other if lost_first else Unsynced.LOST, Restart.LATE)
+        yield CrashPoint(
+            victim, kind, k, when, Unsynced.LOST if lost_first else other, RestartTiming.EARLY
+        )
+        yield CrashPoint(
+            victim, kind, k, when, other if lost_first else Unsynced.LOST, RestartTiming.LATE
+        )
 
 
-def thinned(points: Iterable[Point]) -> Iterator[Point]:
+def thin_points(points: Iterable[CrashPoint]) -> Iterator[CrashPoint]:
     """Keeps one of the two points per moment, still pairing every outcome with both restarts."""
     for index, point in enumerate(points):
         moment, late = divmod(index, 2)
@@ -113,33 +122,35 @@ def thinned(points: Iterable[Point]) -> Iterator[Point]:
             yield point
 
 
-def every(victim: Victim, events: Iterable[Event]) -> Iterator[Point]:
+def all_points(victim: Victim, events: Iterable[Event]) -> Iterator[CrashPoint]:
     """Yields every combination of moment, outcome for unsynced data, and restart."""
     for kind, k, when, unsynced in _moments(events):
         # The unsynced items of the other nodes were not counted.
         count = len(Unsynced) if victim is Victim.ALL else min(len(Unsynced), unsynced + 1)
         for outcome in (Unsynced.LOST, Unsynced.KEPT, Unsynced.TORN)[:count]:
-            for restart in Restart:
-                yield Point(victim, kind, k, when, outcome, restart)
+            for restart in RestartTiming:
+                yield CrashPoint(victim, kind, k, when, outcome, restart)
 
 
-def pairs(events: Sequence[Event], rng: random.Random, count: int) -> Iterator[tuple[Point, Point]]:
+def random_point_pairs(
+    events: Sequence[Event], rng: random.Random, count: int
+) -> Iterator[tuple[CrashPoint, CrashPoint]]:
     """Yields random pairs of points. The first hits the coordinator, and the second is counted from the first."""
     telling = [event for event in events if event.visible]
     for _ in range(count):
         event = rng.choice(telling)
-        first = Point(
-            Victim.COORDINATOR, event.kind, event.k, rng.choice(list(When)), *_outcome(rng)
+        first = CrashPoint(
+            Victim.COORDINATOR, event.kind, event.k, rng.choice(list(CrashTiming)), *_outcome(rng)
         )
-        second = Point(
+        second = CrashPoint(
             rng.choice((Victim.COORDINATOR, Victim.OTHER)),
-            rng.choice(list(Kind)),
+            rng.choice(list(EventKind)),
             rng.randint(1, _SECOND_WITHIN),
-            rng.choice(list(When)),
+            rng.choice(list(CrashTiming)),
             *_outcome(rng),
         )
         yield first, second
 
 
-def _outcome(rng: random.Random) -> tuple[Unsynced, Restart]:
-    return rng.choice(list(Unsynced)), rng.choice(list(Restart))
+def _outcome(rng: random.Random) -> tuple[Unsynced, RestartTiming]:
+    return rng.choice(list(Unsynced)), rng.choice(list(RestartTiming))

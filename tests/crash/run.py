@@ -15,9 +15,9 @@ from unittest import mock
 
 from node.errors import HoldfastError, Unavailable
 from tests.crash import checkers
-from tests.crash.points import Event, Point, Restart, Victim
+from tests.crash.cluster import COORDINATOR, OTHER, CrashCluster, EventCounter
+from tests.crash.points import CrashPoint, Event, RestartTiming, Victim
 from tests.crash.scenario import INLINE_SHARD_BYTES, PART_BYTES, STRIPE_BYTES, Scenario
-from tests.crash.world import COORDINATOR, OTHER, CrashCluster, EventCounter
 from tests.fakes.in_process_cluster import REQUEST_TIMEOUT_S, NodePoweredOff, simulate_with
 
 QUIET_S = 5.0  # until the preparation is finished and durable
@@ -26,7 +26,7 @@ _SIZES = {
     "node.objects.multipart.MIN_PART_BYTES": PART_BYTES,
     "node.shards.body_writer.STRIPE_DATA_BYTES": STRIPE_BYTES,
     "node.shards.body_writer.INLINE_SHARD_BYTES": INLINE_SHARD_BYTES,
-    "node.drives.gate.DRIVE_STATE_CHECK_S": 30.0,  # no scenario tests drive health checks
+    "node.drives.dispatcher.DRIVE_STATE_CHECK_S": 30.0,  # no scenario tests drive health checks
 }
 READ_TIMEOUT_S = 5.0  # for reads while nodes are offline
 SETTLED_S = 11.0  # until every unrefreshed lease has expired
@@ -47,7 +47,7 @@ def victim_node(victim: Victim) -> int:
     return OTHER if victim is Victim.OTHER else COORDINATOR
 
 
-async def act(world: CrashCluster, scenario: Scenario) -> Outcome:
+async def send_request(world: CrashCluster, scenario: Scenario) -> Outcome:
     outcome = Outcome()
     began = world.clock.monotonic()
     try:
@@ -62,13 +62,13 @@ async def act(world: CrashCluster, scenario: Scenario) -> Outcome:
     return outcome
 
 
-async def play(world: CrashCluster, scenario: Scenario, counter: EventCounter) -> Outcome:
+async def run_scenario(world: CrashCluster, scenario: Scenario, counter: EventCounter) -> Outcome:
     """Runs the scenario's request and the work that follows its response."""
     world.counters.append(counter)
     await scenario.prepare(world)
     await asyncio.sleep(QUIET_S)
     counter.counting = True
-    outcome = await act(world, scenario)
+    outcome = await send_request(world, scenario)
     await asyncio.sleep(TAIL_S)
     if counter.point is None:
         counter.counting = False
@@ -76,46 +76,46 @@ async def play(world: CrashCluster, scenario: Scenario, counter: EventCounter) -
     return outcome
 
 
-async def check(
+async def recover_and_check(
     world: CrashCluster,
     scenario: Scenario,
-    point: Point | None,
+    point: CrashPoint | None,
     outcome: Outcome,
     seen: checkers.Observations | None = None,
 ) -> None:
     """Restarts the nodes, runs repair and checks all invariants."""
-    checkers.ended_in_time(outcome.took_s, REQUEST_TIMEOUT_S)
+    checkers.check_duration(outcome.took_s, REQUEST_TIMEOUT_S)
     if seen is None:
         seen = _expected(scenario, point, outcome)
-    if point is not None and point.restart is Restart.LATE and world.online():
-        await checkers.observe(world, scenario, seen, "before the restart")
+    if point is not None and point.restart is RestartTiming.LATE and world.online():
+        await checkers.observe_state(world, scenario, seen, "before the restart")
     if scenario.retry is not None and not outcome.acknowledged:
         if not world.online():
-            await world.all_on()
+            await world.power_on_all()
         await scenario.retry(world)
         outcome = Outcome(acknowledged=True)
         seen = _expected(scenario, point, outcome)
-    await world.all_on()
-    await checkers.observe(world, scenario, seen, "with every node back")
+    await world.power_on_all()
+    await checkers.observe_state(world, scenario, seen, "with every node back")
     await world.repair_all()
-    await checkers.observe(world, scenario, seen, "after repair", final=True)
+    await checkers.observe_state(world, scenario, seen, "after repair", final=True)
     if scenario.last is not None:
         await scenario.last(world)
         await world.repair_all()
     if scenario.has_upload:
         await world.sweep_uploads()
     await asyncio.sleep(SETTLED_S)
-    checkers.locks_free(world)
-    checkers.buffers_free(world)
-    await checkers.fully_redundant(world)
-    world.age()
-    checkers.no_leftovers(world)
-    checkers.registers_agree(world)
-    checkers.no_orphaned_parts(world)
+    checkers.check_locks_released(world)
+    checkers.check_buffers_released(world)
+    await checkers.check_redundancy(world)
+    world.expire_all()
+    checkers.check_no_leftovers(world)
+    checkers.check_drives_agree(world)
+    checkers.check_no_orphaned_parts(world)
 
 
 def _expected(
-    scenario: Scenario, point: Point | None, outcome: Outcome, *, two: bool = False
+    scenario: Scenario, point: CrashPoint | None, outcome: Outcome, *, two: bool = False
 ) -> checkers.Observations:
     if outcome.acknowledged:
         # A client that saw the old state has no guarantee: a write in flight may still commit.
@@ -137,13 +137,13 @@ def _describe(outcome: Outcome) -> str:
     return "no response" if outcome.node_lost else f"{outcome.error!r} after {outcome.took_s:.1f} s"
 
 
-def events_of(scenario: Scenario, victim: Victim) -> list[Event]:
+def record_events(scenario: Scenario, victim: Victim) -> list[Event]:
     """Runs the scenario without faults and returns the events of the victim node."""
     found: list[Event] = []
 
     async def run(world: CrashCluster) -> None:
         counter = EventCounter(world, victim_node(victim))
-        outcome = await play(world, scenario, counter)
+        outcome = await run_scenario(world, scenario, counter)
         if not outcome.acknowledged:
             raise AssertionError("the scenario fails without faults") from outcome.error
         found.extend(counter.events)
@@ -152,7 +152,7 @@ def events_of(scenario: Scenario, victim: Victim) -> list[Event]:
     return found
 
 
-def crash(scenario: Scenario, point: Point | None, trace: Any = None) -> None:
+def crash_once(scenario: Scenario, point: CrashPoint | None, trace: Any = None) -> None:
     """Runs the scenario with a power-off at `point`, if any. A failure carries the replay command as a note."""
 
     async def run(world: CrashCluster) -> None:
@@ -161,9 +161,9 @@ def crash(scenario: Scenario, point: Point | None, trace: Any = None) -> None:
         counter = EventCounter(
             world, COORDINATOR if point is None else victim_node(point.victim), point
         )
-        outcome = await play(world, scenario, counter)
+        outcome = await run_scenario(world, scenario, counter)
         assert point is None or counter.cut, "the scenario has no such point"
-        await check(world, scenario, point, outcome)
+        await recover_and_check(world, scenario, point, outcome)
 
     try:
         _simulate(run, scenario)
@@ -172,7 +172,9 @@ def crash(scenario: Scenario, point: Point | None, trace: Any = None) -> None:
         raise
 
 
-def crash_twice(scenario: Scenario, first: Point, second: Point, trace: Any = None) -> None:
+def crash_twice(
+    scenario: Scenario, first: CrashPoint, second: CrashPoint, trace: Any = None
+) -> None:
     """Runs the scenario with a second power-off during the request, restart, reads, resolution or repair.
 
     While nodes are offline, 503 is acceptable but contradictory reads are not.
@@ -187,20 +189,20 @@ def crash_twice(scenario: Scenario, first: Point, second: Point, trace: Any = No
         )
         world.counters.append(other)
         counter.on_cut = lambda: setattr(other, "counting", True)
-        outcome = await play(world, scenario, counter)
+        outcome = await run_scenario(world, scenario, counter)
         assert counter.cut, "the scenario has no such point"
         seen = _expected(scenario, first, outcome, two=True)
-        if first.restart is Restart.EARLY:
-            await _tolerant(world.all_on())
+        if first.restart is RestartTiming.EARLY:
+            await _tolerant(world.power_on_all())
         for number in world.online():
             await _tolerant(_look_once(world, scenario, seen, number))
-        await _tolerant(world.all_on())
+        await _tolerant(world.power_on_all())
         for node in world.up():
-            await _tolerant(world.spawn(node.process, node.engine.resolver.round()))
-            await _tolerant(world.spawn(node.process, node.engine.repairs.round()))
+            await _tolerant(world.spawn(node.process, node.engine.resolver.run_once()))
+            await _tolerant(world.spawn(node.process, node.engine.repairs.run_once()))
         other.counting = False
-        await world.all_on()
-        await check(world, scenario, None, outcome, seen)
+        await world.power_on_all()
+        await recover_and_check(world, scenario, None, outcome, seen)
 
     try:
         _simulate(run, scenario)

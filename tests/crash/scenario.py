@@ -9,16 +9,16 @@ from typing import Any
 
 from node.errors import NoSuchKey
 from node.limits import KIB
-from tests.crash.world import CrashCluster, retrying
-from tests.fakes.in_process_cluster import content
+from tests.crash.cluster import CrashCluster, retry_unavailable
+from tests.fakes.in_process_cluster import make_data
 
 # Small stripes follow the same rules and halve the run time.
 STRIPE_BYTES, INLINE_SHARD_BYTES, PART_BYTES = 64 * KIB, 2 * KIB, 20_000
 SMALL_BYTES, LARGE_BYTES = 2_000, STRIPE_BYTES + 30_000  # inline; two stripes in shard files
 KEY = "k"
 
-SMALL_OLD, SMALL_NEW = content(SMALL_BYTES, 1), content(SMALL_BYTES, 2)
-LARGE_OLD, LARGE_NEW = content(LARGE_BYTES, 3), content(LARGE_BYTES, 4)
+SMALL_OLD, SMALL_NEW = make_data(SMALL_BYTES, 1), make_data(SMALL_BYTES, 2)
+LARGE_OLD, LARGE_NEW = make_data(LARGE_BYTES, 3), make_data(LARGE_BYTES, 4)
 
 Step = Callable[[CrashCluster], Awaitable[Any]]
 Observer = Callable[[CrashCluster, int], Awaitable[Hashable]]
@@ -39,7 +39,7 @@ class Scenario:
     options: Mapping[str, Any] = field(default_factory=dict)  # arguments of the cluster
 
 
-def bucket_with(data: bytes | None, key: str = KEY) -> Step:
+def prepare_bucket(data: bytes | None, key: str = KEY) -> Step:
     async def prepare(world: CrashCluster) -> None:
         await world.bucket()
         if data is not None:
@@ -61,9 +61,9 @@ async def observe_object(world: CrashCluster, at: int, key: str = KEY) -> bytes 
         except NoSuchKey:
             return None
 
-    data: bytes | None = await retrying(get)
+    data: bytes | None = await retry_unavailable(get)
     size = None if data is None else len(data)
-    page = await retrying(
+    page = await retry_unavailable(
         lambda: world.on(at, lambda o, d: o.list_objects("bucket", prefix=key, deadline=d))
     )
     listed = {o.key: o.size for o in page.objects}

@@ -10,41 +10,43 @@ from typing import Any
 import pytest
 
 from locks.messages import LockMode
-from node.buckets.listing import Lister
+from node.buckets.listing import KeyLister
 from node.errors import OutcomeUnknown, Undecided
 from node.objects.upload_records import UploadRecords
 from node.protocol import drive_ops
 from node.protocol import register as reg
 from node.protocol.drive_ops import DriveFault
-from node.protocol.read_rules import ReadOutcome, Verdict, evaluate_responses
-from node.protocol.record import Kind
-from node.quorum.lookup import Lookup
+from node.protocol.read_rules import ReadOutcome, ReadResult, evaluate_responses
+from node.protocol.record import RecordKind
+from node.quorum.lookup import QuorumLookup
 from node.repair.key_repair import KeyRepairer, RepairResult
-from node.shards.receiver import ShardReceiver
+from node.shards.upload_receiver import ShardReceiver
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
 from tests.crash import checkers
+from tests.crash.cluster import COORDINATOR, OTHER, CrashCluster
 from tests.crash.drive import CrashDrive
-from tests.crash.points import Point, Restart, Unsynced, Victim, When
-from tests.crash.run import crash, events_of
+from tests.crash.points import CrashPoint, CrashTiming, RestartTiming, Unsynced, Victim
+from tests.crash.run import crash_once, record_events
 from tests.crash.scenario import SMALL_NEW, SMALL_OLD, Scenario, observe_object
 from tests.crash.scenarios import SCENARIOS
-from tests.crash.world import COORDINATOR, OTHER, CrashCluster
-from tests.fakes.in_process_cluster import NodeProcess, content
+from tests.fakes.in_process_cluster import NodeProcess, make_data
 
 pytestmark = pytest.mark.system
 
 
-def moment(label: str, victim: Victim, name: str = "put-inline", nth: int = 0) -> Point:
+def moment(label: str, victim: Victim, name: str = "put-inline", nth: int = 0) -> CrashPoint:
     """Returns the point just before the `nth` event whose label starts with `label`."""
-    events = [e for e in events_of(SCENARIOS[name], victim) if e.label.startswith(label)]
+    events = [e for e in record_events(SCENARIOS[name], victim) if e.label.startswith(label)]
     event = events[nth]
-    return Point(victim, event.kind, event.k, When.BEFORE, Unsynced.LOST, Restart.LATE)
+    return CrashPoint(
+        victim, event.kind, event.k, CrashTiming.BEFORE, Unsynced.LOST, RestartTiming.LATE
+    )
 
 
-def failure_of(scenario: Scenario, point: Point | None) -> str:
+def failure_of(scenario: Scenario, point: CrashPoint | None) -> str:
     with pytest.raises(Exception) as caught:
-        crash(scenario, point)
+        crash_once(scenario, point)
     return f"{type(caught.value).__name__}: {caught.value}"
 
 
@@ -53,7 +55,7 @@ def test_detects_acknowledgement_before_sync(monkeypatch: pytest.MonkeyPatch) ->
         SCENARIOS["overwrite-inline"],
         moment("FINISH to", Victim.ALL, "overwrite-inline"),
     )
-    crash(scenario, point)
+    crash_once(scenario, point)
     commit = KeyOps.commit
     monkeypatch.setattr(KeyOps, "commit", lambda self, op: (commit(self, op)[0], False))
     assert "shows old, not one of ['new']: new was acknowledged" in failure_of(scenario, point)
@@ -94,7 +96,7 @@ async def _a_commit_is_on_its_way(world: CrashCluster) -> None:
     for disk in own:
         disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
     with pytest.raises(OutcomeUnknown):
-        await world.put("k", content(1_000, 9), at=OTHER)
+        await world.put("k", make_data(1_000, 9), at=OTHER)
     for disk in own:
         disk.refuse = lambda op: None
 
@@ -113,16 +115,16 @@ def test_detects_missing_base_check(monkeypatch: pytest.MonkeyPatch) -> None:
         observe=observe_object,
         states={"old": SMALL_OLD, "new": SMALL_NEW},
     )
-    crash(scenario, None)
-    monkeypatch.setattr(reg, "commit", _accept_anything)
+    crash_once(scenario, None)
+    monkeypatch.setattr(reg, "apply_commit", _accept_anything)
     assert "not one of ['new']: new was acknowledged" in failure_of(scenario, None)
 
 
 def _accept_anything(
-    register: reg.Register, floor: bytes, base: bytes, entry: reg.Entry
-) -> tuple[reg.Register, bool]:
+    register: reg.KeyRegister, floor: bytes, base: bytes, entry: reg.RegisterEntry
+) -> tuple[reg.KeyRegister, bool]:
     entries = tuple(sorted((*register.entries, entry), key=lambda e: e.epoch))
-    return reg.Register(max(register.highest, entry.epoch), entries), True
+    return reg.KeyRegister(max(register.highest, entry.epoch), entries), True
 
 
 async def _half_deleted(world: CrashCluster) -> None:
@@ -148,9 +150,9 @@ HALF_DELETED = Scenario(
 
 
 def test_detects_read_of_an_in_doubt_version(monkeypatch: pytest.MonkeyPatch) -> None:
-    crash(HALF_DELETED, None)
+    crash_once(HALF_DELETED, None)
 
-    def believe(*arguments: Any, **options: Any) -> Verdict:
+    def believe(*arguments: Any, **options: Any) -> ReadResult:
         verdict = evaluate_responses(*arguments, **options)
         if verdict.outcome is ReadOutcome.UNKNOWN:
             return replace(verdict, outcome=ReadOutcome.VERSION)
@@ -164,7 +166,7 @@ def test_detects_missing_resolution(monkeypatch: pytest.MonkeyPatch) -> None:
     async def refuse(*_: object) -> None:
         raise Undecided("resolution is disabled")
 
-    monkeypatch.setattr(Lookup, "resolve", refuse)
+    monkeypatch.setattr(QuorumLookup, "resolve_in_doubt", refuse)
     assert "resolution is disabled" in failure_of(HALF_DELETED, None)
 
 
@@ -186,12 +188,12 @@ def test_detects_a_state_that_reverts() -> None:
 
 def test_detects_listing_of_an_in_doubt_version(monkeypatch: pytest.MonkeyPatch) -> None:
     scenario, point = SCENARIOS["put-inline"], moment("COMMIT to node3", Victim.COORDINATOR)
-    crash(scenario, point)
+    crash_once(scenario, point)
 
-    async def believe(self: Lister, view: Any, bucket: str, entry: Any, deadline: float) -> Any:
-        return entry if entry.kind == Kind.OBJECT else None
+    async def believe(self: KeyLister, view: Any, bucket: str, entry: Any, deadline: float) -> Any:
+        return entry if entry.kind == RecordKind.OBJECT else None
 
-    monkeypatch.setattr(Lister, "resolved", believe)
+    monkeypatch.setattr(KeyLister, "_resolve_in_doubt", believe)
     assert "disagree" in failure_of(scenario, point)
 
 
@@ -230,7 +232,7 @@ def test_detects_a_leaked_buffer() -> None:
 
 
 def test_detects_leftover_staged_files(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Catalog, "drop_staged", lambda self, data_id: None)
+    monkeypatch.setattr(Catalog, "drop_staged_file", lambda self, data_id: None)
     assert "staged file" in failure_of(SCENARIOS["put-large"], None)
 
 
@@ -239,19 +241,19 @@ def test_detects_leftover_partial_files(monkeypatch: pytest.MonkeyPatch) -> None
         SCENARIOS["put-large"],
         moment("upload data to", Victim.COORDINATOR, "put-large"),
     )
-    crash(scenario, point)
+    crash_once(scenario, point)
     monkeypatch.setattr(ShardReceiver, "abort", lambda self: None)
     monkeypatch.setattr(CrashDrive, "housekeep", lambda self, now_s: None)
     assert "half-written file" in failure_of(scenario, point)
 
 
 def test_detects_lost_commit_notifications(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(KeyOps, "decided", lambda self, op: (drive_ops.Done(), False))
+    monkeypatch.setattr(KeyOps, "mark_committed", lambda self, op: (drive_ops.Done(), False))
     assert "repair does not finish" in failure_of(SCENARIOS["put-inline"], None)
 
 
 def test_detects_leftover_old_versions(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reg, "decided", lambda register, epoch: (register, ()))
+    monkeypatch.setattr(reg, "mark_committed", lambda register, epoch: (register, ()))
     assert "is held as" in failure_of(SCENARIOS["overwrite-inline"], None)
 
 
@@ -259,7 +261,7 @@ def test_detects_leftover_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     async def nothing(*_: object) -> bool:
         return True
 
-    monkeypatch.setattr(UploadRecords, "clean_up_parts", nothing)
+    monkeypatch.setattr(UploadRecords, "delete_parts", nothing)
     assert "an upload that has ended left" in failure_of(SCENARIOS["complete"], None)
 
 
@@ -278,5 +280,5 @@ def test_detects_failure_caused_by_another_node() -> None:
         raise OutcomeUnknown("injected")
 
     point = moment("COMMIT answer", Victim.OTHER)
-    crash(SCENARIOS["put-inline"], point)
+    crash_once(SCENARIOS["put-inline"], point)
     assert "the request failed although its node was healthy" in failure_of(acting(fail), point)

@@ -7,7 +7,7 @@ import pytest
 from node.errors import NoSuchKey
 from node.limits import COLLECT_GRACE_S
 from node.model import cold_storage
-from tests.fakes.in_process_cluster import InProcessCluster, content, simulate, simulate_with
+from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate, simulate_with
 from tests.unit.test_cold_data import ARCHIVE, GRACE_S, LARGE, ColdCluster, small_and_quick  # noqa: F401
 from tests.unit.test_jobs_tombstones import KEYS, collect_all, deleted, repaired, run_collector
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.system
 def test_power_off_at_any_step_of_the_collector(step: int) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("stays", content(3_000))
+        await world.put("stays", make_data(3_000))
         await deleted(world, *KEYS[:6])
         await run_collector(world)
         await asyncio.sleep(COLLECT_GRACE_S + 1)
@@ -47,8 +47,8 @@ def test_power_off_at_any_step_of_the_collector(step: int) -> None:
         await collect_all(world)
         for number in (1, 2, 3, 4):
             assert await world.keys(at=number) == ["stays"]
-            assert await world.get("stays", at=number) == content(3_000)
-        assert not (await world.census()).short
+            assert await world.get("stays", at=number) == make_data(3_000)
+        assert not (await world.census()).degraded_keys
 
     simulate(scenario, seed=step)
 

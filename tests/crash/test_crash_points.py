@@ -11,11 +11,20 @@ from dataclasses import replace
 
 import pytest
 
-from tests.crash.points import Point, Restart, Unsynced, Victim, distinct, every, pairs, thinned
-from tests.crash.run import crash, crash_twice, events_of
+from tests.crash.cluster import CrashCluster
+from tests.crash.points import (
+    CrashPoint,
+    RestartTiming,
+    Unsynced,
+    Victim,
+    all_points,
+    distinct_points,
+    random_point_pairs,
+    thin_points,
+)
+from tests.crash.run import crash_once, crash_twice, record_events
 from tests.crash.scenario import KEY
 from tests.crash.scenarios import SCENARIOS
-from tests.crash.world import CrashCluster
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -30,13 +39,13 @@ PAIRS = [
 ]
 
 
-def crash_at_each(name: str, runs: Iterable[Point | tuple[Point, Point]]) -> None:
+def crash_at_each(name: str, runs: Iterable[CrashPoint | tuple[CrashPoint, CrashPoint]]) -> None:
     """Runs the scenario for each point or pair of points, and reports all failures together."""
     failures = []
     for points in runs:
         try:
-            if isinstance(points, Point):
-                crash(SCENARIOS[name], points)
+            if isinstance(points, CrashPoint):
+                crash_once(SCENARIOS[name], points)
             else:
                 crash_twice(SCENARIOS[name], *points)
         except Exception as error:
@@ -46,7 +55,7 @@ def crash_at_each(name: str, runs: Iterable[Point | tuple[Point, Point]]) -> Non
 
 @pytest.mark.parametrize(("name", "victim"), PAIRS)
 def test_power_off_at_every_moment(name: str, victim: Victim) -> None:
-    points = list(thinned(distinct(victim, events_of(SCENARIOS[name], victim))))
+    points = list(thin_points(distinct_points(victim, record_events(SCENARIOS[name], victim))))
     assert len(points) >= 4
     crash_at_each(name, points)
 
@@ -55,7 +64,9 @@ def test_power_off_at_every_moment(name: str, victim: Victim) -> None:
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_all_nodes_off_at_moments_of_the_coordinator(name: str) -> None:
     """Every ninth point is enough to include a commit, a response and a commit notification."""
-    crash_at_each(name, list(distinct(Victim.ALL, events_of(SCENARIOS[name], Victim.ALL)))[1::9])
+    crash_at_each(
+        name, list(distinct_points(Victim.ALL, record_events(SCENARIOS[name], Victim.ALL)))[1::9]
+    )
 
 
 @pytest.mark.full
@@ -63,7 +74,7 @@ def test_all_nodes_off_at_moments_of_the_coordinator(name: str) -> None:
 @pytest.mark.parametrize("victim", Victim)
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_power_off_at_every_moment_with_every_outcome(name: str, victim: Victim) -> None:
-    crash_at_each(name, every(victim, events_of(SCENARIOS[name], victim)))
+    crash_at_each(name, all_points(victim, record_events(SCENARIOS[name], victim)))
 
 
 @pytest.mark.system
@@ -74,7 +85,9 @@ def test_power_off_at_every_moment_with_every_outcome(name: str, victim: Victim)
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_two_power_offs(name: str, seed: int, count: int) -> None:
     rng = random.Random(f"{name} {seed}")
-    crash_at_each(name, pairs(events_of(SCENARIOS[name], Victim.COORDINATOR), rng, count))
+    crash_at_each(
+        name, random_point_pairs(record_events(SCENARIOS[name], Victim.COORDINATOR), rng, count)
+    )
 
 
 def test_patched_sizes_take_effect() -> None:
@@ -84,7 +97,7 @@ def test_patched_sizes_take_effect() -> None:
         record = await world.on(1, lambda o, d: o.head("bucket", KEY, deadline=d))
         assert not record.inline and record.parts[0].stripe_bytes < record.size
 
-    crash(replace(SCENARIOS["put-large"], last=check_layout), None)
+    crash_once(replace(SCENARIOS["put-large"], last=check_layout), None)
 
 
 def test_main_writes_are_scenarios() -> None:
@@ -95,7 +108,7 @@ def test_main_writes_are_scenarios() -> None:
 @pytest.mark.parametrize("name", ["put-inline", "complete", "identity"])
 def test_event_numbers_are_the_same_in_every_run(name: str) -> None:
     for victim in VICTIMS:
-        first, second = (events_of(SCENARIOS[name], victim) for _ in range(2))
+        first, second = (record_events(SCENARIOS[name], victim) for _ in range(2))
         assert first == second
         for kind in {event.kind for event in first}:
             numbers = [event.k for event in first if event.kind is kind]
@@ -105,9 +118,11 @@ def test_event_numbers_are_the_same_in_every_run(name: str) -> None:
 @pytest.mark.system
 def test_thinning_keeps_every_moment_and_every_outcome_with_every_restart() -> None:
     points = list(
-        distinct(Victim.COORDINATOR, events_of(SCENARIOS["put-large"], Victim.COORDINATOR))
+        distinct_points(
+            Victim.COORDINATOR, record_events(SCENARIOS["put-large"], Victim.COORDINATOR)
+        )
     )
-    left = list(thinned(points))
+    left = list(thin_points(points))
     assert len(left) == len(points) // 2
     moments = {(point.kind, point.k, point.when) for point in points}
     assert {(point.kind, point.k, point.when) for point in left} == moments
@@ -117,15 +132,15 @@ def test_thinning_keeps_every_moment_and_every_outcome_with_every_restart() -> N
 
 @pytest.mark.system
 def test_a_point_is_replayed_from_its_text() -> None:
-    events = events_of(SCENARIOS["put-inline"], Victim.OTHER)
-    for point in every(Victim.OTHER, events[:3]):
-        assert Point.parse(str(point)) == point
+    events = record_events(SCENARIOS["put-inline"], Victim.OTHER)
+    for point in all_points(Victim.OTHER, events[:3]):
+        assert CrashPoint.parse(str(point)) == point
     commit = next(event for event in events if event.label.startswith("Commit"))
-    point = Point.parse(f"other:drive:{commit.k}:after:torn:late")
-    assert (point.unsynced, point.restart) == (Unsynced.TORN, Restart.LATE)
+    point = CrashPoint.parse(f"other:drive:{commit.k}:after:torn:late")
+    assert (point.unsynced, point.restart) == (Unsynced.TORN, RestartTiming.LATE)
     runs: list[list[str]] = [[], []]
     for trace in runs:
-        crash(SCENARIOS["put-inline"], point, trace.append)
+        crash_once(SCENARIOS["put-inline"], point, trace.append)
     assert runs[0] == runs[1]
     off, answer, on = runs[0]
     assert (off, on) == ("power off: node1:9002", "power on: node1:9002")

@@ -11,7 +11,7 @@ from node.model.objects import Conditions, NewObject
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, simulate
 from tests.sim.history import Kind as Did
-from tests.sim.history import Operation, Outcome, linearizable
+from tests.sim.history import Operation, Outcome, check_linearizable
 from tests.unit.test_objects_rebalance import TWO_POOLS, move
 
 pytestmark = pytest.mark.system
@@ -91,7 +91,7 @@ def test_history_is_linearizable_during_rebalance(seed: int) -> None:
         for turn in range(12):
             for node in world.up():
                 world.spawn(node.process, node.engine.rebalancer.run_once())
-                world.run_in(node.process, node.engine.gauge)
+                world.run_in(node.process, node.engine.publish_status)
             await asyncio.sleep(clients.rng.uniform(1.0, 12.0))
             if turn == 4:
                 world.power_off(victim)
@@ -108,7 +108,7 @@ def test_history_is_linearizable_during_rebalance(seed: int) -> None:
             await clients.ask(last, 1)
             last.outcome, last.end = Outcome.DONE, world.clock.monotonic()
             assert (key in keys) == (last.value != 0), "a list shows what a read shows"
-            verdict = linearizable([*operations, last])
+            verdict = check_linearizable([*operations, last])
             assert verdict.fine, "\n".join(verdict.explanation)
         assert len(clients.history) > 100
 

@@ -10,8 +10,8 @@ from node.errors import (
     Unavailable,
 )
 from node.limits import MIB, OFFLINE_AFTER_S
-from node.protocol.record import Kind
-from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, content, simulate
+from node.protocol.record import RecordKind
+from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, make_data, simulate
 from tests.unit.test_objects_bulk import (
     assert_listings_empty,
     by_name,
@@ -58,7 +58,7 @@ def test_member_power_off_during_batch_delete(message: int, with_versions: bool)
         await world.repair()
         await assert_listings_empty(world)
         assert len(await versions(world)) == (2 * len(keys) if with_versions else 0)
-        assert not (await world.census()).short
+        assert not (await world.census()).degraded_keys
 
     simulate(scenario)
 
@@ -75,7 +75,7 @@ def test_coordinator_power_off_during_batch_delete(message: int) -> None:
         await asyncio.sleep(3)
         wanted = by_name(keys)
         await world.crash_during(
-            2, message, world.node(2).objects.delete_all("bucket", wanted, deadline=1e9)
+            2, message, world.node(2).objects.delete_batch("bucket", wanted, deadline=1e9)
         )
         seen = {at: await world.keys(at=at) for at in (1, 3, 4)}
         assert seen[1] == seen[3] == seen[4]
@@ -84,10 +84,10 @@ def test_coordinator_power_off_during_batch_delete(message: int) -> None:
         await world.repair()
         assert await world.keys(at=2) == seen[1]
         for key in seen[1]:
-            assert await world.get(key, at=3) == content(100, keys.index(key))
+            assert await world.get(key, at=3) == make_data(100, keys.index(key))
         there = await versions(world)
         assert {v.key for v in there if not v.is_marker} == set(keys), "no version was lost"
-        assert kinds(await delete_all(world, wanted, at=3)) == {Kind.MARKER: len(keys)}
+        assert kinds(await delete_all(world, wanted, at=3)) == {RecordKind.MARKER: len(keys)}
         await assert_listings_empty(world)
 
     simulate(scenario)
@@ -127,10 +127,10 @@ def test_power_off_while_missing_parts_are_rebuilt(step: int) -> None:
             await world.power_on(2)
         await world.repair()
         await complete(3)
-        whole = b"".join(content(5 * MIB, n) for n in (1, 2, 3))
+        whole = b"".join(make_data(5 * MIB, n) for n in (1, 2, 3))
         for number in (1, 2, 3, 4):
             assert await world.get("big", at=number) == whole
         await world.repair()
-        assert not (await world.census()).short
+        assert not (await world.census()).degraded_keys
 
     simulate(scenario, seed=step)

@@ -9,23 +9,23 @@ from node.errors import NoSuchUpload
 from node.model.listings import CompletedPart
 from node.model.objects import NewObject
 from node.shards.upload_bodies import BytesBody
+from tests.crash.cluster import COORDINATOR, CrashCluster, retry_unavailable
 from tests.crash.scenario import (
     KEY,
     PART_BYTES,
     SMALL_OLD,
     Scenario,
-    bucket_with,
     etag_of,
     observe_object,
+    prepare_bucket,
 )
-from tests.crash.world import COORDINATOR, CrashCluster, retrying
-from tests.fakes.in_process_cluster import content
+from tests.fakes.in_process_cluster import make_data
 
-PIECES = (content(PART_BYTES, 5), content(3_000, 6))
+PIECES = (make_data(PART_BYTES, 5), make_data(3_000, 6))
 
 
 async def _begin_upload(world: CrashCluster) -> None:
-    await bucket_with(SMALL_OLD)(world)
+    await prepare_bucket(SMALL_OLD)(world)
     info = await world.on(4, lambda o, d: o.create_upload("bucket", KEY, NewObject(), deadline=d))
     world.notes["upload"] = info.upload_id
 
@@ -62,7 +62,7 @@ async def _complete(world: CrashCluster, at: int = COORDINATOR) -> None:
 
 
 async def _complete_again(world: CrashCluster) -> None:
-    await retrying(lambda: _complete(world, at=3))
+    await retry_unavailable(lambda: _complete(world, at=3))
 
 
 async def _abort(world: CrashCluster, at: int = COORDINATOR) -> None:
@@ -84,8 +84,8 @@ async def _parts_seen(world: CrashCluster, at: int) -> Hashable:
             return None
         return tuple((part.number, part.size) for part in page.parts)
 
-    seen: Hashable = await retrying(parts)
-    uploads = await retrying(
+    seen: Hashable = await retry_unavailable(parts)
+    uploads = await retry_unavailable(
         lambda: world.on(at, lambda o, d: o.list_uploads("bucket", deadline=d))
     )
     assert bool(uploads.uploads) == (seen is not None), f"node {at}: lists of uploads and parts"
@@ -95,7 +95,7 @@ async def _parts_seen(world: CrashCluster, at: int) -> Hashable:
 async def _upload_works(world: CrashCluster) -> None:
     """Sends the second part again if it is missing, and completes the upload."""
     if len(await _parts_seen(world, 1) or ()) < 2:  # type: ignore[arg-type]
-        await retrying(lambda: _upload_part(world, 2, at=3))
+        await retry_unavailable(lambda: _upload_part(world, 2, at=3))
     world.notes.setdefault("etag2", etag_of(PIECES[1]))
     await _complete_again(world)
     assert await observe_object(world, 1) == b"".join(PIECES)
@@ -110,7 +110,7 @@ async def _give_up(world: CrashCluster) -> None:
 
 async def _abort_again(world: CrashCluster) -> None:
     if await _parts_seen(world, 1) is not None:
-        await retrying(lambda: _abort(world, at=3))
+        await retry_unavailable(lambda: _abort(world, at=3))
         await asyncio.sleep(1.0)
     assert await _parts_seen(world, 4) is None
 

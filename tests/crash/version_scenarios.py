@@ -6,6 +6,7 @@ from collections.abc import Hashable
 
 from node.model.objects import NewObject
 from node.shards.upload_bodies import BytesBody
+from tests.crash.cluster import COORDINATOR, CrashCluster, retry_unavailable
 from tests.crash.scenario import (
     KEY,
     LARGE_NEW,
@@ -13,15 +14,14 @@ from tests.crash.scenario import (
     SMALL_OLD,
     Scenario,
     Step,
-    bucket_with,
     observe_object,
+    prepare_bucket,
 )
-from tests.crash.world import COORDINATOR, CrashCluster, retrying
 
 
-def versions(*contents: bytes) -> Step:
+def prepare_versions(*contents: bytes) -> Step:
     async def prepare(world: CrashCluster) -> None:
-        await bucket_with(None)(world)
+        await prepare_bucket(None)(world)
 
         def enable(settings: dict[str, str]) -> None:
             settings["versioning"] = "Enabled"
@@ -64,13 +64,13 @@ async def _read(world: CrashCluster, at: int, version: str) -> bytes:
 
 async def observe_versions(world: CrashCluster, at: int) -> Hashable:
     """Returns the result of a plain GET, then each version's data, newest first (None for a delete marker)."""
-    page = await retrying(
+    page = await retry_unavailable(
         lambda: world.on(at, lambda o, d: o.list_versions("bucket", prefix=KEY, deadline=d))
     )
     found = [
         None
         if listed.is_marker
-        else await retrying(lambda v=listed.version_id: _read(world, at, v))
+        else await retry_unavailable(lambda v=listed.version_id: _read(world, at, v))
         for listed in page.versions
     ]
     return await observe_object(world, at), *found
@@ -79,21 +79,21 @@ async def observe_versions(world: CrashCluster, at: int) -> Hashable:
 VERSION_SCENARIOS = [
     Scenario(
         name="overwrite-versioned",
-        prepare=versions(LARGE_OLD),
+        prepare=prepare_versions(LARGE_OLD),
         act=_put,
         observe=observe_versions,
         states={"old": (LARGE_OLD, LARGE_OLD), "new": (LARGE_NEW, LARGE_NEW, LARGE_OLD)},
     ),
     Scenario(
         name="delete-versioned",
-        prepare=versions(SMALL_OLD),
+        prepare=prepare_versions(SMALL_OLD),
         act=_delete,
         observe=observe_versions,
         states={"old": (SMALL_OLD, SMALL_OLD), "new": (None, None, SMALL_OLD)},
     ),
     Scenario(
         name="delete-version",
-        prepare=versions(SMALL_OLD, LARGE_OLD),
+        prepare=prepare_versions(SMALL_OLD, LARGE_OLD),
         act=_delete_version,
         observe=observe_versions,
         states={"old": (LARGE_OLD, LARGE_OLD, SMALL_OLD), "new": (SMALL_OLD, SMALL_OLD)},

@@ -16,11 +16,11 @@ from node.console.app import create_console
 from node.errors import CodedError
 from node.guard.guard import Guard
 from node.iam_api.local_client import LocalIamClient
-from node.identity.openid import TokenVerifier
-from node.runtime.http_client import fetch
+from node.identity.openid import IdTokenVerifier
+from node.runtime.http_client import http_get
 from node.s3.app import create_app
 from tests.fakes.local_store import LocalStore
-from tests.fakes.s3_server import FakeHealth, FakeMetrics, log_into
+from tests.fakes.s3_server import FakeHealth, FakeMetrics, recording_logger
 from tests.fakes.s3_server import FakeSettings as S3Settings
 from tests.fakes.virtual_time import LoopClock, SeededRng
 from tests.unit.identity_cluster import REGION, ROOT_PASSWORD, ROOT_USER
@@ -30,7 +30,7 @@ HOST = "node1:9001"
 TIB = 1 << 40
 
 
-def drive(index: int, *, state: str = "online") -> models.Drive:
+def make_drive(index: int, *, state: str = "online") -> models.Drive:
     return models.Drive(
         index=index,
         path=f"/data/disk{index + 1}",
@@ -42,7 +42,7 @@ def drive(index: int, *, state: str = "online") -> models.Drive:
     )
 
 
-def node(number: int, **change: Any) -> models.Node:
+def make_node(number: int, **change: Any) -> models.Node:
     facts: dict[str, Any] = {
         "name": f"node{number}:9002",
         "state": "up",
@@ -54,13 +54,13 @@ def node(number: int, **change: Any) -> models.Node:
         "breakers": {}
         if number == 1
         else dict.fromkeys(("bulk", "control", "fast", "heartbeat", "lock"), "closed"),
-        "drives": tuple(drive(index) for index in range(4)),
+        "drives": tuple(make_drive(index) for index in range(4)),
     }
     return models.Node(**(facts | change))
 
 
-def healthy() -> models.Cluster:
-    return models.Cluster(
+def healthy_status() -> models.ClusterStatus:
+    return models.ClusterStatus(
         cluster_id="0d1f" * 8,
         node="node1:9002",
         version="0.1.0",
@@ -68,7 +68,7 @@ def healthy() -> models.Cluster:
         durability="strict",
         ready=True,
         write_ready=True,
-        nodes=tuple(node(number) for number in (1, 2, 3, 4)),
+        nodes=tuple(make_node(number) for number in (1, 2, 3, 4)),
         sets=(
             models.ErasureSet(
                 index=0,
@@ -85,9 +85,9 @@ def healthy() -> models.Cluster:
     )
 
 
-def one_node_offline() -> models.Cluster:
+def degraded_status() -> models.ClusterStatus:
     """Returns a status with node 4 offline, a hung drive on node 2 and a repair backlog."""
-    offline = node(
+    offline = make_node(
         4,
         state="dead",
         since_s=201.0,
@@ -95,8 +95,10 @@ def one_node_offline() -> models.Cluster:
         rtt_ms=None,
         breakers=dict.fromkeys(("bulk", "control", "fast", "heartbeat", "lock"), "open"),
     )
-    hung = node(2, drives=(drive(0), drive(1, state="hung"), drive(2), drive(3)))
-    cluster = healthy()
+    hung = make_node(
+        2, drives=(make_drive(0), make_drive(1, state="hung"), make_drive(2), make_drive(3))
+    )
+    cluster = healthy_status()
     return cluster.model_copy(
         update={
             "nodes": (cluster.nodes[0], hung, cluster.nodes[2], offline),
@@ -105,66 +107,66 @@ def one_node_offline() -> models.Cluster:
                     update={"online": 11, "read_tolerance": 3, "write_tolerance": 2, "margin": 3}
                 ),
             ),
-            "repair": models.Repair(queue=1234, oldest_s=200.0, rate_per_s=40.0, eta_s=31.0),
+            "repair": models.RepairStatus(queue=1234, oldest_s=200.0, rate_per_s=40.0, eta_s=31.0),
         }
     )
 
 
 @dataclass
-class FakeView:
+class FakeClusterView:
     """Implements `ClusterView` with scripted results."""
 
-    facts: models.Cluster = field(default_factory=healthy)
+    facts: models.ClusterStatus = field(default_factory=healthy_status)
     held: dict[str, models.Lock] = field(default_factory=dict)
     accepted: list[tuple[str, str]] = field(default_factory=list)
     asked: list[tuple[object, object]] = field(default_factory=list)  # changes of pools and nodes
     failure: BaseException | None = None
     counting: bool = False
-    past: models.History = field(
-        default_factory=lambda: models.History(step_s=10, nodes=("node1:9002",))
+    past: models.MetricsHistory = field(
+        default_factory=lambda: models.MetricsHistory(step_s=10, nodes=("node1:9002",))
     )
     active: models.Alerts = field(default_factory=models.Alerts)
 
-    def cluster(self) -> models.Cluster:
+    def cluster_status(self) -> models.ClusterStatus:
         if self.failure is not None:
             raise self.failure
         return self.facts
 
-    def repair(self) -> models.Repair:
+    def repair_status(self) -> models.RepairStatus:
         return self.facts.repair
 
-    async def vault_keys(self) -> models.VaultKeys:
+    async def list_vault_keys(self) -> models.VaultKeys:
         return models.VaultKeys()
 
-    async def key_step(
+    async def scan_master_key_batch(
         self, wanted: models.KeyScanRequest, *, rewrap: bool, deadline: float
     ) -> models.KeyScanResult:
         self.asked.append((wanted.name, rewrap))
         return models.KeyScanResult(newest_version=1, in_use={})
 
-    def pools(self) -> models.Pools:
+    def list_pools(self) -> models.Pools:
         return self.facts.placement
 
     async def add_pool(self, parity: int | None, *, deadline: float) -> models.Pools:
         self.asked.append(("add", parity))
-        return self.pools()
+        return self.list_pools()
 
     async def drain_pool(self, number: int, *, force: bool, deadline: float) -> models.Pools:
         self.asked.append(("drain", (number, force)))
-        return self.pools()
+        return self.list_pools()
 
     async def remove_pool(self, number: int, *, deadline: float) -> models.Pools:
         self.asked.append(("remove", number))
-        return self.pools()
+        return self.list_pools()
 
     async def replace_node(self, old: str, new: str, *, deadline: float) -> models.Pools:
         self.asked.append((old, new))
-        return self.pools()
+        return self.list_pools()
 
-    async def readiness(self, node: str, *, deadline: float) -> models.NodeReadiness:
+    async def fetch_readiness(self, node: str, *, deadline: float) -> models.NodeReadiness:
         return models.NodeReadiness(node=node, incarnation=7, takes_writes=True)
 
-    async def diagnosis(self, node: str, *, deadline: float) -> models.SupportBundle:
+    async def fetch_support_bundle(self, node: str, *, deadline: float) -> models.SupportBundle:
         return models.SupportBundle(node=node, files={"config.json": "[]"})
 
     async def stop_node(
@@ -173,25 +175,27 @@ class FakeView:
         if node == "needed:1" and not force:
             raise CodedError("NodeNeeded", "set 0 misses 1 drives for writes")
         self.asked.append(("restart" if restart else "stop", node))
-        return await self.readiness(node, deadline=deadline)
+        return await self.fetch_readiness(node, deadline=deadline)
 
-    async def pause_repair(self, paused: bool, *, deadline: float) -> models.Repair:
+    async def pause_repair(self, paused: bool, *, deadline: float) -> models.RepairStatus:
         repair = self.facts.repair.model_copy(update={"paused": paused})
         self.facts = self.facts.model_copy(update={"repair": repair})
         return repair
 
-    async def census(self, *, deadline: float) -> models.RedundancyScan:
+    async def run_redundancy_scan(self, *, deadline: float) -> models.RedundancyScan:
         return models.RedundancyScan(objects=3, by_shards={"16": 2, "12": 1}, complete=True)
 
     def start_scan(self) -> models.RedundancyScan:
         self.counting = True
         return self.scan_progress()
 
-    async def start_scrub(self, *, deadline: float) -> models.Scrub:
-        return self.scrub()
+    async def start_scrub(self, *, deadline: float) -> models.ScrubStatus:
+        return self.scrub_status()
 
-    def scrub(self) -> models.Scrub:
-        return models.Scrub(drives=(models.ScrubbedDrive(drive="node1:9002/data/disk1", keys=3),))
+    def scrub_status(self) -> models.ScrubStatus:
+        return models.ScrubStatus(
+            drives=(models.DriveScrubProgress(drive="node1:9002/data/disk1", keys=3),)
+        )
 
     def scan_progress(self) -> models.RedundancyScan:
         return models.RedundancyScan(
@@ -209,34 +213,36 @@ class FakeView:
             ),
         )
 
-    async def replication(self, bucket: str, *, deadline: float) -> models.Replication:
-        there = models.Destination(name="default/there", waiting=3, oldest_s=60.0)
-        return models.Replication(bucket=bucket, destinations=(there,))
+    async def replication_status(self, bucket: str, *, deadline: float) -> models.ReplicationStatus:
+        there = models.DestinationBacklog(name="default/there", waiting=3, oldest_s=60.0)
+        return models.ReplicationStatus(bucket=bucket, destinations=(there,))
 
-    def locks(self, after: str | None = None) -> tuple[models.Lock, ...]:
+    def list_locks(self, after: str | None = None) -> tuple[models.Lock, ...]:
         if after is None:
             return tuple(self.held.values())[: limits.ADMIN_PAGE]
         names = sorted(name for name in self.held if name > after)
         return tuple(self.held[name] for name in names[: limits.ADMIN_PAGE])
 
-    async def log(
+    async def fetch_log(
         self, node: str, after: int | None, level: models.LogLevel, *, deadline: float
-    ) -> models.Log:
+    ) -> models.RecentLogLines:
         self.asked.append(("log", (node, after, level)))
         line = models.LogLine.model_validate({"event": "a drive is full", "drive": "/data/disk1"})
-        return models.Log(node=node or "node1:9002", lines=(line,), next_after=7)
+        return models.RecentLogLines(node=node or "node1:9002", lines=(line,), next_after=7)
 
-    async def trace(
+    async def fetch_trace(
         self, node: str, after: int | None, *, failed: bool, slow: bool, deadline: float
-    ) -> models.Trace:
+    ) -> models.RecentRequests:
         self.asked.append(("trace", (node, after, failed, slow)))
-        return models.Trace(node=node or "node1:9002", requests=(), next_after=7)
+        return models.RecentRequests(node=node or "node1:9002", requests=(), next_after=7)
 
-    async def history(self, node: str, *, coarse: bool, deadline: float) -> models.History:
+    async def fetch_history(
+        self, node: str, *, coarse: bool, deadline: float
+    ) -> models.MetricsHistory:
         self.asked.append(("history", (node, coarse)))
         return self.past
 
-    def alerts(self) -> models.Alerts:
+    def list_alerts(self) -> models.Alerts:
         return self.active
 
     async def release_lock(self, resource: str, *, deadline: float) -> bool:
@@ -249,7 +255,7 @@ class FakeView:
             raise CodedError("NoSuchDrive", f"{node} has no {path}")
         self.accepted.append((node, path))
 
-    def config(self) -> tuple[models.ConfigValue, ...]:
+    def list_settings(self) -> tuple[models.ConfigValue, ...]:
         return (models.ConfigValue(name="root_password", value="********", origin="environment"),)
 
 
@@ -265,7 +271,7 @@ class FakeMigrations:
             bucket=bucket, source=f"minio/{bucket}", begun_s=0.0, state="working", task="copy"
         )
 
-    async def source_buckets(self, target: str) -> tuple[str, ...]:
+    async def list_source_buckets(self, target: str) -> tuple[str, ...]:
         return ("docs", "photos")
 
     async def plan(
@@ -274,21 +280,21 @@ class FakeMigrations:
         place = f"{wanted.target}/{wanted.bucket}"
         return models.MigrationPlan(bucket=wanted.bucket, source=place, versioned=True)
 
-    async def begin(
+    async def start(
         self, scope: Any, caller: Any, wanted: models.NewMigration, *, deadline: float
     ) -> models.Migration:
         return self._move(f"begin for {caller.owner}", wanted.bucket)
 
-    async def migrations(self, *, deadline: float) -> tuple[models.Migration, ...]:
+    async def list_migrations(self, *, deadline: float) -> tuple[models.Migration, ...]:
         return (self._move("moves", "photos"),)
 
-    async def migration(self, bucket: str, *, deadline: float) -> models.Migration:
+    async def get_migration(self, bucket: str, *, deadline: float) -> models.Migration:
         return self._move("move", bucket)
 
-    async def pause(self, bucket: str, paused: bool, *, deadline: float) -> models.Migration:
+    async def set_paused(self, bucket: str, paused: bool, *, deadline: float) -> models.Migration:
         return self._move("pause" if paused else "resume", bucket)
 
-    async def request(
+    async def request_task(
         self, scope: Any, caller: Any, bucket: str, task: str, wanted: Any, *, deadline: float
     ) -> models.Migration:
         return self._move(task, bucket)
@@ -310,7 +316,7 @@ class ShedCounter:
     def __init__(self) -> None:
         self.count = 0
 
-    def shed(self, what: str) -> None:
+    def count_shed(self, what: str) -> None:
         assert what == "console"
         self.count += 1
 
@@ -330,13 +336,13 @@ class Console:
         self.identities = identities or Identities()
         self.clock = ShiftedClock()
         self.store = LocalStore(LoopClock(), self.identities.identity(number))
-        self.view = FakeView()
+        self.view = FakeClusterView()
         self.migrations = FakeMigrations()
         self.metrics = ShedCounter()
         self.logged: list[dict[str, Any]] = []
         self.guard = Guard(self.clock, SeededRng())
         identity, proxies = self.identities.identity(number), FakeSettings.trusted_proxies
-        issuers = TokenVerifier(fetch, self.guard, self.clock)
+        issuers = IdTokenVerifier(http_get, self.guard, self.clock)
         self.s3 = create_app(
             lambda: self.store,
             lambda: identity,
@@ -360,7 +366,7 @@ class Console:
             SeededRng(number),
             FakeSettings(),
             self.guard,
-            log=log_into(self.logged),
+            log=recording_logger(self.logged),
         )
 
     def client(self, address: str = "192.0.2.1") -> httpx.AsyncClient:

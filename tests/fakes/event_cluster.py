@@ -8,9 +8,9 @@ from contextlib import suppress
 from typing import Any
 
 from node import limits
-from node.app.engine import Engine
+from node.app.engine import NodeEngine
 from node.errors import HoldfastError
-from node.model.notifications import RequestOrigin, removal_event
+from node.model.notifications import RequestOrigin, removal_event_name
 from node.model.objects import NewObject
 from node.protocol.record import Record
 from node.shards.upload_bodies import BytesBody
@@ -20,7 +20,7 @@ from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff
 class EventCluster(InProcessCluster):
     """A cluster whose writes queue events, as the S3 API's do. Subclasses name the delivery job in `run_once`."""
 
-    def run_once(self, engine: Engine) -> Awaitable[None]:
+    def run_once(self, engine: NodeEngine) -> Awaitable[None]:
         raise NotImplementedError
 
     async def make(self, name: str, **settings: str) -> None:
@@ -33,7 +33,7 @@ class EventCluster(InProcessCluster):
             record = await objects.put(
                 to, key, BytesBody(data), NewObject(**new), deadline=deadline
             )
-            await objects.announce(to, key, "ObjectCreated:Put", record, RequestOrigin("root"))
+            await objects.publish_event(to, key, "ObjectCreated:Put", record, RequestOrigin("root"))
             return record
 
         return await self.on(at, work)
@@ -42,7 +42,9 @@ class EventCluster(InProcessCluster):
         async def work(objects: Any, deadline: float) -> None:
             gone = await objects.delete(of, key, deadline=deadline)
             if gone is not None:
-                await objects.announce(of, key, removal_event(gone), gone, RequestOrigin("root"))
+                await objects.publish_event(
+                    of, key, removal_event_name(gone), gone, RequestOrigin("root")
+                )
 
         await self.on(at, work)
 

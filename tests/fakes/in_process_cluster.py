@@ -18,13 +18,13 @@ from types import SimpleNamespace
 from typing import Any, TypeVar
 
 from erasure.geometry import Geometry, default_parity, group_drives
-from node.app.engine import Engine
+from node.app.engine import NodeEngine
 from node.cluster.membership import PeerStatus
 from node.cluster.pools import LEVEL
-from node.cluster.topology import ErasureSet, Slot, Topology
+from node.cluster.topology import DriveSlot, ErasureSet, Topology
 from node.config.feature_levels import NEWEST
 from node.config.options import RemoteTargetConfig, Secret
-from node.drives.gate import DriveGate
+from node.drives.dispatcher import DriveDispatcher
 from node.errors import HoldfastError, TargetDown, TargetFailed
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS
@@ -34,16 +34,16 @@ from node.model.objects import NewObject
 from node.objects.store import ObjectStore
 from node.observe.failure_prediction import AvoidanceLevel
 from node.observe.metrics import Metrics
-from node.peer_api.inbound import PeerContext
+from node.peer_api.server import CallContext
 from node.quorum.epoch_cache import EpochCache
 from node.quorum.erasure_sets import DRIVES_ONLINE, VIEW
 from node.repair.redundancy_scan import RedundancyReport
-from node.rpc.methods import Method
+from node.rpc.methods import RpcMethod
 from node.runtime.arena import Arena
 from node.runtime.http_client import HttpResponse
 from node.runtime.interfaces import Clock
 from node.shards.upload_bodies import BytesBody
-from tests.fakes.memory_drive import Disk, MemoryDrive
+from tests.fakes.memory_drive import MemoryDisk, MemoryDrive
 from tests.fakes.virtual_time import LoopClock, SeededRng, run_virtual
 
 T = TypeVar("T")
@@ -56,7 +56,7 @@ _process: contextvars.ContextVar[NodeProcess | None] = contextvars.ContextVar(
 )
 
 
-def content(size: int, seed: int = 0) -> bytes:
+def make_data(size: int, seed: int = 0) -> bytes:
     """Returns reproducible data in which no two stripes are equal."""
     return hashlib.shake_128(seed.to_bytes(8, "big")).digest(size)
 
@@ -80,10 +80,10 @@ class NullMetrics:
         self.avoided: dict[str, AvoidanceLevel] = {}  # by peer name or drive path
         vars(self).update(dict.fromkeys(_SUBSYSTEMS, self))
 
-    def drive_step(self, drive: str) -> AvoidanceLevel:
+    def drive_avoidance(self, drive: str) -> AvoidanceLevel:
         return self.avoided.get(drive, AvoidanceLevel.PREFERRED)
 
-    def peers_from(self, step: AvoidanceLevel) -> list[str]:
+    def peers_avoided_at(self, step: AvoidanceLevel) -> list[str]:
         return [name for name, reached in self.avoided.items() if reached >= step]
 
     def __getattr__(self, name: str) -> Callable[..., None]:
@@ -118,7 +118,7 @@ class FakeMembership:
     def incarnation(self) -> int:
         return self._world.nodes[self._me].process.incarnation
 
-    def alive(self) -> tuple[str, ...]:
+    def online_peers(self) -> tuple[str, ...]:
         return tuple(n for n, s in self._status.items() if s in (PeerStatus.UP, PeerStatus.SUSPECT))
 
     def is_dead(self, peer: str) -> bool:
@@ -134,10 +134,10 @@ class FakeMembership:
         quiet_for = self._world.clock.monotonic() - off_at if off_at is not None else 0.0
         return cut or quiet_for >= QUIET_AFTER_S
 
-    def quiet(self) -> list[str]:
+    def quiet_peers(self) -> list[str]:
         return list(filter(self.is_quiet, self._status))
 
-    def state(self, peer: str) -> Any:
+    def peer_state(self, peer: str) -> Any:
         node = self._world.nodes[peer]
         return SimpleNamespace(
             name=peer,
@@ -147,16 +147,16 @@ class FakeMembership:
             versions=node.membership.propagated,
         )
 
-    def states(self) -> tuple[Any, ...]:
-        return tuple(map(self.state, self._status))
+    def peer_states(self) -> tuple[Any, ...]:
+        return tuple(map(self.peer_state, self._status))
 
-    def published_by(self, peer: str, name: str) -> int:
+    def peer_value(self, peer: str, name: str) -> int:
         return int(self._world.nodes[peer].membership.propagated.get(name, 0))
 
     def on_change(self, callback: Callable[[str, PeerStatus, PeerStatus], None]) -> None:
         self._callbacks.append(callback)
 
-    def published(self, name: str) -> int:
+    def local_value(self, name: str) -> int:
         return self._published.get(name, 0)
 
     def publish(self, name: str, version: int) -> None:
@@ -174,12 +174,12 @@ class FakeMembership:
         self._changed_at[peer] = self._world.clock.monotonic()
         guard = self._world.nodes[self._me].guard
         if status is PeerStatus.DEAD:
-            guard.fail_waiting(peer)
+            guard.mark_offline(peer)
             for stream in list(self._world.streams):
                 if (stream.process.name, stream.peer) == (peer, self._me):
                     stream.break_off()
         elif before is PeerStatus.DEAD:
-            guard.allow(peer)
+            guard.allow_probes(peer)
         for callback in self._callbacks:
             callback(peer, before, status)
 
@@ -192,22 +192,22 @@ class FakePeers:
         self._node = node
 
     def call(
-        self, peer: str, method: Method, payload: bytes, *, deadline: float
+        self, peer: str, method: RpcMethod, payload: bytes, *, deadline: float
     ) -> asyncio.Future[bytes]:
         guard = self._node.guard
         policy = PEER_METHODS[method.name]
         expires = min(deadline, asyncio.get_running_loop().time() + policy.attempt_s)
-        return guard.start(
+        return guard.start_call(
             "peer",
             method.name,
             policy,
-            guard.target("peer", peer, "lock" if method is Method.LOCK else "fast"),
+            guard.get_target("peer", peer, "lock" if method is RpcMethod.LOCK else "fast"),
             lambda: self._world.deliver(self._node.process, peer, method, payload, expires),
             deadline=deadline,
         )
 
-    def notify(self, peer: str, method: Method, payload: bytes) -> None:
-        target = self._node.guard.target("peer", peer, "fast")
+    def notify(self, peer: str, method: RpcMethod, payload: bytes) -> None:
+        target = self._node.guard.get_target("peer", peer, "fast")
         now = asyncio.get_running_loop().time()
         if not target.breaker.would_refuse(now):
             self._world.deliver(self._node.process, peer, method, payload, now + 3.0)
@@ -244,7 +244,7 @@ class _Pipe:
             raise TargetFailed(f"{self.peer} made no progress for {timeout_s} s") from None
 
     def passes(self, what: str) -> bool:
-        return self.world.sends(self.process, self.peer, what)
+        return self.world.delivers(self.process, self.peer, what)
 
     def serving(self, task: asyncio.Task[None]) -> None:
         self.task = task
@@ -269,7 +269,7 @@ class FakeUpload(_Pipe):
 
         async def run() -> None:
             try:
-                answer = await node.engine.storage.upload(context, header, self._data())
+                answer = await node.engine.storage.handle_upload(context, header, self._data())
             except HoldfastError as error:
                 answer = error
             if node.process.alive and not self.reply.done():
@@ -352,10 +352,10 @@ class FakeDownload(_Pipe):
             self.task.cancel()
 
     async def _serve(self, node: FakeNode) -> None:
-        stream = node.engine.storage.download(_context(self.process, 1e12), self._header)
+        stream = node.engine.storage.handle_download(_context(self.process, 1e12), self._header)
         try:
             async for message in stream:
-                if not self.world.sends(node.process, self.process.name, "download data"):
+                if not self.world.delivers(node.process, self.process.name, "download data"):
                     return
                 await self.queue.put(bytes(message))  # copy: the buffer is reused
             await self.queue.put(None)
@@ -404,13 +404,13 @@ class FakeNode:
         )
         self.number, self.epochs = 0, EpochCache()
         self.notify_bucket_change = self.notify_identity_change = None
-        self.worker_revisions = lambda: (1 << 62, 1 << 62)
+        self.oldest_worker_revisions = lambda: (1 << 62, 1 << 62)
         self.bootstrap: Any = SimpleNamespace(
-            finish_relocation=world.finish_relocation, is_stored=True
+            finish_relocation=world.finish_relocation, is_format_stored=True
         )
-        self.facts: Any = NullMetrics()
+        self.status_exchange: Any = NullMetrics()
         self.guard = Guard(self.clock, self.rng, self.metrics)
-        self.activity = self.guard.requests.activity
+        self.request_counts = self.guard.requests.get_counts
         self.arena = Arena(world.arena_bytes)
         self.membership: Any = FakeMembership(world, name)
         self.peers: Any = FakePeers(world, self)
@@ -418,19 +418,19 @@ class FakeNode:
             world.drive_type(disk, self.arena.memory, self.clock.now) for disk in world.disks[name]
         ]
         for drive in self.drives:
-            drive.before_submit = lambda: world.sends(self.process, name, "drive op")
+            drive.before_submit = lambda: world.delivers(self.process, name, "drive op")
         paths = [f"/{name}/disk{i + 1}" for i in range(len(self.drives))]
-        self.gate = DriveGate(
+        self.gate = DriveDispatcher(
             list(zip(paths, self.drives, strict=True)), self.guard, self.clock, self.metrics
         )
-        self.engine = Engine(self, world.topology(name), _KEKS)  # type: ignore[arg-type]
+        self.engine = NodeEngine(self, world.topology(name), _KEKS)  # type: ignore[arg-type]
         self.engine.replicator.may_copy = _allow_replication  # this cluster has no IAM roles
-        self.handlers = self.engine.handlers
-        self.guard.requests.took = self.engine.throttle.client_impact.request_took
+        self.handlers = self.engine.rpc_handlers
+        self.guard.requests.on_latency = self.engine.throttle.client_impact.record_request
 
     def start(self) -> None:
         self.gate.start()
-        self.engine.adopt(self.engine.topology, ())
+        self.engine.apply_topology(self.engine.topology, ())
         self.engine.locks.start()
         self.membership.publish(DRIVES_ONLINE, (1 << len(self.drives)) - 1)
         self.membership.publish(LEVEL, NEWEST)
@@ -489,7 +489,9 @@ class InProcessCluster:
         rng = SeededRng(seed)
         self._replacement_ids = SeededRng(seed + 77)
         self.cluster_id = rng.bytes(16)
-        self.disks = {name: [Disk(rng.bytes(16)) for _ in range(drives)] for name in self.names}
+        self.disks = {
+            name: [MemoryDisk(rng.bytes(16)) for _ in range(drives)] for name in self.names
+        }
         self.cut: set[frozenset[str]] = set()
         self.on_send: Callable[[str, str, str], None] = lambda sender, target, what: None
         self.on_receive: Callable[[str, str, str], None] = lambda sender, target, what: None
@@ -548,7 +550,7 @@ class InProcessCluster:
 
     def _set(self, index: int, pool: int, places: list[tuple[str, int]]) -> ErasureSet:
         slots = tuple(
-            Slot(
+            DriveSlot(
                 node=node,
                 drive=drive,
                 drive_id=self.disks[node][drive].drive_id,
@@ -582,8 +584,10 @@ class InProcessCluster:
     def publish_topology(self, only: Iterable[int] = ()) -> None:
         """Gives the current topology to the nodes numbered in `only`, or to all."""
         for node in [self.node(number) for number in only] or self.up():
-            self.run_in(node.process, lambda n=node: n.engine.adopt(self.topology(n.name), ()))
-            self.run_in(node.process, node.engine.gauge)
+            self.run_in(
+                node.process, lambda n=node: n.engine.apply_topology(self.topology(n.name), ())
+            )
+            self.run_in(node.process, node.engine.publish_status)
 
     def up(self) -> list[FakeNode]:
         return [node for node in self.nodes.values() if node.process.alive]
@@ -591,14 +595,14 @@ class InProcessCluster:
     def node(self, number: int) -> FakeNode:
         return self.nodes[self.names[number - 1]]
 
-    def disk(self, slot: int) -> Disk:
+    def disk(self, slot: int) -> MemoryDisk:
         """Returns the disk in a slot of the first erasure set."""
         return self.disk_of(self.topology(self.names[0]).sets[0].slots[slot].drive_id)
 
-    def disk_of(self, drive_id: bytes) -> Disk:
+    def disk_of(self, drive_id: bytes) -> MemoryDisk:
         return next(disk for disk in self.all_disks() if disk.drive_id == drive_id)
 
-    def all_disks(self) -> list[Disk]:
+    def all_disks(self) -> list[MemoryDisk]:
         return [disk for disks in self.disks.values() for disk in disks]
 
     # ---- running code on a node ----
@@ -635,7 +639,7 @@ class InProcessCluster:
                 await asyncio.sleep(0.05)
 
     # ---- network ----
-    def sends(self, process: NodeProcess, target: str, what: str) -> bool:
+    def delivers(self, process: NodeProcess, target: str, what: str) -> bool:
         """Returns whether a node's message to a peer or to a local drive is delivered."""
         if not process.alive:
             return False
@@ -654,12 +658,12 @@ class InProcessCluster:
         return target.alive
 
     def deliver(
-        self, process: NodeProcess, peer: str, method: Method, payload: bytes, expires: float
+        self, process: NodeProcess, peer: str, method: RpcMethod, payload: bytes, expires: float
     ) -> asyncio.Future[bytes]:
         loop = asyncio.get_running_loop()
         answer: asyncio.Future[bytes] = loop.create_future()
         answer.add_done_callback(lambda f: f.cancelled() or f.exception())
-        if not self.sends(process, peer, method.name):
+        if not self.delivers(process, peer, method.name):
             return answer
         target = self.nodes[peer]
 
@@ -672,7 +676,7 @@ class InProcessCluster:
                 result = got if isinstance(got, bytes) else await got
             except HoldfastError as failed:
                 error = failed
-            if self.sends(target.process, process.name, f"{method.name} answer"):
+            if self.delivers(target.process, process.name, f"{method.name} answer"):
                 loop.call_later(HOP_S, arrive, result, error)
 
         def arrive(result: bytes, error: HoldfastError | None) -> None:
@@ -735,18 +739,18 @@ class InProcessCluster:
                     )
         await self.until(lambda: not node.engine.locks.table.recovering)
 
-    async def replace(self, number: int, drive: int) -> Disk:
+    async def replace(self, number: int, drive: int) -> MemoryDisk:
         """Gives a powered-off node an empty drive, starts the node and updates every node's topology."""
         name = self.names[number - 1]
         assert not self.nodes[name].process.alive
-        fresh = self.disks[name][drive] = Disk(self._replacement_ids.bytes(16), replaced=True)
+        fresh = self.disks[name][drive] = MemoryDisk(self._replacement_ids.bytes(16), replaced=True)
         await self.power_on(number)
         self.publish_topology()
         await asyncio.sleep(
             HEARTBEAT_S + 3.5
         )  # until all peers know and the drive has been checked
         for node in self.up():
-            self.run_in(node.process, node.engine.gauge)
+            self.run_in(node.process, node.engine.publish_status)
         await asyncio.sleep(HEARTBEAT_S)
         return fresh
 
@@ -759,8 +763,8 @@ class InProcessCluster:
         """Runs the resolver and the repair job on every node until all queues are empty."""
         for _ in range(rounds):
             for node in self.up():
-                await self.spawn(node.process, node.engine.resolver.round())
-                await self.spawn(node.process, node.engine.repairs.round())
+                await self.spawn(node.process, node.engine.resolver.run_once())
+                await self.spawn(node.process, node.engine.repairs.run_once())
             await asyncio.sleep(2.0)
             if not any(self.pending()):
                 # Unreferenced shard files are unlinked.
@@ -785,7 +789,9 @@ class InProcessCluster:
     async def census(self, number: int = 1) -> RedundancyReport:
         node = self.node(number)
         deadline = self.clock.monotonic() + REQUEST_TIMEOUT_S
-        return await self.spawn(node.process, node.engine.census.take(deadline=deadline))
+        return await self.spawn(
+            node.process, node.engine.redundancy_scanner.scan_now(deadline=deadline)
+        )
 
     # ---- requests ----
     async def bucket(self, name: str = "bucket", at: int = 1) -> None:
@@ -833,8 +839,8 @@ class InProcessCluster:
         return [o.key for o in page.objects]
 
 
-def _context(process: NodeProcess, deadline: float) -> PeerContext:
-    return PeerContext(
+def _context(process: NodeProcess, deadline: float) -> CallContext:
+    return CallContext(
         peer=process.name, incarnation=process.incarnation, request_id="", deadline=deadline
     )
 

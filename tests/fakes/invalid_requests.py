@@ -21,7 +21,7 @@ from botocore.serialize import create_serializer
 
 from iam.model import canonical_id
 from iam.signer import encode_pairs, sign_headers
-from node.s3.errors import known_codes, status_of
+from node.s3.errors import http_status_for, known_error_codes
 from node.s3.operations.table import OPERATIONS
 from node.s3.types import BodyKind, Operation, ResourceLevel
 from tests.fakes.response_schema import service_model
@@ -185,7 +185,7 @@ _MORE_HEADERS = (
 )  # fmt: skip
 
 
-def good(row: Operation, upload: str) -> Case:
+def valid_case(row: Operation, upload: str) -> Case:
     """Returns a valid request for the operation."""
     path = {
         ResourceLevel.SERVICE: "/",
@@ -223,7 +223,7 @@ def _document_of(name: str) -> bytes:
     operation = model.operation_model(name)
     shape = operation.input_shape
     payload = shape.serialization.get("payload", "")
-    named = {"Bucket": BUCKET, payload: sample(shape.members[payload])}
+    named = {"Bucket": BUCKET, payload: sample_value(shape.members[payload])}
     if "Key" in shape.members:
         named["Key"] = KEY
     body = create_serializer("rest-xml", include_validation=False).serialize_to_request(
@@ -233,13 +233,13 @@ def _document_of(name: str) -> bytes:
     return body
 
 
-def sample(shape: Any) -> Any:
+def sample_value(shape: Any) -> Any:
     """Returns a value of the shape with all nested members."""
     match shape.type_name:
         case "structure":
-            return {name: sample(member) for name, member in shape.members.items()}
+            return {name: sample_value(member) for name, member in shape.members.items()}
         case "list":
-            return [sample(shape.member)]
+            return [sample_value(shape.member)]
         case "boolean":
             return True
         case "integer" | "long":
@@ -250,9 +250,9 @@ def sample(shape: Any) -> Any:
             return next(iter(shape.enum), "a")
 
 
-def cases(row: Operation, upload: str) -> Iterator[Case]:
+def generate_cases(row: Operation, upload: str) -> Iterator[Case]:
     """Yields a valid request, followed by all invalid ones."""
-    base = good(row, upload)
+    base = valid_case(row, upload)
     yield base
     yield from _signatures(base)
     if not row.implemented:
@@ -410,7 +410,7 @@ def _signatures(base: Case) -> Iterator[Case]:
         )
 
 
-def odd_paths() -> Iterator[Case]:
+def odd_path_cases() -> Iterator[Case]:
     for path in ODD_PATHS:
         for method in ("GET", "HEAD", "PUT", "DELETE", "POST"):
             body = b"a" if method == "PUT" and path.count("/") > 1 else b""
@@ -419,16 +419,16 @@ def odd_paths() -> Iterator[Case]:
         yield Case(label=method, method=method, path=f"/{BUCKET}/{KEY}")
 
 
-def destroys(row: Operation) -> bool:
+def is_destructive(row: Operation) -> bool:
     """Returns whether the operation deletes something that `RawClient.prepare` created."""
     if row.method == "POST":
-        return "uploadId" in row.required_keys
-    return row.method == "DELETE" and row.required_keys <= {"uploadId"}
+        return "uploadId" in row.required_parameters
+    return row.method == "DELETE" and row.required_parameters <= {"uploadId"}
 
 
 def query_cases(row: Operation, upload: str) -> Iterator[Case]:
     """Yields the cases that vary only the query or body, and so can reach the store."""
-    base = good(row, upload)
+    base = valid_case(row, upload)
     for case in (*_parameters(row, base), *_documents(row, base)):
         if (case.query, case.body) != (base.query, base.body) and case.headers == base.headers:
             yield case
@@ -569,7 +569,7 @@ class RawClient:
             Case(label="CORS", method="PUT", path=f"/{BUCKET}", query=(("cors", ""),), body=cors)
         )
         inventory = next(row for row in OPERATIONS if row.name == "PutBucketInventoryConfiguration")
-        self.ask(good(inventory, ""))
+        self.ask(valid_case(inventory, ""))
         policy = _json({"Statement": _FORMS_ALLOWED})
         self.ask(
             Case(
@@ -603,13 +603,13 @@ class RawClient:
         )
         return upload
 
-    def abuse(self, row: Operation) -> None:
+    def send_invalid_requests(self, row: Operation) -> None:
         upload = self.prepare()
-        for number, case in enumerate(list(cases(row, upload))):
+        for number, case in enumerate(list(generate_cases(row, upload))):
             response = self.check(_with_upload(case, upload))
             if number == 0:
                 self._check_valid(row, response)
-            if destroys(row) and response is not None and response.status < 300:
+            if is_destructive(row) and response is not None and response.status < 300:
                 upload = self._recreate()
 
     def _check_valid(self, row: Operation, response: Response | None) -> None:
@@ -623,7 +623,8 @@ class RawClient:
             status == 404
             and row.method == "GET"
             and (
-                row.level is ResourceLevel.BUCKET or {"retention", "legal-hold"} & row.required_keys
+                row.level is ResourceLevel.BUCKET
+                or {"retention", "legal-hold"} & row.required_parameters
             )
         )
         if (status < 300 or bool(absent)) is not row.implemented:
@@ -687,9 +688,9 @@ def _problem(case: Case, response: Response) -> str:
         root = ET.fromstring(text)
     except ET.ParseError as error:
         return f"is not XML ({error}): {text[:200]}"
-    if root.tag != "Error" or response.code not in known_codes():
+    if root.tag != "Error" or response.code not in known_error_codes():
         return f"is not an S3 error: {text[:200]}"
-    if status_of(response.code) != response.status:
+    if http_status_for(response.code) != response.status:
         return "has the wrong status for its code"
     ids = response.headers.get("x-amz-request-id", ""), response.headers.get("x-amz-id-2", "")
     if (root.findtext("RequestId"), root.findtext("HostId")) != ids:
@@ -713,9 +714,9 @@ def _read_response(connection: socket.socket, method: str) -> Response:
     return Response(int(first.split()[1]), headers, body[:want] if method != "HEAD" else body)
 
 
-def rows() -> tuple[Operation, ...]:
+def all_operations() -> tuple[Operation, ...]:
     return OPERATIONS
 
 
-def ids(row: Any) -> str:
+def operation_id(row: Any) -> str:
     return str(row.name)

@@ -3,7 +3,7 @@
 from node import errors
 
 
-class PlainRing:
+class PlaintextKeyRing:
     """Implements `KeyRing` without encryption. Every key exists except "missing"."""
 
     async def wrap(self, key_id: str, key: bytes, context: str) -> tuple[str, bytes]:
@@ -15,8 +15,8 @@ class PlainRing:
         assert wrapped[32:] == context.encode()
         return wrapped[:32][::-1]
 
-    async def renew(self, key_id: str, wrapped: bytes, context: str) -> bytes:
+    async def rewrap(self, key_id: str, wrapped: bytes, context: str) -> bytes:
         return wrapped
 
-    async def verify(self, key_id: str, wrapped: bytes) -> None:
+    async def check_can_unwrap(self, key_id: str, wrapped: bytes) -> None:
         """Keys are never withdrawn."""

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 from node.errors import QuorumLost
-from node.identity.service import Identity
+from node.identity.service import IdentityService
 from node.model.buckets import BucketInfo
 from node.model.objects import ObjectReader
 from node.runtime.interfaces import Clock
@@ -21,7 +21,7 @@ class LocalStore:
     def __init__(
         self,
         clock: Clock,
-        identity: Identity,
+        identity: IdentityService,
         kind: type[InProcessCluster] = InProcessCluster,
         drives: int = 1,
     ) -> None:

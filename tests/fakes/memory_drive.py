@@ -30,7 +30,7 @@ from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
 from node.storage_engine.errors import DriveError
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
-from node.storage_engine.shards.verify import scan_blocks
+from node.storage_engine.shards.verify import verify_block_range
 
 DELAY_S = 0.0005
 
@@ -83,7 +83,7 @@ class MemoryEngine:
         """The number of batches that a power-off may undo."""
         return len(self._undo)
 
-    def flush(self, batches: int | None = None) -> None:
+    def sync_wal(self, batches: int | None = None) -> None:
         """Makes the oldest `batches` durable, by default all."""
         del self._undo[:batches]
 
@@ -102,14 +102,14 @@ class MemoryEngine:
         for name in order[bisect.bisect_left(order, start) : bisect.bisect_left(order, end)]:
             yield name, self.rows[name]
 
-    def cursor(self, end: bytes) -> MemoryCursor:
+    def open_cursor(self, end: bytes) -> MemoryCursor:
         return MemoryCursor(self._order, self.rows, end)
 
     def keys_estimate(self) -> int:
         return len(self.rows)
 
     def close(self) -> None:
-        self.flush()
+        self.sync_wal()
 
 
 class MemoryCursor:
@@ -123,14 +123,14 @@ class MemoryCursor:
     def next(self) -> None:
         self._at += 1
 
-    def item(self) -> tuple[bytes, bytes] | None:
+    def current_row(self) -> tuple[bytes, bytes] | None:
         if self._at >= len(self._order):
             return None
         name = self._order[self._at]
         return (name, self.rows[name]) if name < self._end else None
 
 
-class Disk:
+class MemoryDisk:
     """The state that outlives a process: catalog rows, shard files and injected faults."""
 
     def __init__(self, drive_id: bytes, *, replaced: bool = False) -> None:
@@ -153,12 +153,12 @@ class Disk:
 
 
 class MemoryDrive:
-    """Implements `DriveService` in memory, for one run of the drive process."""
+    """Implements `DriveProcessClient` in memory, for one run of the drive process."""
 
     on_change: Callable[[bool], None] | None = None
     on_failed: Callable[[bytes], None] | None = None
 
-    def __init__(self, disk: Disk, arena: memoryview, wall: Callable[[], float]) -> None:
+    def __init__(self, disk: MemoryDisk, arena: memoryview, wall: Callable[[], float]) -> None:
         self.disk = disk
         self.running = False
         self.catalog = Catalog(
@@ -176,26 +176,26 @@ class MemoryDrive:
             drive_ops.Fence: keys.fence,
             drive_ops.Commit: keys.commit,
             drive_ops.CommitCopy: keys.commit,
-            drive_ops.MarkCommitted: keys.decided,
+            drive_ops.MarkCommitted: keys.mark_committed,
             drive_ops.Discard: keys.discard,
             drive_ops.Repair: keys.repair,
-            drive_ops.CollectTombstones: keys.collect,
-            drive_ops.BucketFence: keys.bucket_fence,
-            drive_ops.AdoptView: keys.adopt,
-            drive_ops.RestoreFence: keys.promise,
-            drive_ops.MarkRepaired: keys.repaired,
-            drive_ops.EnqueueRepair: keys.enqueue,
-            drive_ops.Scan: scans.scan,
-            drive_ops.ListEntries: scans.entries,
-            drive_ops.ListPending: scans.pending,
-            drive_ops.ListTombstones: scans.tombstones,
-            drive_ops.CheckTombstones: keys.standing,
-            drive_ops.FinishRebuild: keys.filled,
-            drive_ops.ReadUsage: self.catalog.tallies.report,
-            drive_ops.Recount: self.catalog.tallies.recount,
-            drive_ops.Scrub: scrubs.page,
+            drive_ops.CollectTombstones: keys.collect_tombstones,
+            drive_ops.BucketFence: keys.fence_bucket,
+            drive_ops.AdoptView: keys.adopt_view,
+            drive_ops.RestoreFence: keys.restore_fence,
+            drive_ops.MarkRepaired: keys.mark_repaired,
+            drive_ops.EnqueueRepair: keys.enqueue_repair,
+            drive_ops.Scan: scans.list_objects,
+            drive_ops.ListEntries: scans.list_entries,
+            drive_ops.ListPending: scans.list_pending,
+            drive_ops.ListTombstones: scans.list_tombstones,
+            drive_ops.CheckTombstones: keys.check_tombstones,
+            drive_ops.FinishRebuild: keys.finish_rebuild,
+            drive_ops.ReadUsage: self.catalog.usage.read_usage,
+            drive_ops.Recount: self.catalog.usage.recount,
+            drive_ops.Scrub: scrubs.scrub_page,
             drive_ops.ShardPin: self._keep,
-            drive_ops.SaveScrubState: scrubs.mark,
+            drive_ops.SaveScrubState: scrubs.save_state,
         }
         self.stages: dict[bytes, bytearray] = {}
         self._identity_version = 0
@@ -275,7 +275,7 @@ class MemoryDrive:
                 return run_batched_ops(self._done, op)
             return self._done(op)
         except DriveError as error:
-            return error.reply(), False
+            return error.to_reply(), False
 
     def _done(self, op: drive_ops.DriveOp) -> tuple[drive_ops.Reply, bool]:
         self.disk.seen(op)
@@ -298,7 +298,7 @@ class MemoryDrive:
         self._cancel_lazy_flush()
         if not self.running:
             return
-        self.disk.engine.flush()
+        self.disk.engine.sync_wal()
         self.catalog.durable = self.catalog.written
         unlinks, self.catalog.unlinks = self.catalog.unlinks, []
         self._unlink_later(unlinks)
@@ -320,7 +320,7 @@ class MemoryDrive:
 
     def _unlink_due(self) -> None:
         if self.running:
-            for data_id in self._unlinks.due():
+            for data_id in self._unlinks.pop_due():
                 if data_id not in self.stages:
                     self.disk.files.pop(data_id, None)
 
@@ -336,13 +336,13 @@ class MemoryDrive:
         self._end_batch(False)
 
     def _drop_staged(self, data_id: bytes) -> None:
-        referenced = self.catalog.data(data_id) is not None
-        self.catalog.drop_staged(data_id)
+        referenced = self.catalog.get_file_row(data_id) is not None
+        self.catalog.drop_staged_file(data_id)
         if not referenced:
             self.catalog.unlinks.append(data_id)
 
     def _owned(self, data_id: bytes) -> bool:
-        return data_id in self.catalog.staged or self.catalog.data(data_id) is not None
+        return data_id in self.catalog.staged or self.catalog.get_file_row(data_id) is not None
 
     def _large(self, op: drive_ops.DriveOp) -> tuple[drive_ops.Reply, bool]:
         files, catalog = self.disk.files, self.catalog
@@ -363,7 +363,7 @@ class MemoryDrive:
                 if len(stage) != op.size:
                     raise DriveError(DriveFault.BAD_REQUEST, f"{len(stage)} bytes, not {op.size}")
                 files[op.data_id] = self.stages.pop(op.data_id)
-                catalog.add_staged(op.data_id, op.size)
+                catalog.add_staged_file(op.data_id, op.size)
                 return drive_ops.Done(), True
             case drive_ops.StageDrop():
                 self.stages.pop(op.data_id, None)
@@ -375,11 +375,11 @@ class MemoryDrive:
                     with memoryview(self._file(op.data_id))[at : at + length] as data:
                         self._arena[arena_offset : arena_offset + len(data)] = data
                         at += len(data)
-                return drive_ops.Count(at - op.offset), False
+                return drive_ops.ByteCount(at - op.offset), False
             case drive_ops.ShardCheck():
                 return self._check(op), False
             case drive_ops.IdentityRead():
-                return drive_ops.Blob(self.disk.identity), False
+                return drive_ops.FileContents(self.disk.identity), False
             case drive_ops.IdentityWrite():
                 if op.version >= self._identity_version:
                     self.disk.need(len(op.data))
@@ -397,7 +397,7 @@ class MemoryDrive:
                     0.001,
                     rebuilding=catalog.rebuilding,
                     scrub=catalog.scrub,
-                    counted_s=catalog.tallies.counted_s,
+                    counted_s=catalog.usage.counted_s,
                 )
                 return usage, False
             case _:
@@ -405,20 +405,20 @@ class MemoryDrive:
         return drive_ops.Done(), False
 
     def _check(self, op: drive_ops.ShardCheck) -> drive_ops.Reply:
-        if op.data_id not in self.catalog.staged and self.catalog.data(op.data_id) is None:
+        if op.data_id not in self.catalog.staged and self.catalog.get_file_row(op.data_id) is None:
             raise DriveError(DriveFault.NOT_FOUND, f"{op.data_id.hex()} is not stored here")
         data = self._file(op.data_id)
         if len(data) != op.size:
             raise DriveError(DriveFault.CORRUPT, f"{len(data)} bytes of {op.size}")
         if op.deep:
             check_frames(bytes(data), op.data_id)
-        return drive_ops.Count(len(data))
+        return drive_ops.ByteCount(len(data))
 
     def _scan(self, op: drive_ops.ShardScan) -> drive_ops.Reply:
         data = bytes(self._file(op.data_id))
         if op.size and len(data) != op.size:
             raise DriveError(DriveFault.CORRUPT, f"{len(data)} bytes of {op.size}")
-        return drive_ops.ShardScanned(*scan_frames(data, op.data_id, op.block, op.max_bytes))
+        return drive_ops.ShardScanProgress(*scan_frames(data, op.data_id, op.block, op.max_bytes))
 
     def _stage(self, data_id: bytes) -> bytearray:
         try:
@@ -439,10 +439,10 @@ def check_frames(data: bytes, data_id: bytes) -> None:
 
 
 def scan_frames(data: bytes, data_id: bytes, block: int, max_bytes: int) -> tuple[int, int]:
-    """Verifies part of a shard file with the product's `scan_blocks`."""
+    """Verifies part of a shard file with the product's `verify_block_range`."""
     descriptor = os.memfd_create("shard")
     try:
         os.write(descriptor, data)
-        return scan_blocks(descriptor, data_id, block, max_bytes)
+        return verify_block_range(descriptor, data_id, block, max_bytes)
     finally:
         os.close(descriptor)

@@ -10,7 +10,7 @@ import msgspec
 
 from node import limits
 from node.migration import job as jobs
-from node.migration.job import Job, Task
+from node.migration.job import Job, TaskKind
 from node.model.versions import VERSIONING
 from tests.unit.test_objects_replication import ReplicatingCluster
 
@@ -34,7 +34,7 @@ class MigratingCluster(ReplicatingCluster):
             begun_s=self.clock.now(),
         )
         node = self.node(1)
-        await node.engine.migration.job_store.begin(job, deadline=self.clock.monotonic() + 10)
+        await node.engine.migration.job_store.create(job, deadline=self.clock.monotonic() + 10)
 
     async def job(self, number: int = 2) -> Job:
         job_store = self.node(number).engine.migration.job_store
@@ -47,7 +47,7 @@ class MigratingCluster(ReplicatingCluster):
     async def work(self, until: Callable[[Job], bool], timeout_s: float = 900.0) -> Job:
         """Runs the migration worker on every online node until the job satisfies `until`."""
         end = self.clock.monotonic() + timeout_s
-        while not until(job := await self.job(self.last_up())):
+        while not until(job := await self.job(self.last_online_node())):
             assert self.clock.monotonic() < end, job
             turns = [
                 self.spawn(node.process, node.engine.migration.worker.run_once())
@@ -79,10 +79,10 @@ class MigratingCluster(ReplicatingCluster):
         """Forces the migration to finish and waits for it."""
         job_store = self.node(2).engine.migration.job_store
         end = self.clock.monotonic() + 900
-        await job_store.change(
+        await job_store.update(
             HERE, lambda job: msgspec.structs.replace(job, ends=True), deadline=end
         )
-        while await job_store.buckets(deadline=end):
+        while await job_store.list_buckets(deadline=end):
             assert self.clock.monotonic() < end
             for node in self.up():
                 await asyncio.wait(
@@ -90,14 +90,14 @@ class MigratingCluster(ReplicatingCluster):
                 )
             await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
 
-    def last_up(self) -> int:
+    def last_online_node(self) -> int:
         return self.names.index(self.up()[-1].name) + 1
 
-    async def task(self, task: Task) -> Job:
+    async def task(self, task: TaskKind) -> Job:
         """Queues `task` and waits for its report."""
         before = await self.job()
         job_store = self.node(2).engine.migration.job_store
-        await job_store.change(
+        await job_store.update(
             HERE, lambda job: jobs.queue_task(job, task), deadline=self.clock.monotonic() + 10
         )
         old = before.reports.get(task)
@@ -111,5 +111,5 @@ class MigratingCluster(ReplicatingCluster):
         ]
 
 
-def copied(job: Job) -> bool:
-    return Task.COPY in job.reports
+def is_copied(job: Job) -> bool:
+    return TaskKind.COPY in job.reports

@@ -11,12 +11,12 @@ import httpx
 from iam.sigv4 import encode_pairs, sign_headers
 from node.guard.guard import Guard
 from node.iam_api.local_client import LocalIamClient
-from node.identity.openid import TokenVerifier
+from node.identity.openid import IdTokenVerifier
 from node.minio_admin.api import MinioAdminApi
-from node.minio_admin.body_encryption import BodyCipher, seal, unseal
+from node.minio_admin.body_encryption import BodyCipher, decrypt_body, encrypt_body
 from node.minio_admin.dispatch import PREFIX, MinioAdminDispatcher
-from node.minio_admin.types import Services
-from node.runtime.http_client import fetch
+from node.minio_admin.types import HandlerDependencies
+from node.runtime.http_client import http_get
 from tests.fakes.console_server import Console, FakeSettings
 from tests.fakes.in_process_cluster import InlineCpu
 from tests.fakes.s3_server import FakeMetrics
@@ -33,7 +33,7 @@ class FakeRestarts:
     def __init__(self) -> None:
         self.names: tuple[str, ...] = ()
 
-    async def begin(self, names: tuple[str, ...], *, deadline: float) -> None:
+    async def start(self, names: tuple[str, ...], *, deadline: float) -> None:
         self.names = names
 
 
@@ -45,11 +45,11 @@ class MinioAdminServer(Console):
         guard = Guard(self.clock, SeededRng())
         authorizer = LocalIamClient(
             lambda: identity,
-            TokenVerifier(fetch, guard, self.clock),
+            IdTokenVerifier(http_get, guard, self.clock),
             self.clock,
             FakeSettings.trusted_proxies,
         )
-        services = Services(
+        services = HandlerDependencies(
             get_store=lambda: self.store,
             authorizer=authorizer,
             view=self.view,
@@ -84,7 +84,7 @@ class MinioAdminServer(Console):
             body if isinstance(body, bytes) else b"" if body is None else json.dumps(body).encode()
         )
         if sealed:
-            data = seal(who[1], _HEAD, data)
+            data = encrypt_body(who[1], _HEAD, data)
         pairs = [
             (name, each)
             for name, value in query.items()
@@ -103,8 +103,8 @@ class MinioAdminServer(Console):
         """Sends a request and returns its decrypted JSON response."""
         answer = await self.ask(*arguments, who=who, **named)
         assert answer.status_code == 200, answer.text
-        return json.loads(unseal(who[1], answer.content))
+        return json.loads(decrypt_body(who[1], answer.content))
 
 
-def code_of(answer: httpx.Response) -> tuple[int, str]:
+def status_and_code(answer: httpx.Response) -> tuple[int, str]:
     return answer.status_code, answer.json()["Code"]

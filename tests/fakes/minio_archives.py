@@ -10,14 +10,14 @@ from typing import Any
 NEVER = "1970-01-01T00:00:00Z"
 
 
-def allow(*actions: str, resource: str | None = "arn:aws:s3:::*") -> dict[str, Any]:
+def allow_policy(*actions: str, resource: str | None = "arn:aws:s3:::*") -> dict[str, Any]:
     statement: dict[str, Any] = {"Effect": "Allow", "Action": list(actions)}
     if resource is not None:
         statement["Resource"] = [resource]
     return {"Version": "2012-10-17", "Statement": [statement]}
 
 
-def key(parent: str, identifier: str, **change: Any) -> dict[str, Any]:
+def service_account(parent: str, identifier: str, **change: Any) -> dict[str, Any]:
     return {
         "parent": parent,
         "accessKey": identifier,
@@ -33,7 +33,7 @@ def key(parent: str, identifier: str, **change: Any) -> dict[str, Any]:
     }
 
 
-def identities() -> dict[str, Any]:
+def iam_export() -> dict[str, Any]:
     """Returns an IAM export by file name, with two users, a group and a service account."""
     return {
         "policies": {
@@ -42,14 +42,14 @@ def identities() -> dict[str, Any]:
                 "Statement": [
                     {"Effect": "Allow", "Action": ["admin:*"]},
                     {"Effect": "Allow", "Action": ["kms:*"]},
-                    *allow("s3:*")["Statement"],
+                    *allow_policy("s3:*")["Statement"],
                 ],
             },
-            "diagnostics": allow("admin:ServerInfo", "admin:Profiling"),
-            "readonly": allow("s3:GetBucketLocation", "s3:GetObject"),
-            "readwrite": allow("s3:*"),
-            "writeonly": allow("s3:PutObject"),
-            "reports": allow("s3:GetObject", resource="arn:aws:s3:::reports/*"),
+            "diagnostics": allow_policy("admin:ServerInfo", "admin:Profiling"),
+            "readonly": allow_policy("s3:GetBucketLocation", "s3:GetObject"),
+            "readwrite": allow_policy("s3:*"),
+            "writeonly": allow_policy("s3:PutObject"),
+            "reports": allow_policy("s3:GetObject", resource="arn:aws:s3:::reports/*"),
         },
         "users": {
             "carla": {"secretKey": "carla-secret", "status": "enabled"},
@@ -63,14 +63,14 @@ def identities() -> dict[str, Any]:
                 "updatedAt": "2026-05-04T10:43:58.22225059Z",
             }
         },
-        "svcaccts": {"CARLAKEY": key("carla", "CARLAKEY", name="backup")},
+        "svcaccts": {"CARLAKEY": service_account("carla", "CARLAKEY", name="backup")},
         "user_mappings": {"carla": {"version": 0, "policy": "reports,readonly"}},
         "group_mappings": {"press": {"version": 0, "policy": "readwrite"}},
         "stsuser_mappings": {},
     }
 
 
-def packed(files: dict[str, str | bytes]) -> bytes:
+def zip_files(files: dict[str, str | bytes]) -> bytes:
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED) as archive:
         for name, text in files.items():
@@ -79,11 +79,13 @@ def packed(files: dict[str, str | bytes]) -> bytes:
 
 
 def iam_archive(found: dict[str, Any] | None = None) -> bytes:
-    files = identities() if found is None else found
-    return packed({f"iam-assets/{name}.json": json.dumps(value) for name, value in files.items()})
+    files = iam_export() if found is None else found
+    return zip_files(
+        {f"iam-assets/{name}.json": json.dumps(value) for name, value in files.items()}
+    )
 
 
-def of_rustfs(found: dict[str, Any]) -> dict[str, Any]:
+def to_rustfs_format(found: dict[str, Any]) -> dict[str, Any]:
     """Converts an export to the format of early RustFS versions: empty members, and dates as lists of numbers."""
     day = [2026, 124, 10, 43, 58, 222250590, 0, 0, 0]
 
@@ -114,7 +116,7 @@ def of_rustfs(found: dict[str, Any]) -> dict[str, Any]:
 _XMLNS = 'xmlns="http://s3.amazonaws.com/doc/2006-03-01/"'
 
 
-def bucket(**files: str) -> dict[str, str]:
+def bucket_export(**files: str) -> dict[str, str]:
     """Returns a bucket's export: the files that MinIO always writes, plus `files`."""
     return {
         "notification.xml": f"<NotificationConfiguration {_XMLNS}></NotificationConfiguration>",
@@ -128,6 +130,6 @@ def bucket(**files: str) -> dict[str, str]:
 
 
 def bucket_archive(**buckets: dict[str, str]) -> bytes:
-    return packed(
+    return zip_files(
         {f"{name}/{file}": text for name, files in buckets.items() for file, text in files.items()}
     )

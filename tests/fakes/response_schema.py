@@ -8,7 +8,7 @@ from xml.etree import ElementTree as ET
 
 import botocore.session
 
-from node.s3.messages.xml_bodies import local_name
+from node.s3.messages.xml_bodies import strip_namespace
 
 _COMMON_HEADERS = {"x-amz-request-id", "x-amz-id-2"}
 # Like other servers, Holdfast also reports SSE-C on completion.
@@ -54,7 +54,7 @@ def _check(element: ET.Element, shape: Any, where: str) -> None:
         case "list":
             name = shape.member.serialization.get("name", "member")
             for child in element:
-                assert local_name(child.tag) == name, f"{where}: {child.tag}, not {name}"
+                assert strip_namespace(child.tag) == name, f"{where}: {child.tag}, not {name}"
                 _check(child, shape.member, f"{where}.{name}")
         case kind:
             text = element.text or ""
@@ -78,7 +78,7 @@ def _check_structure(element: ET.Element, shape: Any, where: str) -> None:
         )
     counts = dict.fromkeys(known, 0)
     for child in element:
-        name = local_name(child.tag)
+        name = strip_namespace(child.tag)
         assert name in known, f"{where} has no {name}"
         counts[name] += 1
         _check(child, known[name][0], f"{where}.{name}")

@@ -23,12 +23,12 @@ from botocore.exceptions import ClientError
 
 from node.guard.guard import Guard
 from node.http.server import HttpServer
-from node.iam_api.api import QueryApi
+from node.iam_api.api import IamApi
 from node.identity.key_usage import KeyUsageTracker
-from node.identity.openid import TokenVerifier
-from node.identity.service import Identity
+from node.identity.openid import IdTokenVerifier
+from node.identity.service import IdentityService
 from node.observe.ring_buffers import RingBuffer, TracedRequest
-from node.runtime.http_client import fetch
+from node.runtime.http_client import http_get
 from node.runtime.system_resources import SystemClock, SystemRng
 from node.s3.app import S3App, create_app
 from node.s3.errors import bad_request_response
@@ -54,27 +54,27 @@ class FakeMetrics:
         self.admitted: Counter[tuple[str, str]] = Counter()
         self.refusals: Counter[str] = Counter()
 
-    def request(
+    def record_request(
         self, operation: str, status: int, seconds: float, first_byte_s: float | None = None
     ) -> None:
         self.requests.append((operation, status))
 
-    def received(self, size_bytes: int) -> int:
+    def count_received(self, size_bytes: int) -> int:
         return size_bytes
 
-    def sent(self, size_bytes: int) -> int:
+    def count_sent(self, size_bytes: int) -> int:
         return size_bytes
 
-    def in_flight(self, operation: str, delta: int) -> None:
+    def adjust_in_flight(self, operation: str, delta: int) -> None:
         self.running[operation] = self.running.get(operation, 0) + delta
 
-    def shed(self, what: str) -> None:
+    def count_shed(self, what: str) -> None:
         self.sheds += 1
 
-    def admission(self, traffic: str, state: str, delta: int) -> None:
+    def adjust_admitted(self, traffic: str, state: str, delta: int) -> None:
         self.admitted[traffic, state] += delta
 
-    def refused(self, traffic: str) -> None:
+    def count_rejected(self, traffic: str) -> None:
         self.refusals[traffic] += 1
 
     def render(self) -> bytes:
@@ -85,19 +85,19 @@ class FakeMetrics:
 class FakeHealth:
     fine: bool = True
 
-    def live(self) -> tuple[bool, dict[str, Any]]:
+    def check_live(self) -> tuple[bool, dict[str, Any]]:
         return True, {"status": "live"}
 
-    def ready(self) -> tuple[bool, dict[str, Any]]:
+    def check_ready(self) -> tuple[bool, dict[str, Any]]:
         return self.fine, {"status": "ready"}
 
-    def ready_write(self) -> tuple[bool, dict[str, Any]]:
+    def check_write_ready(self) -> tuple[bool, dict[str, Any]]:
         return self.fine, {"status": "write"}
 
-    def cluster(self, maintenance: bool) -> tuple[bool, dict[str, Any]]:
+    def check_cluster(self, maintenance: bool) -> tuple[bool, dict[str, Any]]:
         return self.fine, {"maintenance": maintenance}
 
-    def cluster_read(self) -> tuple[bool, dict[str, Any]]:
+    def check_cluster_read(self) -> tuple[bool, dict[str, Any]]:
         return self.fine, {"status": "read"}
 
 
@@ -143,7 +143,7 @@ class S3TestServer:
         self.metrics = FakeMetrics()
         self.health = FakeHealth()
         self.logged: list[dict[str, Any]] = []
-        self.log = log_into(self.logged)
+        self.log = recording_logger(self.logged)
         self.trace: RingBuffer[TracedRequest] = RingBuffer(100)
         guard = Guard(self.clock, self.rng)
         self.app: S3App = create_app(
@@ -158,9 +158,9 @@ class S3TestServer:
             log=self.log,
             trace=self.trace,
         )
-        self.app.query = QueryApi(
+        self.app.query = IamApi(
             lambda: self.identity,
-            TokenVerifier(fetch, guard, self.iam_clock),
+            IdTokenVerifier(http_get, guard, self.iam_clock),
             guard,
             self.metrics,
             self.iam_clock,
@@ -233,16 +233,16 @@ class S3TestServer:
 
 def root_identity(
     identities: identity_cluster.IdentityCluster, region: str = "us-east-1"
-) -> Identity:
+) -> IdentityService:
     """Returns an IAM service whose root credentials are ROOT and ROOT_SECRET."""
     clock, replica = identities.clock, identities.node(1).replica
     uses = KeyUsageTracker(identities.store, clock)
-    return Identity(
+    return IdentityService(
         ROOT, ROOT_SECRET, region, replica, identity_cluster.KEKS, clock, SystemRng(), uses
     )
 
 
-def log_into(events: list[dict[str, Any]]) -> Any:
+def recording_logger(events: list[dict[str, Any]]) -> Any:
     """Returns a logger that appends its events to the list."""
 
     def keep(_logger: Any, method: str, event: Any) -> Any:
@@ -253,7 +253,7 @@ def log_into(events: list[dict[str, Any]]) -> Any:
 
 
 @contextmanager
-def listening(world: S3TestServer, tls: ssl.SSLContext | None = None) -> Iterator[S3TestServer]:
+def serve_s3(world: S3TestServer, tls: ssl.SSLContext | None = None) -> Iterator[S3TestServer]:
     """Serves `world` on a free loopback port from another thread, on uvloop as in production."""
     server = HttpServer(world.app, "127.0.0.1", 0, refusal=bad_request_response, tls=tls)
 
@@ -283,7 +283,7 @@ def error_of(call: Callable[..., object], *arguments: Any, **options: Any) -> tu
     return response["Error"]["Code"], response["ResponseMetadata"]["HTTPStatusCode"]
 
 
-def client_of(
+def make_s3_client(
     world: S3TestServer, key: str = ROOT, secret: str = ROOT_SECRET, **config: Any
 ) -> Any:
     """Returns an S3 client with the given botocore options."""

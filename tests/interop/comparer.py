@@ -18,7 +18,7 @@ CHECKSUMS = [f"Checksum{name}" for name in ("CRC32", "CRC32C", "CRC64NVME", "SHA
 Snapshot = dict[tuple[str, str], dict[str, Any]]
 
 
-def listing(s3: Any, bucket: str, versioned: bool, page_size: int = 1000) -> Snapshot:
+def list_entries(s3: Any, bucket: str, versioned: bool, page_size: int = 1000) -> Snapshot:
     """Returns what the listing reports for each (key, version id), with its position among the versions of its key."""
     found: Snapshot = {}
     order: list[str] = []
@@ -60,7 +60,7 @@ def _listed(one: dict[str, Any]) -> tuple[Any, ...]:
     return one["LastModified"], one.get("Size"), one.get("ETag"), reduced
 
 
-def described(s3: Any, bucket: str, key: str, version: str) -> dict[str, Any]:
+def describe_version(s3: Any, bucket: str, key: str, version: str) -> dict[str, Any]:
     """Returns everything that a client can read of one version."""
     name = {"Bucket": bucket, "Key": key} | ({"VersionId": version} if version else {})
     try:
@@ -116,7 +116,7 @@ def snapshot(
     s3: Any, bucket: str, versioned: bool, read: Callable[[str, int], bool] = lambda key, n: True
 ) -> Snapshot:
     """Returns the listing, and the description of each version for which `read(key, number)` is true."""
-    found = listing(s3, bucket, versioned)
+    found = list_entries(s3, bucket, versioned)
     numbers: dict[str, int] = {}
     names = []
     for key, version in found:
@@ -124,7 +124,7 @@ def snapshot(
         if not found[key, version]["marker"] and read(key, numbers[key]):
             names.append((key, version))
     with ThreadPoolExecutor(4) as pool:
-        descriptions = pool.map(lambda name: described(s3, bucket, *name), names)
+        descriptions = pool.map(lambda name: describe_version(s3, bucket, *name), names)
         for name, description in zip(names, descriptions, strict=True):
             found[name] |= description
     for key, version in found:
@@ -133,7 +133,7 @@ def snapshot(
     return found
 
 
-def differences(source: Snapshot, copy: Snapshot) -> list[str]:
+def diff_snapshots(source: Snapshot, copy: Snapshot) -> list[str]:
     """Returns one line for each difference, in the form "key: attribute: source != copy"."""
     lines = [f"{key}: missing version {version}" for key, version in source.keys() - copy.keys()]
     lines += [f"{key}: extra version {version}" for key, version in copy.keys() - source.keys()]
@@ -150,7 +150,7 @@ def differences(source: Snapshot, copy: Snapshot) -> list[str]:
     return sorted(lines)
 
 
-def settings(s3: Any, bucket: str) -> dict[str, Any]:
+def read_settings(s3: Any, bucket: str) -> dict[str, Any]:
     """Returns the bucket's settings that decide what happens to its objects."""
 
     def read(call: Callable[..., Any], field: str) -> Any:

@@ -87,7 +87,7 @@ def policy(*statements):
     return {"Version": "2012-10-17", "Statement": list(statements)}
 
 
-class Generator:
+class PolicyGenerator:
     """Makes random policies. `accepts` returns whether MinIO takes one: it ties each condition key to some actions."""
 
     def __init__(self, seed, accepts):
@@ -174,7 +174,7 @@ class Identities:
         minio.mc("admin", "cluster", "iam", "import", "old", "generated.zip")
 
 
-def export(minio, name, kind="iam"):
+def export_archive(minio, name, kind="iam"):
     """Exports identities or buckets with `mc`, and returns the archive's path."""
     minio.mc("admin", "cluster", kind, "export", "old")
     written = "old-iam-info.zip" if kind == "iam" else "old-bucket-metadata.zip"

@@ -10,7 +10,7 @@ from typing import Any
 from tests.servers import minio
 from tests.servers.holdfast import Holdfast
 from tests.servers.process import ROOT, Servers
-from tests.servers.proxy import Proxy
+from tests.servers.proxy import FaultyProxy
 
 REGION = "eu-central-1"
 KEYS = ("limited", "limited-secret")
@@ -26,12 +26,12 @@ def documented_policy(begin: str, end: str, *, without: str = "\0") -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
 
 
-def target(url: str, keys: Sequence[str] = KEYS, region: str = REGION) -> str:
+def target_url(url: str, keys: Sequence[str] = KEYS, region: str = REGION) -> str:
     token = f"&session_token={keys[2]}" if len(keys) > 2 else ""
     return url.replace("://", f"://{keys[0]}:{keys[1]}@") + f"?region={region}{token}"
 
 
-class Targets:
+class NodeWithTargets:
     """A node whose targets `minio` and `proxy` lead to the same MinIO, with a user that has only `policy`."""
 
     def __init__(self, servers: Servers, policy: str) -> None:
@@ -41,9 +41,9 @@ class Targets:
         self.minio.mc("admin", "policy", "create", minio.ALIAS, "documented", "policy.json")
         self.minio.mc("admin", "user", "add", minio.ALIAS, *KEYS)
         self.minio.mc("admin", "policy", "attach", minio.ALIAS, "documented", "--user", KEYS[0])
-        self.proxy = Proxy(servers, self.minio.url, KEYS, REGION)
+        self.proxy = FaultyProxy(servers, self.minio.url, KEYS, REGION)
         self.file = servers.dir / "targets"
-        self.targets = {"minio": target(self.minio.url), "proxy": target(self.proxy.url)}
+        self.targets = {"minio": target_url(self.minio.url), "proxy": target_url(self.proxy.url)}
 
     def start(self, **env: Any) -> None:
         self.write()

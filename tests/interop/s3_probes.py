@@ -270,7 +270,7 @@ def _form(keys, bucket, key, fields):
     return "".join(field % part for part in parts) + "--cut--\r\n"
 
 
-class Server:
+class ProbeClient:
     """Sends probes to one server. Its root creates the objects that a probe needs, and replaces those used up."""
 
     def __init__(self, url, root):

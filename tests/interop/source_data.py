@@ -64,7 +64,7 @@ def put_raw_headers(s3: Any, bucket: str, key: str, headers: Mapping[str, str]) 
         s3.meta.events.unregister("before-sign.s3.PutObject", add)
 
 
-def common_objects(s3: Any, bucket: str) -> None:
+def put_common_objects(s3: Any, bucket: str) -> None:
     """Writes what every source can store."""
     for key in ODD_KEYS:
         s3.put_object(Bucket=bucket, Key=key, Body=key.encode(), ContentType="text/plain")
@@ -93,7 +93,7 @@ def common_objects(s3: Any, bucket: str) -> None:
         )
 
 
-def rich_objects(s3: Any, bucket: str) -> None:
+def put_rich_objects(s3: Any, bucket: str) -> None:
     """Writes what MinIO and SeaweedFS can store beyond that."""
     at = {"Bucket": bucket, "ContentType": "application/x-rich"}
     put_parts(s3, bucket, "parts/empty-last", {1: 5 * MIB, 2: 0}, ContentType="text/plain")
@@ -104,7 +104,7 @@ def rich_objects(s3: Any, bucket: str) -> None:
     put_raw_headers(s3, bucket, "utf-8", raw | {"Content-Type": "text/plain"})
 
 
-def minio_objects(s3: Any, bucket: str) -> None:
+def put_minio_objects(s3: Any, bucket: str) -> None:
     """Writes what only MinIO can store."""
     two = {1: 5 * MIB, 2: 9}
     for algorithm in ("CRC32C", "SHA1", "SHA256"):
@@ -121,7 +121,7 @@ def minio_objects(s3: Any, bucket: str) -> None:
     s3.put_object(Bucket=bucket, Key="line\nbreak\ttab", Body=b"control characters")
 
 
-def histories(s3: Any, bucket: str) -> None:
+def put_version_histories(s3: Any, bucket: str) -> None:
     """Writes versions and delete markers before, with and after versioning. Many share their timestamp."""
 
     def put(key: str) -> None:
@@ -149,7 +149,7 @@ def histories(s3: Any, bucket: str) -> None:
     s3.delete_object(Bucket=bucket, Key="null-marker")
 
 
-def many_versions(s3: Any, bucket: str, key: str, count: int) -> None:
+def put_many_versions(s3: Any, bucket: str, key: str, count: int) -> None:
     def put(number: int) -> None:
         s3.put_object(Bucket=bucket, Key=key, Body=b"%d" % number, ContentType="text/plain")
 
@@ -157,7 +157,7 @@ def many_versions(s3: Any, bucket: str, key: str, count: int) -> None:
         list(pool.map(put, range(count)))
 
 
-def locked_objects(s3: Any, bucket: str) -> datetime:
+def put_locked_objects(s3: Any, bucket: str) -> datetime:
     """Writes protected versions into a bucket with object lock. Returns when the shortest retention ends."""
     now = datetime.now(UTC).replace(microsecond=0)
     soon, later = now + timedelta(seconds=10), now + timedelta(days=30)

@@ -10,9 +10,15 @@ import uuid
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.interop.remote_targets import REGION, Targets, documented_policy, put_parts, target
+from tests.interop.remote_targets import (
+    REGION,
+    NodeWithTargets,
+    documented_policy,
+    put_parts,
+    target_url,
+)
 from tests.servers.process import until
-from tests.servers.proxy import flipped
+from tests.servers.proxy import flip_bit
 
 MIB = 1 << 20
 DATA = os.urandom(MIB)
@@ -22,7 +28,7 @@ CLASSES = {"SSES3": "proxy/sse-s3", "SSEKMS": "proxy/sse-kms", "DIRECT": "minio/
 
 @pytest.fixture(scope="module")
 def started(servers):
-    world = Targets(servers, documented_policy("| permissions at the target |", "\n"))
+    world = NodeWithTargets(servers, documented_policy("| permissions at the target |", "\n"))
     world.create_bucket("plain")
     world.create_bucket("sse-s3", encryption="AES256")
     world.create_bucket("sse-kms", encryption="aws:kms")
@@ -82,7 +88,7 @@ def name_at_minio(world, data):
 
 def test_a_target_in_another_region_shows_its_error_and_counts_nothing(world):
     bucket = bucket_with(world, {"a": DATA, "b": DATA, "parts": PARTS})
-    world.write(minio=target(world.minio.url, region="us-east-1"))
+    world.write(minio=target_url(world.minio.url, region="us-east-1"))
     until("the error, before anything is due", lambda: f"?region={REGION}" in world.status())
     before = lifecycle(world)
     transition(world, bucket, "DIRECT")
@@ -147,7 +153,7 @@ def test_altered_data_is_never_served_or_restored_and_a_restored_copy_replaces_i
     def restoration(key):
         return s3.head_object(Bucket=bucket, Key=key).get("Restore", "")
 
-    there.put_object(**names["flipped"], Body=flipped(objects["flipped"]))
+    there.put_object(**names["flipped"], Body=flip_bit(objects["flipped"]))
     there.put_object(**names["short"], Body=objects["short"][:-1])
     for key in ("flipped", "short"):
         with pytest.raises(ClientError, match="DataCorrupt"):
@@ -161,7 +167,7 @@ def test_altered_data_is_never_served_or_restored_and_a_restored_copy_replaces_i
     for key in ("restored", "lost"):
         restore(key, 1000)
         until("the restore", lambda key=key: "expiry-date" in restoration(key))
-    there.put_object(**names["restored"], Body=flipped(objects["restored"]))
+    there.put_object(**names["restored"], Body=flip_bit(objects["restored"]))
     there.delete_object(**names["lost"])
     for key in ("restored", "lost"):
         restore(key, 1)

@@ -99,7 +99,7 @@ def release(kube):
 @pytest.fixture(scope="module")
 def released_chart(tmp_path_factory):
     """The last chart without these checks. It gets the current version, because a new one restarts the pods."""
-    folder = released.unpack(tmp_path_factory.mktemp("released"), "ebd8a24")
+    folder = released.unpack_release(tmp_path_factory.mktemp("released"), "ebd8a24")
     chart = folder / "deploy/helm/holdfast"
     (chart / "Chart.yaml").write_text((CHART / "Chart.yaml").read_text())
     return chart

@@ -17,12 +17,12 @@ from botocore.exceptions import ClientError
 
 from node.config.options import RemoteTargetConfig, Secret
 from node.errors import CodedError
-from node.migration.job import Task
+from node.migration.job import TaskKind
 from node.model.objects import NewObject
-from node.model.replication import Replica, replica_annotations
+from node.model.replication import ReplicaOrigin, replica_annotations
 from node.runtime.http_client import HttpResponse
 from node.shards.upload_bodies import BytesBody
-from tests.conformance.one_node import running
+from tests.conformance.one_node import run_one_node
 from tests.contract.test_migration import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
 from tests.interop import comparer
 from tests.interop.source_data import MIB, SSE_KMS, SSE_S3, put_parts, set_versioning
@@ -53,7 +53,7 @@ def operator(minio: Minio) -> Iterator[Operator]:
         endpoint=minio.url, region="us-east-1", access_key=USER, secret=Secret(PASSWORD)
     )
     Relaying.replication_targets = {"old": old}
-    with running(Relaying) as one:
+    with run_one_node(Relaying) as one:
         yield Operator(one)
 
 
@@ -84,9 +84,9 @@ def test_read_through_keeps_the_encryption(minio: Minio, operator: Operator) -> 
     operator.begin("secret")
     assert here.head_object(Bucket="secret", Key="large")["SSEKMSKeyId"] == KMS_KEY
     expected = comparer.snapshot(there, "secret", False)
-    assert comparer.differences(expected, comparer.snapshot(here, "secret", False)) == []
+    assert comparer.diff_snapshots(expected, comparer.snapshot(here, "secret", False)) == []
     assert not operator.round("secret").failed
-    assert comparer.differences(expected, comparer.snapshot(here, "secret", False)) == []
+    assert comparer.diff_snapshots(expected, comparer.snapshot(here, "secret", False)) == []
 
 
 def test_an_object_whose_key_cannot_be_created_is_not_stored(
@@ -124,7 +124,7 @@ def test_lost_properties_are_reported_per_object(minio: Minio, operator: Operato
     with editing(operator, edit):
         assert here.get_object(Bucket="lossy", Key="read-first")["Body"].read() == b"data"
         copied = "\n".join(operator.round("lossy").named)
-        verified = "\n".join(operator.round("lossy", Task.VERIFY).named)
+        verified = "\n".join(operator.round("lossy", TaskKind.VERIFY).named)
     assert "tiered: the storage class WARM became STANDARD" in copied
     assert "summed: the CRC32 checksum does not match the data" in copied
     assert "parts: the source does not reveal its parts" in copied
@@ -183,11 +183,13 @@ def test_copies_by_ebd8a24_keep_their_old_ids_and_are_repaired_in_place(
     there.put_object(**name, Body=b"newest", StorageClass="REDUCED_REDUNDANCY", **SSE_S3)
     operator.begin("earlier")
     migration = operator.engine.migration
-    versions = operator.do(migration.sources.named("old", "earlier", versioned=True).key("k"))
+    versions = operator.do(
+        migration.sources.for_target("old", "earlier", versioned=True).lister.list_key_versions("k")
+    )
     data = {}
     for one in versions:
         data[one] = there.get_object(**name, VersionId=one.version)["Body"].read()
-        system = replica_annotations(Replica(one.sort_key, one.mtime_ns, exact=True)) | {
+        system = replica_annotations(ReplicaOrigin(one.sort_key, one.mtime_ns, exact=True)) | {
             "origin": one.etag
         }
         body, new = BytesBody(data[one]), NewObject(system=system)
@@ -197,15 +199,15 @@ def test_copies_by_ebd8a24_keep_their_old_ids_and_are_repaired_in_place(
         assert here.get_object(**name, VersionId=one.version)["Body"].read() == data[one]
         here.put_object_retention(**name, VersionId=one.version, Retention=retention)
 
-    report = operator.round("earlier", Task.REPAIR)
+    report = operator.round("earlier", TaskKind.REPAIR)
     assert (report.copied, report.failed) == (3, 0), report.named
     for one in versions:
-        expected = comparer.described(there, "earlier", "k", one.version) | {
+        expected = comparer.describe_version(there, "earlier", "k", one.version) | {
             "version id": one.sort_key,  # clients may have stored this one since
             "ObjectLockMode": "COMPLIANCE",
             "ObjectLockRetainUntilDate": retention["RetainUntilDate"],
         }
-        assert comparer.described(here, "earlier", "k", one.version) == expected
+        assert comparer.describe_version(here, "earlier", "k", one.version) == expected
     assert len(here.list_object_versions(Bucket="earlier")["Versions"]) == 3
 
 
@@ -220,11 +222,13 @@ def test_a_bucket_without_versioning_keeps_the_newest_version(
     for data in (b"old", b"new"):
         minio.s3.put_object(**name, Body=data)
     migration = operator.engine.migration
-    new, old = operator.do(migration.sources.named("old", "flat", versioned=True).key("k"))
+    new, old = operator.do(
+        migration.sources.for_target("old", "flat", versioned=True).lister.list_key_versions("k")
+    )
 
     def store(one: Any, data: bytes) -> None:
-        system = replica_annotations(Replica(one.sort_key, one.mtime_ns, exact=True))
-        described = NewObject(system=system | migration.importer.identity(one))
+        system = replica_annotations(ReplicaOrigin(one.sort_key, one.mtime_ns, exact=True))
+        described = NewObject(system=system | migration.importer.origin_metadata(one))
         body = BytesBody(data)
         operator.do(migration.importer.put("flat", "k", body, described, deadline=operator.by()))
 
@@ -242,7 +246,9 @@ def test_copies_use_ids_and_etags_that_older_nodes_understand(
     set_versioning(minio.s3, "rolling")
     source_id = minio.s3.put_object(**name, Body=b"data", **SSE_KMS)["VersionId"]
     operator.begin("rolling")
-    monkeypatch.setattr(type(operator.engine.cluster), "supports", lambda _, level: level <= 3)
+    monkeypatch.setattr(
+        type(operator.engine.cluster), "supports_level", lambda _, level: level <= 3
+    )
     got = operator.node.owner.get_object(**name, VersionId=source_id)
     assert len(got["VersionId"]) == 48
     assert got["ETag"] == f'"{hashlib.md5(b"data", usedforsecurity=False).hexdigest()}"'

@@ -38,24 +38,24 @@ def fill_minio(minio: Minio) -> None:
     s3 = minio.client(request_checksum_calculation="when_required")
     for bucket in BUCKETS["minio"]:
         s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=bucket == "locked")
-    expiry = source_data.locked_objects(s3, "locked")
-    source_data.common_objects(s3, "objects")
-    source_data.rich_objects(s3, "objects")
-    source_data.minio_objects(s3, "objects")
+    expiry = source_data.put_locked_objects(s3, "locked")
+    source_data.put_common_objects(s3, "objects")
+    source_data.put_rich_objects(s3, "objects")
+    source_data.put_minio_objects(s3, "objects")
     s3.put_bucket_tagging(Bucket="objects", Tagging={"TagSet": [{"Key": "team", "Value": "a"}]})
     rule = {"ID": "r", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 3}}
     s3.put_bucket_lifecycle_configuration(
         Bucket="objects", LifecycleConfiguration={"Rules": [rule]}
     )
-    source_data.histories(s3, "history")
+    source_data.put_version_histories(s3, "history")
     source_data.set_versioning(s3, "many")
     for key, count in (("before", 2), ("key", MANY), ("later", 2)):
-        source_data.many_versions(s3, "many", key, count)
+        source_data.put_many_versions(s3, "many", key, count)
     minio.mc(
         "version", "enable", "old/excluded", "--excluded-prefixes", "tmp/", "--exclude-folders"
     )
     for key in ("kept", "tmp/scratch"):
-        source_data.many_versions(s3, "excluded", key, 3)
+        source_data.put_many_versions(s3, "excluded", key, 3)
     s3.put_object(Bucket="excluded", Key="folder/", Body=b"")
     minio.mc("encrypt", "set", "sse-kms", KMS_KEY, "old/encrypted")
     s3.put_object(Bucket="encrypted", Key="by-default", Body=b"secret by default")
@@ -67,16 +67,16 @@ def fill_seaweedfs(seaweedfs: SeaweedFS) -> None:
     s3 = seaweedfs.client(request_checksum_calculation="when_required")
     for bucket in BUCKETS["seaweedfs"]:
         s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=bucket == "locked")
-    source_data.common_objects(s3, "objects")
-    source_data.rich_objects(s3, "objects")
-    source_data.histories(s3, "history")
-    source_data.locked_objects(s3, "locked")
+    source_data.put_common_objects(s3, "objects")
+    source_data.put_rich_objects(s3, "objects")
+    source_data.put_version_histories(s3, "history")
+    source_data.put_locked_objects(s3, "locked")
 
 
 def fill_garage(garage: Garage) -> None:
     s3 = garage.client(request_checksum_calculation="when_required")
     s3.create_bucket(Bucket="objects")
-    source_data.common_objects(s3, "objects")
+    source_data.put_common_objects(s3, "objects")
     source_data.put_parts(
         s3, "objects", "parts/small", {1: 10, 2: 20, 3: 5}, ContentType="text/plain"
     )
@@ -122,7 +122,9 @@ def migrated(servers: Servers) -> Migrated:
             api.start(source, bucket, copies[-1], accepted)
         api.pause(copies[-1])
         versioned, size = bucket not in UNVERSIONED, 300 if bucket == "many" else 3
-        result.small_pages[source, bucket] = comparer.listing(node.s3, copies[-1], versioned, size)
+        result.small_pages[source, bucket] = comparer.list_entries(
+            node.s3, copies[-1], versioned, size
+        )
         result.seen[source, bucket, "read through"] = snapshot(node.s3, copies[-1], bucket)
     result.reports = api.run(copies, "switch", "verify")
     api.finish(copies)
@@ -140,7 +142,7 @@ def test_a_finished_bucket_equals_its_source(
     migrated: Migrated, source: str, bucket: str, order: str
 ) -> None:
     copy = snapshot(migrated.node.s3, f"{source}-{bucket}-{order}", bucket)
-    found = comparer.differences(migrated.seen[source, bucket, "source"], copy)
+    found = comparer.diff_snapshots(migrated.seen[source, bucket, "source"], copy)
     assert len(copy) > 1
     assert found == KNOWN.get((source, bucket), []), "\n".join(found)
     for report in migrated.reports[f"{source}-{bucket}-{order}"].values():
@@ -153,23 +155,23 @@ def test_clients_that_switch_first_see_the_source(
     migrated: Migrated, source: str, bucket: str
 ) -> None:
     there, here = (migrated.seen[source, bucket, moment] for moment in ("source", "read through"))
-    assert comparer.differences(there, here) == KNOWN.get((source, bucket), [])
-    listed = comparer.listing(migrated.sources[source].s3, bucket, bucket not in UNVERSIONED)
-    assert comparer.differences(listed, migrated.small_pages[source, bucket]) == []
+    assert comparer.diff_snapshots(there, here) == KNOWN.get((source, bucket), [])
+    listed = comparer.list_entries(migrated.sources[source].s3, bucket, bucket not in UNVERSIONED)
+    assert comparer.diff_snapshots(listed, migrated.small_pages[source, bucket]) == []
 
 
 @pytest.mark.parametrize("order", ORDERS)
 @pytest.mark.parametrize("bucket", BUCKETS["minio"])
 def test_the_settings_of_minio_arrive(migrated: Migrated, bucket: str, order: str) -> None:
-    there = comparer.settings(migrated.sources["minio"].s3, bucket)
-    assert comparer.settings(migrated.node.s3, f"minio-{bucket}-{order}") == there
+    there = comparer.read_settings(migrated.sources["minio"].s3, bucket)
+    assert comparer.read_settings(migrated.node.s3, f"minio-{bucket}-{order}") == there
 
 
 def test_the_comparer_finds_a_difference(migrated: Migrated) -> None:
     s3, bucket = migrated.node.s3, "changed-on-purpose"
     s3.create_bucket(Bucket=bucket)
     s3.put_object(Bucket=bucket, Key="sse/s3", Body=b"not encrypted")
-    found = comparer.differences(
+    found = comparer.diff_snapshots(
         migrated.seen["minio", "objects", "source"], comparer.snapshot(s3, bucket, False)
     )
     assert "sse/s3: ServerSideEncryption: 'AES256' != None" in found

@@ -8,8 +8,15 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests.cluster import release
-from tests.interop.minio_identities import SECRET, Generator, Identities, export, policy, statement
-from tests.interop.s3_probes import ALLOWED, DENIED, PROBES, Server
+from tests.interop.minio_identities import (
+    SECRET,
+    Identities,
+    PolicyGenerator,
+    export_archive,
+    policy,
+    statement,
+)
+from tests.interop.s3_probes import ALLOWED, DENIED, PROBES, ProbeClient
 from tests.servers import holdfast as ours
 from tests.servers import minio as theirs
 
@@ -27,7 +34,7 @@ def section(output, title):
 
 def test_an_operator_finds_and_corrects_what_the_last_release_imported(servers):
     minio = theirs.Minio(servers)
-    source = Server(minio.url, (theirs.USER, theirs.PASSWORD))
+    source = ProbeClient(minio.url, (theirs.USER, theirs.PASSWORD))
     found = Identities()
     for name in ("careful", "edited", "removed"):
         found.add_user(name, *NO_DELETE)
@@ -40,7 +47,7 @@ def test_an_operator_finds_and_corrects_what_the_last_release_imported(servers):
         path = "PUT /minio/admin/v3/add-canned-policy?name=trial"
         return source.send(source.root, path, {}, json.dumps(document))[0].status == 200
 
-    generator = Generator(7, accepts)
+    generator = PolicyGenerator(7, accepts)
     found.policies |= {f"random{number}": generator.policy() for number in range(15)}
     found.create(minio)
     minio.mc("admin", "group", "disable", "old", "off")
@@ -51,10 +58,12 @@ def test_an_operator_finds_and_corrects_what_the_last_release_imported(servers):
 
     program = servers.dir / "release"
     program.mkdir()
-    node = ours.Holdfast(servers, PYTHONPATH=release.unpack(program, "ebd8a24"))
-    server = Server(node.url, (ours.USER, ours.PASSWORD))
-    made = section(node.command("iam", "import", export(minio, "then.zip"), "--partial"), "created")
-    node.command("bucket", "import", export(minio, "buckets.zip", "bucket"), "--partial")
+    node = ours.Holdfast(servers, PYTHONPATH=release.unpack_release(program, "ebd8a24"))
+    server = ProbeClient(node.url, (ours.USER, ours.PASSWORD))
+    made = section(
+        node.command("iam", "import", export_archive(minio, "then.zip"), "--partial"), "created"
+    )
+    node.command("bucket", "import", export_archive(minio, "buckets.zip", "bucket"), "--partial")
     mine = json.dumps(policy(statement("Allow", "GetObject")))
     node.iam.create_policy_version(
         PolicyArn=POLICY_ARN + "edited", PolicyDocument=mine, SetAsDefault=True
@@ -72,7 +81,7 @@ def test_an_operator_finds_and_corrects_what_the_last_release_imported(servers):
         return [server.ask((key, SECRET), PROBES[name], "data", "pub/")[0] for key, name in asked]
 
     assert outcomes() == [ALLOWED] * 3
-    identities, buckets = export(minio, "now.zip"), servers.dir / "buckets.zip"
+    identities, buckets = export_archive(minio, "now.zip"), servers.dir / "buckets.zip"
 
     # While a node of the last release could still join, nothing is stored that it would misread.
     node.restart(PYTHONPATH=None, HOLDFAST_FEATURE_LEVEL="3")

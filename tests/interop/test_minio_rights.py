@@ -15,9 +15,23 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from iam.foreign_policies import bucket_policy
-from tests.interop.minio_identities import SECRET, Generator, Identities, export, policy, statement
-from tests.interop.s3_probes import ALLOWED, BUCKET_PROBES, DENIED, OBJECT_PROBES, PROBES, Server
+from iam.foreign_policies import translate_bucket_policy
+from tests.interop.minio_identities import (
+    SECRET,
+    Identities,
+    PolicyGenerator,
+    export_archive,
+    policy,
+    statement,
+)
+from tests.interop.s3_probes import (
+    ALLOWED,
+    BUCKET_PROBES,
+    DENIED,
+    OBJECT_PROBES,
+    PROBES,
+    ProbeClient,
+)
 from tests.servers import holdfast as ours
 from tests.servers import minio as theirs
 
@@ -84,10 +98,10 @@ def examples():
 class Pair:
     def __init__(self, servers):
         self.minio, self.holdfast = theirs.Minio(servers), ours.Holdfast(servers)
-        self.old = Server(self.minio.url, (theirs.USER, theirs.PASSWORD))
-        self.new = Server(self.holdfast.url, (ours.USER, ours.PASSWORD))
+        self.old = ProbeClient(self.minio.url, (theirs.USER, theirs.PASSWORD))
+        self.new = ProbeClient(self.holdfast.url, (ours.USER, ours.PASSWORD))
         self.identities = examples()
-        self.identities.generate(Generator(SEED, self.accepts), USERS)
+        self.identities.generate(PolicyGenerator(SEED, self.accepts), USERS)
         self.identities.create(self.minio)
         for words in (
             "user disable old disabled",
@@ -98,7 +112,7 @@ class Pair:
         self.output = self.run_import("first.zip")
 
     def run_import(self, name):
-        archive = export(self.minio, name)
+        archive = export_archive(self.minio, name)
         return self.holdfast.command("iam", "import", archive, "--root", theirs.USER, "--partial")
 
     def accepts(self, document):
@@ -265,7 +279,7 @@ def test_a_second_export_changes_nothing(pair):
 
 def test_policies_that_arrive_through_mc(pair):
     """With NotAction: MinIO cannot export such a policy, so this test comes after the exports."""
-    servers, generator = pair.minio.servers, Generator(SEED, pair.accepts)
+    servers, generator = pair.minio.servers, PolicyGenerator(SEED, pair.accepts)
     aliases = {"old": pair.minio.target, "new": pair.holdfast.target}
     for number in range(USERS // 6):
         user, key = f"direct{number}", f"key-of-direct{number}"
@@ -289,7 +303,7 @@ def test_policies_that_arrive_through_mc(pair):
 
 def test_bucket_policies_concern_anonymous_requests_only(pair):
     everyone = {"Principal": {"AWS": ["*"]}}
-    generator = Generator(SEED, pair.accepts)
+    generator = PolicyGenerator(SEED, pair.accepts)
     documents = [
         policy(statement("Deny", "*", "data data/*") | everyone),
         policy(statement("Allow", "*", "data/*") | everyone),
@@ -299,7 +313,7 @@ def test_bucket_policies_concern_anonymous_requests_only(pair):
     outcomes = Counter()
     for number, document in enumerate(documents):
         pair.old.as_root("PUT /data?policy", {}, json.dumps(document))
-        text, lost = bucket_policy(pair.old.as_root("GET /data?policy")[1], "data")
+        text, lost = translate_bucket_policy(pair.old.as_root("GET /data?policy")[1], "data")
         pair.new.as_root("PUT /data?policy", {}, text)
         pair.identities.add_user(None, *document["Statement"])
         named = dict(NAMED)

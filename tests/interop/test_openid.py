@@ -362,8 +362,10 @@ def test_an_issuer_with_a_ca_in_the_system_store(
 
 # ---- Kubernetes ---------------------------------------------------------------------------------------
 def test_service_account_tokens_work_as_documented(servers: Servers, provider: Provider) -> None:
-    section = documents.read("docs/KUBERNETES.md").partition("## Service-account tokens")[2]
-    blocks = documents.blocks(section.partition("\n## ")[0])
+    section = documents.read_document("docs/KUBERNETES.md").partition("## Service-account tokens")[
+        2
+    ]
+    blocks = documents.parse_blocks(section.partition("\n## ")[0])
     lines = "\n".join(block.text for block in blocks).replace("\\\n", " ").splitlines()
     binding, discovery = (shlex.split(line)[1:] for line in lines if line.startswith("kubectl "))
     (trust,) = (block.text for block in blocks if block.language == "json")

@@ -7,7 +7,7 @@ import os
 import pytest
 import yaml
 
-from tests.compat.chart import of_kind, render
+from tests.compat.chart import filter_by_kind, render
 from tests.servers.holdfast import Holdfast
 from tests.servers.process import ROOT, Servers, free_port, until
 from tests.servers.prometheus import Prometheus
@@ -26,9 +26,9 @@ def compose_job():
 def chart_job(release):
     """The Prometheus operator names a job after the Service that its ServiceMonitor selects."""
     documents = render({"serviceMonitor": {"enabled": True}}, release)
-    (monitor,) = of_kind(documents, "ServiceMonitor")
+    (monitor,) = filter_by_kind(documents, "ServiceMonitor")
     wanted = monitor["spec"]["selector"]["matchLabels"].items()
-    services = [each["metadata"] for each in of_kind(documents, "Service")]
+    services = [each["metadata"] for each in filter_by_kind(documents, "Service")]
     (name,) = (each["name"] for each in services if wanted <= each["labels"].items())
     return name
 

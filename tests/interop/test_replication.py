@@ -10,7 +10,14 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.interop.remote_targets import KEYS, REGION, Targets, documented_policy, put_parts, target
+from tests.interop.remote_targets import (
+    KEYS,
+    REGION,
+    NodeWithTargets,
+    documented_policy,
+    put_parts,
+    target_url,
+)
 from tests.servers.holdfast import Holdfast
 from tests.servers.process import until
 
@@ -22,7 +29,7 @@ TARGETS = ["minio", "proxy", "holdfast"]
 
 @pytest.fixture(scope="module")
 def started(servers):
-    world = Targets(servers, documented_policy(*PERMISSIONS, without="not at MinIO"))
+    world = NodeWithTargets(servers, documented_policy(*PERMISSIONS, without="not at MinIO"))
     world.second = Holdfast(servers)
     iam = world.second.iam
     iam.create_user(UserName="limited")
@@ -31,7 +38,7 @@ def started(servers):
     )
     key = iam.create_access_key(UserName="limited")["AccessKey"]
     keys = key["AccessKeyId"], key["SecretAccessKey"]
-    world.targets["holdfast"] = target(world.second.url, keys, "us-east-1")
+    world.targets["holdfast"] = target_url(world.second.url, keys, "us-east-1")
     world.start()
     return world
 
@@ -225,9 +232,9 @@ def test_errors_of_the_whole_target_are_shown_and_new_credentials_need_no_restar
     keys = session["AccessKeyId"], session["SecretAccessKey"], session["SessionToken"]
     url = world.minio.url
     wrong = {
-        "region": (target(url, region="us-east-1"), f"the target needs ?region={REGION}"),
-        "secret": (target(url, (KEYS[0], "wrong")), "answered 403 SignatureDoesNotMatch"),
-        "token": (target(url, (*keys[:2], keys[2][:-4])), "answered 403 InvalidTokenId"),
+        "region": (target_url(url, region="us-east-1"), f"the target needs ?region={REGION}"),
+        "secret": (target_url(url, (KEYS[0], "wrong")), "answered 403 SignatureDoesNotMatch"),
+        "token": (target_url(url, (*keys[:2], keys[2][:-4])), "answered 403 InvalidTokenId"),
     }
     world.targets |= {name: text for name, (text, _) in wrong.items()}
     world.write()
@@ -243,7 +250,7 @@ def test_errors_of_the_whole_target_are_shown_and_new_credentials_need_no_restar
     until("the errors", all_shown, 60)
     assert "2 versions pending" in world.node.command("replication", "status", pairs[0].bucket)
 
-    world.targets |= dict.fromkeys(wrong, target(url, keys))
+    world.targets |= dict.fromkeys(wrong, target_url(url, keys))
     world.write()
     for pair, its in zip(pairs, versions, strict=True):
         pair.wait(*its)

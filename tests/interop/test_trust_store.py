@@ -13,11 +13,11 @@ from tests.servers.vault import Vault
 
 
 async def discovery(url):
-    assert b"initialized" in await http_client.fetch(url, max_bytes=10_000)
+    assert b"initialized" in await http_client.http_get(url, max_bytes=10_000)
 
 
 async def webhook(url):
-    assert await http_client.post(url, b"{}") == 405
+    assert await http_client.post_json(url, b"{}") == 405
 
 
 async def remote_s3_and_vault(url):
@@ -44,10 +44,10 @@ def trust(monkeypatch):
         paths = ssl.get_default_verify_paths()._replace(openssl_cafile=system)
         monkeypatch.setattr(ssl, "get_default_verify_paths", lambda: paths)
         monkeypatch.setenv("SSL_CERT_FILE", variable)
-        http_client.trust_store.cache_clear()
+        http_client.client_tls_context.cache_clear()
 
     yield configure
-    http_client.trust_store.cache_clear()
+    http_client.client_tls_context.cache_clear()
 
 
 @pytest.mark.parametrize("send", [discovery, webhook, remote_s3_and_vault])

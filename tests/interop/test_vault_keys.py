@@ -10,9 +10,9 @@ import pytest
 import structlog
 
 from node.errors import CodedError, DataCorrupt, VaultUnavailable
-from node.identity.kms.client import TransitClient
-from node.identity.kms.keys import VaultKeys
-from node.identity.kms.token import TokenRenewer
+from node.identity.kms.client import VaultTransitClient
+from node.identity.kms.keys import VaultKeyRing
+from node.identity.kms.token_renewer import TokenRenewer
 from node.limits import (
     MAX_TRANSIT_REDIRECTS,
     TRANSIT_BACKOFF_S,
@@ -20,9 +20,9 @@ from node.limits import (
     VAULT_TOKEN_CHECK_INTERVAL_S,
 )
 from node.observe.metrics import Metrics
-from node.runtime.http_client import HttpClient, trust_store
+from node.runtime.http_client import HttpClient, client_tls_context
 from node.runtime.system_resources import CpuThreadPool, SystemClock, SystemRng
-from tests.fakes.key_ring import PlainRing
+from tests.fakes.key_ring import PlaintextKeyRing
 from tests.servers.process import until
 from tests.servers.vault import POLICY, Vault
 
@@ -52,16 +52,18 @@ class Process:
             return alter(await requests.send(method, url, *rest, **options))
 
         engine = f"{address or vault.url}/v1/transit"
-        client = TransitClient(
+        client = VaultTransitClient(
             engine, str(vault.token_file), send, CpuThreadPool(), self.clock, self.metrics.vault
         )
-        self.keys = VaultKeys(PlainRing(), client, lambda _: True, self.clock, SystemRng())
+        self.keys = VaultKeyRing(
+            PlaintextKeyRing(), client, lambda _: True, self.clock, SystemRng()
+        )
         self.keeper = TokenRenewer(client, self.clock, self.metrics.vault, structlog.get_logger())
 
     async def write(self, name, context=""):
         """Wraps KEY as a PUT does."""
         key_id, wrapped = await self.keys.wrap(f"vault/{name}", KEY, context)
-        return await self.keys.renew(key_id, wrapped, context)
+        return await self.keys.rewrap(key_id, wrapped, context)
 
     async def read(self, name, wrapped, context=""):
         return await self.keys.unwrap(f"vault/{name}", wrapped, context)
@@ -79,9 +81,9 @@ class Process:
 def server(servers):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("SSL_CERT_FILE", servers.tls.ca)
-        trust_store.cache_clear()
+        client_tls_context.cache_clear()
         yield Vault(servers, with_standby=True)
-    trust_store.cache_clear()
+    client_tls_context.cache_clear()
 
 
 @pytest.fixture(scope="module")

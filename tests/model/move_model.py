@@ -73,7 +73,7 @@ def fence(register: Register, epoch: int) -> Register:
     return replace(register, top=max(register.top, epoch))
 
 
-def effect(op: Op, value: int) -> tuple[int, int]:
+def apply_op(op: Op, value: int) -> tuple[int, int]:
     """Returns the new value and the result of an operation on the abstract object."""
     if op.kind == "put":
         return op.value, 1
@@ -84,7 +84,7 @@ def effect(op: Op, value: int) -> tuple[int, int]:
     return value, value  # get
 
 
-def linearized(state: State) -> State:
+def linearize_pending(state: State) -> State:
     """Adds every way in which pending operations may have taken effect by now."""
     found = set(state.spec)
     queue = list(found)
@@ -95,7 +95,7 @@ def linearized(state: State) -> State:
                 continue
             if op.kind in ("mover", "sweep"):
                 continue
-            after, result = effect(op, value)
+            after, result = apply_op(op, value)
             new = (after, (*results[:index], result, *results[index + 1 :]))
             if new not in found:
                 found.add(new)
@@ -301,7 +301,7 @@ class Model:
 
     def search(self, limit: int) -> tuple[int, list[str] | None]:
         """Returns the number of states and the shortest trace that is not linearizable, if any."""
-        first = linearized(self.start)
+        first = linearize_pending(self.start)
         before: dict[State, tuple[State, str] | None] = {first: None}
         queue = deque([first])
         while queue and len(before) < limit:
@@ -317,7 +317,7 @@ class Model:
         return len(before), None
 
     def _checked(self, state: State) -> State:
-        state = linearized(state)
+        state = linearize_pending(state)
         kept = frozenset(
             (value, results)
             for value, results in state.spec

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.model.commit_model import FIXED, Model, job, main, suite
+from tests.model.commit_model import FIXED, Model, list_runs, main, run_job
 
 QUICK_STATES = 3_000
 # These counterexamples need more states than a quick run allows, so only the full run finds them.
@@ -18,20 +18,22 @@ SLOW = {
     "record below a floor not asked again",
     "carry to a new epoch while writers retry",
 }
-SAFE = [(name, kw, limit) for name, kw, bad, limit in suite() if not bad]
-BROKEN = [(name, kw, limit) for name, kw, bad, limit in suite() if bad and name not in SLOW]
+SAFE = [(name, kw, limit) for name, kw, bad, limit in list_runs() if not bad]
+BROKEN = [(name, kw, limit) for name, kw, bad, limit in list_runs() if bad and name not in SLOW]
 
 
 @pytest.mark.parametrize(("name", "kw", "limit"), SAFE, ids=[s[0] for s in SAFE])
 def test_the_rules_hold(name: str, kw: dict, limit: int) -> None:
-    _, _, states, _, why, trace, *_ = job((name, kw, False, QUICK_STATES if limit > 0 else -0.3))
+    _, _, states, _, why, trace, *_ = run_job(
+        (name, kw, False, QUICK_STATES if limit > 0 else -0.3)
+    )
     assert why is None, "\n".join(map(str, [why, *trace]))
     assert states > 10
 
 
 @pytest.mark.parametrize(("name", "kw", "limit"), BROKEN, ids=[b[0] for b in BROKEN])
 def test_without_the_rule_a_counterexample_is_found(name: str, kw: dict, limit: int) -> None:
-    *_, why, trace, _, _ = job((name, kw, True, limit))
+    *_, why, trace, _, _ = run_job((name, kw, True, limit))
     assert why, "nothing found"
     assert len(trace) >= 3
 

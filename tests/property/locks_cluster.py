@@ -72,7 +72,7 @@ class Client:
     def clock(self) -> float:
         return self.cluster.now_s * self.rate
 
-    def believes(self) -> bool:
+    def believes_lock_held(self) -> bool:
         return self.keeper is not None and self.keeper.valid(self.clock())
 
     def start(self) -> None:
@@ -274,7 +274,7 @@ class Cluster:
         writers: dict[str, str] = {}
         readers: dict[str, str] = {}
         for client in self.clients:
-            if not client.believes():
+            if not client.believes_lock_held():
                 continue
             for resource in client.resources:
                 other = writers.get(resource)
@@ -286,6 +286,6 @@ class Cluster:
                     )
                 (writers if client.mode is LockMode.WRITE else readers)[resource] = client.name
 
-    def calm(self) -> None:
+    def stop_faults(self) -> None:
         """Stops injecting faults."""
         self.faults = Faults(loss=0.0, repeat=0.0, late=0.0, restart_every_s=0.0)

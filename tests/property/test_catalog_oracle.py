@@ -16,10 +16,10 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol import register as reg
-from node.protocol.register import Entry, Register
+from node.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
 from tests.contract.drive_harness import NO_RESERVE
@@ -31,7 +31,7 @@ SMALL = b"s" * 100
 
 
 def epoch(number: int, writer: int) -> bytes:
-    return ep.make(number, bytes((writer,)) * ep.ATTEMPT_BYTES)
+    return ep.make_epoch(number, bytes((writer,)) * ep.ATTEMPT_BYTES)
 
 
 EPOCHS = [epoch(number, writer) for number in range(1, 6) for writer in (1, 2)]
@@ -39,13 +39,13 @@ EPOCHS = [epoch(number, writer) for number in range(1, 6) for writer in (1, 2)]
 
 def record(of: bytes, base: bytes, *, tombstone: bool, shard: bytes) -> bytes:
     if tombstone:
-        return rec.encode(rec.tombstone(of, base, 1, 0))
+        return rec.encode(rec.new_tombstone(of, base, 1, 0))
     part = rec.Part(1, len(shard), b"", 1)
     return rec.encode(
         rec.Record(
             epoch=of,
             base=base,
-            kind=rec.Kind.OBJECT,
+            kind=rec.RecordKind.OBJECT,
             mtime_ns=1,
             inline=True,
             size=len(shard),
@@ -58,7 +58,7 @@ class Oracle:
     """Applies the same operations to pure registers."""
 
     def __init__(self) -> None:
-        self.keys: dict[bytes, Register] = {}
+        self.keys: dict[bytes, KeyRegister] = {}
         self.floor = ep.ZERO
         self.superseded: set[bytes] = (
             set()
@@ -74,39 +74,39 @@ class Oracle:
         return other
 
     def apply(self, op: drive_ops.DriveOp) -> object:
-        before = {e.epoch for e in self.keys.get(op.key, Register()).entries}  # type: ignore[union-attr]
+        before = {e.epoch for e in self.keys.get(op.key, KeyRegister()).entries}  # type: ignore[union-attr]
         answer = self._apply(op)
-        after = {e.epoch for e in self.keys.get(op.key, Register()).entries}  # type: ignore[union-attr]
+        after = {e.epoch for e in self.keys.get(op.key, KeyRegister()).entries}  # type: ignore[union-attr]
         self.superseded |= before - after
         return answer
 
     def _apply(self, op: drive_ops.DriveOp) -> object:
         key = op.key  # type: ignore[union-attr]
-        state = self.keys.get(key, Register())
+        state = self.keys.get(key, KeyRegister())
         answer: object = None
         match op:
             case drive_ops.Commit():
                 got = rec.decode(op.record)
                 if got.epoch in self.superseded:
                     return True
-                entry = Entry(got.epoch, False, (op.record, op.shard))
-                state, answer = reg.commit(state, self.floor, got.base, entry)
+                entry = RegisterEntry(got.epoch, False, (op.record, op.shard))
+                state, answer = reg.apply_commit(state, self.floor, got.base, entry)
             case drive_ops.Fence():
-                state = reg.fence(state, op.epoch)
+                state = reg.apply_fence(state, op.epoch)
             case drive_ops.MarkCommitted():
-                state, _ = reg.decided(state, op.epoch)
+                state, _ = reg.mark_committed(state, op.epoch)
             case drive_ops.Discard():
-                found = state.find(op.epoch)
+                found = state.find_entry(op.epoch)
                 if found is None or not found.decided:
-                    state, _ = reg.discard(state, op.epoch)
+                    state, _ = reg.discard_entry(state, op.epoch)
             case drive_ops.Repair():
                 got = rec.decode(op.record)
-                entry = Entry(got.epoch, True, (op.record, op.shard))
-                state, _, answer = reg.repair(state, self.floor, entry)
+                entry = RegisterEntry(got.epoch, True, (op.record, op.shard))
+                state, _, answer = reg.apply_repair(state, self.floor, entry)
             case drive_ops.CollectTombstones():
-                found = state.find(op.epoch)
-                if found and rec.decode(found.payload[0]).kind == rec.Kind.TOMBSTONE:
-                    after, self.floor = reg.collect(state, self.floor, op.epoch)
+                found = state.find_entry(op.epoch)
+                if found and rec.decode(found.payload[0]).kind == rec.RecordKind.TOMBSTONE:
+                    after, self.floor = reg.collect_tombstone(state, self.floor, op.epoch)
                     if after is None:
                         self.keys.pop(key, None)
                         return None
@@ -114,7 +114,7 @@ class Oracle:
         return answer
 
     def answer(self, key: bytes) -> drive_ops.KeyState:
-        state = self.keys.get(key, Register())
+        state = self.keys.get(key, KeyRegister())
         entries = tuple(
             drive_ops.StoredEntry(
                 e.epoch, rec.decode(e.payload[0]).base, e.decided, e.payload[0], e.payload[1]
@@ -130,9 +130,13 @@ def messages(draw: st.DrawFn) -> drive_ops.DriveOp:
     of = draw(st.sampled_from(EPOCHS))
     kind = draw(st.integers(0, 11))
     # An epoch belongs to one attempt, so its base and data are the same in every message.
-    base = epoch(ep.number(of) - 1, 1 + ep.number(of) % 2) if ep.number(of) > 1 else ep.ZERO
-    tombstone = of[-1] == 2 and ep.number(of) % 2 == 0
-    shard = b"" if tombstone else (LARGE if ep.number(of) % 3 == 0 else SMALL)
+    base = (
+        epoch(ep.epoch_number(of) - 1, 1 + ep.epoch_number(of) % 2)
+        if ep.epoch_number(of) > 1
+        else ep.ZERO
+    )
+    tombstone = of[-1] == 2 and ep.epoch_number(of) % 2 == 0
+    shard = b"" if tombstone else (LARGE if ep.epoch_number(of) % 3 == 0 else SMALL)
     if kind < 5:
         return drive_ops.Commit(key, record(of, base, tombstone=tombstone, shard=shard), shard)
     if kind < 7:
@@ -154,17 +158,17 @@ class Drive:
         self.open()
 
     def open(self) -> None:
-        self.engine = Engine(str(self.path / "catalog"))
+        self.engine = RocksDatabase(str(self.path / "catalog"))
         self.catalog = Catalog(self.engine, DRIVE, lambda: 1000.0)
         self.keys = KeyOps(self.catalog, FreeSpace(str(self.path), NO_RESERVE))
         self.handlers: dict[type, Callable[..., tuple[drive_ops.Reply, bool]]] = {
             drive_ops.Read: self.keys.read,
             drive_ops.Commit: self.keys.commit,
             drive_ops.Fence: self.keys.fence,
-            drive_ops.MarkCommitted: self.keys.decided,
+            drive_ops.MarkCommitted: self.keys.mark_committed,
             drive_ops.Discard: self.keys.discard,
             drive_ops.Repair: self.keys.repair,
-            drive_ops.CollectTombstones: self.keys.collect,
+            drive_ops.CollectTombstones: self.keys.collect_tombstones,
         }
         self.synced = self.log_sizes()
 
@@ -173,7 +177,7 @@ class Drive:
 
     def flush(self) -> None:
         written = self.catalog.written
-        self.engine.flush()
+        self.engine.sync_wal()
         self.catalog.durable = written
         self.synced = self.log_sizes()
 
@@ -207,7 +211,7 @@ def states(one: Drive) -> dict[bytes, drive_ops.Reply]:
 
 def count_tombstones(one: Drive) -> int:
     """Returns the number of keys that have a tombstone."""
-    held = [one.catalog.load(key).entries for key in KEYS]
+    held = [one.catalog.load_register(key).entries for key in KEYS]
     return sum(any(rec.is_tombstone(e.payload.record) for e in entries) for entries in held)
 
 
@@ -321,7 +325,13 @@ def _described(of: bytes, base: bytes, data_id: bytes) -> bytes:
     """Returns a record that references the file `data_id`."""
     part = rec.Part(1, 3, data_id, 1 << 20)
     made = rec.Record(
-        epoch=of, base=base, kind=rec.Kind.OBJECT, mtime_ns=1, inline=False, size=3, parts=(part,)
+        epoch=of,
+        base=base,
+        kind=rec.RecordKind.OBJECT,
+        mtime_ns=1,
+        inline=False,
+        size=3,
+        parts=(part,),
     )
     return rec.encode(made)
 
@@ -341,13 +351,13 @@ def test_file_is_kept_while_a_record_references_it(steps: list[tuple[str, bytes]
     key = KEYS[0]
     with drive() as one:
         for what, of in steps:
-            data_id = FILES[ep.number(of) // 3 % 2]
-            base = epoch(ep.number(of) - 1, 1) if ep.number(of) > 1 else ep.ZERO
-            there = one.catalog.data(data_id) is not None or data_id in one.catalog.staged
+            data_id = FILES[ep.epoch_number(of) // 3 % 2]
+            base = epoch(ep.epoch_number(of) - 1, 1) if ep.epoch_number(of) > 1 else ep.ZERO
+            there = one.catalog.get_file_row(data_id) is not None or data_id in one.catalog.staged
             op: drive_ops.DriveOp
             match what:
                 case "stage":
-                    one.catalog.add_staged(data_id, 3)
+                    one.catalog.add_staged_file(data_id, 3)
                     continue
                 case "commit":
                     op = drive_ops.Commit(key, _described(of, base, data_id))
@@ -357,17 +367,17 @@ def test_file_is_kept_while_a_record_references_it(steps: list[tuple[str, bytes]
                     op = drive_ops.MarkCommitted(key, of)
                 case _:
                     op = drive_ops.Discard(key, of)
-            held = {e.epoch for e in one.catalog.load(key).entries}
+            held = {e.epoch for e in one.catalog.load_register(key).entries}
             try:
                 one.handlers[type(op)](op)
             except DriveError:
                 assert what == "discard" or not there
-            named = [rec.decode(e.payload.record) for e in one.catalog.load(key).entries]
+            named = [rec.decode(e.payload.record) for e in one.catalog.load_register(key).entries]
             new = {record.epoch for record in named} - held
             assert there or not new, "a record came whose data is not here"
             for each in FILES:
                 count = sum(record.parts[0].data_id == each for record in named)
-                known = one.catalog.data(each)
+                known = one.catalog.get_file_row(each)
                 assert (0 if known is None else known.references) == count
                 assert not count or each not in one.catalog.unlinks
             one.catalog.unlinks.clear()

@@ -17,8 +17,8 @@ from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.layout import FreeSpace
 from tests.contract.drive_harness import NO_RESERVE
@@ -34,7 +34,7 @@ class Listing:
     """A catalog shared by all examples. Each example gets its own bucket between two neighbours."""
 
     def __init__(self, root: Path) -> None:
-        self.engine = Engine(str(root / "catalog"))
+        self.engine = RocksDatabase(str(root / "catalog"))
         self.catalog = Catalog(self.engine, bytes(range(16)), lambda: 0.0)
         self.keys = KeyOps(self.catalog, FreeSpace(str(root), NO_RESERVE))
         self.scans = ScanOps(self.catalog)
@@ -51,27 +51,32 @@ class Listing:
         return name
 
     def put(self, bucket: str, key: str, kind: str) -> None:
-        epoch = ep.make(1, self.attempts.next())
+        epoch = ep.make_epoch(1, self.attempts.next_id())
         if kind == TOMBSTONE:
-            record = rec.tombstone(epoch, ep.ZERO, 7, 0)
+            record = rec.new_tombstone(epoch, ep.ZERO, 7, 0)
         else:
             record = rec.Record(
-                epoch=epoch, base=ep.ZERO, kind=rec.Kind.OBJECT, mtime_ns=7, size=len(key), etag=key
+                epoch=epoch,
+                base=ep.ZERO,
+                kind=rec.RecordKind.OBJECT,
+                mtime_ns=7,
+                size=len(key),
+                etag=key,
             )
         name = rec.catalog_key(bucket, key)
         self.keys.commit(drive_ops.Commit(name, rec.encode(record)))
         if kind != UNDECIDED:
-            self.keys.decided(drive_ops.MarkCommitted(name, epoch))
+            self.keys.mark_committed(drive_ops.MarkCommitted(name, epoch))
 
     def pages(self, op: drive_ops.Scan) -> list[drive_ops.ListingEntry]:
         """Returns the entries of all pages."""
         found: list[drive_ops.ListingEntry] = []
         after = op.after
         while True:
-            page, _ = self.scans.scan(
+            page, _ = self.scans.list_objects(
                 drive_ops.Scan(op.bucket, op.prefix, after, op.delimiter, op.limit, op.records)
             )
-            assert isinstance(page, drive_ops.Page)
+            assert isinstance(page, drive_ops.ListingPage)
             assert len(page.entries) <= op.limit + 1
             found.extend(page.entries)
             if not page.more:
@@ -136,9 +141,9 @@ def test_concatenated_pages_match_the_model(
         if entry.kind == 1:
             assert (entry.size, entry.mtime_ns) == (len(entry.key.decode()), 7)
             assert rec.decode(entry.record).etag == entry.etag == entry.key.decode()
-    page, _ = listing.scans.scan(op)
-    assert isinstance(page, drive_ops.Page)
-    same, _ = listing.scans.scan(rec.replace(op, known=drive_ops.listing_digest(page)))
+    page, _ = listing.scans.list_objects(op)
+    assert isinstance(page, drive_ops.ListingPage)
+    same, _ = listing.scans.list_objects(rec.replace(op, known=drive_ops.listing_digest(page)))
     assert isinstance(same, drive_ops.DigestMatch)
 
 
@@ -146,13 +151,13 @@ def test_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
     here, there = {"a": OBJECT, "b": UNDECIDED, "c": TOMBSTONE}, {"a": OBJECT, "b": OBJECT}
     pages = []
     for keys in (here, there, here | {"d": OBJECT}):
-        page, _ = listing.scans.scan(drive_ops.Scan(listing.bucket(keys)))
-        assert isinstance(page, drive_ops.Page)
+        page, _ = listing.scans.list_objects(drive_ops.Scan(listing.bucket(keys)))
+        assert isinstance(page, drive_ops.ListingPage)
         pages.append(page)
     bucket = f"bucket{listing.number:05d}"
-    more = drive_ops.Page(pages[-1].entries, True)
+    more = drive_ops.ListingPage(pages[-1].entries, True)
     for other in (*pages[:-1], more):
-        answer, _ = listing.scans.scan(
+        answer, _ = listing.scans.list_objects(
             drive_ops.Scan(bucket, known=drive_ops.listing_digest(other))
         )
         assert answer == pages[-1]
@@ -161,27 +166,27 @@ def test_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
 def test_raw_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
     keys = {"a": OBJECT, "b": UNDECIDED, "c": TOMBSTONE}
     older, start = (listing.bucket(keys).encode() for _ in range(2))
-    other, _ = listing.scans.entries(drive_ops.ListEntries(older))
-    page, _ = listing.scans.entries(drive_ops.ListEntries(start))
-    assert isinstance(page, drive_ops.RawPage) and isinstance(other, drive_ops.RawPage)
+    other, _ = listing.scans.list_entries(drive_ops.ListEntries(older))
+    page, _ = listing.scans.list_entries(drive_ops.ListEntries(start))
+    assert isinstance(page, drive_ops.CatalogPage) and isinstance(other, drive_ops.CatalogPage)
     for known, same in (
         (page, True),
-        (drive_ops.RawPage(page.entries, page.floor, True), False),
-        (drive_ops.RawPage(page.entries[:-1], page.floor, False), False),
+        (drive_ops.CatalogPage(page.entries, page.floor, True), False),
+        (drive_ops.CatalogPage(page.entries[:-1], page.floor, False), False),
         (other, False),
     ):
-        answer, _ = listing.scans.entries(
+        answer, _ = listing.scans.list_entries(
             drive_ops.ListEntries(start, known=drive_ops.entries_digest(known))
         )
-        assert isinstance(answer, drive_ops.RawPage) and answer.same == same
+        assert isinstance(answer, drive_ops.CatalogPage) and answer.same == same
         assert answer.entries == (() if same else page.entries)
         assert answer.floor == page.floor
-    first, _ = listing.scans.entries(drive_ops.ListEntries(start, 2))
-    assert isinstance(first, drive_ops.RawPage) and first.more
-    again, _ = listing.scans.entries(
+    first, _ = listing.scans.list_entries(drive_ops.ListEntries(start, 2))
+    assert isinstance(first, drive_ops.CatalogPage) and first.more
+    again, _ = listing.scans.list_entries(
         drive_ops.ListEntries(start, 2, known=drive_ops.entries_digest(first))
     )
-    assert isinstance(again, drive_ops.RawPage) and again.same
+    assert isinstance(again, drive_ops.CatalogPage) and again.same
 
     # A corrupt row changes the digest.
     key = page.entries[0].key
@@ -189,21 +194,21 @@ def test_raw_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
     value = engine.get(row_format.REGISTER + key)
     assert value is not None
     engine.write({row_format.REGISTER + key: value[:-9] + bytes((value[-9] ^ 1,)) + value[-8:]}, {})
-    corrupt, _ = listing.scans.entries(
+    corrupt, _ = listing.scans.list_entries(
         drive_ops.ListEntries(start, known=drive_ops.entries_digest(page))
     )
-    assert isinstance(corrupt, drive_ops.RawPage) and not corrupt.same
+    assert isinstance(corrupt, drive_ops.CatalogPage) and not corrupt.same
     assert (corrupt.entries[0].key, corrupt.entries[0].newest) == (key, b"")
 
 
 def test_raw_entries_and_pending_work_are_paginated(listing: Listing) -> None:
     bucket = listing.bucket({f"k{i}": UNDECIDED if i % 3 else OBJECT for i in range(20)})
     start = bucket.encode() + b"\0"
-    walked: list[drive_ops.RawEntry] = []
+    walked: list[drive_ops.CatalogEntry] = []
     after = start
     while not walked or walked[-1].key < start + b"k9":
-        page, _ = listing.scans.entries(drive_ops.ListEntries(after, 7))
-        assert isinstance(page, drive_ops.RawPage)
+        page, _ = listing.scans.list_entries(drive_ops.ListEntries(after, 7))
+        assert isinstance(page, drive_ops.CatalogPage)
         walked.extend(page.entries)
         after = page.entries[-1].key
     mine = {e.key[len(start) :].decode(): e for e in walked if e.key.startswith(start)}
@@ -212,12 +217,12 @@ def test_raw_entries_and_pending_work_are_paginated(listing: Listing) -> None:
     assert {k for k, e in mine.items() if not e.decided} == {f"k{i}" for i in range(20) if i % 3}
 
     queued = rec.catalog_key(bucket, "k0")
-    listing.keys.enqueue(drive_ops.EnqueueRepair(queued, mine["k0"].newest, (4, 2)))
-    listing.keys.enqueue(drive_ops.EnqueueRepair(queued, mine["k0"].newest, (3,)))
+    listing.keys.enqueue_repair(drive_ops.EnqueueRepair(queued, mine["k0"].newest, (4, 2)))
+    listing.keys.enqueue_repair(drive_ops.EnqueueRepair(queued, mine["k0"].newest, (3,)))
     pending: list[drive_ops.PendingEntry] = []
     after = start
     while True:
-        one, _ = listing.scans.pending(drive_ops.ListPending(after, 3))
+        one, _ = listing.scans.list_pending(drive_ops.ListPending(after, 3))
         assert isinstance(one, drive_ops.PendingPage)
         pending.extend(one.entries)
         if not one.more:
@@ -229,8 +234,8 @@ def test_raw_entries_and_pending_work_are_paginated(listing: Listing) -> None:
     }
     assert [(e.key, e.missed) for e in ours if e.decided] == [(queued, (2, 3, 4))]
     depth = one.depth_repair
-    listing.keys.repaired(drive_ops.MarkRepaired(queued, mine["k0"].newest))
-    listing.keys.repaired(drive_ops.MarkRepaired(queued, mine["k0"].newest))
-    after_repair, _ = listing.scans.pending(drive_ops.ListPending(start, 100))
+    listing.keys.mark_repaired(drive_ops.MarkRepaired(queued, mine["k0"].newest))
+    listing.keys.mark_repaired(drive_ops.MarkRepaired(queued, mine["k0"].newest))
+    after_repair, _ = listing.scans.list_pending(drive_ops.ListPending(start, 100))
     assert isinstance(after_repair, drive_ops.PendingPage)
     assert after_repair.depth_repair == depth - 1

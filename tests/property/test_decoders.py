@@ -23,10 +23,10 @@ from iam.evaluate import compile_policy
 from iam.sigv4 import PayloadKind
 from node.errors import CodedError
 from node.protocol.record import RecordError, decode
-from node.s3.handlers import configuration, website
-from node.s3.handlers.configuration import Configuration
-from node.s3.messages import grammar, xml_bodies
-from node.s3.messages.forms import Form
+from node.s3.handlers import bucket_configuration, website
+from node.s3.handlers.bucket_configuration import BucketSubresource
+from node.s3.messages import xml_bodies, xml_schema
+from node.s3.messages.forms import FormParser
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.invalid_requests import GOOD_DOCUMENTS
 from tests.unit.test_iam_chunked import CHUNKS, CRC, SIGNED_TRAILER, decoder, encode
@@ -35,14 +35,14 @@ from tests.unit.test_iam_post_policy import form, signed, verify
 _GOLDEN = Path(__file__).parents[1] / "golden/drive/format-1.json"
 _FRAMED = (PayloadKind.STREAMING_UNSIGNED_TRAILER, SIGNED_TRAILER)
 _CONFIGURATIONS = (
-    configuration.TAGGING,
-    configuration.PUBLIC_ACCESS_BLOCK,
-    configuration.CORS,
-    configuration.LIFECYCLE,
-    configuration.LOGGING,
-    configuration.NOTIFICATION,
-    configuration.ENCRYPTION,
-    configuration.REPLICATION,
+    bucket_configuration.TAGGING,
+    bucket_configuration.PUBLIC_ACCESS_BLOCK,
+    bucket_configuration.CORS,
+    bucket_configuration.LIFECYCLE,
+    bucket_configuration.LOGGING,
+    bucket_configuration.NOTIFICATION,
+    bucket_configuration.ENCRYPTION,
+    bucket_configuration.REPLICATION,
     website.CONFIGURATION,
 )
 
@@ -60,11 +60,11 @@ def _taken(error: type[Exception], read: Callable[[Any], object], options: Itera
 
 
 def read_xml(data: bytes) -> bool:
-    def read(kept: Configuration) -> None:
-        kept.check(grammar.parse_document(data, kept.root, kept.grammar))
+    def read(kept: BucketSubresource) -> None:
+        kept.check(xml_schema.parse_document(data, kept.root, kept.grammar))
 
     configured = _taken(CodedError, read, _CONFIGURATIONS)
-    lists = (xml_bodies.delete_entries, xml_bodies.completed_parts)
+    lists = (xml_bodies.parse_delete_entries, xml_bodies.parse_completed_parts)
     return _taken(CodedError, lambda each: each(data), lists) or configured
 
 
@@ -80,9 +80,9 @@ def read_chunks(data: bytes) -> bool:
 
 def read_form(data: bytes) -> bool:
     async def read() -> None:
-        sent = Form(BytesBody(data), "multipart/form-data; boundary=b")
-        await sent.fields()
-        while await sent.take(10):
+        sent = FormParser(BytesBody(data), "multipart/form-data; boundary=b")
+        await sent.read_fields()
+        while await sent.read_file(10):
             pass
         await sent.finish()
 

@@ -34,9 +34,9 @@ from iam.model import (
 )
 from iam.signer import sign_headers
 from node.guard.guard import Guard
-from node.iam_api.api import QueryApi
-from node.identity.openid import TokenVerifier
-from node.runtime.http_client import fetch
+from node.iam_api.api import IamApi
+from node.identity.openid import IdTokenVerifier
+from node.runtime.http_client import http_get
 from tests.fakes.s3_server import FakeMetrics
 from tests.fakes.virtual_time import SeededRng, run_virtual
 from tests.unit.identity_cluster import REGION, IdentityCluster
@@ -225,7 +225,7 @@ def start(having: tuple[set[int], ...], bounded: bool) -> tuple[Directory, Compi
     return ops.remove_user(directory, GHOST), shared
 
 
-async def ask(face: QueryApi, now_s: float, who: str, call: Call) -> int:
+async def ask(face: IamApi, now_s: float, who: str, call: Call) -> int:
     """Sends a signed request and returns its status."""
     body = urlencode({"Action": call[0], "Version": "2010-05-08", **call[1]}).encode()
     headers = {"host": "here", "content-type": "application/x-www-form-urlencoded"}
@@ -254,17 +254,17 @@ async def scenario(having: tuple[set[int], ...], bounded: bool, steps: list[Step
     world = IdentityCluster(nodes=1)
     identity, rng = world.identity(), SeededRng()
     directory, shared = start(having, bounded)
-    await world.node(1).replica.change(lambda _: directory, deadline=world.by(5))
+    await world.node(1).replica.update(lambda _: directory, deadline=world.by(5))
     guard = Guard(world.clock, rng)
-    issuers = TokenVerifier(fetch, guard, world.clock)
-    face = QueryApi(lambda: identity, issuers, guard, FakeMetrics(), world.clock, rng)
+    issuers = IdTokenVerifier(http_get, guard, world.clock)
+    face = IamApi(lambda: identity, issuers, guard, FakeMetrics(), world.clock, rng)
     for who, call in steps:
-        before = await identity.directory(deadline=world.by(5))
+        before = await identity.get_directory(deadline=world.by(5))
         could = abilities(before, shared)
         asker = before.key_index[f"HF{who}"][0]
         if await ask(face, world.clock.now(), who, call) != 200:
             continue
-        after = abilities(await identity.directory(deadline=world.by(5)), shared)
+        after = abilities(await identity.get_directory(deadline=world.by(5)), shared)
         giving = GIVING.get(call[0])
         needed = giving(before, call[1]) if giving is not None else None
         context_free = needed is not None and all(

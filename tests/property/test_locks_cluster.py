@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from locks.messages import Acquire, Granted, LockMode, Owner
 from locks.round import write_quorum
 from locks.table import LockTable
-from tests.fakes.footprint import remembered
+from tests.fakes.retained_items import count_retained
 from tests.property.locks_cluster import Cluster, Faults
 
 _SEEDS = st.integers(0, 2**32 - 1)
@@ -23,7 +23,7 @@ def test_locks_are_exclusive_and_all_clients_progress_after_faults(
 ) -> None:
     cluster = Cluster(seed, servers=servers, clients=6, faults=Faults(learn=learn))
     cluster.run(60.0)
-    cluster.calm()
+    cluster.stop_faults()
     cluster.run(75.0)
     wins = [client.wins for client in cluster.clients]
     cluster.run(200.0)
@@ -33,7 +33,7 @@ def test_locks_are_exclusive_and_all_clients_progress_after_faults(
     cluster.run(240.0)
     for server in cluster.servers.values():
         assert server.front.table.size == 0
-        assert remembered(server.front) == remembered(server.front.table)
+        assert count_retained(server.front) == count_retained(server.front.table)
 
 
 @settings(max_examples=15, deadline=None)
@@ -41,7 +41,7 @@ def test_locks_are_exclusive_and_all_clients_progress_after_faults(
 def test_without_faults_no_grant_outlives_its_lock(seed: int) -> None:
     """Late grants of lost rounds must be released."""
     cluster = Cluster(seed, servers=4, clients=8, faults=Faults())
-    cluster.calm()
+    cluster.stop_faults()
     cluster.run(20.0)
     for client in cluster.clients:
         client.done = True

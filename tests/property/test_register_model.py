@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from node.protocol import epoch as ep
 from node.protocol import register as reg
 from node.protocol.read_rules import DriveResponse, ReadOutcome, ReportedEntry, evaluate_responses
-from node.protocol.register import Entry, Register, RepairTransition
+from node.protocol.register import KeyRegister, RegisterEntry, RepairOutcome
 from tests.model.commit_model import INIT, YES, Model
 
 ATTEMPTS = 6
@@ -18,7 +18,7 @@ ATTEMPTS = 6
 
 def ours(epoch: int) -> bytes:
     """Converts a model epoch (number * 16 + attempt) to the product's format."""
-    return ep.make(epoch >> 4, (epoch & 15).to_bytes(16, "big")) if epoch else ep.ZERO
+    return ep.make_epoch(epoch >> 4, (epoch & 15).to_bytes(16, "big")) if epoch else ep.ZERO
 
 
 @dataclass
@@ -29,24 +29,24 @@ class Pair:
     highest: int = 0
     floor: int = 0
     recs: tuple[int, ...] = ()  # epoch * 2 + decided
-    register: Register = field(default_factory=Register)
+    register: KeyRegister = field(default_factory=KeyRegister)
     our_floor: bytes = ep.ZERO
 
     def commit(self, epoch: int, base: int) -> None:
         self.highest, self.recs, answer = self.model.accept(self.highest, self.recs, epoch, base)
-        entry = Entry(ours(epoch), False, (b"", b""))
-        self.register, yes = reg.commit(self.register, self.our_floor, ours(base), entry)
+        entry = RegisterEntry(ours(epoch), False, (b"", b""))
+        self.register, yes = reg.apply_commit(self.register, self.our_floor, ours(base), entry)
         assert yes == (answer == YES)
 
     def fence(self, epoch: int) -> None:
         self.highest = max(self.highest, epoch)
-        self.register = reg.fence(self.register, ours(epoch))
+        self.register = reg.apply_fence(self.register, ours(epoch))
 
     def decided(self, epoch: int) -> None:
         if any(x >> 1 == epoch for x in self.recs):
             self.recs = self.model.decide(self.recs, epoch)
         before = self.register
-        self.register, gone = reg.decided(self.register, ours(epoch))
+        self.register, gone = reg.mark_committed(self.register, ours(epoch))
         assert {e.epoch for e in before.entries} == {
             *(e.epoch for e in self.register.entries),
             *(e.epoch for e in gone),
@@ -57,7 +57,7 @@ class Pair:
             self.highest, self.recs = self.model.discard(self.highest, self.recs, epoch)
             if not self.recs:
                 self.highest = max(self.highest, self.floor)
-            self.register, gone = reg.discard(self.register, ours(epoch))
+            self.register, gone = reg.discard_entry(self.register, ours(epoch))
             assert [e.epoch for e in gone] == [ours(epoch)]
 
     def repair(self, epoch: int) -> None:
@@ -70,10 +70,10 @@ class Pair:
                 self.highest = max(self.highest, epoch)
                 recs = sorted((*self.recs, epoch * 2 + 1))
                 self.recs = tuple(x for x in recs if x >> 1 >= epoch)
-        entry = Entry(ours(epoch), True, (b"", b""))
-        self.register, _, verdict = reg.repair(self.register, self.our_floor, entry)
-        assert (verdict is RepairTransition.BELOW_FLOOR) == refused
-        assert (verdict is RepairTransition.SUPERSEDED) == (newer and not refused)
+        entry = RegisterEntry(ours(epoch), True, (b"", b""))
+        self.register, _, verdict = reg.apply_repair(self.register, self.our_floor, entry)
+        assert (verdict is RepairOutcome.BELOW_FLOOR) == refused
+        assert (verdict is RepairOutcome.SUPERSEDED) == (newer and not refused)
 
     def collect(self, epoch: int) -> None:
         alone = self.recs == (epoch * 2 + 1,)
@@ -81,9 +81,9 @@ class Pair:
             # The promise becomes the floor.
             self.floor = max(self.floor, self.highest)
             self.recs, self.highest = (), self.floor
-        after, self.our_floor = reg.collect(self.register, self.our_floor, ours(epoch))
+        after, self.our_floor = reg.collect_tombstone(self.register, self.our_floor, ours(epoch))
         assert (after is None) == alone
-        self.register = Register() if after is None else after
+        self.register = KeyRegister() if after is None else after
 
     def raise_floor(self, epoch: int) -> None:
         """Simulates the collection of another key's tombstone."""

@@ -12,28 +12,31 @@ from botocore.serialize import create_serializer
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.s3.handlers import configuration, inventory, object_lock, website
-from node.s3.handlers.configuration import Configuration
-from node.s3.messages import grammar
+from node.s3.handlers import bucket_configuration, inventory, object_lock, website
+from node.s3.handlers.bucket_configuration import BucketSubresource
+from node.s3.messages import xml_schema
 
 MODEL = botocore.session.get_session().get_service_model("s3")
 KEPT = {
-    "PutBucketTagging": configuration.TAGGING,
-    "PutPublicAccessBlock": configuration.PUBLIC_ACCESS_BLOCK,
-    "PutBucketCors": configuration.CORS,
-    "PutBucketLifecycleConfiguration": configuration.LIFECYCLE,
-    "PutBucketOwnershipControls": configuration.OWNERSHIP,
-    "PutBucketRequestPayment": configuration.REQUEST_PAYMENT,
-    "PutBucketAccelerateConfiguration": configuration.ACCELERATE,
-    "PutBucketNotificationConfiguration": configuration.NOTIFICATION,
-    "PutBucketReplication": configuration.REPLICATION,
+    "PutBucketTagging": bucket_configuration.TAGGING,
+    "PutPublicAccessBlock": bucket_configuration.PUBLIC_ACCESS_BLOCK,
+    "PutBucketCors": bucket_configuration.CORS,
+    "PutBucketLifecycleConfiguration": bucket_configuration.LIFECYCLE,
+    "PutBucketOwnershipControls": bucket_configuration.OWNERSHIP,
+    "PutBucketRequestPayment": bucket_configuration.REQUEST_PAYMENT,
+    "PutBucketAccelerateConfiguration": bucket_configuration.ACCELERATE,
+    "PutBucketNotificationConfiguration": bucket_configuration.NOTIFICATION,
+    "PutBucketReplication": bucket_configuration.REPLICATION,
     "PutBucketWebsite": website.CONFIGURATION,
 }
 EACH = pytest.mark.parametrize("name", KEPT)
 # The root and grammar of the documents that accept less than the model allows.
 NARROWER = {
-    "PutBucketEncryption": (configuration.ENCRYPTION.root, configuration.ENCRYPTION.grammar),
-    "PutBucketLogging": (configuration.LOGGING.root, configuration.LOGGING.grammar),
+    "PutBucketEncryption": (
+        bucket_configuration.ENCRYPTION.root,
+        bucket_configuration.ENCRYPTION.grammar,
+    ),
+    "PutBucketLogging": (bucket_configuration.LOGGING.root, bucket_configuration.LOGGING.grammar),
     "PutBucketInventoryConfiguration": (inventory.ROOT, inventory.GRAMMAR),
     "PutObjectLockConfiguration": ("ObjectLockConfiguration", object_lock.CONFIGURATION_GRAMMAR),
     "PutObjectRetention": ("Retention", object_lock.RETENTION_GRAMMAR),
@@ -90,7 +93,7 @@ def test_no_element_of_the_model_is_unknown(name: str) -> None:
     left = [root]
     while left:
         parent = left.pop()
-        if ours.get(parent) != grammar.REFUSED:
+        if ours.get(parent) != xml_schema.REFUSED:
             theirs, mine = (
                 {child.rstrip("?*+") for child in known.get(parent, "").split()}
                 for known in (found, ours)
@@ -120,15 +123,19 @@ def instances(shape: Any) -> st.SearchStrategy[Any]:
             return st.sampled_from(shape.enum) if shape.enum else TEXT
 
 
-def round_trip(name: str, kept: Configuration, document: dict[str, Any]) -> Any:
+def round_trip(name: str, kept: BucketSubresource, document: dict[str, Any]) -> Any:
     """Serializes a document with botocore, stores it as the product does, and parses it with botocore."""
     operation = MODEL.operation_model(name)
     member, shape = payload_of(name)
     request = create_serializer("rest-xml", include_validation=False).serialize_to_request(
         {"Bucket": "bucket", member: document}, operation
     )
-    read = grammar.parse_document(request["body"], kept.root, kept.grammar)
-    answer = {"body": grammar.serialize(read).encode(), "headers": {}, "status_code": 200}
+    read = xml_schema.parse_document(request["body"], kept.root, kept.grammar)
+    answer = {
+        "body": xml_schema.serialize_document(read).encode(),
+        "headers": {},
+        "status_code": 200,
+    }
     found = create_parser("rest-xml").parse(answer, shape)
     del found["ResponseMetadata"]
     return found

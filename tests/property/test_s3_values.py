@@ -40,7 +40,7 @@ XML_TEXT = st.text(
 
 @given(KEYS)
 def test_list_tokens_read_back(key: str) -> None:
-    assert codec.parse_list_token(codec.list_token(key)) == key
+    assert codec.parse_list_token(codec.encode_list_token(key)) == key
 
 
 @given(st.text())
@@ -70,33 +70,33 @@ def test_escaping_leaves_no_markup_and_no_control(text: str) -> None:
 
 @given(st.integers(0, 4_000_000_000))
 def test_http_dates_read_back(second: int) -> None:
-    assert codec.parse_http_date(codec.http_date(second)) == second
+    assert codec.parse_http_date(codec.format_http_date(second)) == second
 
 
 @given(KEYS, st.sampled_from(["", "/"]))
 def test_copy_sources_read_back(key: str, slash: str) -> None:
     text = slash + "bucket/" + quote(key, safe="/")
-    assert wire.copy_source(text) == ("bucket", key, "")
-    assert wire.copy_source(text + "?versionId=null") == ("bucket", key, "null")
+    assert wire.parse_copy_source(text) == ("bucket", key, "")
+    assert wire.parse_copy_source(text + "?versionId=null") == ("bucket", key, "null")
 
 
 def test_a_copy_source_need_not_be_encoded() -> None:
     text = "bucket/ü".encode().decode("latin-1")  # as a header is read
-    assert wire.copy_source(text) == ("bucket", "ü", "")
+    assert wire.parse_copy_source(text) == ("bucket", "ü", "")
 
 
 @given(st.text())
 def test_odd_header_values_raise_only_client_errors(text: str) -> None:
     for read in (
-        lambda: wire.byte_range(text),
-        lambda: wire.copy_range(text),
-        lambda: wire.copy_source(text),
-        lambda: wire.tagging(text),
+        lambda: wire.parse_range(text),
+        lambda: wire.parse_copy_range(text),
+        lambda: wire.parse_copy_source(text),
+        lambda: wire.parse_tagging(text),
         lambda: codec.parse_http_date(text),
         lambda: codec.parse_integer(text, "n", 0, 10),
-        lambda: wire.conditions({"if-match": text, "if-modified-since": text}),
-        lambda: wire.claimed_checksums({"x-amz-checksum-crc32": text}),
-        lambda: wire.upload_checksum({"x-amz-checksum-algorithm": text}),
+        lambda: wire.parse_conditions({"if-match": text, "if-modified-since": text}),
+        lambda: wire.parse_checksums({"x-amz-checksum-crc32": text}),
+        lambda: wire.parse_multipart_checksum({"x-amz-checksum-algorithm": text}),
     ):
         with contextlib.suppress(ClientError):
             read()
@@ -110,7 +110,7 @@ def test_ranges_are_slices(size: int, first: int, last: int) -> None:
         (f"bytes={first}-", data[first:]),
         (f"bytes=-{last}", data[-last:] if last else b""),
     ):
-        found = wire.byte_range(wanted)
+        found = wire.parse_range(wanted)
         if slice_ is None:
             assert found is None
             continue
@@ -127,9 +127,9 @@ def test_ranges_are_slices(size: int, first: int, last: int) -> None:
 @given(st.binary() | st.text().map(lambda text: text.encode("utf-8", "replace")))
 def test_no_document_breaks_the_reader(data: bytes) -> None:
     for read in (
-        xml_bodies.delete_entries,
-        xml_bodies.completed_parts,
-        xml_bodies.location_constraint,
+        xml_bodies.parse_delete_entries,
+        xml_bodies.parse_completed_parts,
+        xml_bodies.parse_location_constraint,
     ):
         try:
             read(data)
@@ -141,7 +141,7 @@ def test_no_document_breaks_the_reader(data: bytes) -> None:
 def test_delete_documents_read_back(keys: list[str], quiet: bool) -> None:
     text = "".join(f"<Object><Key>{escape(key)}</Key></Object>" for key in keys)
     flag = "<Quiet>true</Quiet>" if quiet else ""
-    got_quiet, entries = xml_bodies.delete_entries(
+    got_quiet, entries = xml_bodies.parse_delete_entries(
         f'<Delete xmlns="{codec.NAMESPACE}">{text}{flag}</Delete>'.encode()
     )
     assert (got_quiet, [entry.key for entry in entries]) == (quiet, keys)
@@ -190,7 +190,7 @@ def test_every_row_is_reached_by_its_own_keys(row: Operation) -> None:
 def test_an_unknown_query_parameter_does_not_change_the_operation(
     row: Operation, name: str
 ) -> None:
-    known = set().union(*(other.required_keys | other.optional for other in OPERATIONS))
+    known = set().union(*(other.required_parameters | other.optional for other in OPERATIONS))
     known = {each.lower() for each in (*known, *FOREIGN_SUBRESOURCES, *sigv2.FIELDS)}
     if name.lower() in known or name.lower().startswith("x-"):
         return
@@ -271,7 +271,7 @@ def test_body_is_the_same_for_every_split(
         while True:
             view = memoryview(bytearray(view_size))
             count = await body.readinto(view)
-            body.digest(view[:count])
+            body.update_digests(view[:count])
             found += view[:count]
             if count < view_size:
                 return found, await body.finish()

@@ -7,7 +7,7 @@ import pytest
 OPTIONS = ["--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"]
 
 
-def program() -> str:
+def find_chromium() -> str:
     """Prefers the headless shell, which saves the CPU time of drawing a browser window around each page."""
     found = shutil.which("chromium-headless-shell") or shutil.which("chromium")
     return found or pytest.skip(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import secrets
 from typing import Any
 
-from tests.servers.process import Servers, aws_client, free_port, program
+from tests.servers.process import Servers, aws_client, find_program, free_port
 
 USER, PASSWORD = "GK" + "0123456789ab" * 2, "0123456789abcdef" * 4
 REGION = "garage"
@@ -33,7 +33,7 @@ class Garage:
             f's3_region = "{REGION}"\n'
             f'api_bind_addr = "127.0.0.1:{self.port}"\n'
         )
-        self._program = [program("garage"), "-c", self.dir / "garage.toml"]
+        self._program = [find_program("garage"), "-c", self.dir / "garage.toml"]
         self.process = servers.start(self.name, [*self._program, "server"])
         servers.callback(self.process.kill)  # an orderly shutdown takes many seconds
         servers.wait(

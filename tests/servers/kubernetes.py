@@ -10,7 +10,7 @@ import secrets
 import subprocess
 from typing import Any
 
-from tests.servers.process import Servers, free_port, program, request
+from tests.servers.process import Servers, find_program, free_port, request
 
 _CONTROLLERS = (
     "statefulset,job,serviceaccount,garbagecollector,disruption,clusterrole-aggregation,"
@@ -22,7 +22,7 @@ def _start_etcd(servers: Servers) -> str:
     port = free_port(2)
     url, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{port + 1}"
     command = [
-        program("etcd"),
+        find_program("etcd"),
         f"--data-dir={servers.dir}/etcd-{port}",
         f"--listen-client-urls={url}",
         f"--advertise-client-urls={url}",
@@ -69,7 +69,7 @@ class Kubernetes:
         servers, tls = self.servers, self.servers.tls
         (self.dir / "tokens.csv").write_text(f"{self.token},admin,1,system:masters\n")
         command = [
-            program("kube-apiserver"),
+            find_program("kube-apiserver"),
             f"--etcd-servers={_start_etcd(servers)}",
             "--bind-address=127.0.0.1",
             f"--secure-port={self.port}",
@@ -97,7 +97,7 @@ class Kubernetes:
 
     def _start_controllers(self) -> None:
         command = [
-            program("kube-controller-manager"),
+            find_program("kube-controller-manager"),
             f"--kubeconfig={self.config}",
             "--secure-port=0",
             "--leader-elect=false",
@@ -114,13 +114,13 @@ class Kubernetes:
     def kubectl(
         self, *words: Any, stdin: str = "", code: int | None = 0
     ) -> subprocess.CompletedProcess[str]:
-        command = [program("kubectl"), *words]
+        command = [find_program("kubectl"), *words]
         return self.servers.run(command, stdin=stdin, code=code, KUBECONFIG=self.config)
 
     def helm(
         self, *words: Any, stdin: str = "", code: int | None = 0
     ) -> subprocess.CompletedProcess[str]:
-        command = [program("helm"), *words]
+        command = [find_program("helm"), *words]
         return self.servers.run(command, stdin=stdin, code=code, KUBECONFIG=self.config)
 
     def get(self, kind: str, namespace: str) -> dict[str, Any]:

@@ -8,7 +8,7 @@ import shutil
 from collections.abc import Sequence
 from typing import Any
 
-from tests.servers.process import Servers, aws_client, free_port, program, request, stop
+from tests.servers.process import Servers, aws_client, find_program, free_port, request, stop
 
 USER, PASSWORD = "minio-root", "minio-root-secret"
 KMS_KEY = "minio-key"
@@ -44,7 +44,7 @@ class Minio:
 
     def start(self) -> None:
         command = [
-            *(program("minio"), "server", self.dir / "data"),
+            *(find_program("minio"), "server", self.dir / "data"),
             *("--address", f"127.0.0.1:{self.port}", "--certs-dir", self.dir / "certs"),
         ]
         self.process = self.servers.start(self.name, command, **self.env)
@@ -76,6 +76,6 @@ def mc(
 ) -> str:
     """Runs `mc` in `servers.dir` and returns its output. Each alias is a URL with credentials."""
     hosts = {f"MC_HOST_{alias}": url for alias, url in aliases.items()}
-    command = [program("mc"), "--no-color", *words]
+    command = [find_program("mc"), "--no-color", *words]
     done = servers.run(command, stdin=stdin, code=code, SSL_CERT_FILE=ca, MC_UPDATE="off", **hosts)
     return done.stdout + done.stderr

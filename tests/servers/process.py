@@ -33,7 +33,7 @@ _PORT_BLOCKS = range(11_000, 20_900, 300)
 _reservations = contextlib.ExitStack()
 
 
-def program(name: str) -> Path:
+def find_program(name: str) -> Path:
     """Returns the path of a server program. If it is missing, the test fails in CI and is skipped elsewhere."""
     for folder in _FOLDERS:
         if (folder / name).exists():

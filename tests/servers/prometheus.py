@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 
 import yaml
 
-from tests.servers.process import ROOT, Servers, free_port, program, request
+from tests.servers.process import ROOT, Servers, find_program, free_port, request
 
 _UNITS = {"s": 1, "m": 60, "h": 3600}
 
@@ -19,7 +19,7 @@ def _seconds(text: str) -> int:
     return int(text[:-1]) * _UNITS[text[-1]]
 
 
-def shortened_rules(factor: int) -> dict[str, Any]:
+def scale_rule_durations(factor: int) -> dict[str, Any]:
     """Returns alerts.yml with every `for` divided by `factor`. Ranges shrink less, because they need samples."""
     rules: dict[str, Any] = yaml.safe_load((ROOT / "alerts.yml").read_text())
     if factor == 1:
@@ -45,10 +45,10 @@ class Prometheus:
         self.url, name = f"http://127.0.0.1:{port}", f"prometheus-{port}"
         self.dir = servers.dir / name
         self.dir.mkdir()
-        (self.dir / "alerts.yml").write_text(yaml.safe_dump(shortened_rules(factor)))
+        (self.dir / "alerts.yml").write_text(yaml.safe_dump(scale_rule_durations(factor)))
         self._configure(jobs)
         command = [
-            program("prometheus"),
+            find_program("prometheus"),
             f"--config.file={self.dir}/prometheus.yml",
             f"--storage.tsdb.path={self.dir}/data",
             f"--web.listen-address=127.0.0.1:{port}",

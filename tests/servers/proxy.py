@@ -15,13 +15,13 @@ from tests.servers.process import Servers, request
 _OWN = ("server", "date", "connection", "transfer-encoding")
 
 
-def flipped(data: bytes) -> bytes:
+def flip_bit(data: bytes) -> bytes:
     """Returns the data with one bit changed."""
     middle = len(data) // 2
     return data[:middle] + bytes([data[middle] ^ 1]) + data[middle + 1 :]
 
 
-class Proxy:
+class FaultyProxy:
     """A fault-injecting S3 proxy. Like a common reverse proxy, it replaces the Server header.
 
     `flips_uploads`: it changes one bit of each uploaded object or part.
@@ -39,7 +39,7 @@ class Proxy:
                 body = self.rfile.read(int(self.headers.get("content-length", 0)))
                 headers = {name.lower(): value for name, value in self.headers.items()}
                 if self.command == "PUT" and body:
-                    body = flipped(body) if proxy.flips_uploads else body
+                    body = flip_bit(body) if proxy.flips_uploads else body
                     if proxy.drops_checksums:
                         unsigned = AWSRequest("PUT", url + self.path, data=body)
                         signer.add_auth(unsigned)

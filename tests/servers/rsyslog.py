@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 from typing import NamedTuple
 
-from tests.servers.process import Servers, free_port, program, stop
+from tests.servers.process import Servers, find_program, free_port, stop
 
 
 class Message(NamedTuple):
@@ -34,7 +34,7 @@ class Rsyslog:
         self.start()
 
     def start(self) -> None:
-        command = [program("rsyslogd"), "-n", "-f", self._config, "-i", "NONE"]
+        command = [find_program("rsyslogd"), "-n", "-f", self._config, "-i", "NONE"]
         self.process = self.servers.start(self.name, command)
         self.servers.wait(self.name, self.process, self._listens)
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.servers.process import Servers, aws_client, free_port, program
+from tests.servers.process import Servers, aws_client, find_program, free_port
 
 USER, PASSWORD = "seaweed-root", "seaweed-root-secret"
 _PARTS = ("s3", "master", "volume", "filer")
@@ -34,7 +34,7 @@ class SeaweedFS:
         self.dir.mkdir()
         (self.dir / "s3.json").write_text(json.dumps(_IDENTITIES))
         command = [
-            *(program("weed"), "server", f"-dir={self.dir}", "-ip=127.0.0.1"),
+            *(find_program("weed"), "server", f"-dir={self.dir}", "-ip=127.0.0.1"),
             *("-master.telemetry=false", "-master.peers=none", "-master.volumeSizeLimitMB=256"),
             *("-volume.max=500", "-volume.minFreeSpace=10MiB", "-volume.preStopSeconds=0"),
             *("-filer", f"-filer.localSocket={self.dir}/filer.sock"),

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from typing import Any
 from urllib.parse import urlsplit
 
-from tests.servers.process import ROOT, Response, Servers, free_port, program, request, until
+from tests.servers.process import ROOT, Response, Servers, find_program, free_port, request, until
 
 # The tests use the policy that the manual prints.
 POLICY = (ROOT / "docs/VAULT.md").read_text().partition("```hcl\n")[2].partition("```")[0]
@@ -153,7 +153,7 @@ def _start(servers: Servers, storage: str) -> tuple[str, Any]:
           tls_key_file = "{tls.key}"
         }}
     """)
-    process = servers.start(name, [program("vault"), "server", f"-config={config}"])
+    process = servers.start(name, [find_program("vault"), "server", f"-config={config}"])
     status = f"{url}/v1/sys/seal-status"
     servers.wait(name, process, lambda: request("GET", status, ca=tls.ca).status == 200)
     return url, process
@@ -164,7 +164,7 @@ def _etcd_storage(servers: Servers) -> str:
     port = free_port(2)
     name, url, peer = f"etcd-{port}", f"http://127.0.0.1:{port}", f"http://127.0.0.1:{port + 1}"
     command = [
-        *(program("etcd"), f"--data-dir={servers.dir / name}"),
+        *(find_program("etcd"), f"--data-dir={servers.dir / name}"),
         *(f"--listen-client-urls={url}", f"--advertise-client-urls={url}"),
         *(f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"),
         f"--initial-cluster=default={peer}",

@@ -69,7 +69,7 @@ class Report:
         return "\n".join(lines)
 
 
-def seeds_from(first: int | None) -> Iterator[int]:
+def generate_seeds(first: int | None) -> Iterator[int]:
     """Yields consecutive seeds from `first`, or random ones."""
     while True:
         if first is None:
@@ -84,7 +84,7 @@ def run_budget(budget_s: float, *, first: int | None = None, jobs: int = 0) -> R
     report = Report()
     jobs = jobs or max(1, min(8, os.cpu_count() or 1))
     began = time.monotonic()
-    following = seeds_from(first)
+    following = generate_seeds(first)
     if jobs == 1:
         while not report.seeds or time.monotonic() - began < budget_s:
             report.add(run_seed(next(following)))
@@ -99,14 +99,14 @@ def run_budget(budget_s: float, *, first: int | None = None, jobs: int = 0) -> R
     return report
 
 
-def log_of(result: Result) -> str:
+def format_log(result: Result) -> str:
     """Returns the end of a run's log and its anomalies."""
     lines = [*result.log[-LOG_LINES_SHOWN:], *(f"ANOMALY {each}" for each in result.anomalies)]
     lines.append(f"seed {result.seed}: trace {result.trace}")
     return "\n".join(lines)
 
 
-def seconds(text: str) -> float:
+def parse_duration(text: str) -> float:
     """Parses a duration such as 60, 60s, 10m or 8h."""
     factor = {"s": 1.0, "m": 60.0, "h": 3600.0}.get(text[-1:], 0.0)
     return float(text[:-1]) * factor if factor else float(text)
@@ -115,14 +115,16 @@ def seconds(text: str) -> float:
 def main(argv: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.sim", description=__doc__)
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
-    parser.add_argument("--budget", type=seconds, default=60.0, help="real time: 60s, 10m, 8h")
+    parser.add_argument(
+        "--budget", type=parse_duration, default=60.0, help="real time: 60s, 10m, 8h"
+    )
     parser.add_argument("--seed", type=int, help="run this seed and print its log")
     parser.add_argument("--from", dest="first", type=int, help="seeds from this one on")
     parser.add_argument("--jobs", type=int, default=0, help="processes (0: one a core)")
     args = parser.parse_args(argv)
     if args.seed is not None:
         result = run_seed(args.seed)
-        print(log_of(result))
+        print(format_log(result))
         report = Report(real_s=result.real_s)
         report.add(result)
     else:

@@ -20,7 +20,7 @@ class BranchFailed(AssertionError):
     """The traceback of an exception in a branch."""
 
 
-async def branch(work: Coroutine[Any, Any, T]) -> T:
+async def run_in_fork(work: Coroutine[Any, Any, T]) -> T:
     """Runs `work` in a copy of the simulation and returns its result, which must be picklable."""
     loop = asyncio.get_running_loop()
     reading, writing = os.pipe()

@@ -27,10 +27,10 @@ from node.storage_engine import layout, server, store
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import watermarks
 from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.catalog.syncer import Encoded
+from node.storage_engine.catalog.wal_flusher import EncodedReply
 from node.storage_engine.errors import DriveError
 from node.storage_engine.message_reader import HEAD, Message
-from node.storage_engine.server import Server
+from node.storage_engine.server import DriveServer
 from node.storage_engine.shards import (
     deferred_unlink,
     direct_io,
@@ -41,7 +41,7 @@ from node.storage_engine.shards import (
 )
 from node.storage_engine.store import DriveOptions
 from tests.fakes.memory_drive import MemoryEngine
-from tests.sim.filesystem import Disk, FileSystem, SimOpen, SimOs
+from tests.sim.filesystem import FileSystem, SimDisk, SimOpen, SimOs
 from tests.sim.loop import SimProcess, current_process
 
 _FAILED_TAG = 100
@@ -63,10 +63,10 @@ class CatalogLog(MemoryEngine):
     def flush_to(self, batch: int) -> None:
         """Makes all batches up to `batch` durable."""
         if batch > self.flushed:
-            super().flush(batch - self.flushed)
+            super().sync_wal(batch - self.flushed)
             self.flushed = batch
 
-    def flush(self) -> None:
+    def sync_wal(self) -> None:
         self.flush_to(self.written)
 
     def rot(self, rng: random.Random) -> int:
@@ -90,7 +90,7 @@ class CatalogLog(MemoryEngine):
 
 
 class SimEngine:
-    """Implements `node.storage_engine.catalog.engine.Engine` on a simulated disk."""
+    """Implements `node.storage_engine.catalog.rocksdb.Engine` on a simulated disk."""
 
     damage = ""  # only single rows get corrupted here, never a block
 
@@ -107,7 +107,11 @@ class SimEngine:
             drive.disk.sync_directory(drive.disk.directory(path))
         self._log = log = drive.log
         self.get, self.get_shard = log.get, log.get_shard
-        self.scan, self.cursor, self.keys_estimate = log.scan, log.cursor, log.keys_estimate
+        self.scan, self.open_cursor, self.keys_estimate = (
+            log.scan,
+            log.open_cursor,
+            log.keys_estimate,
+        )
 
     @staticmethod
     def exists(path: str) -> bool:
@@ -117,10 +121,10 @@ class SimEngine:
         self._touch("write")
         self._log.write(rows, shards)
 
-    def sequence(self) -> int:
+    def latest_sequence(self) -> int:
         return self._log.written
 
-    def flush(self) -> None:
+    def sync_wal(self) -> None:
         self.flush_to(self._log.written)
 
     def flush_to(self, batch: int) -> None:
@@ -143,31 +147,31 @@ class SimEngine:
 
 
 class SimSyncer:
-    """Implements `node.storage_engine.catalog.syncer.Syncer` with timers instead of a thread."""
+    """Implements `node.storage_engine.catalog.wal_flusher.Syncer` with timers instead of a thread."""
 
     is_quick = False  # every flush takes time here
 
     def __init__(
         self,
         catalog: Catalog,
-        send: Callable[[Sequence[Encoded]], None],
-        fail: Callable[[DriveError, Sequence[Encoded]], None],
+        send: Callable[[Sequence[EncodedReply]], None],
+        fail: Callable[[DriveError, Sequence[EncodedReply]], None],
         acks: AckRecord,
     ) -> None:
         self._catalog, self._send, self._fail = catalog, send, fail
         self._acks = acks
         self._drive = _here().current()
-        self._answers: list[Encoded] = []
+        self._answers: list[EncodedReply] = []
         self._afterwards: list[Callable[[], None]] = []
         self._lazy: asyncio.TimerHandle | None = None
         self._flushing = False
         self._broken = False
 
-    def answer(self, answers: Sequence[Encoded]) -> None:
+    def reply_after_flush(self, answers: Sequence[EncodedReply]) -> None:
         self._answers.extend(answers)
         self._begin()
 
-    def touch(self, afterwards: Sequence[Callable[[], None]] = ()) -> None:
+    def schedule_flush(self, afterwards: Sequence[Callable[[], None]] = ()) -> None:
         self._afterwards.extend(afterwards)
         if self._lazy is None:
             loop = asyncio.get_running_loop()
@@ -194,7 +198,7 @@ class SimSyncer:
         self,
         written: int,
         batch: int,
-        answers: list[Encoded],
+        answers: list[EncodedReply],
         afterwards: list[Callable[[], None]],
     ) -> None:
         self._flushing = False
@@ -217,7 +221,7 @@ class SimSyncer:
         engine: Any = self._catalog.engine
         if self._broken:
             return False
-        engine.flush()
+        engine.sync_wal()
         answers, self._answers = self._answers, []
         self._broken = True  # stops further flushes
         if answers:
@@ -263,7 +267,7 @@ class SimDrive:
     """The drive state that outlives processes: disk, catalog and latency."""
 
     def __init__(
-        self, path: str, disk: Disk, rng: random.Random, wall: Callable[[], float]
+        self, path: str, disk: SimDisk, rng: random.Random, wall: Callable[[], float]
     ) -> None:
         self.path = path
         self.disk = disk
@@ -285,10 +289,10 @@ class SimDrive:
         self.disk = _here().files.mount(self.path, random.Random(self.rng.randbytes(16)))
         self.log = CatalogLog()
 
-    def image(self) -> object:
+    def snapshot(self) -> object:
         """Returns a snapshot of the drive's contents."""
         log, root = copy.deepcopy((self.log, self.disk.root))
-        log.flush()
+        log.sync_wal()
         return log, root
 
     def roll_back(self, image: object) -> None:
@@ -306,7 +310,7 @@ class SimDrive:
 
 
 class SimDriveService:
-    """The part of `node.drives.gate.DriveService` that is the same for nodes and workers."""
+    """The part of `node.drives.dispatcher.DriveProcessClient` that is the same for nodes and workers."""
 
     on_change: Callable[[bool], None] | None = None
     on_failed: Callable[[bytes], None] | None = None
@@ -316,11 +320,11 @@ class SimDriveService:
 
     def submit(self, frame: bytes) -> asyncio.Future[bytes]:
         future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-        self.send(frame, functools.partial(complete, future))
+        self.send(frame, functools.partial(resolve_future, future))
         return future
 
 
-def complete(future: asyncio.Future[bytes], result: bytes | HoldfastError) -> None:
+def resolve_future(future: asyncio.Future[bytes], result: bytes | HoldfastError) -> None:
     if future.done():
         return
     if isinstance(result, bytes):
@@ -330,7 +334,7 @@ def complete(future: asyncio.Future[bytes], result: bytes | HoldfastError) -> No
 
 
 class SimDriveProcess(SimDriveService):
-    """Implements `node.drives.gate.DriveService`, including the drive process behind it."""
+    """Implements `node.drives.dispatcher.DriveProcessClient`, including the drive process behind it."""
 
     def __init__(
         self, drive: SimDrive, arena: Arena, owner: SimProcess, *, unlink_after_s: float
@@ -346,7 +350,7 @@ class SimDriveProcess(SimDriveService):
         self._stopped = False
         self.running = False
         self.proc = SimProcess(drive.path)
-        self.server: Server | None = None
+        self.server: DriveServer | None = None
         self._inbox: list[Message] = []
         self.shared: dict[int, Any] = {}  # the workers' connections, by worker number
 
@@ -379,7 +383,7 @@ class SimDriveProcess(SimDriveService):
         options = DriveOptions(path=self.drive.path, unlink_after_s=self._unlink_after_s)
         socket: Any = _Socket(lambda data: self._from_process(proc, data))
         arena: Any = self._arena.memory
-        self.server = server = Server(options, socket, arena, self._acks)
+        self.server = server = DriveServer(options, socket, arena, self._acks)
         server.try_open()
         self._take()
 
@@ -407,7 +411,7 @@ class SimDriveProcess(SimDriveService):
             answered(TargetFailed(f"{self.drive.path}: {why}"))
         self._notify(False)
 
-    def _close(self, server: Server, proc: SimProcess) -> None:
+    def _close(self, server: DriveServer, proc: SimProcess) -> None:
         server.close()
         proc.end()
 
@@ -451,7 +455,7 @@ class SimDriveProcess(SimDriveService):
         if self.shared and self.server.store is not None:
             arenas = {number: each.arena for number, each in self.shared.items()}
             self.server.store.files.arenas = arenas
-        self.server.take(frames)
+        self.server.handle_batch(frames)
 
     def _from_process(self, proc: SimProcess, data: bytes) -> None:
         self._owner.after(0.00005, self._answered, proc, data)
@@ -516,7 +520,7 @@ def _here() -> SimDrives:
 
 
 @contextlib.contextmanager
-def installed(room: SimDrives) -> Iterator[SimDrives]:
+def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
     """Patches the storage engine's modules to use `room` instead of the operating system."""
     global _room
 
@@ -546,13 +550,15 @@ def installed(room: SimDrives) -> Iterator[SimDrives]:
             stack.enter_context(mock.patch.object(module, "threading", threads))
         stack.enter_context(mock.patch.object(layout, "open", open_, create=True))
         stack.enter_context(mock.patch.object(files, "queue", SimpleNamespace(SimpleQueue=_Jobs)))
-        stack.enter_context(mock.patch.object(direct_io, "block_bytes", lambda _path: 4096))
+        stack.enter_context(
+            mock.patch.object(direct_io, "direct_io_block_size", lambda _path: 4096)
+        )
         stack.enter_context(mock.patch.object(limits, "DRIVE_DIRECT_FILE_BYTES", _DIRECT_BYTES))
         stack.enter_context(mock.patch.object(store, "fcntl", lock))
         stack.enter_context(mock.patch.object(store, "print", room.print_line, create=True))
         for module in (store, server):
-            stack.enter_context(mock.patch.object(module, "Engine", SimEngine))
-        stack.enter_context(mock.patch.object(store, "Syncer", SimSyncer))
+            stack.enter_context(mock.patch.object(module, "RocksDatabase", SimEngine))
+        stack.enter_context(mock.patch.object(store, "WalFlusher", SimSyncer))
         stack.enter_context(mock.patch.object(store, "DeferredUnlinks", kept))
         before, _room = _room, room
         try:

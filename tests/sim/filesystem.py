@@ -61,7 +61,7 @@ class _Change:
     undo: Callable[[], None]
 
 
-class Disk:
+class SimDisk:
     """One drive's file system. `rng` decides what survives a power-off, and `before` injects errors."""
 
     def __init__(self, path: str, rng: random.Random, numbers: Iterator[int]) -> None:
@@ -228,7 +228,7 @@ class Disk:
 
 @dataclass(eq=False, slots=True)
 class _Open:
-    disk: Disk
+    disk: SimDisk
     path: str
     what: Inode | Directory
     is_direct: bool = False
@@ -238,16 +238,16 @@ class FileSystem:
     """The disks by mount path (/node/drive), and the open descriptors."""
 
     def __init__(self) -> None:
-        self.disks: dict[str, Disk] = {}
+        self.disks: dict[str, SimDisk] = {}
         self.numbers = itertools.count(1)
         self.descriptors: dict[int, _Open] = {}
         self._next = itertools.count(10_000)
 
-    def mount(self, path: str, rng: random.Random) -> Disk:
-        disk = self.disks[path] = Disk(path, rng, self.numbers)
+    def mount(self, path: str, rng: random.Random) -> SimDisk:
+        disk = self.disks[path] = SimDisk(path, rng, self.numbers)
         return disk
 
-    def disk_of(self, path: str) -> Disk:
+    def disk_of(self, path: str) -> SimDisk:
         disk = self.disks.get("/".join(path.split("/", 3)[:3]))
         if disk is None:
             raise _fail(errno.ENOENT, path)
@@ -259,7 +259,7 @@ class FileSystem:
         except KeyError:
             raise _fail(errno.EBADF) from None
 
-    def open(self, disk: Disk, path: str, what: Inode | Directory) -> int:
+    def open(self, disk: SimDisk, path: str, what: Inode | Directory) -> int:
         descriptor = next(self._next)
         self.descriptors[descriptor] = _Open(disk, path, what)
         return descriptor
@@ -277,7 +277,7 @@ class SimOs:
         self._files = files
         self.urandom = urandom
 
-    def _at(self, operation: str, path: str) -> Disk:
+    def _at(self, operation: str, path: str) -> SimDisk:
         disk = self._files.disk_of(path)
         disk.before(operation, path)
         return disk
@@ -316,7 +316,7 @@ class SimOs:
     def fstat(self, descriptor: int) -> Any:
         return _stat(self._files.opened(descriptor).what)
 
-    def _inode(self, operation: str, descriptor: int) -> tuple[Disk, Inode]:
+    def _inode(self, operation: str, descriptor: int) -> tuple[SimDisk, Inode]:
         opened = self._on(operation, descriptor)
         if not isinstance(opened.what, Inode):
             raise _fail(errno.EISDIR)

@@ -18,8 +18,8 @@ from dataclasses import dataclass
 from typing import Any
 from unittest import mock
 
-from node.drives.gate import NO_DRIVE, operation_name_from_tag
-from node.rpc.methods import Method
+from node.drives.dispatcher import NO_DRIVE, operation_name_from_tag
+from node.rpc.methods import RpcMethod
 from tests.sim import world as worlds
 from tests.sim.drive import SimDriveProcess
 from tests.sim.loop import current_process
@@ -54,12 +54,12 @@ class CallInterceptor:
         self.hang: Hang | None = None
         self._kept: list[Callable[[], object]] = []
 
-    def hangs(self, call: Call, place: str) -> bool:
+    def should_hang(self, call: Call, place: str) -> bool:
         self.seen.setdefault(call, set()).add(place)
         now = self.hang
         return now is not None and now.call in (None, call) and now.place in ("", place)
 
-    def keep(self, proceed: Callable[[], object]) -> None:
+    def hold_call(self, proceed: Callable[[], object]) -> None:
         self._kept.append(proceed)
 
     def resume(self) -> None:
@@ -78,9 +78,9 @@ class CallInterceptor:
             handlers[method] = functools.partial(self._handled, node.settings.node, method, handler)
 
     def _handled(
-        self, place: str, method: Method, handler: Any, context: Any, payload: bytes
+        self, place: str, method: RpcMethod, handler: Any, context: Any, payload: bytes
     ) -> Any:
-        if not self.hangs(Call("peer", method.name), place):
+        if not self.should_hang(Call("peer", method.name), place):
             return handler(context, payload)
         answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         proc = current_process()
@@ -92,7 +92,7 @@ class CallInterceptor:
             if not answer.done():
                 answer.set_result(result)
 
-        self.keep(lambda: proc.spawn(_quiet(late())))
+        self.hold_call(lambda: proc.spawn(_quiet(late())))
         return answer
 
 
@@ -109,7 +109,7 @@ def intercept_calls() -> Iterator[CallInterceptor]:
 
     def drive_send(self: SimDriveProcess, frame: bytes, answered: Any) -> None:
         call = Call("drive", operation_name_from_tag(frame[len(NO_DRIVE) :]) or "?")
-        if not found.hangs(call, self.drive.path):
+        if not found.should_hang(call, self.drive.path):
             send(self, frame, answered)
             return
         self._next_call += 1
@@ -119,21 +119,21 @@ def intercept_calls() -> Iterator[CallInterceptor]:
             if self._calls.pop(number, None) is not None:
                 send(self, frame, answered)
 
-        found.keep(late)
+        found.hold_call(late)
 
     def stream_transmit(self: Stream, what: str, data: bytes) -> None:
         target = self._connection.ends(self._forward)[1]
-        if not found.hangs(Call("stream", self._kind), target):
+        if not found.should_hang(Call("stream", self._kind), target):
             transmit(self, what, data)
             return
-        found.keep(lambda: transmit(self, what, data))
+        found.hold_call(lambda: transmit(self, what, data))
 
     async def cpu_run(self: SimCpu, work: Callable[..., Any], *arguments: object) -> Any:
         name = getattr(work, "__name__", type(work).__name__)
         proc = current_process()
-        if found.hangs(Call("cpu", name), proc.name if proc is not None else ""):
+        if found.should_hang(Call("cpu", name), proc.name if proc is not None else ""):
             done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            found.keep(lambda: done.done() or done.set_result(None))
+            found.hold_call(lambda: done.done() or done.set_result(None))
             await done
         return await run(self, work, *arguments)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def printed_under(hash_seed: str, code: str) -> str:
+def run_with_hash_seed(hash_seed: str, code: str) -> str:
     """Returns the output of `code`."""
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(ROOT)}
     done = subprocess.run(

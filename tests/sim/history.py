@@ -55,7 +55,7 @@ class Operation:
         )
 
 
-def applied(operation: Operation, state: int) -> int | None:
+def apply_operation(operation: Operation, state: int) -> int | None:
     """Returns the state after the operation, or None if its result is impossible in `state`."""
     kind, outcome = operation.kind, operation.outcome
     if kind is Kind.READ:
@@ -91,7 +91,7 @@ class _Configuration:
     used: frozenset[int]
     alike: tuple[int, ...]
 
-    def leaves_more(self, other: _Configuration) -> bool:
+    def subsumes(self, other: _Configuration) -> bool:
         """Returns whether every continuation of `other` is also possible after this configuration."""
         return self.used <= other.used and all(
             mine <= its for mine, its in zip(self.alike, other.alike, strict=True)
@@ -144,9 +144,9 @@ class _Search:
         while waiting:
             each = waiting.popleft()
             alike = reached.setdefault((each.state, each.done), [])
-            if any(other.leaves_more(each) for other in alike):
+            if any(other.subsumes(each) for other in alike):
                 continue
-            alike[:] = [other for other in alike if not each.leaves_more(other)]
+            alike[:] = [other for other in alike if not each.subsumes(other)]
             alike.append(each)
             waiting.extend(self._following(each))
             self.steps += 1
@@ -161,7 +161,7 @@ class _Search:
             for number in self.certain
             if number not in each.done
             and _changes_nothing(self.operations[number])
-            and applied(self.operations[number], each.state) is not None
+            and apply_operation(self.operations[number], each.state) is not None
         ]
         if not seen:
             return each
@@ -172,14 +172,14 @@ class _Search:
             operation = self.operations[number]
             if number in each.done or _changes_nothing(operation):
                 continue
-            after = applied(operation, each.state)
+            after = apply_operation(operation, each.state)
             if after is not None:
                 done = each.done | {number}
                 yield self._observed(_Configuration(after, done, each.used, each.alike))
         for number in self.open:
             after = None
             if number not in each.used:
-                after = applied(self.operations[number], each.state)
+                after = apply_operation(self.operations[number], each.state)
             if after is not None and after != each.state:
                 used = each.used | {number}
                 yield self._observed(_Configuration(after, each.done, used, each.alike))
@@ -199,12 +199,12 @@ def _best(group: list[_Configuration]) -> list[_Configuration]:
     """Drops the configurations that another one subsumes."""
     kept: list[_Configuration] = []
     for each in sorted(group, key=lambda c: (len(c.used), sum(c.alike))):
-        if not any(other.leaves_more(each) for other in kept):
+        if not any(other.subsumes(each) for other in kept):
             kept.append(each)
     return kept
 
 
-def linearizable(operations: Iterable[Operation]) -> Verdict:
+def check_linearizable(operations: Iterable[Operation]) -> Verdict:
     """Checks whether some order of the requests to an initially absent key explains every response."""
     mine = _observable(sorted(operations, key=lambda o: (o.start, o.end)))
     events = sorted(
@@ -248,18 +248,18 @@ def _explain(operations: Sequence[Operation], number: int) -> tuple[str, ...]:
     return (f"no order explains: {culprit}", *(f"  {o}" for o in near[-25:]))
 
 
-def body_of(key: str, value: int, size: int) -> bytes:
+def encode_body(key: str, value: int, size: int) -> bytes:
     """Returns the self-describing, non-periodic body of a value."""
     head = f"{key} {value} {size}\n".encode()
     return head + random.Random(head).randbytes(size)
 
 
-def value_of(key: str, body: bytes) -> int:
+def decode_body(key: str, body: bytes) -> int:
     """Returns the value of a body. Raises `ValueError` if it is damaged or belongs to another key."""
     head, _, _ = body.partition(b"\n")
     name, value, size = head.decode("utf-8", "replace").rsplit(" ", 2)
     if name != key:
         raise ValueError(f"the body of another key: {name!r}")
-    if body != body_of(key, int(value), int(size)):
+    if body != encode_body(key, int(value), int(size)):
         raise ValueError(f"value {value} is damaged")
     return int(value)

@@ -31,7 +31,7 @@ class Deadlock(RuntimeError):
     """Nothing is scheduled, so all tasks would wait forever."""
 
 
-class Spinning(RuntimeError):
+class Livelock(RuntimeError):
     """Handles keep running without time advancing."""
 
 
@@ -67,7 +67,7 @@ class SimProcess:
             held, self.held = self.held, []
             loop = asyncio.get_running_loop()
             assert isinstance(loop, SimLoop)
-            loop.again(held)
+            loop.requeue(held)
 
     def spawn(self, work: Coroutine[Any, Any, T], name: str = "") -> asyncio.Task[T]:
         """Creates a task in this process."""
@@ -123,7 +123,7 @@ class SimLoop(asyncio.BaseEventLoop):
     def time(self) -> float:
         return self._now
 
-    def again(self, handles: list[asyncio.Handle]) -> None:
+    def requeue(self, handles: list[asyncio.Handle]) -> None:
         """Queues the handles of a thawed process in their original order."""
         self._ready.extend(handles)
 
@@ -200,7 +200,7 @@ class SimLoop(asyncio.BaseEventLoop):
         if began == self._still_since:
             self._still += count
             if self._still > SPIN:
-                raise Spinning(f"{self._still} handles at {began:.6f} s")
+                raise Livelock(f"{self._still} handles at {began:.6f} s")
         else:
             self._still_since, self._still = began, 0
 

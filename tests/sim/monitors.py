@@ -11,7 +11,7 @@ from node.errors import HoldfastError
 from node.limits import LOCK_LEASE_S
 from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol.record import Kind
+from node.protocol.record import RecordKind
 from node.quorum.erasure_sets import SetView
 
 if TYPE_CHECKING:
@@ -56,8 +56,8 @@ class LeaseMonitor:
         others = sum(
             other.proc is not None
             and other.proc.running
-            and world.network.passes(me.name, other.name)
-            and world.network.passes(other.name, me.name)
+            and world.network.is_reachable(me.name, other.name)
+            and world.network.is_reachable(other.name, me.name)
             for other in world.boxes.values()
             if other is not me
         )
@@ -91,7 +91,7 @@ class LeaseMonitor:
 async def collect_tombstones(world: SimulatedCluster) -> None:
     """Collects tombstones as soon as the protocol allows: when committed, synced and alone on every drive."""
     view: SetView = world.engine(1).cluster.views[0]
-    by_id = {box_drive_id(world, path): path for path in world.room.drives}
+    by_id = {read_drive_id(world, path): path for path in world.room.drives}
     while True:
         await asyncio.sleep(0.05)
         for key, epoch in _collectable(world):
@@ -99,14 +99,14 @@ async def collect_tombstones(world: SimulatedCluster) -> None:
                 number = int(by_id[drive_id].split("/")[1].removeprefix("node"))
                 box = world.boxes[number]
                 if box.serving and box.proc is not None and box.node is not None:
-                    ask = box.node.gate.ask(
+                    ask = box.node.gate.request(
                         drive_id, drive_ops.CollectTombstones(key, epoch), deadline=world.now + 2.0
                     )
                     box.proc.spawn(_quietly(ask))
             world.faults["tombstone collected"] += 1
 
 
-def box_drive_id(world: SimulatedCluster, path: str) -> bytes:
+def read_drive_id(world: SimulatedCluster, path: str) -> bytes:
     process = world.room.drives[path].process
     assert process is not None and process.server is not None
     store = process.server.store
@@ -129,11 +129,11 @@ def _collectable(world: SimulatedCluster) -> list[tuple[bytes, bytes]]:
         if catalog is None or drive.log.unsynced:
             return []
         for row, _ in catalog.engine.scan(b"r", b"s"):
-            register = catalog.load(row[1:])
+            register = catalog.load_register(row[1:])
             if len(register.entries) != 1 or not register.entries[0].decided:
                 continue
             entry = register.entries[0]
-            if records.decode(entry.payload.record).kind == Kind.TOMBSTONE:
+            if records.decode(entry.payload.record).kind == RecordKind.TOMBSTONE:
                 place = (row[1:], entry.epoch)
                 counts[place] = counts.get(place, 0) + 1
     return [place for place, count in counts.items() if count == len(world.room.drives)]

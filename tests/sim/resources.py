@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 _BACKGROUND = frozenset({"job", "admin"})  # guard paths whose work belongs to no request
 
 
-def held(world: SimulatedCluster) -> Counter[str]:
+def count_held_resources(world: SimulatedCluster) -> Counter[str]:
     """Returns the locks, buffers, permits, streams and tasks of every node, by name."""
     found: Counter[str] = Counter()
     for box in world.boxes.values():
@@ -26,7 +26,7 @@ def _of(box: SimMachine) -> Counter[str]:
     assert proc is not None
     found: Counter[str] = Counter()
     found["bytes of stripe buffers"] = running.arena.size_bytes - running.arena.free_bytes
-    found["waiting for stripe buffers"] = running.arena.waiting
+    found["waiting for stripe buffers"] = running.arena.waiter_count
     for (path, name), row in running.guard.rows.items():
         if path not in _BACKGROUND:
             found[f"runs {path} {name}"] = row.bulkhead.running

@@ -21,21 +21,21 @@ from random import Random
 from xml.etree import ElementTree
 
 from tests.sim.client import Response
-from tests.sim.guided import GUIDED
+from tests.sim.faults import NEMESES, WORKER_NEMESES, FaultInjector
 from tests.sim.history import (
     ABSENT,
     Kind,
     Operation,
     Outcome,
     Verdict,
-    body_of,
-    linearizable,
-    value_of,
+    check_linearizable,
+    decode_body,
+    encode_body,
 )
 from tests.sim.loop import START_S
 from tests.sim.monitors import LeaseMonitor, collect_tombstones
-from tests.sim.nemesis import NEMESES, WORKER_NEMESES, FaultInjector
-from tests.sim.switches import off
+from tests.sim.rule_switches import disable_rule
+from tests.sim.scripted_faults import GUIDED
 from tests.sim.world import SimulatedCluster, simulate
 
 BUCKET = "bucket"
@@ -119,9 +119,9 @@ class Workload:
             if not self.world.boxes[home].powered or rng.random() < 0.15:
                 home = rng.randrange(1, len(self.world.boxes) + 1)
             key = rng.choice(list(self.history))
-            await self.one(rng, name, home, key)
+            await self.send_random_request(rng, name, home, key)
 
-    async def one(self, rng: Random, name: str, node: int, key: str) -> None:
+    async def send_random_request(self, rng: Random, name: str, node: int, key: str) -> None:
         what = rng.choices([w for w, _ in self.plan.mix], [n for _, n in self.plan.mix])[0]
         match what:
             case "get":
@@ -141,7 +141,7 @@ class Workload:
             case _:
                 await self.listing(name, node)
 
-    def begin(self, key: str, kind: Kind, client: str, value: int = ABSENT) -> Operation:
+    def begin_operation(self, key: str, kind: Kind, client: str, value: int = ABSENT) -> Operation:
         operation = Operation(key=key, kind=kind, client=client, start=self.world.now, value=value)
         self.history[key].append(operation)
         return operation
@@ -173,11 +173,11 @@ class Workload:
         return response
 
     async def read(self, name: str, node: int, key: str) -> Response:
-        operation = self.begin(key, Kind.READ, name)
+        operation = self.begin_operation(key, Kind.READ, name)
         response = await self.send("get", node, "GET", f"/{key}")
         if response.status == 200:
             try:
-                operation.value = value_of(key, response.body)
+                operation.value = decode_body(key, response.body)
             except ValueError as error:
                 self.world.add_anomaly(f"get {key} by {name}: wrong bytes: {error}")
                 return response
@@ -188,7 +188,7 @@ class Workload:
 
     async def head(self, name: str, node: int, key: str) -> None:
         """Identifies the version by its ETag."""
-        operation = self.begin(key, Kind.READ, name)
+        operation = self.begin_operation(key, Kind.READ, name)
         response = await self.send("head", node, "HEAD", f"/{key}")
         if response.status == 200:
             operation.value = self.etags[response.headers["etag"]]
@@ -220,9 +220,9 @@ class Workload:
         """Writes a new value. A REPLACE needs the current `etag` and the `expected` value that has it."""
         value = self.new_value()
         conditions = {Kind.CREATE: {"if-none-match": "*"}, Kind.REPLACE: {"if-match": etag}}
-        operation = self.begin(key, kind, name, value)
+        operation = self.begin_operation(key, kind, name, value)
         operation.expected = expected
-        body = body_of(key, value, size)
+        body = encode_body(key, value, size)
         self.etags[_etag(body)] = value
         headers = conditions.get(kind, {})
         response = await self.send("put", node, "PUT", f"/{key}", body=body, headers=headers)
@@ -254,7 +254,7 @@ class Workload:
         return of[value], value
 
     async def delete(self, name: str, node: int, key: str) -> None:
-        operation = self.begin(key, Kind.DELETE, name)
+        operation = self.begin_operation(key, Kind.DELETE, name)
         response = await self.send("delete", node, "DELETE", f"/{key}")
         if response.status == 204:
             self._ended(operation, Outcome.DONE)
@@ -269,7 +269,7 @@ class Workload:
         upload = _text(response.body, "UploadId")
         value = self.new_value()
         part = [("partNumber", "1"), ("uploadId", upload)]
-        body = body_of(key, value, 20_000)
+        body = encode_body(key, value, 20_000)
         response = await self.send("part", node, "PUT", f"/{key}", query=part, body=body)
         if response.status != 200:
             return
@@ -282,7 +282,7 @@ class Workload:
         query = [("uploadId", upload)]
         first: Operation | None = None
         for _ in range(2):
-            operation = self.begin(key, Kind.PUT, name, value)
+            operation = self.begin_operation(key, Kind.PUT, name, value)
             response = await self.send(
                 "complete", node, "POST", f"/{key}", query=query, body=document
             )
@@ -352,13 +352,13 @@ class Workload:
                 self.world.add_anomaly(f"node {node} lists {listed}, GETs show {sorted(there)}")
 
     def has_violation(self) -> bool:
-        return any(linearizable(history).fine is False for history in self.history.values())
+        return any(check_linearizable(history).fine is False for history in self.history.values())
 
     def check_histories(self) -> tuple[int, int]:
         """Checks every key's history. Returns the number of histories and of undetermined ones."""
         undetermined = 0
         for key, history in self.history.items():
-            verdict: Verdict = linearizable(history)
+            verdict: Verdict = check_linearizable(history)
             if verdict.fine is None:
                 undetermined += 1
             elif not verdict.fine:
@@ -366,7 +366,7 @@ class Workload:
         return len(self.history), undetermined
 
 
-async def storm(world: SimulatedCluster, plan: Plan) -> None:
+async def inject_faults(world: SimulatedCluster, plan: Plan) -> None:
     """Runs random nemeses, at most two concurrently, for `plan.storm_s`."""
     rng = Random(f"{world.seed}/nemesis")
     faults = FaultInjector(world, rng)
@@ -397,12 +397,12 @@ async def _work(faults: FaultInjector, name: str) -> None:
     await (NEMESES | WORKER_NEMESES)[name][0](faults)
 
 
-async def scenario(world: SimulatedCluster, plan: Plan, result: Result) -> None:
+async def run_scenario(world: SimulatedCluster, plan: Plan, result: Result) -> None:
     await world.start()
     response = await world.client.request(1, "PUT", f"/{BUCKET}")
     assert response.status == 200, response
     work = Workload(world, plan)
-    broken = off(plan.without) if plan.without else contextlib.nullcontext()
+    broken = disable_rule(plan.without) if plan.without else contextlib.nullcontext()
     with broken:
         await _storm_and_calm(world, plan, work)
     result.histories, result.undetermined = work.check_histories()
@@ -431,7 +431,7 @@ async def _storm(world: SimulatedCluster, plan: Plan, work: Workload) -> None:
     if plan.collect:
         watches.append(asyncio.ensure_future(collect_tombstones(world)))
     clients = [asyncio.ensure_future(work.client(f"client{n}")) for n in range(plan.clients)]
-    await storm(world, plan)
+    await inject_faults(world, plan)
     work.storming = False
     await asyncio.gather(*clients)
     for watch in watches:
@@ -442,11 +442,11 @@ async def _storm(world: SimulatedCluster, plan: Plan, work: Workload) -> None:
 async def check_redundancy(world: SimulatedCluster) -> None:
     """Checks with a redundancy scan of all drives that every object has all its shards."""
     engine = world.engine(1)
-    taken = await world.on(1, engine.census.take(deadline=world.now + 60))
-    if not taken.whole:
+    taken = await world.on(1, engine.redundancy_scanner.scan_now(deadline=world.now + 60))
+    if not taken.is_healthy:
         world.add_anomaly(
             f"redundancy scan after recovery: {dict(taken.by_shards)} of {taken.objects} objects, "
-            f"every drive: {taken.every_drive}, {taken.short[:5]}"
+            f"every drive: {taken.all_drives_responded}, {taken.degraded_keys[:5]}"
         )
 
 
@@ -458,7 +458,7 @@ def run_seed(seed: int, plan: Plan | None = None) -> Result:
 
     async def whole(world: SimulatedCluster) -> None:
         kept.append(world)
-        await scenario(world, plan, result)
+        await run_scenario(world, plan, result)
 
     began = time.perf_counter()
     try:

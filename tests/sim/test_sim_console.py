@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from locks.messages import LockMode
-from tests.sim.branch import branch
+from tests.sim.branch import run_in_fork
 from tests.sim.client import Response
 from tests.sim.hangs import Call, Hang, intercept_calls
 from tests.sim.sample_requests import CONSOLE_PORT, SampleRequest, console_requests
@@ -50,13 +50,13 @@ def test_console_responds_within_a_second_after_node_loss() -> None:
         for path in ("/bucket", "/bucket/small"):
             assert (await world.client.request(HERE, "PUT", path)).status == 200
         await world.wait_healthy(60)
-        app = await world.boxes[HERE].served(CONSOLE_PORT)[1].application()
+        app = await world.boxes[HERE].served(CONSOLE_PORT)[1].load_app()
         asks = [ask for ask in console_requests(app) if ask.name not in TAKES_LONGER]
         looks = [ask for ask in asks if ask.method == "GET"]
-        found = await branch(cut(world, *looks))
+        found = await run_in_fork(cut(world, *looks))
         for ask in asks:
             if ask.method != "GET":
-                found += await branch(cut(world, ask))
+                found += await run_in_fork(cut(world, ask))
         assert len(found) > 40
         late = [row for row in found if row[1] >= 500 or row[2] > ANSWER_S + 0.05]
         assert late == []
@@ -120,8 +120,8 @@ def test_held_lock_is_listed_and_released_by_force_or_shutdown() -> None:
             assert (lock["resource"], lock["holder"]) == ("object:bucket/key", "node2:9002")
         assert (await put(world, 3)).status == 503
         assert held.valid()
-        await branch(released(world))
-        await branch(stopped(world))
+        await run_in_fork(released(world))
+        await run_in_fork(stopped(world))
 
     assert simulate(scenario, seed=1, console=True).anomalies == []
 

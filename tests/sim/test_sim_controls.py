@@ -10,9 +10,9 @@ from dataclasses import replace
 
 import pytest
 
-from tests.sim.guided import GUIDED
+from tests.sim.rule_switches import SWITCHES, IneffectiveSwitch
 from tests.sim.scenario import Plan, run_seed
-from tests.sim.switches import SWITCHES, IneffectiveSwitch
+from tests.sim.scripted_faults import GUIDED
 
 CONTENDED = (
     ("get", 20.0),

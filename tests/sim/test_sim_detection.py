@@ -13,8 +13,8 @@ import pytest
 
 from node.cluster.membership import PeerStatus
 from node.errors import HoldfastError
-from node.rpc.methods import Method
-from tests.sim.branch import branch
+from node.rpc.methods import RpcMethod
+from tests.sim.branch import run_in_fork
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
@@ -37,8 +37,8 @@ def cut(world: SimulatedCluster, *, there: bool, back: bool) -> None:
 def joined(world: SimulatedCluster) -> None:
     name = world.boxes[GONE].name
     for other in world.names:
-        world.network.free(other, name)
-        world.network.free(name, other)
+        world.network.unblock(other, name)
+        world.network.unblock(name, other)
 
 
 Change = Callable[[SimulatedCluster], None]
@@ -54,7 +54,7 @@ FAILURES: dict[str, tuple[Change, Change]] = {
 def seen_by(world: SimulatedCluster, number: int) -> PeerStatus:
     running = world.boxes[number].node
     assert running is not None
-    return running.membership.state(world.boxes[GONE].name).status
+    return running.membership.peer_state(world.boxes[GONE].name).status
 
 
 async def when(world: SimulatedCluster, what: Callable[[], bool], timeout_s: float) -> float:
@@ -74,7 +74,7 @@ async def wait_for_it(world: SimulatedCluster, number: int) -> tuple[float, str]
     while True:
         began = world.now
         try:
-            await running.peers.call(name, Method.INFO, b"", deadline=world.now + 30.0)
+            await running.peers.call(name, RpcMethod.INFO, b"", deadline=world.now + 30.0)
         except HoldfastError as error:
             if seen_by(world, number) is PeerStatus.DEAD:
                 return world.now, f"{type(error).__name__} after {world.now - began:.2f} s"
@@ -107,7 +107,7 @@ def test_node_failure_and_return_are_detected_in_time() -> None:
                 deadline = world.now + 0.5
                 try:
                     name = world.boxes[GONE].name
-                    await running.peers.call(name, Method.FORMING, b"", deadline=deadline)
+                    await running.peers.call(name, RpcMethod.FORMING, b"", deadline=deadline)
                 except HoldfastError as error:
                     if getattr(error, "answered", False):  # an error response counts too
                         return
@@ -126,7 +126,7 @@ def test_node_failure_and_return_are_detected_in_time() -> None:
     async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         for failure, (kill, back) in FAILURES.items():
-            found[failure] = await branch(die(world, kill, back))
+            found[failure] = await run_in_fork(die(world, kill, back))
 
     simulate(scenario, seed=1)
     for failure, took in found.items():

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-import node.app.compose
+import node.app.storage_node
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.system
 def test_identity_majority_counts_nodes_added_during_startup(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    derive, build = node.app.compose.derive_node_keks, node.app.compose.build_topology
+    derive, build = node.app.storage_node.derive_node_keks, node.app.storage_node.build_topology
     expanded: set[int] = set()
 
     def build_grown(settings: Any, cluster: Any) -> Any:
@@ -35,8 +35,8 @@ def test_identity_majority_counts_nodes_added_during_startup(
             expanded.add(cluster.revision + 1)
             return keks
 
-        monkeypatch.setattr(node.app.compose, "derive_node_keks", derive_and_expand)
-        monkeypatch.setattr(node.app.compose, "build_topology", build_grown)
+        monkeypatch.setattr(node.app.storage_node, "derive_node_keks", derive_and_expand)
+        monkeypatch.setattr(node.app.storage_node, "build_topology", build_grown)
         world.network.start(world.proc)
         for number in world.boxes:
             world.power_on(number)

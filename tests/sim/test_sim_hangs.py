@@ -20,10 +20,10 @@ import pytest
 
 from node.guard.policy import JOBS
 from node.limits import DRAIN_S, LOCK_LEASE_S
-from tests.sim.branch import branch
+from tests.sim.branch import run_in_fork
 from tests.sim.client import Response
 from tests.sim.hangs import Call, CallInterceptor, Hang, intercept_calls
-from tests.sim.resources import held
+from tests.sim.resources import count_held_resources
 from tests.sim.sample_requests import (
     CONSOLE_PORT,
     LARGE_BYTES,
@@ -66,7 +66,7 @@ class IdleCluster:
         for number in world.boxes:
             await self.quiesce(number)
         await asyncio.sleep(RELEASED_S)
-        self.baseline = held(world)
+        self.baseline = count_held_resources(world)
 
     async def _fill(self) -> None:
         for path, body in (
@@ -126,7 +126,7 @@ class IdleCluster:
     async def _until_released(self, *, but_buffers: bool) -> list[str]:
         until = self.world.now + RELEASED_S
         while True:
-            more = held(self.world) - self.baseline
+            more = count_held_resources(self.world) - self.baseline
             left = [
                 f"{name} {count}"
                 for name, count in more.items()
@@ -188,9 +188,9 @@ class Case:
 async def cases(stage: IdleCluster) -> list[Case]:
     """Returns every request combined with every hang of its calls."""
     found = []
-    app = await stage.world.boxes[HERE].served(CONSOLE_PORT)[1].application()
+    app = await stage.world.boxes[HERE].served(CONSOLE_PORT)[1].load_app()
     for ask in (*s3_requests(stage.upload_id, stage.etag), *console_requests(app)):
-        (response, _), seen = await branch(stage.listen(partial(stage.ask, ask)))
+        (response, _), seen = await run_in_fork(stage.listen(partial(stage.ask, ask)))
         assert response.status not in (0, 500, 503), (ask, response)
         found += [Case(ask, response.status, hang) for hang in hangs_of(seen, stage.world)]
     return found
@@ -210,7 +210,7 @@ async def run_cases(stage: IdleCluster, seed: int | None) -> list[Verdict]:
     every = await cases(stage)
     assert len(every) > 400, "the tables or the calls they reach have gone"
     chosen = every if seed is None else sampled(every, seed)
-    return [await branch(stage.play(case)) for case in chosen]
+    return [await run_in_fork(stage.play(case)) for case in chosen]
 
 
 def run(work: Callable[[IdleCluster], Awaitable[list[Verdict]]]) -> list[Verdict]:
@@ -260,9 +260,9 @@ async def make_work(stage: IdleCluster) -> None:
     for number, box in world.boxes.items():
         box.wall_offset_s = LATER_S
         await world.on(number, refresh_job_state(box.node))
-    world.engine(HERE).census.request()
+    world.engine(HERE).redundancy_scanner.request_scan()
     await asyncio.sleep(5.0)
-    stage.baseline = held(world)
+    stage.baseline = count_held_resources(world)
 
 
 async def refresh_job_state(running: Any) -> None:
@@ -273,7 +273,7 @@ async def refresh_job_state(running: Any) -> None:
         await running.handshake.exchange_handshakes(peer, running.peers, deadline=deadline)
     for job in runner.jobs:
         if job.name in ("pause", "drive_review", "gauges"):
-            await runner.once(job)
+            await runner.run_once(job)
 
 
 async def restart(stage: IdleCluster, number: int) -> None:
@@ -291,7 +291,7 @@ async def jobs(stage: IdleCluster, seed: int | None) -> list[Verdict]:
     for job in runner.jobs:
 
         def once(job: Any = job) -> Awaitable[None]:
-            return stage.world.on(HERE, runner.once(job))
+            return stage.world.on(HERE, runner.run_once(job))
 
         async def play(hang: Hang, job: Any = job, once: Any = once) -> Verdict:
             stage.ports.hang = hang
@@ -304,12 +304,12 @@ async def jobs(stage: IdleCluster, seed: int | None) -> list[Verdict]:
             wrong += stage.world.anomalies
             return Verdict(f"job {job.name} while {describe(hang)}", took_s, wrong)
 
-        _, seen = await branch(stage.listen(once))
+        _, seen = await run_in_fork(stage.listen(once))
         seen.pop(_CHECK, None)
         chosen = hangs_of(seen, stage.world)
         if seed is not None:
             chosen = random.Random(f"{seed}/{job.name}").sample(chosen, min(2, len(chosen)))
-        found += [await branch(play(hang)) for hang in chosen]
+        found += [await run_in_fork(play(hang)) for hang in chosen]
     return found
 
 
@@ -370,8 +370,8 @@ async def starts(stage: IdleCluster) -> list[Verdict]:
         wrong += world.anomalies
         return Verdict(f"a start while {describe(hang)}", world.now - began, wrong)
 
-    _, seen = await branch(stage.listen(healthy))
-    return [await branch(play(hang)) for hang in hangs_of(seen, world)]
+    _, seen = await run_in_fork(stage.listen(healthy))
+    return [await run_in_fork(play(hang)) for hang in hangs_of(seen, world)]
 
 
 def test_node_starts_once_a_hung_call_returns() -> None:
@@ -402,11 +402,15 @@ async def stops(stage: IdleCluster) -> list[Verdict]:
         wrong = [f"took {took_s:.1f} s"] if took_s > STOPPED_S else []
         asking.cancel()
         await asyncio.sleep(RELEASED_S)
-        wrong += [f"held: {n}" for n in held(world) - stage.baseline if n.endswith(" locks")]
+        wrong += [
+            f"held: {n}"
+            for n in count_held_resources(world) - stage.baseline
+            if n.endswith(" locks")
+        ]
         return Verdict(f"a stop while {describe(hang)}", took_s, wrong)
 
-    _, seen = await branch(stage.listen(partial(stage.ask, upload)))
-    return [await branch(play(Hang(call=call))) for call in sorted(seen)]
+    _, seen = await run_in_fork(stage.listen(partial(stage.ask, upload)))
+    return [await run_in_fork(play(Hang(call=call))) for call in sorted(seen)]
 
 
 def test_node_stops_in_time_when_any_call_hangs() -> None:

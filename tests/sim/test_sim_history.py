@@ -14,10 +14,10 @@ from tests.sim.history import (
     Kind,
     Operation,
     Outcome,
-    applied,
-    body_of,
-    linearizable,
-    value_of,
+    apply_operation,
+    check_linearizable,
+    decode_body,
+    encode_body,
 )
 
 pytestmark = pytest.mark.system
@@ -42,7 +42,7 @@ def op(text: str) -> Operation:
 
 
 def check(*texts: str) -> bool | None:
-    return linearizable([op(text) for text in texts]).fine
+    return check_linearizable([op(text) for text in texts]).fine
 
 
 GOOD = {
@@ -124,7 +124,7 @@ def test_checker_agrees_with_brute_force(operations: list[Operation]) -> None:
         for index, one in enumerate(order):
             if any(later.end < one.start for later in order[index + 1 :]):
                 return False
-            after = applied(one, state)
+            after = apply_operation(one, state)
             if after is None:
                 return False
             state = after
@@ -138,13 +138,13 @@ def test_checker_agrees_with_brute_force(operations: list[Operation]) -> None:
         for chosen in itertools.combinations(maybe, count)
         for order in itertools.permutations([*certain, *chosen])
     )
-    assert linearizable(operations).fine is expected
+    assert check_linearizable(operations).fine is expected
 
 
 def test_damaged_or_foreign_body_is_rejected() -> None:
-    body = body_of("a key", 3, 100)
-    assert value_of("a key", body) == 3
+    body = encode_body("a key", 3, 100)
+    assert decode_body("a key", body) == 3
     with pytest.raises(ValueError, match="damaged"):
-        value_of("a key", body[:-1] + bytes([body[-1] ^ 1]))
+        decode_body("a key", body[:-1] + bytes([body[-1] ^ 1]))
     with pytest.raises(ValueError, match="another key"):
-        value_of("b key", body)
+        decode_body("b key", body)

@@ -10,7 +10,7 @@ import pytest
 
 from node.guard.policy import ADMIN
 from node.iam_api.actions import ACTIONS
-from node.iam_api.types import Action
+from node.iam_api.types import ActionSpec
 from node.limits import KEY_USE_STORE_INTERVAL_S
 from tests.sim.client import Client, Response
 from tests.sim.hangs import Hang, intercept_calls
@@ -49,7 +49,7 @@ _VALUES = {
 }
 
 
-def form_of(row: Action) -> bytes:
+def form_of(row: ActionSpec) -> bytes:
     fields = {"Action": row.name}
     for name, required in row.parameters.items():
         if required:
@@ -61,7 +61,7 @@ def form_of(row: Action) -> bytes:
     return urlencode(fields).encode()
 
 
-async def ask(world: SimulatedCluster, row: Action) -> tuple[Response, float]:
+async def ask(world: SimulatedCluster, row: ActionSpec) -> tuple[Response, float]:
     began = world.now
     response = await world.client.request(
         HERE, "POST", "/", headers=FORM, body=form_of(row), service=row.service

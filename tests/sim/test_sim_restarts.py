@@ -82,11 +82,11 @@ def failures_while_nodes_take_turns(seed: int) -> list[str]:
 
 
 def is_ready(box: SimMachine) -> bool:
-    return box.serving and box.node.health.ready_write()[0]
+    return box.serving and box.node.health.check_write_ready()[0]
 
 
 def may_be_spared(box: SimMachine) -> bool:
-    return box.serving and box.node.health.cluster(True)[0]
+    return box.serving and box.node.health.check_cluster(True)[0]
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -35,10 +35,10 @@ def test_returning_node_is_repaired_and_cluster_serves_soon_after_blackout() -> 
         world.power_on(GONE)
         running: Any = world.boxes[1].node
         name = world.boxes[GONE].name
-        await world.until(lambda: running.membership.state(name).status == "up", 30)
+        await world.until(lambda: running.membership.peer_state(name).status == "up", 30)
         await world.until(lambda: repaired(world) > before, REPAIR_BEGINS_S)
         await world.wait_healthy(60)
-        assert not (await world.on(1, census(world))).short
+        assert not (await world.on(1, census(world))).degraded_keys
 
         for number in world.boxes:
             world.power_off(number)
@@ -70,13 +70,13 @@ def test_returning_node_does_not_keep_the_locks_of_an_offline_node() -> None:
 
 
 async def census(world: SimulatedCluster) -> Any:
-    taker = world.engine(1).census
-    await taker.take(deadline=world.now + 60)
+    taker = world.engine(1).redundancy_scanner
+    await taker.scan_now(deadline=world.now + 60)
     return taker.last
 
 
 def takes_writes(box: Any) -> bool:
-    return box.serving and box.node.health.ready_write()[0]
+    return box.serving and box.node.health.check_write_ready()[0]
 
 
 @pytest.mark.parametrize("outage_s", [0.0, 1.5])
@@ -93,7 +93,7 @@ def test_a_lock_release_that_is_lost_with_its_link_is_sent_again(outage_s):
         assert world.engine(2).locks.table.claims.size
         assert world.network.drop_connections(writer, server)
         await asyncio.sleep(outage_s)
-        world.network.free(writer, server)
+        world.network.unblock(writer, server)
         await asyncio.sleep(1.5)
         world.power_off(GONE)
         await put(world, 3, "key", b"second")

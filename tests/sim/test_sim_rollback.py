@@ -34,7 +34,7 @@ def test_rolled_back_drives_resurrect_nothing(drives: int, collected: bool) -> N
             await put(world, 1, f"replaced{number}", b"old")
         await world.wait_healthy(60)
         chosen = (world.boxes[2].drives + world.boxes[3].drives)[:drives]
-        images = [drive.image() for drive in chosen]
+        images = [drive.snapshot() for drive in chosen]
         for number in range(6):
             assert (
                 await world.client.request(3, "DELETE", f"/bucket/deleted{number}")
@@ -61,8 +61,10 @@ def test_rolled_back_drives_resurrect_nothing(drives: int, collected: bool) -> N
                 assert await keys(world, number) == left
                 assert await get(world, number, "replaced5") == b"new"
         await world.wait_healthy(240)
-        census = await world.on(1, world.engine(1).census.take(deadline=world.now + 60))
-        assert census.whole and census.objects >= len(left)
+        census = await world.on(
+            1, world.engine(1).redundancy_scanner.scan_now(deadline=world.now + 60)
+        )
+        assert census.is_healthy and census.objects >= len(left)
         world.power_off(3)
         world.power_off(4)
         assert await get(world, 2, "kept") == LARGE
@@ -85,7 +87,7 @@ def test_half_of_the_drives_roll_back_during_writes(seed: int) -> None:
             await put(world, 1, f"key{number}", b"first")
         await world.wait_healthy(60)
         chosen = world.boxes[2].drives + world.boxes[3].drives
-        images = [drive.image() for drive in chosen]
+        images = [drive.snapshot() for drive in chosen]
 
         async def write(key: int) -> None:
             for turn in range(40):
@@ -118,7 +120,7 @@ async def roll_back_without_quorum(world: SimulatedCluster) -> None:
     await put(world, 1, "kept", b"kept")
     await world.wait_healthy(60)
     chosen = world.boxes[2].drives + world.boxes[3].drives
-    images = [drive.image() for drive in chosen]
+    images = [drive.snapshot() for drive in chosen]
     await put(world, 1, "later", b"later")
     await asyncio.sleep(2 * WATERMARK_INTERVAL_S)
     for number in (2, 3, 4):
@@ -148,7 +150,7 @@ def test_rolled_back_drives_serve_when_the_operator_accepts_them() -> None:
         await roll_back_without_quorum(world)
         node = world.boxes[2].node
         for path in node.settings.local_paths:
-            await world.on(2, node.facts.accept(path, rebuild=False))
+            await world.on(2, node.status_exchange.accept_drive(path, rebuild=False))
         await asyncio.sleep(2 * BOOTSTRAP_REPORT_S)
         assert await get(world, 1, "kept") == b"kept"
 

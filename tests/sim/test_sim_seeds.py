@@ -6,8 +6,8 @@ import os
 
 import pytest
 
-from tests.sim.__main__ import Report, log_of, main, run_budget, seconds
-from tests.sim.hash_seeds import printed_under
+from tests.sim.__main__ import Report, format_log, main, parse_duration, run_budget
+from tests.sim.hash_seeds import run_with_hash_seed
 from tests.sim.scenario import Plan, Result, run_seed
 
 pytestmark = pytest.mark.system
@@ -22,7 +22,7 @@ def test_random_seeds_find_no_anomaly() -> None:
     report = run_budget(BUDGET_S, jobs=1)
     print(f"\n{report}")
     for result in report.bad:
-        print(log_of(result))
+        print(format_log(result))
     assert not report.bad, f"{report}"
     assert report.operations > 0 and report.histories > 0
 
@@ -36,7 +36,7 @@ def test_many_random_seeds_find_no_anomaly() -> None:
 
 
 def trace_under(hash_seed: str, seed: int) -> str:
-    return printed_under(
+    return run_with_hash_seed(
         hash_seed,
         "from tests.sim.test_sim_seeds import SHORT\n"
         "from tests.sim.scenario import run_seed\n"
@@ -55,11 +55,11 @@ def test_failing_seed_is_reported_with_log_and_replay_command() -> None:
     report = Report(real_s=1.0)
     report.add(result)
     assert "make sim SEED=7" in str(report)
-    assert "power off" in log_of(result) and "no order explains" in log_of(result)
+    assert "power off" in format_log(result) and "no order explains" in format_log(result)
 
 
 def test_budgets_have_units() -> None:
-    assert [seconds(text) for text in ("90", "60s", "10m", "8h")] == [90, 60, 600, 28800]
+    assert [parse_duration(text) for text in ("90", "60s", "10m", "8h")] == [90, 60, 600, 28800]
 
 
 def test_one_seed_can_be_run_by_its_number(

@@ -12,7 +12,7 @@ from collections.abc import Callable
 import pytest
 
 from node.status.cluster_view import ClusterView
-from tests.sim.branch import branch
+from tests.sim.branch import run_in_fork
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
@@ -94,7 +94,13 @@ def test_slow_node_or_drive_at_most_doubles_p99(
         await load(world, KNOWN_AFTER_S)
         shown = world.boxes[HERE].node
         assert shown is not None
-        assert sum(node.slow for node in ClusterView(shown, shown.facts).cluster().nodes) == 1
+        assert (
+            sum(
+                node.slow
+                for node in ClusterView(shown, shown.status_exchange).cluster_status().nodes
+            )
+            == 1
+        )
         return await load(world, MEASURED_S)
 
     async def scenario(world: SimulatedCluster) -> None:
@@ -104,8 +110,8 @@ def test_slow_node_or_drive_at_most_doubles_p99(
             body = bytes(LARGE_BYTES if name == "large" else 1000)
             await world.client.request(HERE, "PUT", f"/bucket/{name}", body=body)
         await load(world, 1.0)
-        healthy = await branch(load(world, MEASURED_S))
-        for kind, times in (await branch(slowed(world))).items():
+        healthy = await run_in_fork(load(world, MEASURED_S))
+        for kind, times in (await run_in_fork(slowed(world))).items():
             ratio = p99_ms(times) / p99_ms(healthy[kind])
             assert ratio <= 2.0, f"{kind}: {p99_ms(times):.1f} ms, {ratio:.1f} times the healthy"
 

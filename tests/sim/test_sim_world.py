@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from tests.sim.hash_seeds import printed_under
-from tests.sim.loop import Deadlock, Spinning, run
+from tests.sim.hash_seeds import run_with_hash_seed
+from tests.sim.loop import Deadlock, Livelock, run
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
@@ -80,7 +80,7 @@ def test_a_request_with_a_wrong_signature_is_refused() -> None:
 
 
 def trace_under(hash_seed: str, seed: int) -> str:
-    return printed_under(
+    return run_with_hash_seed(
         hash_seed,
         "from tests.sim.test_sim_world import first_steps\n"
         "from tests.sim.world import simulate\n"
@@ -111,7 +111,7 @@ def test_busy_loop_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
         while True:  # noqa: ASYNC110 - it is what must be found
             await asyncio.sleep(0)
 
-    with pytest.raises(Spinning):
+    with pytest.raises(Livelock):
         run(spin())
 
 

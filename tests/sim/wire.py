@@ -3,7 +3,7 @@
 A connection delivers messages in order. While a direction is blocked or its target has no power, messages queue,
 and they are delivered when the path is free again. A power-off sends no notification. A connection breaks after
 `KEEPALIVE_S` without a response, or immediately if it reaches a new process. A frozen process receives its messages
-when it thaws. Streams end, abort and cancel their handlers as in node.runtime.grpc_wire.
+when it thaws. Streams end, abort and cancel their handlers as in node.runtime.grpc_transport.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class Network:
     def latency_s(self, source: str, target: str) -> float:
         return self.rng.uniform(0.00008, 0.0012) + self.clog.get((source, target), 0.0)
 
-    def passes(self, source: str, target: str) -> bool:
+    def is_reachable(self, source: str, target: str) -> bool:
         return (source, target) not in self.cut and self.hosts[target].powered
 
     def sent(self, source: str, target: str) -> None:
@@ -67,7 +67,7 @@ class Network:
     def block(self, source: str, target: str) -> None:
         self.cut.add((source, target))
 
-    def free(self, source: str, target: str) -> None:
+    def unblock(self, source: str, target: str) -> None:
         self.cut.discard((source, target))
         self.flush()
 
@@ -108,7 +108,7 @@ class Network:
 
 
 class Connection:
-    """Implements both ends of `node.runtime.interfaces.WireConnection`."""
+    """Implements both ends of `node.runtime.interfaces.PeerConnection`."""
 
     def __init__(
         self, network: Network, caller: SimProcess, source: str, target: str, lane: str
@@ -167,7 +167,7 @@ class Connection:
     def flush_way(self, forward: bool) -> None:
         source, target = self.ends(forward)
         backlog = self._backlog[forward]
-        if not backlog or not self.network.passes(source, target):
+        if not backlog or not self.network.is_reachable(source, target):
             return
         loop = asyncio.get_running_loop()
         host = self.network.hosts[target]
@@ -223,8 +223,8 @@ class Connection:
             return
         there, back = self.ends(True), self.ends(False)
         answers = (
-            self.network.passes(*there)
-            and self.network.passes(*back)
+            self.network.is_reachable(*there)
+            and self.network.is_reachable(*back)
             and not self.caller.frozen
             and not self.callee.frozen
             and self.caller.alive
@@ -239,7 +239,7 @@ class Connection:
 
 
 class Stream:
-    """Implements one end of `node.runtime.interfaces.WireStream`."""
+    """Implements one end of `node.runtime.interfaces.PeerStream`."""
 
     def __init__(self, connection: Connection, *, forward: bool, kind: str) -> None:
         self._connection = connection
@@ -293,7 +293,7 @@ class Stream:
             raise TargetFailed(str(self._broken))
         return None
 
-    async def end(self) -> None:
+    async def half_close(self) -> None:
         if self._broken is not None:
             raise TargetFailed(str(self._broken))
         if self._forward:
@@ -387,7 +387,7 @@ class Stream:
 
 
 class SimWire:
-    """Implements `node.runtime.interfaces.Wire` for one process."""
+    """Implements `node.runtime.interfaces.PeerTransport` for one process."""
 
     def __init__(self, network: Network, proc: SimProcess, name: str) -> None:
         self._network, self._life, self._name = network, proc, name
@@ -397,7 +397,7 @@ class SimWire:
 
 
 class SimPeerServer:
-    """Implements `node.app.machine.PeerServer`."""
+    """Implements `node.app.machine.PeerListener`."""
 
     def __init__(
         self, network: Network, proc: SimProcess, name: str, accept: Accept, beat: Beat
@@ -450,7 +450,7 @@ class SimHeartbeatSender:
             return
         sent_at, network = loop.time(), self.network
         network.sent(self.name, peer)
-        if not self.proc.alive or not network.passes(self.name, peer):
+        if not self.proc.alive or not network.is_reachable(self.name, peer):
             return
 
         def arrive() -> None:
@@ -465,7 +465,7 @@ class SimHeartbeatSender:
                 answer = host.beat(beat)
             except HoldfastError:
                 return
-            if network.passes(peer, self.name):
+            if network.is_reachable(peer, self.name):
                 self.proc.after(network.latency_s(peer, self.name), back, answer)
 
         def back(answer: bytes) -> None:

@@ -12,12 +12,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from node.app.worker import Worker
+from node.app.worker import S3Worker
 from node.app.workers import messages
 from node.errors import HoldfastError, TargetFailed
 from node.rpc.errors import decode_error, encode_error
 from node.runtime.arena import Arena
-from tests.sim.drive import Answered, SimDriveProcess, SimDriveService, complete
+from tests.sim.drive import Answered, SimDriveProcess, SimDriveService, resolve_future
 from tests.sim.loop import SimProcess
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ _FORK_S = 0.05  # from the spawn request to the worker's start
 
 
 class SimChannel:
-    """Implements one end of `node.app.workers.channel.MessageChannel`."""
+    """Implements one end of `node.app.workers.ipc_channel.MessageChannel`."""
 
     def __init__(self, proc: SimProcess, handlers: Mapping[int, Callable[[bytes], Any]]) -> None:
         self.proc = proc
@@ -102,7 +102,7 @@ class SimChannel:
 
     def settle(self, future: asyncio.Future[bytes], found: bytes | HoldfastError) -> None:
         self._waiting.pop(future, None)
-        complete(future, found)
+        resolve_future(future, found)
 
 
 def _as_received(error: BaseException) -> HoldfastError:
@@ -111,7 +111,7 @@ def _as_received(error: BaseException) -> HoldfastError:
 
 
 class SimSharedDrive(SimDriveService):
-    """Implements `node.drives.gate.DriveService` for a worker."""
+    """Implements `node.drives.dispatcher.DriveProcessClient` for a worker."""
 
     def __init__(self, node: SimDriveProcess, proc: SimProcess, number: int, arena: Arena) -> None:
         self._node, self._life, self._number, self._arena = node, proc, number, arena
@@ -148,21 +148,21 @@ class SimSharedDrive(SimDriveService):
 
 
 class SimWorkerHandle:
-    """Implements `node.app.workers.environment.WorkerHandle`."""
+    """Implements `node.app.workers.launcher.WorkerHandle`."""
 
     def __init__(self, line: SimChannel, proc: SimProcess) -> None:
-        self.line, self.proc = line, proc
+        self.channel, self.proc = line, proc
 
     def kill(self, _pid: int) -> None:
         self.proc.end()
-        self.line.drop()
+        self.channel.drop()
 
     def close(self) -> None:
         self.proc.end()
 
 
 class SimWorkerEnvironment:
-    """Implements `node.app.workers.environment.WorkerEnvironment` for one run of a node."""
+    """Implements `node.app.workers.launcher.WorkerLauncher` for one run of a node."""
 
     def __init__(
         self,
@@ -183,7 +183,7 @@ class SimWorkerEnvironment:
         pass
 
     async def spawn(
-        self, start: messages.StartWorker, handlers: Mapping[int, Any]
+        self, start: messages.WorkerStartMessage, handlers: Mapping[int, Any]
     ) -> SimWorkerHandle:
         box = self._box
         proc = SimProcess(f"{box.name}/{start.index}")
@@ -193,7 +193,9 @@ class SimWorkerEnvironment:
         proc.after(_FORK_S, lambda: proc.spawn(self._work(proc, start, here), "worker"))
         return SimWorkerHandle(here, proc)
 
-    async def _work(self, proc: SimProcess, start: messages.StartWorker, there: SimChannel) -> None:
+    async def _work(
+        self, proc: SimProcess, start: messages.WorkerStartMessage, there: SimChannel
+    ) -> None:
         world, box = self._world, self._box
         arena = Arena(start.arena_bytes, owner=start.number)
         shared = [SimSharedDrive(drive, proc, start.number, arena) for drive in self._drives]
@@ -210,9 +212,9 @@ class SimWorkerEnvironment:
             there.link(here)
             return here
 
-        worker = Worker(world.settings(box), machine, start, connect, 0)
+        worker = S3Worker(world.settings(box), machine, start, connect, 0)
         await worker.start()
-        ends = [worker.wait_for_main_exit(), worker.until_failed(), worker.stopping.wait()]
+        ends = [worker.wait_for_main_exit(), worker.wait_for_failure(), worker.stopping.wait()]
         tasks = [asyncio.ensure_future(each) for each in ends]
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         if tasks[2].done():

@@ -1,6 +1,6 @@
 """A simulated cluster of complete nodes, in one process and in virtual time.
 
-Everything above the ports is product code, assembled by node.app.compose, and so is the storage engine. The clock,
+Everything above the ports is product code, assembled by node.app.storage_node, and so is the storage engine. The clock,
 randomness, network (tests.sim.wire), disks (tests.sim.drive) and thread pool are simulated. Unlike
 tests.fakes.in_process_cluster, it includes bootstrap, heartbeats, the RPC layer and the background jobs.
 
@@ -31,19 +31,19 @@ import structlog
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 import iam.secrets
-import node.app.compose
-from node.app.compose import Node, Superseded
+import node.app.storage_node
 from node.app.machine import Machine
+from node.app.storage_node import IncarnationSuperseded, Node
 from node.config.options import Secret
 from node.config.settings import Settings
 from node.config.volumes import Volume
-from node.drives.gate import DriveState
+from node.drives.dispatcher import DriveState
 from node.guard.breaker import BreakerState
 from node.limits import MIB
-from node.runtime.shutdown import ShutdownRequest
+from node.runtime.shutdown import ShutdownSignal
 from tests.fakes.virtual_time import SeededRng
 from tests.sim.client import Client
-from tests.sim.drive import SimDrive, SimDriveProcess, SimDrives, installed
+from tests.sim.drive import SimDrive, SimDriveProcess, SimDrives, patch_storage_engine
 from tests.sim.loop import SimLoop, SimProcess, current_process, run
 from tests.sim.wire import Network, SimHeartbeatSender, SimPeerServer, SimWire
 from tests.sim.workers import SimChannel, SimWorkerEnvironment
@@ -84,7 +84,7 @@ class SimCpu:
 
 
 class SimWeb:
-    """Implements `node.app.machine.WebServer` by registering the application under its port."""
+    """Implements `node.app.machine.AsgiServer` by registering the application under its port."""
 
     def __init__(self, box: SimMachine, proc: SimProcess, app: Any, port: int) -> None:
         self._box, self._life, self._app, self._port = box, proc, app, port
@@ -96,16 +96,16 @@ class SimWeb:
         self._box.apps.get(self._port, {}).pop(self._life, None)
 
 
-class SimShutdownRequest(ShutdownRequest):
+class SimShutdownRequest(ShutdownSignal):
     """A shutdown request that calls `begin` the first time it is made."""
 
     def __init__(self, begin: Callable[[], object]) -> None:
         super().__init__()
         self._begin = begin
 
-    def ask(self, *, restart: bool = False) -> None:
-        first = not self.asked
-        super().ask(restart=restart)
+    def request(self, *, restart: bool = False) -> None:
+        first = not self.is_requested
+        super().request(restart=restart)
         if first:
             self._begin()
 
@@ -331,8 +331,8 @@ class SimulatedCluster:
             )
             await made.start()
             try:
-                await made.until_failed()
-            except Superseded as error:  # as node.app.process.run does
+                await made.wait_for_failure()
+            except IncarnationSuperseded as error:  # as node.app.process.run_until_shutdown does
                 above = error.current
                 self.note(box.name, "starts again under a later incarnation")
                 await made.stop()
@@ -342,7 +342,7 @@ class SimulatedCluster:
                 )
                 return
 
-    def _ending(self, box: SimMachine, proc: SimProcess) -> ShutdownRequest:
+    def _ending(self, box: SimMachine, proc: SimProcess) -> ShutdownSignal:
         async def end() -> None:
             assert box.node is not None
             await box.node.stop()
@@ -425,10 +425,10 @@ class SimulatedCluster:
                 continue
             running = box.node
             assert running is not None
-            fine, why = running.health.ready_write()
+            fine, why = running.health.check_write_ready()
             if not fine:
                 found.append(f"{box.name} is not ready: {why}")
-            for target in running.guard.targets("peer"):
+            for target in running.guard.list_targets("peer"):
                 if target.breaker.state is not BreakerState.CLOSED:
                     found.append(f"{box.name}: breaker of {target.name} {target.klass}")
             for drive in running.gate.local_drives():
@@ -486,7 +486,7 @@ def _cheap(console: bool) -> Iterator[None]:
             mock.patch.object(iam.secrets, "Scrypt", lambda **how: Scrypt(**how | {"n": 2}))
         )
         if not console:
-            none = mock.patch.object(node.app.compose.Node, "make_console", lambda _: None)
+            none = mock.patch.object(node.app.storage_node.Node, "make_console", lambda _: None)
             stack.enter_context(none)
         yield
 
@@ -540,7 +540,7 @@ def simulate(
     async def main() -> str:
         world = SimulatedCluster(seed, nodes=nodes, drives=drives, sites=sites, workers=workers)
         made.append(world)
-        with installed(world.room), _logged(world), _cheap(console):
+        with patch_storage_engine(world.room), _logged(world), _cheap(console):
             try:
                 await scenario(world)
                 trace = world.trace

@@ -6,16 +6,16 @@ from pathlib import Path
 
 import pytest
 
-from chaos.observer import parse_metric_samples
+from chaos.cluster_probe import parse_metric_samples
 from tests.cluster.dev_cluster import DevCluster
-from tests.cluster.ledger import Ledger
+from tests.cluster.ledger_client import LedgerClient
 
 
 @pytest.mark.timeout(300)
 def test_cluster_serves_through_node_loss_and_repairs_the_returned_node(tmp_path: Path) -> None:
     with DevCluster(nodes=4, drives=1) as world:
         world.client().create_bucket(Bucket="ledger")
-        ledger = Ledger(world, tmp_path / "journal", 1, 2, 3)
+        ledger = LedgerClient(world, tmp_path / "journal", 1, 2, 3)
         ledger.start()
         ledger.wait_for_writes(20)
 

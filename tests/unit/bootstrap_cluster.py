@@ -8,11 +8,11 @@ from typing import Any
 
 import msgspec
 
-from node.cluster.bootstrap import Bootstrap
+from node.cluster.bootstrap import ClusterBootstrap
 from node.config.options import Secret
 from node.config.settings import Settings
 from node.config.volumes import node_names, parse_volumes
-from node.drives.format import Format, decode_format
+from node.drives.format_file import DriveFormat, decode_format
 from node.errors import DriveFailed, HoldfastError
 from tests.fakes.virtual_time import SeededRng
 
@@ -27,7 +27,7 @@ class SteppedClock:
         self.sleeps = 0
         self._slept = asyncio.Event()
 
-    async def slept(self, times: int) -> None:
+    async def wait_for_sleeps(self, times: int) -> None:
         """Waits until `sleep` has been called `times` times."""
         while self.sleeps < times:
             self._slept.clear()
@@ -112,7 +112,7 @@ class BootstrapCluster:
         if (node, drive) in self.broken:
             raise self.broken[node, drive]
 
-    def format(self, node: str, drive: int) -> Format:
+    def format(self, node: str, drive: int) -> DriveFormat:
         return decode_format(self.content[node, drive])
 
     def settings(self, node: str, **changes: Any) -> Settings:
@@ -128,14 +128,14 @@ class BootstrapCluster:
 
     def node(
         self, node: str, access: Any = None, **changes: Any
-    ) -> tuple[Bootstrap, SteppedClock, RecordingLog]:
+    ) -> tuple[ClusterBootstrap, SteppedClock, RecordingLog]:
         self.seed += 1
         clock, log = SteppedClock(), RecordingLog()
 
         async def may_be_taken(path: str) -> bool:
             return path in self.mounts
 
-        bootstrap = Bootstrap(
+        bootstrap = ClusterBootstrap(
             settings=self.settings(node, **changes),
             access=access or self,
             clock=clock,
@@ -145,7 +145,7 @@ class BootstrapCluster:
         )
         return bootstrap, clock, log
 
-    async def form(self) -> Format:
+    async def form(self) -> DriveFormat:
         """Bootstraps all nodes and returns the first node's view of the cluster."""
         bootstraps = [self.node(name)[0] for name in self.nodes]
         clusters = await asyncio.gather(*(bootstrap.run() for bootstrap in bootstraps))

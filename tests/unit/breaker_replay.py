@@ -10,16 +10,16 @@ open. Empty lines and lines that start with # are comments.
 
 from __future__ import annotations
 
-from node.guard.breaker import PASS, REFUSED, Breaker, BreakerRules
+from node.guard.breaker import PASS, REFUSED, BreakerThresholds, CircuitBreaker
 
-RULES = BreakerRules(slow_s=1.0, slow_window=4)
+RULES = BreakerThresholds(slow_s=1.0, slow_window=4)
 JITTER = 0.0
 
 
 class BreakerReplayer:
     def __init__(self) -> None:
         self._permit = True
-        self._breaker = Breaker(RULES, lambda: self._permit)
+        self._breaker = CircuitBreaker(RULES, lambda: self._permit)
         self._tickets: dict[str, int] = {}
 
     def replay(self, transcript: str) -> str:
@@ -41,7 +41,7 @@ class BreakerReplayer:
         if what == "ask":
             ticket = breaker.admit(now)
             if ticket == REFUSED:
-                wait_s = breaker.reopens_in(now)
+                wait_s = breaker.seconds_until_probe(now)
                 return "refused" if wait_s == 0 else f"refused for {wait_s:.3f}"
             self._tickets[more[0] if more else ""] = ticket
             return "pass" if ticket == PASS else f"probe {ticket}"
@@ -50,15 +50,15 @@ class BreakerReplayer:
         elif what == "dead":
             breaker.force_open()
         elif what == "heartbeat":
-            breaker.release()
+            breaker.allow_probe()
         elif what == "linked":
             breaker.mark_healthy()
         elif what == "ok":
-            breaker.succeeded(self._ticket(more[1:]), now, float(more[0]))
+            breaker.record_success(self._ticket(more[1:]), now, float(more[0]))
         elif what == "fail":
-            breaker.failed(self._ticket(more), now, JITTER)
+            breaker.record_failure(self._ticket(more), now, JITTER)
         elif what == "cancel":
-            breaker.neutral(self._ticket(more))
+            breaker.record_inconclusive(self._ticket(more))
         else:
             raise AssertionError(f"unknown event: {what}")
         return ""

@@ -10,8 +10,8 @@ from textwrap import dedent
 
 from erasure.geometry import Tolerance, compute_tolerance
 from node.config.options import OPTIONS
-from node.config.settings import InvalidConfig, build
-from node.config.sources import resolve
+from node.config.settings import InvalidConfig, build_settings
+from node.config.sources import resolve_settings
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCUMENTS = sorted([ROOT / "README.md", ROOT / "CHANGELOG.md", *ROOT.glob("docs/**/*.md")])
@@ -26,29 +26,29 @@ class Block:
     text: str
 
 
-def read(name: str) -> str:
+def read_document(name: str) -> str:
     return (ROOT / name).read_text(encoding="utf-8")
 
 
-def blocks(text: str) -> list[Block]:
+def parse_blocks(text: str) -> list[Block]:
     return [Block(language, dedent(body)) for _, language, body in _BLOCK.findall(text)]
 
 
-def prose(text: str) -> str:
+def strip_blocks(text: str) -> str:
     """Returns the text without fenced blocks."""
     return _BLOCK.sub("", text)
 
 
-def fenced(text: str) -> str:
+def fenced_text(text: str) -> str:
     """Returns only the fenced blocks."""
     return "\n".join(match[0] for match in _BLOCK.finditer(text))
 
 
 def code_spans(text: str) -> list[str]:
-    return re.findall(r"`([^`\n]+)`", prose(text))
+    return re.findall(r"`([^`\n]+)`", strip_blocks(text))
 
 
-def table_below(text: str, header: str) -> list[str]:
+def find_table(text: str, header: str) -> list[str]:
     """Returns the rows of the table with this header line."""
     lines = text.splitlines()
     start = lines.index(header)
@@ -61,19 +61,19 @@ def table_below(text: str, header: str) -> list[str]:
     return rows
 
 
-def cells(row: str) -> list[str]:
+def split_cells(row: str) -> list[str]:
     return [cell.strip() for cell in row.strip("|").split("|")]
 
 
-def anchors(text: str) -> set[str]:
+def heading_anchors(text: str) -> set[str]:
     """Returns the anchors that GitHub gives the headings."""
-    headings = re.findall(r"^#+ (.+)$", prose(text), re.MULTILINE)
+    headings = re.findall(r"^#+ (.+)$", strip_blocks(text), re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", h.lower()).replace(" ", "-") for h in headings}
 
 
-def commands(text: str) -> Iterator[list[str]]:
+def find_commands(text: str) -> Iterator[list[str]]:
     """Yields the words of each `holdfast` command in code blocks and code spans."""
-    lines = [line for block in blocks(text) for line in block.text.splitlines()]
+    lines = [line for block in parse_blocks(text) for line in block.text.splitlines()]
     for line in (*lines, *code_spans(text)):
         match = re.match(r"(?:.*\bexec node\d )?(?:\S*/bin/)?holdfast +(\S.*)", line.strip())
         if match is not None:
@@ -95,16 +95,16 @@ GEOMETRIES = (
 def settings_rows() -> list[str]:
     """A row for each of node.config.options.OPTIONS."""
     try:
-        build(resolve({}, {}))
+        build_settings(resolve_settings({}, {}))
         problems: tuple[str, ...] = ()
     except InvalidConfig as error:
         problems = error.problems
     required = {p.split()[0] for p in problems if " is not set" in p}
     rows = []
     for option in OPTIONS:
-        name = f"`{option.variable}`" + (", `_FILE`" if option.from_file else "")
+        name = f"`{option.env_variable}`" + (", `_FILE`" if option.from_file else "")
         default = f"`{option.default}`" if option.default else "none"
-        default = "required" if option.variable in required else default
+        default = "required" if option.env_variable in required else default
         rows.append(f"| {name} | {default} | {option.help} |")
     return rows
 

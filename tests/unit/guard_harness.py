@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any, TypeVar
 
 from node.guard.guard import Guard
-from node.guard.policy import CallPolicy, Policy
+from node.guard.policy import CallPolicy, RetryPolicy
 from tests.fakes.virtual_time import LoopClock
 
 T = TypeVar("T")
@@ -31,18 +31,18 @@ class RecordingObserver:
         self.breakers: list[tuple[str, str, int]] = []
         self.peers: list[tuple[str, bool]] = []
 
-    def guard_outcome(self, path: str, name: str, outcome: str, *seconds: float) -> None:
+    def record_outcome(self, path: str, name: str, outcome: str, *seconds: float) -> None:
         assert min(seconds) >= 0
         self.outcomes += [outcome] * len(seconds)
 
-    def breaker_state(self, peer: str, klass: str, state: int) -> None:
+    def set_breaker_state(self, peer: str, klass: str, state: int) -> None:
         self.breakers.append((peer, klass, state))
 
-    def peer_state(self, peer: str, up: bool, suspicion: float, incarnation: int) -> None:
+    def set_peer_state(self, peer: str, up: bool, suspicion: float, incarnation: int) -> None:
         assert 0 <= suspicion <= 1
         self.peers.append((peer, up))
 
-    def heartbeat_rtt(self, peer: str, s: float) -> None:
+    def record_heartbeat_rtt(self, peer: str, s: float) -> None:
         pass
 
 
@@ -51,11 +51,11 @@ def make_guard(**options: Any) -> tuple[Guard, RecordingObserver]:
     return Guard(LoopClock(), NoJitterRng(), notes, **options), notes
 
 
-def once(*, attempt_s: float = 2.0, max_running: int = 100) -> CallPolicy:
+def single_attempt(*, attempt_s: float = 2.0, max_running: int = 100) -> CallPolicy:
     return CallPolicy(attempt_s=attempt_s, max_running=max_running)
 
 
-def policy(**changes: Any) -> Policy:
+def make_policy(**changes: Any) -> RetryPolicy:
     fields: dict[str, Any] = {
         "attempt_s": 2.0,
         "total_s": 5.0,
@@ -65,4 +65,4 @@ def policy(**changes: Any) -> Policy:
         "max_waiting": 0,
         "idempotent": True,
     }
-    return Policy(**{**fields, **changes})
+    return RetryPolicy(**{**fields, **changes})

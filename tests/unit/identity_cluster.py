@@ -10,13 +10,13 @@ from typing import Any
 from iam import directory as ops
 from iam.model import ACCOUNT_ID, Directory
 from iam.sigv4 import RequestParts, sign_headers
-from node.buckets.system_documents import Document, DocumentConflict
+from node.buckets.system_documents import DocumentConflict, SystemDocument
 from node.errors import HoldfastError, QuorumLost
 from node.guard.guard import Guard
 from node.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys
 from node.identity.key_usage import KeyUsageTracker
 from node.identity.replica import DirectoryReplica, confirms_version, encode_announcement
-from node.identity.service import Identity
+from node.identity.service import IdentityService
 from node.runtime.interfaces import Clock
 from tests.fakes.virtual_time import LoopClock, SeededRng
 
@@ -27,19 +27,19 @@ NOW_S = 1_700_000_000.0
 
 
 async def change(
-    identity: Identity,
+    identity: IdentityService,
     operation: Callable[..., Directory],
     *args: Any,
     deadline: float,
     **named: Any,
 ) -> None:
     """Commits an operation of the `iam` library to the default account, as the APIs do."""
-    await identity.changes.change_within(
+    await identity.changes.modify_account(
         ACCOUNT_ID, lambda directory: operation(directory, *args, **named), deadline=deadline
     )
 
 
-async def create_user(identity: Identity, name: str, *, deadline: float) -> None:
+async def create_user(identity: IdentityService, name: str, *, deadline: float) -> None:
     await change(identity, ops.add_user, name, now_s=NOW_S, deadline=deadline)
 
 
@@ -47,28 +47,28 @@ class MemoryDocumentStore:
     """In-memory document store. Raises QuorumLost unless `reachable`, and never responds if `hanging`."""
 
     def __init__(self) -> None:
-        self.documents: dict[str, Document] = {}
+        self.documents: dict[str, SystemDocument] = {}
         self.reachable = True
         self.hanging = False
         self.delay_s = 0.002
         self.reads = 0
         self.before_write: Callable[[], None] = lambda: None
 
-    async def read(self, name: str, *, deadline: float) -> Document | None:
+    async def read(self, name: str, *, deadline: float) -> SystemDocument | None:
         self.reads += 1
         await self._answer()
         return self.documents.get(name)
 
     async def write(
         self, name: str, data: bytes, *, expected: int | None, deadline: float
-    ) -> Document:
+    ) -> SystemDocument:
         await self._answer()
         self.before_write()
         found = self.documents.get(name)
         there = found.version if found else 0
         if expected is not None and there != expected:
             raise DocumentConflict(f"{there} is there")
-        self.documents[name] = Document(data, there + 1, 0)
+        self.documents[name] = SystemDocument(data, there + 1, 0)
         return self.documents[name]
 
     async def _answer(self) -> None:
@@ -80,7 +80,7 @@ class MemoryDocumentStore:
 
 
 class MemoryCopies:
-    """Implements `LocalCopies` in memory. The data survives a node restart."""
+    """Implements `DirectoryCopyStore` in memory. The data survives a node restart."""
 
     def __init__(self) -> None:
         self.data = b""
@@ -89,7 +89,7 @@ class MemoryCopies:
     async def read(self) -> tuple[bytes, ...]:
         return (self.data,) if self.working and self.data else ()
 
-    async def keep(self, version: int, data: bytes) -> None:
+    async def write(self, version: int, data: bytes) -> None:
         if self.working:
             self.data = data
 
@@ -103,18 +103,18 @@ class RecordingMetrics:
     version: int = -1
     lag_s: float = -1.0
 
-    def config_read(self, operation: str, seconds: float) -> None:
+    def record_config_read(self, operation: str, seconds: float) -> None:
         assert operation == "iam"
         self.reads_s.append(seconds)
 
-    def config_read_timeout(self, operation: str) -> None:
+    def count_config_timeout(self, operation: str) -> None:
         assert operation == "iam"
         self.timeouts += 1
 
-    def identity_version(self, v: int) -> None:
+    def set_identity_version(self, v: int) -> None:
         self.version = v
 
-    def identity_lag(self, s: float) -> None:
+    def set_identity_lag(self, s: float) -> None:
         self.lag_s = s
 
 
@@ -146,7 +146,9 @@ class Node:
             lambda level: tuple(world.old),
         )
         uses = KeyUsageTracker(world.store, clock)
-        self.identity = Identity(ROOT_USER, password, REGION, self.replica, keks, clock, rng, uses)
+        self.identity = IdentityService(
+            ROOT_USER, password, REGION, self.replica, keks, clock, rng, uses
+        )
 
     def publish(self, name: str, version: int) -> None:
         assert name == "identity"
@@ -200,7 +202,7 @@ class IdentityCluster:
         self.nodes[name] = Node(self, name, keks, password)
         return self.nodes[name]
 
-    def identity(self, number: int = 1) -> Identity:
+    def identity(self, number: int = 1) -> IdentityService:
         return self.nodes[self.names[number - 1]].identity
 
     def node(self, number: int) -> Node:
@@ -212,7 +214,7 @@ class IdentityCluster:
     async def new_key(self, user: str, number: int = 1) -> tuple[str, str]:
         """Creates a user with an access key, and returns the key id and secret."""
         identity = self.identity(number)
-        key = identity.changes.new_key()
+        key = identity.changes.new_access_key()
         await change(identity, ops.add_user, user, now_s=self.clock.now(), deadline=self.by(5))
         await change(identity, ops.add_access_key, user, key, deadline=self.by(5))
         return key.id, key.secret

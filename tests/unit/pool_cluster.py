@@ -6,14 +6,14 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
 
-from node.cluster.bootstrap import Bootstrap
+from node.cluster.bootstrap import ClusterBootstrap
 from node.cluster.lock_server import LOCKS_RECOVERING
 from node.cluster.membership import PeerState, PeerStatus
 from node.cluster.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION, PoolManager
 from node.cluster.topology import Topology, build_topology
 from node.config.feature_levels import NEWEST
 from node.config.volumes import volume_list_hash
-from node.drives.format import Format
+from node.drives.format_file import DriveFormat
 from node.errors import Unavailable
 from node.status.pools import pool_change_phase as change_of
 from tests.fakes.virtual_time import SeededRng
@@ -38,7 +38,7 @@ class PoolNode:
         async def may_be_taken(path: str) -> bool:
             return path in world.drives.mounts
 
-        self.forming = Bootstrap(
+        self.forming = ClusterBootstrap(
             settings=self.settings,
             access=world.drives,
             clock=self.clock,
@@ -60,7 +60,7 @@ class PoolNode:
         self.running = asyncio.ensure_future(self.forming.run())
 
     @property
-    def cluster(self) -> Format:
+    def cluster(self) -> DriveFormat:
         assert self.forming.cluster is not None
         return self.forming.cluster
 
@@ -68,7 +68,7 @@ class PoolNode:
     def topology(self) -> Topology:
         return build_topology(self.settings, self.cluster)
 
-    def published(self, name: str) -> int:
+    def local_value(self, name: str) -> int:
         return {
             LEVEL: self.level,
             LISTED: volume_list_hash(self.settings.volumes),
@@ -78,7 +78,7 @@ class PoolNode:
             LOCKS_RECOVERING: int(self.forming.cluster is None),
         }[name]
 
-    def state(self, peer: str) -> PeerState:
+    def peer_state(self, peer: str) -> PeerState:
         known = self.world.nodes.get(peer)
         lives = known is not None and peer not in self.world.drives.offline
         names = (LEVEL, LISTED, REVISION, CAPACITY, FREE, LOCKS_RECOVERING)
@@ -90,11 +90,11 @@ class PoolNode:
             lag_s=0.0,
             since_s=0.0,
             suspicion=0.0,
-            versions={name: known.published(name) for name in names} if known else {},
+            versions={name: known.local_value(name) for name in names} if known else {},
         )
 
-    def states(self) -> tuple[PeerState, ...]:
-        return tuple(self.state(n) for n in self.settings.node_names if n != self.name)
+    def peer_states(self) -> tuple[PeerState, ...]:
+        return tuple(self.peer_state(n) for n in self.settings.node_names if n != self.name)
 
     def is_unlisted_online(self, node: str) -> bool:
         return node in self.world.nodes and node not in self.world.drives.offline
@@ -104,9 +104,9 @@ class PoolNode:
         if other is None or peer in self.world.drives.offline:
             raise Unavailable("it is offline")
         if other.forming.cluster is not None:
-            self.forming.learn(other.cluster)
+            self.forming.merge_peer_format(other.cluster)
         if self.forming.cluster is not None:
-            other.forming.learn(self.cluster)
+            other.forming.merge_peer_format(self.cluster)
         return ()
 
     @contextlib.asynccontextmanager
@@ -147,7 +147,7 @@ class PoolCluster:
             for other in self.online():
                 if other is not node:
                     await node.exchange_handshakes(other.name, 1e9)
-            await node.forming.store()
+            await node.forming.store_format()
         for _ in range(200):  # lets the waiting nodes poll
             await asyncio.sleep(0)
         for node in self.online():
@@ -163,7 +163,7 @@ class PoolCluster:
             await self.step()
         raise AssertionError([(node.name, node.forming.waiting_for) for node in self.online()])
 
-    async def formed(self) -> None:
+    async def bootstrap(self) -> None:
         """Bootstraps the first pool and restarts its nodes with the second pool listed."""
         self.start(1, 2, 3, 4, volumes=FIRST)
         await asyncio.gather(*(node.running for node in self.online()))

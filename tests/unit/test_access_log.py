@@ -29,7 +29,7 @@ class Receiver:
         self.failure: Exception | None = None
         self.dropped = 0
         notes = NullMetrics()
-        notes.access_lines_dropped = self._dropped  # type: ignore[attr-defined]
+        notes.count_dropped_log_lines = self._dropped  # type: ignore[attr-defined]
         self.log = AccessLog(self._put, LoopClock(), SeededRng(1), notes, notes)
 
     def _dropped(self, n: int) -> None:
@@ -47,7 +47,7 @@ class Receiver:
         info = BucketInfo(
             name="photos", created_s=0.0, generation=1, owner="root", settings=settings
         )
-        self.log.note(info, lambda _: text)
+        self.log.record_request(info, lambda _: text)
 
 
 def test_lines_are_batched_by_age_and_size() -> None:
@@ -56,16 +56,16 @@ def test_lines_are_batched_by_age_and_size() -> None:
         there.note("logging is off", on=False)
         there.note("one")
         there.note("two")
-        await there.log.deliver()
+        await there.log.flush()
         assert not there.objects
         await asyncio.sleep(limits.ACCESS_LOG_AGE_S)
-        await there.log.deliver()
+        await there.log.flush()
         [(name, data)] = there.objects.items()
         assert name.startswith("logs/photos/20") and data == b"one\ntwo\n"
-        await there.log.deliver(everything=True)
+        await there.log.flush(everything=True)
         assert len(there.objects) == 1
         there.note("x" * limits.ACCESS_LOG_OBJECT_BYTES)
-        await there.log.deliver()
+        await there.log.flush()
         assert len(there.objects) == 2
 
     run_virtual(scenario())
@@ -80,7 +80,7 @@ def test_partitioned_keys_use_event_or_delivery_date() -> None:
             there.note(text, dates=PartitionDateSource.EVENT)
             there.note(text, dates=PartitionDateSource.DELIVERY)
             await asyncio.sleep(day_s)
-        await there.log.deliver()
+        await there.log.flush()
         form = r"logs/photos/(\d{4}/\d\d/\d\d)/(\d{4}-\d\d-\d\d)-(\d\d-\d\d-\d\d)-[0-9A-F]{16}"
         found = []
         for name, data in there.objects.items():
@@ -105,17 +105,17 @@ def test_lines_are_retried_and_dropped_beyond_the_buffer_limit() -> None:
         line = "x" * (limits.MIB - 1)
         for _ in range(limits.ACCESS_LOG_WAITING_BYTES // limits.MIB + 3):
             there.note(line)
-        await there.log.deliver()
+        await there.log.flush()
         assert there.dropped == 3 and not there.objects
         there.failure = None
-        await there.log.deliver()
+        await there.log.flush()
         assert sum(map(len, there.objects.values())) == limits.ACCESS_LOG_WAITING_BYTES
         there.note("again")  # fits again
         there.failure = NoSuchBucket()
-        await there.log.deliver(everything=True)
+        await there.log.flush(everything=True)
         assert there.dropped == 4  # the target bucket is gone
         there.failure = None
-        await there.log.deliver(everything=True)
+        await there.log.flush(everything=True)
         assert len(there.objects) == 1
 
     run_virtual(scenario())
@@ -134,14 +134,14 @@ def test_node_delivers_lines_to_target_bucket() -> None:
         objects = world.node(1).objects
         objects.log_access("photos", lambda info: f"{info.name} was asked")
         objects.log_access("logs", lambda _: "it has no log itself")
-        await world.spawn(world.node(1).process, objects.access_log.deliver(everything=True))
+        await world.spawn(world.node(1).process, objects.access_log.flush(everything=True))
         [key] = await world.keys(at=2, bucket="logs")
         assert await world.get(key, at=3, bucket="logs") == b"photos was asked\n"
         await world.delete(key, bucket="logs")
         await world.on(1, lambda o, d: o.delete_bucket("logs", deadline=d))
         await world.on(1, lambda o, d: o.create_bucket("logs", "other owner", deadline=d))
         objects.log_access("photos", lambda info: f"{info.name} was asked")
-        await world.spawn(world.node(1).process, objects.access_log.deliver(everything=True))
+        await world.spawn(world.node(1).process, objects.access_log.flush(everything=True))
         assert await world.keys(bucket="logs") == []
 
     simulate(scenario)

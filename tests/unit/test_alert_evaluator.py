@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from node.observe.alerts import Alerts, RuleEvaluator, load_rules
+from node.observe.alerts import AlertMonitor, RuleEvaluator, load_rules
 from node.observe.metrics import Metrics
-from node.observe.promql import Query
+from node.observe.promql import PromQuery
 from node.observe.samples import SampleWindow, quantile
-from tests.fakes.footprint import remembered
-from tests.unit.rules import metric_names, read_cases, read_rules
+from tests.fakes.retained_items import count_retained
+from tests.unit.alert_rules import metric_names, read_cases, read_rules
 
 ONLY_PROMETHEUS = "AllNodesDown"
 CASES = [case for case in read_cases() if not case["name"].startswith(ONLY_PROMETHEUS)]
@@ -39,7 +39,7 @@ def test_a_node_loads_every_rule_of_the_file() -> None:
 )
 def test_unsupported_promql_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"unsupported|keeps samples"):
-        Query(text)
+        PromQuery(text)
 
 
 @pytest.mark.parametrize(
@@ -57,7 +57,7 @@ def test_unsupported_promql_is_rejected(text: str) -> None:
 def test_operators(text: str, expected: float | None) -> None:
     window = SampleWindow()
     window.add(0, 0, {"a": {(): 3.0}})
-    assert Query(text).evaluate(window).get(()) == expected
+    assert PromQuery(text).evaluate(window).get(()) == expected
 
 
 def expanded(notation: str) -> list[float | None]:
@@ -133,9 +133,9 @@ class Clock:
 def test_alert_fires_and_resolves_from_local_metrics() -> None:
     clock = Clock()
     metrics = Metrics(clock=clock)  # type: ignore[arg-type]
-    alerts = Alerts("node1:9002", metrics, clock)  # type: ignore[arg-type]
-    metrics.drives.drive_state("/data/disk1", 0)
-    metrics.drives.drive_state("/data/disk2", 7)
+    alerts = AlertMonitor("node1:9002", metrics, clock)  # type: ignore[arg-type]
+    metrics.drives.set_drive_state("/data/disk1", 0)
+    metrics.drives.set_drive_state("/data/disk2", 7)
     alerts.run_once(clock.now)
     assert not alerts.active and [alert.name for alert in alerts.pending] == ["DriveOffline"]
     for _ in range(6):
@@ -148,14 +148,14 @@ def test_alert_fires_and_resolves_from_local_metrics() -> None:
         "/data/disk2 on node1:9002 is offline",
     )
     assert found.since_s == 1_700_000_000.0
-    metrics.drives.drive_state("/data/disk2", 0)
+    metrics.drives.set_drive_state("/data/disk2", 0)
     alerts.run_once(clock.now)
     assert alerts.active == ()
 
 
 def test_clock_skew_is_detected_from_peer_time() -> None:
     clock = Clock()
-    alerts = Alerts("node1:9002", Metrics(clock=clock), clock)  # type: ignore[arg-type]
+    alerts = AlertMonitor("node1:9002", Metrics(clock=clock), clock)  # type: ignore[arg-type]
     for _ in range(22):
         alerts.run_once(lambda: clock.now_s + 60)
         clock.now_s += 15
@@ -173,6 +173,6 @@ def test_old_samples_are_dropped() -> None:
     window = SampleWindow(["a", "b", "c"])
     for second in range(0, 20_000, 15):
         window.add(second, second, {"a": {(): second}})
-    assert Query("increase(a[15m])").evaluate(window) == {(): pytest.approx(900, abs=300)}
+    assert PromQuery("increase(a[15m])").evaluate(window) == {(): pytest.approx(900, abs=300)}
     recent, older = 3, 5  # items per sample
-    assert remembered(window) <= 21 * recent + 13 * older
+    assert count_retained(window) <= 21 * recent + 13 * older

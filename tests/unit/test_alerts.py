@@ -6,11 +6,11 @@ import re
 
 import pytest
 
-from tests.unit.rules import (
+from tests.unit.alert_rules import (
     ROOT,
     Rule,
     exported_names,
-    labels_of,
+    label_names,
     metric_names,
     read_cases,
     read_rules,
@@ -103,7 +103,7 @@ def test_each_rule_uses_exported_metrics_and_labels(rule: Rule) -> None:
     assert names and names <= exported.keys(), names - exported.keys()
     allowed = {"instance", "job", "namespace", "le"}
     for name in names:
-        allowed |= labels_of(exported[name])
+        allowed |= label_names(exported[name])
     used = {
         label.strip()
         for group in re.findall(r"by \(([^)]*)\)", rule.expr)

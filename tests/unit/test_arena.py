@@ -90,7 +90,7 @@ async def test_waiting_is_bounded_in_time_and_number(monkeypatch: pytest.MonkeyP
         await arena.alloc(2 * PAGE_BYTES, deadline=soon())
     with pytest.raises(DeadlineExceeded):
         await arena.alloc(1, deadline=soon(0.01))
-    assert arena.waiting == 0
+    assert arena.waiter_count == 0
     monkeypatch.setattr(arena_module, "ARENA_WAITERS", 1)
     waiting = asyncio.create_task(arena.alloc(1, deadline=soon()))
     await asyncio.sleep(0)
@@ -146,10 +146,10 @@ async def test_peers_can_allocate_when_the_client_share_is_exhausted() -> None:
 
 async def test_spare_memory_is_limited_and_blocks_no_allocation() -> None:
     arena = Arena(32 * PAGE_BYTES)
-    spare = list(iter(lambda: arena.spare(PAGE_BYTES), None))
+    spare = list(iter(lambda: arena.try_alloc_spare(PAGE_BYTES), None))
     assert len(spare) == 8
     assert arena.try_alloc(20 * PAGE_BYTES, SlabQuota.CLIENT), "clients have all of their share"
     assert arena.try_alloc(4 * PAGE_BYTES, SlabQuota.PEER), "and peers something"
     for slab in spare:
         slab.release()
-    assert arena.spare(PAGE_BYTES) is None, "too little is free"
+    assert arena.try_alloc_spare(PAGE_BYTES) is None, "too little is free"

@@ -15,11 +15,11 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from node.app.audit import AuditMiddleware
-from node.config.settings import InvalidConfig, load
+from node.config.settings import InvalidConfig, load_settings
 from node.errors import Unavailable
 from node.limits import AUDIT_BATCH_BYTES, AUDIT_LINE_BYTES, AUDIT_WAITING_BYTES
 from node.observe import audit as present
-from node.observe.audit_log import AuditFile, AuditLog, Outbox, syslog_sender
+from node.observe.audit_log import AuditFile, AuditLog, AuditOutbox, create_syslog_sender
 from node.runtime.system_resources import SystemClock
 from tests.fakes.waiting import until
 
@@ -30,10 +30,10 @@ class Recorder:
     def __init__(self) -> None:
         self.dropped, self.events = 0, list[str]()
 
-    def audit_dropped(self, n: int) -> None:
+    def count_dropped_lines(self, n: int) -> None:
         self.dropped += n
 
-    def audit_waiting(self, size_bytes: int) -> None:
+    def set_backlog_bytes(self, size_bytes: int) -> None:
         pass
 
     def warning(self, event: str, **fields: object) -> None:
@@ -54,23 +54,23 @@ async def test_log_file_can_be_rotated(tmp_path: Path) -> None:
     path = tmp_path / "audit.jsonl"
     log, _ = audit(AuditFile(path))
     running = asyncio.ensure_future(log.run())
-    log.note(b"1\n")
+    log.append(b"1\n")
     await until(path.exists)
     path.rename(tmp_path / "old")
-    log.note(b"2\n")
+    log.append(b"2\n")
     await until(path.exists)
     running.cancel()
-    log.note(b"3\n")
+    log.append(b"3\n")
     await log.stop()
     assert (tmp_path / "old").read_bytes() + path.read_bytes() == b"1\n2\n3\n"
 
 
 async def test_queued_lines_survive_restart_and_arrive_in_order(tmp_path: Path) -> None:
-    log, recorder = audit(Outbox(tmp_path), unreachable)
+    log, recorder = audit(AuditOutbox(tmp_path), unreachable)
     running = asyncio.ensure_future(log.run())
-    log.note(b"1\n")
+    log.append(b"1\n")
     await until(lambda: recorder.events)
-    log.note(b"2\n")
+    log.append(b"2\n")
     running.cancel()
     await log.stop()
     assert recorder.events == ["audit log blocked"] and not recorder.dropped
@@ -82,8 +82,8 @@ async def test_queued_lines_survive_restart_and_arrive_in_order(tmp_path: Path) 
     async def take(lines: bytes) -> None:
         taken.append(lines)
 
-    log, _ = audit(Outbox(tmp_path), take)
-    log.note(b"3\n")
+    log, _ = audit(AuditOutbox(tmp_path), take)
+    log.append(b"3\n")
     running = asyncio.ensure_future(log.run())
     await until(lambda: b"3" in b"".join(taken))
     running.cancel()
@@ -96,15 +96,15 @@ async def unreachable(_lines: bytes) -> None:
 
 
 def test_outbox_is_bounded_and_frees_space_after_delivery(tmp_path: Path) -> None:
-    outbox = Outbox(tmp_path, max_bytes=3 * AUDIT_BATCH_BYTES)
+    outbox = AuditOutbox(tmp_path, max_bytes=3 * AUDIT_BATCH_BYTES)
     piece = b"x" * (AUDIT_BATCH_BYTES - 1) + b"\n"
     for _ in range(3):
         outbox.append(piece)
     with pytest.raises(OSError, match="full"):
         outbox.append(b"1\n")
-    assert Outbox(tmp_path, max_bytes=1).waiting_bytes == 3 * AUDIT_BATCH_BYTES
-    assert outbox.take() == piece
-    outbox.forget()
+    assert AuditOutbox(tmp_path, max_bytes=1).waiting_bytes == 3 * AUDIT_BATCH_BYTES
+    assert outbox.read_oldest() == piece
+    outbox.delete_oldest()
     outbox.append(b"1\n")
 
 
@@ -113,13 +113,13 @@ async def test_unwritable_file_buffers_lines_up_to_a_limit(tmp_path: Path) -> No
     running = asyncio.ensure_future(log.run())
     line = b"x" * (AUDIT_WAITING_BYTES // 4)
     for _ in range(4):
-        log.note(line)
+        log.append(line)
     await until(lambda: recorder.events)
-    assert log.full
-    log.note(b"one too many")
+    assert log.is_full
+    log.append(b"one too many")
     assert recorder.dropped == 1
     (tmp_path / "missing").mkdir()
-    await until(lambda: not log.full)
+    await until(lambda: not log.is_full)
     running.cancel()
     await log.stop()
     assert (tmp_path / "missing/audit.jsonl").read_bytes() == 4 * line
@@ -135,7 +135,7 @@ async def test_syslog_messages_are_length_prefixed(tmp_path: Path) -> None:
 
     server = await asyncio.start_server(listen, "127.0.0.1", 0)
     port = server.sockets[0].getsockname()[1]
-    await syslog_sender(f"syslog://127.0.0.1:{port}")(b'{"a":1}\n{"b":2}\n')
+    await create_syslog_sender(f"syslog://127.0.0.1:{port}")(b'{"a":1}\n{"b":2}\n')
     data, found = await got, []
     while data:
         length, _, rest = data.partition(b" ")
@@ -154,12 +154,12 @@ def test_remote_target_requires_an_outbox() -> None:
         "HOLDFAST_AUDIT": "https://me:password@example.com/log",
     }
     with pytest.raises(InvalidConfig, match="HOLDFAST_AUDIT_OUTBOX is not set"):
-        load({}, variables)
-    settings = load({}, {**variables, "HOLDFAST_AUDIT_OUTBOX": "/var/lib/holdfast/audit"})
+        load_settings({}, variables)
+    settings = load_settings({}, {**variables, "HOLDFAST_AUDIT_OUTBOX": "/var/lib/holdfast/audit"})
     assert "me:password" not in str(settings)
     for wrong in ("audit.jsonl", "syslog://", "ftp://host/"):
         with pytest.raises(InvalidConfig, match="HOLDFAST_AUDIT"):
-            load({}, {**variables, "HOLDFAST_AUDIT": wrong})
+            load_settings({}, {**variables, "HOLDFAST_AUDIT": wrong})
 
 
 class Log:
@@ -168,9 +168,9 @@ class Log:
     refuses = True
 
     def __init__(self) -> None:
-        self.full, self.lines = False, list[Any]()
+        self.is_full, self.lines = False, list[Any]()
 
-    def note(self, line: bytes) -> None:
+    def append(self, line: bytes) -> None:
         self.lines.append(json.loads(line))
 
 
@@ -211,7 +211,7 @@ async def test_disconnected_request_is_logged_and_full_log_rejects_requests() ->
     (line,) = log.lines
     assert (line["who"], line["on"]) == ("arn:aws:iam::1:user/alice", {"UserName": "bob"})
     assert "secret" not in str(line) and "hidden" not in str(line)
-    log.full = True
+    log.is_full = True
     assert (await ask("/"))[0]["status"] == 503 and app.answered == 2
     assert not await ask("/health/live") and app.answered == 3
 

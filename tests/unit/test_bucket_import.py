@@ -10,17 +10,17 @@ import httpx
 import pytest
 
 from node import limits
-from node.buckets.quota import quota_of
-from node.model.protection import OBJECT_LOCK
+from node.buckets.quota import get_quota
+from node.model.object_lock_rules import OBJECT_LOCK
 from node.model.versions import VERSIONING
 from tests.fakes import minio_archives
 from tests.fakes.console_server import Console
-from tests.fakes.minio_archives import allow, bucket_archive, iam_archive
+from tests.fakes.minio_archives import allow_policy, bucket_archive, iam_archive
 
 
 def bucket(**files: str) -> dict[str, str]:
     """Returns the exported files of a bucket without versioning and object lock."""
-    always = minio_archives.bucket()
+    always = minio_archives.bucket_export()
     del always["versioning.xml"], always["object-lock.xml"]
     return always | {name.replace("__", "."): text for name, text in files.items()}
 
@@ -34,13 +34,13 @@ RETENTION = (
     "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>"
     "<Mode>GOVERNANCE</Mode><Days>3</Days></DefaultRetention></Rule></ObjectLockConfiguration>"
 )
-OPEN = allow("s3:GetObject", resource="arn:aws:s3:::photos/*")
+OPEN = allow_policy("s3:GetObject", resource="arn:aws:s3:::photos/*")
 OPEN["Statement"][0]["Principal"] = {"AWS": ["*"]}
 TAGS = "<Tagging><TagSet><Tag><Key>team</Key><Value>press</Value></Tag></TagSet></Tagging>"
 ARCHIVE = bucket_archive(
     photos=bucket(policy__json=json.dumps(OPEN), tagging__xml=TAGS, quota__json='{"quota":1024}'),
     docs=bucket(lifecycle__xml=LIFECYCLE),
-    vault=minio_archives.bucket(**{"object-lock.xml": RETENTION}),
+    vault=minio_archives.bucket_export(**{"object-lock.xml": RETENTION}),
 )
 
 
@@ -86,7 +86,7 @@ async def test_import_applies_exactly_the_exported_settings() -> None:
     assert await settings(console) == {}
     assert (await sent(console, ARCHIVE)).json() == dry.json()
     found = await settings(console)
-    assert quota_of(found["photos"]).size_bytes == 1024
+    assert get_quota(found["photos"]).size_bytes == 1024
     assert "ExpiryUpdatedAt" not in found["docs"]["lifecycle"]
     assert found["vault"][OBJECT_LOCK] and found["vault"][VERSIONING] == "Enabled"
     assert not {VERSIONING, OBJECT_LOCK} & (found["photos"].keys() | found["docs"].keys())
@@ -95,7 +95,7 @@ async def test_import_applies_exactly_the_exported_settings() -> None:
 
 async def test_an_archive_that_marks_every_bucket_as_locked_needs_a_decision() -> None:
     """Some MinIO releases write such an archive regardless of the bucket's settings."""
-    marked = minio_archives.bucket()
+    marked = minio_archives.bucket_export()
     archive = bucket_archive(
         docs=marked, photos=marked, vault=marked | {"object-lock.xml": RETENTION}
     )

@@ -16,8 +16,8 @@ from chaos.faults import FAULTS, Fault, FaultKind
 from chaos.injector import ACTIONS, FaultInjector, unsupported_faults
 from chaos.lab import LabError
 from chaos.measurements import MEASUREMENTS, measure_operations
-from chaos.report import render_markdown, save
-from chaos.runner import Result
+from chaos.report import render_markdown, write_reports
+from chaos.runner import ScenarioResult
 from chaos.scenario import InvalidScenario, Scenario
 from node.cli.app import app
 
@@ -28,7 +28,7 @@ def problems(tmp_path: Path, text: str) -> str:
     path = tmp_path / "mine.toml"
     path.write_text(text)
     with pytest.raises(InvalidScenario) as caught:
-        scenario.read(str(path))
+        scenario.read_scenario(str(path))
     return str(caught.value)
 
 
@@ -44,14 +44,17 @@ def test_built_in_scenarios_are_valid_supported_and_documented() -> None:
     names = scenario.builtin_scenario_names()
     assert len(names) >= 12
     for name in names:
-        assert not unsupported_faults(LabEnvironment, scenario.read(name).fault), name
+        assert not unsupported_faults(LabEnvironment, scenario.read_scenario(name).fault), name
     assert (
         sum(
-            not unsupported_faults(LoopbackEnvironment, scenario.read(name).fault) for name in names
+            not unsupported_faults(LoopbackEnvironment, scenario.read_scenario(name).fault)
+            for name in names
         )
         >= 6
     )
-    assert {fault.kind for name in names for fault in scenario.read(name).fault} == set(FAULTS)
+    assert {fault.kind for name in names for fault in scenario.read_scenario(name).fault} == set(
+        FAULTS
+    )
     manual = (scenario.SHIPPED.parents[1] / "docs/CHAOS.md").read_text()
     assert [name for name in names if f"`{name}`" not in manual] == []
     assert f"{len(names)} scenarios" in manual
@@ -120,7 +123,7 @@ def test_faults_are_reverted_when_another_fails_to_inject(monkeypatch: pytest.Mo
     assert world.seen.wait(10)
     with pytest.raises(LabError, match="no such link"):
         faults_thread.finish()
-    assert world.log[0] == "kill 2" and "start 2" in world.log and faults_thread.over.is_set()
+    assert world.log[0] == "kill 2" and "start 2" in world.log and faults_thread.all_ended.is_set()
 
 
 def test_measurements_distinguish_stalls_gaps_and_rejections() -> None:
@@ -142,11 +145,11 @@ def test_measurements_distinguish_stalls_gaps_and_rejections() -> None:
 def test_report_is_self_contained_and_escapes_html(tmp_path: Path) -> None:
     made = Scenario(title="<b>one</b>", seconds=2, limits={"stall_s": 1}, aims={"back_s": 2})
     row = {"s": 0, "ok": 5, "failed": 1, "p99_ms": 7.0, "margin": None}
-    result = Result(
+    result = ScenarioResult(
         name="one", scenario=made, figures={"stall_s": 2.5, "lost": 0}, seconds=[row, row]
     )
     result.events = [(0.5, "kill of node 4 begins"), (1.0, "kill of node 4 ends")]
-    save([result], tmp_path / "new", "paper")
+    write_reports([result], tmp_path / "new", "paper")
     page = (tmp_path / "new" / "report.html").read_text()
     assert "&lt;b&gt;one" in page and "http" not in page and page.count("<svg") == 4
     assert json.loads((tmp_path / "new" / "results.json").read_text())["results"][0]["passed"]

@@ -23,7 +23,7 @@ esac
 
 def test_dev_cluster_without_permit_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(LabError, match="start it with `holdfast dev --allow-chaos`"):
-        RunningDevCluster(tmp_path).up()
+        RunningDevCluster(tmp_path).set_up()
 
 
 def test_reused_pid_is_never_signalled(tmp_path: Path) -> None:
@@ -33,11 +33,11 @@ def test_reused_pid_is_never_signalled(tmp_path: Path) -> None:
     (tmp_path / "node1").mkdir()
     (tmp_path / "node1" / "pid").write_text("1")  # an unrelated process
     world = RunningDevCluster(tmp_path)
-    world.up()
-    assert world.s3(1) == ("127.0.0.1", 1) and world.pids(1) == []
+    world.set_up()
+    assert world.s3_address(1) == ("127.0.0.1", 1) and world.pids(1) == []
     world.poweroff(1)
-    assert (tmp_path / "node1" / HOLD_FILE).exists() and not world.powered(1)
-    world.down()
+    assert (tmp_path / "node1" / HOLD_FILE).exists() and not world.is_powered(1)
+    world.tear_down()
     assert not (tmp_path / "node1" / HOLD_FILE).exists()
 
 
@@ -62,22 +62,22 @@ def set_label(folder: Path, allowed: str) -> None:
 def test_containers_need_the_label(docker: Path) -> None:
     set_label(docker, "no")
     with pytest.raises(LabError, match="ALLOW_CHAOS=yes make up"):
-        ComposeCluster().up()
+        ComposeCluster().set_up()
 
 
 def test_containers_are_killed_paused_and_restored(docker: Path) -> None:
     set_label(docker, "yes")
     world = ComposeCluster()
-    world.up()
-    assert world.credentials.access_key == "u" and world.s3(3) == ("127.0.0.1", 9020)
+    world.set_up()
+    assert world.credentials.access_key == "u" and world.s3_address(3) == ("127.0.0.1", 9020)
     faults = [
         Fault(kind=FaultKind.KILL, nodes=(2,)),
         Fault(kind=FaultKind.FREEZE, nodes=(3,), at=0.01),
     ]
     injector = FaultInjector(world, faults)
     injector.start()
-    while len(injector.done) < 2:
-        assert not injector.over.wait(0.01)
+    while len(injector.injected) < 2:
+        assert not injector.all_ended.wait(0.01)
     injector.finish()
     commands = (docker / "log").read_text().splitlines()
     assert commands[-4:] == [

@@ -23,14 +23,14 @@ from botocore.credentials import Credentials as BotoCredentials
 from typer.testing import CliRunner
 
 from node.admin_api import models
-from node.cli.admin import split_drive
+from node.cli.admin_commands import parse_drive_address
 from node.cli.admin_requests import AdminApi
 from node.cli.app import app
 from node.cli.client import RequestFailed, default_console_endpoint, load_client_config
-from node.cli.examples import EXAMPLES
+from node.cli.help_examples import EXAMPLES
 from node.config.settings import InvalidConfig
 from node.errors import ConfigError
-from node.runtime.shutdown import ShutdownRequest
+from node.runtime.shutdown import ShutdownSignal
 
 ROOT = {"HOLDFAST_ROOT_USER": "admin", "HOLDFAST_ROOT_PASSWORD": "long-enough"}
 CLUSTER = {
@@ -194,13 +194,13 @@ process.serve(None)
 
 async def test_stop_request_overrides_restart_request() -> None:
     for words in ((True, False), (False, True), (True, False, True)):
-        ending = ShutdownRequest()
+        ending = ShutdownSignal()
         for restart in words:
-            ending.ask(restart=restart)
-        assert ending.asked and not ending.restart
-    ending = ShutdownRequest()
-    ending.ask(restart=True)
-    ending.ask(restart=True)
+            ending.request(restart=restart)
+        assert ending.is_requested and not ending.restart
+    ending = ShutdownSignal()
+    ending.request(restart=True)
+    ending.request(restart=True)
     assert ending.restart
 
 
@@ -352,7 +352,7 @@ def test_request_signature_matches_botocore(node: str) -> None:
 
 
 def test_account_add_prints_the_secret(node: str) -> None:
-    made = models.AccountKey(
+    made = models.CreatedAccount(
         id="ab" * 32,
         account_id="012345678901",
         display_name="research",
@@ -632,9 +632,9 @@ def test_client_credentials_are_required() -> None:
 
 @pytest.mark.parametrize("text", ["node2:9002:/data/disk3", "node2:9002/data/disk3/"])
 def test_a_drive_is_named_by_node_and_path(text: str) -> None:
-    assert split_drive(text) == ("node2:9002", "/data/disk3")
+    assert parse_drive_address(text) == ("node2:9002", "/data/disk3")
     with pytest.raises(ConfigError):
-        split_drive("/data/disk3")
+        parse_drive_address("/data/disk3")
 
 
 # ---- redundancy scan and other status commands -----------------------------------------------------------

@@ -14,11 +14,11 @@ from pathlib import Path
 import pytest
 
 from node.cli import dev
-from node.cli.dev import Credentials, LocalCluster, LocalNode, choose_credentials, plan_nodes
+from node.cli.dev import Credentials, LocalCluster, LocalNode, plan_nodes, resolve_credentials
 from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve, parse_reserve
 from node.config.options import BY_NAME
-from node.config.settings import InvalidConfig, load
-from node.drives.format import encode_format, new_format, new_pool
+from node.config.settings import InvalidConfig, load_settings
+from node.drives.format_file import encode_format, new_format, new_pool
 from node.errors import ConfigError
 from node.limits import GIB
 from tests.cluster.dev_cluster import free_base_port
@@ -57,33 +57,33 @@ def members_in(directory: Path, nodes: int, **changes: object) -> tuple[LocalNod
 
 
 def test_nodes_can_be_spread_over_sites(tmp_path: Path) -> None:
-    settings = load({}, members_in(tmp_path, 4, sites=2)[0].environment)
+    settings = load_settings({}, members_in(tmp_path, 4, sites=2)[0].environment)
     assert settings.pools[0].sites == ("site1", "site1", "site2", "site2")
     with pytest.raises(ConfigError, match="at least 3 nodes"):
         members_in(tmp_path, 2, sites=3)
 
 
 def test_credentials_are_made_once_and_kept_private(tmp_path: Path) -> None:
-    first = choose_credentials(tmp_path, {})
-    assert choose_credentials(tmp_path, {}) == first
+    first = resolve_credentials(tmp_path, {})
+    assert resolve_credentials(tmp_path, {}) == first
     file = tmp_path / "credentials.json"
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
     assert len(first.password) >= 16
 
 
 def test_environment_overrides_stored_credentials(tmp_path: Path) -> None:
-    kept = choose_credentials(tmp_path, {})
+    kept = resolve_credentials(tmp_path, {})
     environ = {"HOLDFAST_ROOT_USER": "anna", "HOLDFAST_ROOT_PASSWORD": "my-password"}
-    given = choose_credentials(tmp_path, environ)
+    given = resolve_credentials(tmp_path, environ)
     assert (given.user, given.password) == ("anna", "my-password")
     assert given.cluster_secret == kept.cluster_secret  # or identities would be unreadable
-    assert choose_credentials(tmp_path, {}) == kept
+    assert resolve_credentials(tmp_path, {}) == kept
     assert "my-password" not in (tmp_path / "credentials.json").read_text()
     with pytest.raises(InvalidConfig, match="at least 8"):
-        choose_credentials(tmp_path, {"HOLDFAST_ROOT_PASSWORD": "short"})
+        resolve_credentials(tmp_path, {"HOLDFAST_ROOT_PASSWORD": "short"})
     (tmp_path / "credentials.json").write_text("{")
     with pytest.raises(ConfigError, match="damaged"):
-        choose_credentials(tmp_path, {})
+        resolve_credentials(tmp_path, {})
 
 
 def test_each_node_gets_its_own_ports_and_drives(tmp_path: Path) -> None:
@@ -91,7 +91,7 @@ def test_each_node_gets_its_own_ports_and_drives(tmp_path: Path) -> None:
         tmp_path, 4, base_port=9000, parity=2, durability="relaxed",
         environ={"PATH": "/bin", "HOLDFAST_REGION": "eu", "HOLDFAST_S3_LISTEN": "1.2.3.4:5"},
     )  # fmt: skip
-    settings = [load({}, member.environment) for member in members]
+    settings = [load_settings({}, member.environment) for member in members]
     assert [s.node for s in settings] == [f"127.0.0.1:{port}" for port in (9002, 9012, 9022, 9032)]
     assert [s.s3_listen[1] for s in settings] == [9000, 9010, 9020, 9030]
     assert [s.console_listen[1] for s in settings] == [9001, 9011, 9021, 9031]
@@ -114,15 +114,15 @@ def test_user_settings_are_forwarded_or_reported_as_ignored(tmp_path: Path) -> N
         "HOLDFAST_TLS_CERTIFICATE": "node.crt",
         "HOLDFAST_ENDPOINT": "http://elsewhere:9000",
     }
-    settings = load({}, members_in(tmp_path, 2, environ=environ)[0].environment)
+    settings = load_settings({}, members_in(tmp_path, 2, environ=environ)[0].environment)
     assert settings.lifecycle_day_s == 10
     assert settings.webhooks["audit"].value == "https://example.org/hook"
     assert settings.website_domain == "web.example.org"
     assert (settings.parity, settings.tls, settings.endpoint) == (None, None, None)
-    named = [line.partition(" is ignored")[0] for line in dev.ignored_setting_warnings(environ)]
+    named = [line.partition(" is ignored")[0] for line in dev.describe_ignored_settings(environ)]
     assert named == ["HOLDFAST_VOLUMES", "HOLDFAST_TLS_CERTIFICATE", "HOLDFAST_PARITY"]
     one_node = {"HOLDFAST_NODE": "a:1", "HOLDFAST_S3_LISTEN": ":1", "HOLDFAST_TLS_CA": "ca"}
-    assert len(dev.ignored_setting_warnings(one_node)) == 3
+    assert len(dev.describe_ignored_settings(one_node)) == 3
 
 
 def test_ignored_and_unforwarded_settings_exist_and_are_disjoint(tmp_path: Path) -> None:
@@ -212,7 +212,7 @@ def test_taken_ports_are_named() -> None:
         holder.bind(("127.0.0.1", 0))
         holder.listen()
         port = holder.getsockname()[1]
-        assert str(port) in dev.ports_in_use(port, 1)
+        assert str(port) in dev.find_busy_ports(port, 1)
 
 
 def test_a_second_cluster_in_the_same_directory_is_refused(tmp_path: Path) -> None:

@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from node.cluster.topology import build_topology
-from node.drives.format import FormatError, PoolState
-from node.drives.startup_classification import DriveStartupState, node_replacements
+from node.drives.format_file import FormatError, PoolState
+from node.drives.startup_classification import DriveStartupState, find_node_replacements
 from node.errors import ClientError, DriveFailed, HoldfastError
 from tests.unit.bootstrap_cluster import BootstrapCluster, PowerOff
 
@@ -23,14 +23,14 @@ async def test_four_nodes_bootstrap_one_cluster() -> None:
     assert len({value.drive_id for value in formats}) == 16
     assert all(value.state is PoolState.FORMED for value in formats)
     assert [(value.node, value.drive) for value in formats] == DRIVES
-    assert (cluster.pool.parity, cluster.durability) == (8, "strict")
+    assert (cluster.first_pool.parity, cluster.durability) == (8, "strict")
 
 
 async def test_single_node_bootstraps_without_peers() -> None:
     world = BootstrapCluster("/data/disk{1...4}")
     cluster = await world.form()
-    assert cluster.pool.parity == 2
-    assert cluster.pool.nodes == ("local:9002",)
+    assert cluster.first_pool.parity == 2
+    assert cluster.first_pool.nodes == ("local:9002",)
 
 
 async def test_first_node_waits_until_every_drive_responds() -> None:
@@ -38,16 +38,16 @@ async def test_first_node_waits_until_every_drive_responds() -> None:
     world.offline = {"node3:9002"}
     bootstrap, clock, log = world.node("node1:9002")
     task = asyncio.create_task(bootstrap.run())
-    await clock.slept(30)
+    await clock.wait_for_sleeps(30)
     assert world.writes == 0
     assert not task.done()
     (lines,) = log.awaited()  # logged once in 15 s, because nothing changed
     assert "node3:9002/data/disk1: does not respond" in lines[0]
     assert "and 3 more of this node" in lines[0] and len(lines) == 1
     world.offline.add("node4:9002")
-    await clock.slept(clock.sleeps + 3)
+    await clock.wait_for_sleeps(clock.sleeps + 3)
     assert len(log.awaited()) == 2
-    await clock.slept(clock.sleeps + 150)  # each sleep is 0.5 s
+    await clock.wait_for_sleeps(clock.sleeps + 150)  # each sleep is 0.5 s
     assert len(log.awaited()) == 3
     world.offline.clear()
     await task
@@ -59,7 +59,7 @@ async def test_only_the_first_node_bootstraps() -> None:
     world.offline = {"node1:9002"}
     bootstrap, clock, _ = world.node("node2:9002")
     task = asyncio.create_task(bootstrap.run())
-    await clock.slept(20)
+    await clock.wait_for_sleeps(20)
     task.cancel()
     assert world.writes == 0
     assert "node1:9002 forms the cluster" in bootstrap.waiting_for[-1]
@@ -91,7 +91,7 @@ async def test_partial_bootstrap_is_not_taken_as_complete() -> None:
         "node2:9002"
     )  # its drives are formatted, two of node3's are not
     task = asyncio.create_task(bootstrap.run())
-    await clock.slept(5)
+    await clock.wait_for_sleeps(5)
     assert not task.done()
     task.cancel()
 
@@ -125,7 +125,7 @@ async def test_missing_directory_is_reported_with_a_remedy() -> None:
     world.broken["node1:9002", 1] = DriveFailed("not_found", "reading the directory: ENOENT")
     bootstrap, clock, _ = world.node("node1:9002")
     task = asyncio.create_task(bootstrap.run())
-    await clock.slept(2)
+    await clock.wait_for_sleeps(2)
     assert bootstrap.waiting_for == (
         "node1:9002/data/disk2: no such directory: mount the drive there, or create the directory",
     )
@@ -141,7 +141,7 @@ async def test_empty_directory_is_not_used_until_accepted() -> None:
     assert world.content["node2:9002", 1] == b""
     assert "`holdfast drive accept node2:9002:/data/disk2`" in bootstrap.waiting_for[0]
     assert bootstrap.left_empty == {1}
-    await bootstrap.accept(1)
+    await bootstrap.accept_drive(1)
     assert not bootstrap.left_empty
 
 
@@ -150,15 +150,15 @@ async def test_drives_that_are_about_to_be_formatted_need_no_operator() -> None:
     world = BootstrapCluster()
     bootstrap, clock, _ = world.node("node2:9002")
     waiting = asyncio.create_task(bootstrap.run())
-    await clock.slept(2)
-    assert bootstrap.is_empty(1) and not bootstrap.left_empty
+    await clock.wait_for_sleeps(2)
+    assert bootstrap.is_drive_empty(1) and not bootstrap.left_empty
     await world.node("node1:9002")[0].run()
     await waiting
     world.content["node2:9002", 1] = b""
     world.mounts = {"/data/disk2"}
     meanwhile = []
     world.on_write = lambda: meanwhile.append(bootstrap.left_empty)
-    await bootstrap.review()
+    await bootstrap.recheck_drives()
     assert meanwhile and not any(meanwhile)
 
 
@@ -170,19 +170,19 @@ async def test_an_empty_drive_that_is_a_mount_gets_a_new_id() -> None:
     bootstrap, _, _ = world.node("node2:9002")
     cluster = await bootstrap.run()
     fresh = world.format("node2:9002", 1)
-    assert fresh.drive_id != old.drive_at("node2:9002", 1)
+    assert fresh.drive_id != old.drive_id_at("node2:9002", 1)
     assert cluster.generation_at("node2:9002", 1) == 1
     assert bootstrap.local[1].kind is DriveStartupState.OURS
     # The node's other drives record the new id, and peers learn it.
-    assert world.format("node2:9002", 0).drive_at("node2:9002", 1) == fresh.drive_id
+    assert world.format("node2:9002", 0).drive_id_at("node2:9002", 1) == fresh.drive_id
     other, _, _ = world.node("node1:9002")
     await other.run()
     seen = []
-    other.on_change(lambda found, _: seen.append(found.drive_at("node2:9002", 1)))
-    other.learn(cluster)
+    other.on_change(lambda found, _: seen.append(found.drive_id_at("node2:9002", 1)))
+    other.merge_peer_format(cluster)
     assert seen[-1] == fresh.drive_id
-    await other.review()
-    assert world.format("node1:9002", 3).drive_at("node2:9002", 1) == fresh.drive_id
+    await other.recheck_drives()
+    assert world.format("node1:9002", 3).drive_id_at("node2:9002", 1) == fresh.drive_id
 
 
 async def test_drive_replacements_learned_during_a_write_are_kept() -> None:
@@ -190,16 +190,16 @@ async def test_drive_replacements_learned_during_a_write_are_kept() -> None:
     await world.form()
     bootstrap, _, _ = world.node("node1:9002")
     cluster = await bootstrap.run()
-    first = cluster.with_drive("node2:9002", 1, "0a" * 16)
-    second = first.with_drive("node3:9002", 2, "0b" * 16)
-    bootstrap.learn(first)
+    first = cluster.replace_drive("node2:9002", 1, "0a" * 16)
+    second = first.replace_drive("node3:9002", 2, "0b" * 16)
+    bootstrap.merge_peer_format(first)
     seen = []
     bootstrap.on_change(lambda found, _: seen.append(found.generation_at("node3:9002", 2)))
-    world.on_write = lambda: bootstrap.learn(second)
-    await bootstrap.review()
+    world.on_write = lambda: bootstrap.merge_peer_format(second)
+    await bootstrap.recheck_drives()
     assert seen == [0, 1]
     assert bootstrap.cluster is not None
-    assert bootstrap.cluster.drive_at("node3:9002", 2) == "0b" * 16
+    assert bootstrap.cluster.drive_id_at("node3:9002", 2) == "0b" * 16
 
 
 async def test_a_drive_is_accepted_by_name() -> None:
@@ -210,7 +210,7 @@ async def test_a_drive_is_accepted_by_name() -> None:
     await bootstrap.run()
     seen = []
     bootstrap.on_change(lambda _, local: seen.append(local[3].kind))
-    finding = await bootstrap.accept(3)
+    finding = await bootstrap.accept_drive(3)
     assert finding.kind is DriveStartupState.OURS
     assert world.format("node2:9002", 3).state is PoolState.FORMED
     assert seen == [DriveStartupState.EMPTY, DriveStartupState.OURS]
@@ -224,9 +224,9 @@ async def test_a_foreign_drive_cannot_be_accepted() -> None:
     bootstrap, _, _ = world.node("node2:9002")
     await bootstrap.run()
     with pytest.raises(ClientError, match="found photos"):
-        await bootstrap.accept(3)
+        await bootstrap.accept_drive(3)
     with pytest.raises(ClientError, match="drives 1 to 4"):
-        await bootstrap.accept(4)
+        await bootstrap.accept_drive(4)
 
 
 async def test_the_older_drive_of_a_slot_is_refused() -> None:
@@ -282,7 +282,7 @@ async def test_a_cluster_is_not_formed_over_foreign_content() -> None:
     world.broken["node4:9002", 0] = DriveFailed("foreign", "found photos")
     bootstrap, clock, _ = world.node("node1:9002")
     task = asyncio.create_task(bootstrap.run())
-    await clock.slept(5)
+    await clock.wait_for_sleeps(5)
     task.cancel()
     assert world.writes == 0
     assert "node4:9002/data/disk1" in bootstrap.waiting_for[0]
@@ -299,7 +299,7 @@ async def test_a_node_with_all_drives_replaced_learns_its_cluster_from_peers() -
     assert cluster.cluster_id == old.cluster_id
     assert all(finding.kind is DriveStartupState.EMPTY for finding in bootstrap.local)
     world.mounts = {f"/data/disk{number}" for number in range(1, 5)}
-    await bootstrap.review()
+    await bootstrap.recheck_drives()
     assert all(finding.kind is DriveStartupState.OURS for finding in bootstrap.local)
 
 
@@ -337,14 +337,14 @@ async def test_sites_may_be_named_later_and_change_nothing_that_is_stored() -> N
 async def test_sets_of_a_large_cluster_have_drives_of_every_site() -> None:
     world = BootstrapCluster("a=node{1...10}:9002/data/disk1 b=node{11...20}:9002/data/disk1")
     cluster = await world.form()
-    assert cluster.pool.parity == 5
+    assert cluster.first_pool.parity == 5
     topology = build_topology(world.settings("node1:9002"), cluster)
     for erasure_set in topology.sets:
         assert sum(topology.is_at_other_site(node) for node in erasure_set.nodes) == 5
     moved = BootstrapCluster(
         "a=node{1...9}:9002/data/disk1 b=node{10...19}:9002/data/disk1 c=node21:9002/data/disk1"
     )
-    assert node_replacements(moved.settings("node1:9002"), cluster) == (
+    assert find_node_replacements(moved.settings("node1:9002"), cluster) == (
         ("node20:9002", "node21:9002"),
     )
 

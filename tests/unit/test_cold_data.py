@@ -11,12 +11,12 @@ import pytest
 from node.errors import CodedError, NoSuchKey, Unavailable
 from node.limits import MIB
 from node.model import cold_storage as cold
-from node.model.lifecycle_rules import stored_rules
+from node.model.lifecycle_rules import parse_stored_rules
 from node.model.objects import ByteRange
 from node.object_jobs import cold_storage, cold_transfer
 from node.objects import cold_reader as cold_reading
 from node.runtime.http_client import HttpResponse
-from tests.fakes.in_process_cluster import content, simulate_with
+from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.unit.test_objects_rebalance import move
 from tests.unit.test_objects_replication import TO_COPY, ReplicatingCluster
 
@@ -29,7 +29,7 @@ RULES = (
     "</NoncurrentVersionTransition></Rule></LifecycleConfiguration>"
 )
 BLOCK = MIB // 2
-LARGE = content(2 * MIB + 17)
+LARGE = make_data(2 * MIB + 17)
 
 
 class ColdCluster(ReplicatingCluster):
@@ -77,7 +77,7 @@ def test_transitioned_object_stays_readable() -> None:
         await world.midnight()
         await world.work()
         record = await world.record()
-        assert cold.storage_class(record) == "COLD" and cold.location_of(record) is not None
+        assert cold.storage_class(record) == "COLD" and cold.cold_location_of(record) is not None
         assert (record.etag, record.size, record.metadata) == (before.etag, before.size, {"a": "b"})
         assert cold.storage_class(await world.record("small")) == "STANDARD"
         page = await world.on(1, lambda o, d: o.list_objects("bucket", deadline=d))
@@ -259,12 +259,14 @@ def test_restored_copy_is_local_until_it_expires() -> None:
         await world.begin()
         await world.write("k", LARGE)
         with pytest.raises(CodedError, match="storage class"):
-            await world.on(1, lambda o, d: o.restore("bucket", "k", "null", 1e12, deadline=d))
+            await world.on(
+                1, lambda o, d: o.request_restore("bucket", "k", "null", 1e12, deadline=d)
+            )
         await world.midnight()
         await world.work()
         until_s = world.clock.now() + DAY_S
         is_here = await world.on(
-            1, lambda o, d: o.restore("bucket", "k", "null", until_s, deadline=d)
+            1, lambda o, d: o.request_restore("bucket", "k", "null", until_s, deadline=d)
         )
         assert not is_here
         await asyncio.sleep(60)
@@ -299,7 +301,9 @@ def test_overwrite_survives_expiry_of_restored_copy() -> None:
         await world.midnight()
         await world.work()
         until_s = world.clock.now() + 100
-        await world.on(1, lambda o, d: o.restore("bucket", "k", "null", until_s, deadline=d))
+        await world.on(
+            1, lambda o, d: o.request_restore("bucket", "k", "null", until_s, deadline=d)
+        )
         await world.midnight()
         world.armed = True
         await world.spawn(world.node(1).process, world.node(1).engine.cold.run_once())
@@ -381,7 +385,7 @@ def test_cold_objects_survive_rebalance() -> None:
 
 
 def test_rules_name_the_class_of_a_transition() -> None:
-    (rule,) = stored_rules(RULES)
+    (rule,) = parse_stored_rules(RULES)
     assert [(each.storage_class, each.is_noncurrent) for each in rule.transitions] == [
         ("COLD", False),
         ("COLD", True),

@@ -17,9 +17,9 @@ from typing import Any
 import pytest
 import yaml
 
-from chaos.environments import free_port
-from node.cli.client import get_status
-from node.config.settings import Settings, load
+from chaos.environments import find_free_port
+from node.cli.client import probe_http_status
+from node.config.settings import Settings, load_settings
 
 ROOT = Path(__file__).resolve().parents[2]
 NODES = ["node1", "node2", "node3", "node4"]
@@ -95,7 +95,9 @@ def test_each_node_has_a_valid_configuration(tmp_path: Path) -> None:
     loaded: list[Settings] = []
     for name in NODES:
         service = content["services"][name]
-        loaded.append(load({}, {key: str(value) for key, value in service["environment"].items()}))
+        loaded.append(
+            load_settings({}, {key: str(value) for key, value in service["environment"].items()})
+        )
         assert service["hostname"] == name
         assert loaded[-1].node == f"{name}:9002"
         mounted = tuple(volume.split(":")[1] for volume in service["volumes"])
@@ -196,7 +198,7 @@ def test_entry_point_serves_and_passes_the_health_check(tmp_path: Path) -> None:
     """Runs the container's commands with four directories as volumes."""
     for number in range(1, 5):
         (tmp_path / f"disk{number}").mkdir()
-    s3, console, peer = (free_port() for _ in range(3))
+    s3, console, peer = (find_free_port() for _ in range(3))
     environment = own_environment(
         HOLDFAST_VOLUMES=f"{tmp_path}/disk{{1...4}}",
         HOLDFAST_ROOT_USER="admin",
@@ -218,7 +220,7 @@ def test_entry_point_serves_and_passes_the_health_check(tmp_path: Path) -> None:
     process = subprocess.Popen(command(*serve), env=environment, stdout=log, stderr=log)
     try:
         until = time.monotonic() + 60
-        while get_status(f"http://127.0.0.1:{s3}", "/health/ready/write") != 200:
+        while probe_http_status(f"http://127.0.0.1:{s3}", "/health/ready/write") != 200:
             assert process.poll() is None, (tmp_path / "log").read_text()
             assert time.monotonic() < until, (tmp_path / "log").read_text()
             time.sleep(0.1)

@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 from bench.prediction import evaluate
-from node.observe.failure_prediction import WARMUP_WINDOWS, WINDOW_S, AvoidanceLevel, ConditionGroup
+from node.observe.failure_prediction import (
+    WARMUP_WINDOWS,
+    WINDOW_S,
+    AvoidanceLevel,
+    FailurePredictor,
+)
 from node.observe.metrics import Metrics
 from tests.unit.test_metrics import ManualClock
 
@@ -11,16 +16,16 @@ HOUR = int(3600 / WINDOW_S)
 DRIVES = ["a", "b", "c", "d"]
 
 
-def play(group: ConditionGroup, windows: int, load: float = 1.0, **slower: float) -> None:
+def play(group: FailurePredictor, windows: int, load: float = 1.0, **slower: float) -> None:
     """Simulates drives whose latency is 4 ms times the load times their own factor."""
     for _ in range(windows):
         for name in DRIVES:
-            group.took(name, 0.004 * load * slower.get(name, 1.0), 0.0)
+            group.record_latency(name, 0.004 * load * slower.get(name, 1.0), 0.0)
         group.close_window()
 
 
-def settled() -> ConditionGroup:
-    group = ConditionGroup()
+def settled() -> FailurePredictor:
+    group = FailurePredictor()
     play(group, WARMUP_WINDOWS + 1)
     return group
 
@@ -29,14 +34,14 @@ def test_uniform_load_penalizes_no_drive() -> None:
     group = settled()
     play(group, 2 * HOUR, load=50)
     assert {m.step for m in group.members.values()} == {AvoidanceLevel.PREFERRED}
-    assert min(m.score for m in group.members.values()) > 0.9 and group.notices() == []
+    assert min(m.score for m in group.members.values()) > 0.9 and group.list_warnings() == []
 
 
 def test_a_slow_drive_is_avoided_step_by_step_and_preferred_again() -> None:
     group = settled()
     play(group, 6, c=6)
     assert group.members["c"].step is AvoidanceLevel.AVOIDED_FOR_READS
-    assert group.notices() == ["c is being avoided: 5 times as slow as usual"]
+    assert group.list_warnings() == ["c is being avoided: 5 times as slow as usual"]
     play(group, 6, c=20)
     assert group.members["c"].step is AvoidanceLevel.AVOIDED_FOR_WRITES
     assert {group.members[name].step for name in "abd"} == {AvoidanceLevel.PREFERRED}
@@ -51,7 +56,7 @@ def test_only_sustained_slowness_predicts_failure() -> None:
     assert not group.members["b"].failing
     play(group, 5 * HOUR, b=2)
     assert group.members["b"].failing
-    assert "b is likely to fail soon" in group.notices()[0]
+    assert "b is likely to fail soon" in group.list_warnings()[0]
     play(group, 6 * HOUR)
     assert not group.members["b"].failing
 
@@ -59,14 +64,14 @@ def test_only_sustained_slowness_predicts_failure() -> None:
 def test_errors_accumulate_and_decay() -> None:
     group = settled()
     for _ in range(7):
-        group.failed("d")
-    assert group.members["d"].failing and "7 recent errors" in group.notices()[0]
+        group.record_error("d")
+    assert group.members["d"].failing and "7 recent errors" in group.list_warnings()[0]
     play(group, 3 * HOUR)
     assert not group.members["d"].failing and group.members["d"].step is AvoidanceLevel.PREFERRED
 
 
 def test_going_offline_counts_as_an_error_except_at_startup() -> None:
-    group = ConditionGroup()
+    group = FailurePredictor()
     group.set_out_of_service("a", True)  # being offline at startup is not an error
     assert group.members["a"].errors == 0 and group.members["a"].step is AvoidanceLevel.OUT
     group.set_out_of_service("a", False)
@@ -84,16 +89,16 @@ def test_drive_and_peer_condition_is_exported_and_reported() -> None:
     clock = ManualClock()
     metrics = Metrics(clock=clock)
     for drive in ("/d1", "/d2", "/d3"):
-        metrics.drives.drive_state(drive, 0)
+        metrics.drives.set_drive_state(drive, 0)
     for window in range(WARMUP_WINDOWS + 12):
         for drive in ("/d1", "/d2", "/d3"):
             slow = 30 if drive == "/d2" and window > WARMUP_WINDOWS + 2 else 1
-            metrics.drives.drive_sync(drive, 0.002 * slow)
+            metrics.drives.record_sync(drive, 0.002 * slow)
         clock.at += WINDOW_S
-    metrics.guard.peer_state("node2:9002", True, 0.0, 1)
+    metrics.guard.set_peer_state("node2:9002", True, 0.0, 1)
     page = metrics.render().decode()
     assert 'holdfast_condition_step{kind="drive",name="/d2"} 2.0' in page
     assert 'holdfast_condition_step{kind="peer",name="node2:9002"} 0.0' in page
-    assert any(notice.startswith("/d2 is being avoided") for notice in metrics.notices())
-    metrics.guard.peer_state("node2:9002", False, 9.0, 1)
-    assert metrics.condition.peers_from(AvoidanceLevel.OUT) == ["node2:9002"]
+    assert any(notice.startswith("/d2 is being avoided") for notice in metrics.list_warnings())
+    metrics.guard.set_peer_state("node2:9002", False, 9.0, 1)
+    assert metrics.condition.peers_avoided_at(AvoidanceLevel.OUT) == ["node2:9002"]

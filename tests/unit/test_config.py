@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from node.config.drive_reserve import DEFAULT_RESERVE, parse_reserve
-from node.config.options import OPTIONS, Secret, parse_listen
-from node.config.settings import InvalidConfig, Settings, load
+from node.config.options import OPTIONS, Secret, parse_listen_address
+from node.config.settings import InvalidConfig, Settings, load_settings
 from node.config.sizes import parse_size
-from node.config.sources import resolve
+from node.config.sources import resolve_settings
 from node.limits import GIB
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
@@ -30,7 +30,7 @@ def load_with(**changes: str | None) -> Settings:
             environment.pop(f"HOLDFAST_{name}", None)
         else:
             environment[f"HOLDFAST_{name}"] = value
-    return load({}, environment)
+    return load_settings({}, environment)
 
 
 def problems_with(**changes: str | None) -> str:
@@ -64,13 +64,15 @@ def test_flags_override_environment_which_overrides_file(tmp_path: Path) -> None
     file.chmod(0o600)
     environment = {**ENVIRONMENT, "HOLDFAST_REGION": "from-env", "HOLDFAST_LOG_LEVEL": "error"}
     flags = {"config": str(file), "region": "from-flag"}
-    settings = load(flags, environment)
+    settings = load_settings(flags, environment)
     assert (settings.region, settings.log_level, settings.domain) == (
         "from-flag",
         "error",
         "s3.example.com",
     )
-    origins = {name: value.origin for name, value in resolve(flags, environment).values.items()}
+    origins = {
+        name: value.origin for name, value in resolve_settings(flags, environment).values.items()
+    }
     assert origins["region"] == "flag --region"
     assert origins["log_level"] == "environment HOLDFAST_LOG_LEVEL"
     assert origins["domain"] == f"file {file}"
@@ -191,20 +193,20 @@ def test_service_links_are_only_warned_about() -> None:
 
 
 def test_unrelated_variables_are_ignored() -> None:
-    assert load({}, {**ENVIRONMENT, "HOLD": "x", "AWS_REGION": "y"}).warnings == ()
+    assert load_settings({}, {**ENVIRONMENT, "HOLD": "x", "AWS_REGION": "y"}).warnings == ()
 
 
 def test_minio_variables_get_a_hint_with_the_holdfast_name() -> None:
     """A user who migrates from MinIO starts with MinIO's variables."""
     theirs = {"MINIO_ROOT_USER": "them", "MINIO_ROOT_PASSWORD": "their-secret", "MINIO_REGION": "x"}
     with pytest.raises(InvalidConfig) as caught:
-        load({}, theirs)
+        load_settings({}, theirs)
     message = str(caught.value)
     for name in ("ROOT_USER", "ROOT_PASSWORD"):
         assert f"HOLDFAST_{name} is not set: Holdfast does not read MINIO_{name}" in message
         assert message.count(f"HOLDFAST_{name} is not set") == 1
     assert "their-secret" not in message
-    warnings = load({}, {**ENVIRONMENT, **theirs}).warnings
+    warnings = load_settings({}, {**ENVIRONMENT, **theirs}).warnings
     assert warnings == (
         "MINIO_REGION is not read by Holdfast: the setting is called HOLDFAST_REGION",
     )
@@ -269,7 +271,10 @@ def test_secrets_are_masked() -> None:
     assert not re.search(
         "very-secret-value|long-enough", repr(settings) + str(settings.cluster_secret)
     )
-    shown = {value.option.name: value.shown for value in resolve({}, ENVIRONMENT).values.values()}
+    shown = {
+        value.option.name: value.display_value
+        for value in resolve_settings({}, ENVIRONMENT).values.values()
+    }
     assert shown["root_password"] == "********"
     assert shown["cluster_secret"] == ""
     effective = {variable: (value, origin) for variable, value, origin in load_with().shown}
@@ -282,7 +287,7 @@ def test_secrets_are_masked() -> None:
     [("0.0.0.0:9000", ("0.0.0.0", 9000)), (":80", ("0.0.0.0", 80)), ("[::1]:80", ("::1", 80))],
 )
 def test_listen_addresses(text: str, address: tuple[str, int]) -> None:
-    assert parse_listen(text) == address
+    assert parse_listen_address(text) == address
 
 
 @pytest.mark.parametrize(
@@ -315,7 +320,7 @@ def test_every_option_has_help() -> None:
 )
 def test_drive_reserve_size(text: str, total: int, kept: int) -> None:
     reserve = parse_reserve(text) if text else DEFAULT_RESERVE
-    assert reserve.of(total) == kept
+    assert reserve.reserved_bytes(total) == kept
 
 
 @pytest.mark.parametrize("text", ["a lot", "200%", "-1", "5 percent"])

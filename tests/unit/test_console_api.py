@@ -17,10 +17,10 @@ from iam import directory as ops
 from iam import policies
 from node import limits
 from node.admin_api import models
-from node.console.middleware import guard_policy_name
+from node.console.middleware import select_guard_policy
 from node.errors import QuorumLost
 from node.guard.policy import ADMIN
-from tests.fakes.console_server import Console, one_node_offline
+from tests.fakes.console_server import Console, degraded_status
 from tests.fakes.virtual_time import run_virtual
 from tests.unit.identity_cluster import ROOT_PASSWORD, ROOT_USER, change
 from tests.unit.identity_cluster import IdentityCluster as Identities
@@ -368,7 +368,7 @@ async def test_repair_locks_drives_and_config(console: Console) -> None:
     progress = (await console.signed("GET", f"{ADMIN_V1}/heal/census/progress")).json()
     assert progress["sets"][0]["by_shards"] == {"7": 1, "12": 1, "16": 2}
     paused = await console.signed("POST", f"{ADMIN_V1}/heal", {"paused": True})
-    assert paused.json()["paused"] is True and console.view.repair().paused
+    assert paused.json()["paused"] is True and console.view.repair_status().paused
     for way in ("DELETE", "POST"):
         console.view.held["object:b/a b"] = models.Lock(
             resource="object:b/a b", holder="node2:9002", age_s=3.5
@@ -400,7 +400,7 @@ async def test_buckets_show_usage_and_quota(console: Console) -> None:
     answer = await console.signed("PUT", url, limit)
     assert answer.status_code == 200 and answer.json()["quota_objects"] == 7
     async with asyncio.timeout(10):  # drives count an object when the commit notification arrives
-        while not (await console.store.usage(["photos"], deadline=1e9))["photos"].objects:  # noqa: ASYNC110
+        while not (await console.store.get_usage(["photos"], deadline=1e9))["photos"].objects:  # noqa: ASYNC110
             await asyncio.sleep(0.02)
     [bucket] = (await console.signed("GET", f"{ADMIN_V1}/buckets")).json()["buckets"]
     assert (bucket["objects"], bucket["size_bytes"], bucket["quota_bytes"]) == (1, 5, 1 << 30)
@@ -412,7 +412,7 @@ async def test_buckets_show_usage_and_quota(console: Console) -> None:
     async def unknown(*_: object, **__: object) -> None:
         raise QuorumLost("too few drives know")
 
-    console.store.usage = unknown  # type: ignore[assignment]
+    console.store.get_usage = unknown  # type: ignore[assignment]
     [bucket] = (await client.get("/api/buckets")).json()["buckets"]
     assert bucket["objects"] is None
     assert (await client.get("/buckets")).status_code == 200
@@ -593,7 +593,7 @@ async def test_pages_have_no_inline_script_and_load_only_local_files(console: Co
     await client.put("/api/buckets/photos/object?key=<script>", content=b"1")
     await client.post(f"{ADMIN_V1}/users", json={"name": "ann"})
     await client.post(f"{ADMIN_V1}/users/ann/keys", json={})
-    console.view.facts = one_node_offline()
+    console.view.facts = degraded_status()
     loads: set[str] = set()
     pages = ("/login", "/cluster", "/buckets", "/buckets/photos", "/locks", "/users", "/nowhere")
     for path in pages:
@@ -653,7 +653,7 @@ async def test_anonymous_user_is_redirected_to_login(console: Console) -> None:
 async def test_cluster_page_names_offline_nodes_and_drives(console: Console) -> None:
     client = await console.logged_in()
     assert "Healthy" in (await client.get("/cluster")).text
-    console.view.facts = one_node_offline()
+    console.view.facts = degraded_status()
     text = (await client.get("/cluster/part")).text
     assert "<html" not in text
     for expected in (
@@ -665,18 +665,18 @@ async def test_cluster_page_names_offline_nodes_and_drives(console: Console) -> 
     ):
         assert expected in text
     assert text.count('class="drive lost"') == 5
-    relaxed = one_node_offline().model_copy(update={"durability": "relaxed"})
+    relaxed = degraded_status().model_copy(update={"durability": "relaxed"})
     console.view.facts = relaxed
     assert '<dd class="bad">relaxed</dd>' in (await client.get("/cluster/part")).text
 
 
 async def test_the_cluster_page_restarts_nodes_that_are_up(console: Console) -> None:
     client = await console.logged_in()
-    console.view.facts = one_node_offline()
+    console.view.facts = degraded_status()
     text = (await client.get("/cluster")).text
     bodies = re.findall(r"""nodes/restart" data-body='([^']*)'""", text)
     named = [json.loads(html.unescape(body)) for body in bodies]
-    up = [each.name for each in one_node_offline().nodes if each.state == "up"]
+    up = [each.name for each in degraded_status().nodes if each.state == "up"]
     assert [each["node"] for each in named] == up and len(up) == 3
     assert (await client.post(f"{ADMIN_V1}/nodes/restart", json=named[1])).status_code == 202
     assert console.view.asked == [("restart", up[1])]
@@ -711,7 +711,7 @@ async def test_objects_are_paged(console: Console, monkeypatch: pytest.MonkeyPat
 
 
 def test_requests_map_to_existing_guard_policies() -> None:
-    rows: Callable[[str, str], str] = guard_policy_name
+    rows: Callable[[str, str], str] = select_guard_policy
     assert (
         rows("PUT", "/api/buckets/b/object") == rows("GET", "/api/buckets/b/object") == "transfer"
     )
@@ -729,7 +729,7 @@ async def test_cluster_page_shows_redundancy_scan_and_rebuilds(
     fill = models.DriveRebuild(
         node="node2:9002", path="/d1", keys=5, expected=9, rate_per_s=2.0, eta_s=2.0
     )
-    repair = models.Repair(fills=(fill,), census=console.view.scan_progress(), paused=True)
+    repair = models.RepairStatus(fills=(fill,), census=console.view.scan_progress(), paused=True)
     console.view.facts = console.view.facts.model_copy(update={"repair": repair})
     text = " ".join((await client.get("/cluster/part")).text.split())
     for row in (

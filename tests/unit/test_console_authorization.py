@@ -118,7 +118,7 @@ async def console() -> Console:
 # ---- every route ----------------------------------------------------------------------------------------
 async def test_user_without_permissions_is_denied_on_every_route(console: Console) -> None:
     guest = await user(console, "guest")
-    before = console.identities.identity().replica.known
+    before = console.identities.identity().replica.snapshot
     found = set(routes(console.app))
     assert len(found) > 50 and found >= FOR_ALL | OPEN
     for method, path in sorted(found - OPEN):
@@ -132,7 +132,7 @@ async def test_user_without_permissions_is_denied_on_every_route(console: Consol
         answer = await guest.request(**request_for(method, path))
         assert answer.status_code == 403, (method, path, answer.text)
         assert "ann" not in answer.text.replace("/ann", "")
-    assert console.identities.identity().replica.known == before and not console.view.asked
+    assert console.identities.identity().replica.snapshot == before and not console.view.asked
     store = console.store
     assert [each.name for each in await store.list_buckets(deadline=1e9)] == ["photos"]
     assert (await store.head("photos", "a", deadline=1e9)).size == 1 and not store.calls["resync"]
@@ -167,7 +167,7 @@ async def test_user_without_iam_permissions_cannot_escalate(
     console: Console, statements: list[dict[str, Any]]
 ) -> None:
     client = await user(console, "power", *statements)
-    before = console.identities.identity().replica.known
+    before = console.identities.identity().replica.snapshot
     for method, path, body in (
         ("PUT", "/users/power/policies/AdministratorAccess", None),
         ("DELETE", "/users/power/policies/for-power", None),
@@ -181,7 +181,7 @@ async def test_user_without_iam_permissions_cannot_escalate(
         answer = await client.request(method, ADMIN_V1 + path, json=body)
         assert answer.status_code == 403, (method, path, answer.text)
     assert (await client.get("/users")).status_code == 403
-    assert console.identities.identity().replica.known == before
+    assert console.identities.identity().replica.snapshot == before
 
 
 async def test_permission_on_one_user_applies_only_to_that_user(console: Console) -> None:

@@ -76,13 +76,13 @@ async def test_sessions_stay_revoked_when_the_revocation_list_overflows(
 
 def test_the_longest_session_token_fits_into_cookies() -> None:
     token = "t" * MAX_TOKEN_BYTES
-    value, _, _ = session.issue(
+    value, _, _ = session.issue_session(
         [b"k"], "A" * 20, "s", now_s=2e9, nonce=b"n" * 8, session_token=token
     )
     cookies = session.split_into_cookies("https", value)
     assert all(name.startswith("__Host-") for name in cookies)
     assert max(len(name) + len(part) for name, part in cookies.items()) < 4000
-    claimed = session.read(session.join_cookies("https", cookies))
+    claimed = session.decode_session(session.join_cookies("https", cookies))
     assert claimed is not None and claimed.session_token == token
     # The browser may still hold parts of an earlier, longer session.
     for shorter in ("short", "x" * 5000):

@@ -68,8 +68,8 @@ async def test_failed_load_is_retried() -> None:
     cpu.may_end.set()
     console = LazyConsole(make, cpu)
     with pytest.raises(OSError, match="gone"):
-        await console.application()
-    assert await console.application() == "application"
+        await console.load_app()
+    assert await console.load_app() == "application"
 
 
 async def test_pages_need_no_disk_once_the_console_is_loaded(

@@ -64,7 +64,7 @@ async def test_policy_conditions_are_evaluated(
 
 
 async def tagged(console: Console, tags: dict[str, str]) -> None:
-    await console.store.revise(
+    await console.store.update_metadata(
         "photos", "a", lambda old: records.replace(old, tags=tags), deadline=1e9
     )
 

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 import httpx
 import pytest
 
-from node.console.zip_download import names_in_archive
+from node.console.zip_download import assign_archive_paths
 from tests.fakes.console_server import HOST, Console
 from tests.unit.test_console_authorization import allow, user
 
@@ -180,7 +180,7 @@ async def test_archive_includes_folders_and_prevents_path_traversal(console: Con
 
 def test_archive_entry_names_are_unique() -> None:
     keys = ["a/b", "a//b", "a\\b", "a_b", "/", ".."]
-    names = names_in_archive(keys, "")
+    names = assign_archive_paths(keys, "")
     assert list(names) == keys and len(set(names.values())) == len(keys)
     assert not any(name.startswith("/") or ".." in name for name in names.values())
 
@@ -190,11 +190,11 @@ async def test_temporary_credentials_can_upload_and_presign(console: Console) ->
     """A login through an identity provider creates such a session."""
     await console.identities.new_key("ann")
     identity = console.identities.identity()
-    root = await identity.credential("root-user", deadline=console.identities.by(5))
-    session, token = await identity.sessions.of_caller(
+    root = await identity.get_credential("root-user", deadline=console.identities.by(5))
+    session, token = await identity.sessions.issue_for_caller(
         root.caller, 900, deadline=console.identities.by(5)
     )
-    found = await identity.sessions.credential(
+    found = await identity.sessions.verify_token(
         session.access_key_id, token, deadline=console.identities.by(5)
     )
     cookie, csrf, _ = console.app.access.start_session(found.caller, session.secret, token)

@@ -6,7 +6,7 @@ import json
 import re
 from typing import Any
 
-from tests.unit.rules import ROOT, exported_names, labels_of, metric_names
+from tests.unit.alert_rules import ROOT, exported_names, label_names, metric_names
 
 DASHBOARD: dict[str, Any] = json.loads((ROOT / "monitoring/grafana/holdfast.json").read_text())
 PANELS: list[dict[str, Any]] = [p for p in DASHBOARD["panels"] if p["type"] != "row"]
@@ -34,7 +34,7 @@ def test_labels_in_expressions_and_legends_exist() -> None:
         for target in panel["targets"]:
             allowed = {"instance", "job", "le"}
             for name in metric_names(target["expr"]):
-                allowed |= labels_of(exported[name])
+                allowed |= label_names(exported[name])
             used = set(re.findall(r"\{\{(\w+)\}\}", target["legendFormat"]))
             used |= set(re.findall(r"[{,](\w+)[!=]", target["expr"]))
             for group in re.findall(r"by \(([^)]*)\)", target["expr"]):

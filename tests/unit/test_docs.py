@@ -14,13 +14,13 @@ import typer.main
 from node import limits
 from node.cli.app import app
 from node.config.options import OPTIONS, VARIABLES
-from node.config.settings import load
+from node.config.settings import load_settings
 from node.iam_api import compatibility as query_compatibility
-from node.s3.operations import compatibility
+from node.s3.operations import compatibility_doc
 from node.s3.operations.table import UNSUPPORTED
 from tests.unit import documents
+from tests.unit.alert_rules import exported_names, metric_names, read_rules
 from tests.unit.documents import DOCUMENTS, ROOT
-from tests.unit.rules import exported_names, metric_names, read_rules
 
 CLI = typer.main.get_command(app)
 EACH = pytest.mark.parametrize("path", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
@@ -37,14 +37,14 @@ def text_of(path: Path) -> str:
 
 
 def cells_of(name: str, header: str) -> list[list[str]]:
-    rows = documents.table_below(documents.read(name), header)
-    return [documents.cells(row) for row in rows]
+    rows = documents.find_table(documents.read_document(name), header)
+    return [documents.split_cells(row) for row in rows]
 
 
 # ---- files and links -----------------------------------------------------------------------------------
 @EACH
 def test_link_targets_exist(path: Path) -> None:
-    links = re.findall(r"\]\(([^)\s]+)\)", documents.prose(text_of(path)))
+    links = re.findall(r"\]\(([^)\s]+)\)", documents.strip_blocks(text_of(path)))
     for link in links:
         if link.startswith(("http://", "https://")):
             continue
@@ -52,7 +52,7 @@ def test_link_targets_exist(path: Path) -> None:
         target = (path.parent / name).resolve() if name else path
         assert target.exists(), f"{link}: there is no {target}"
         if anchor:
-            assert anchor in documents.anchors(text_of(target)), f"{link}: no such heading"
+            assert anchor in documents.heading_anchors(text_of(target)), f"{link}: no such heading"
 
 
 @EACH
@@ -69,9 +69,9 @@ def test_files_that_are_named_exist(path: Path) -> None:
 
 def test_file_and_link_checks_find_references() -> None:
     """Guards the two tests above against finding nothing to check."""
-    spans = documents.code_spans(documents.read("docs/FAILURE_MODEL.md"))
+    spans = documents.code_spans(documents.read_document("docs/FAILURE_MODEL.md"))
     assert sum("/test_" in span for span in spans) > 20
-    assert len(re.findall(r"\]\(docs/", documents.read("README.md"))) > 10
+    assert len(re.findall(r"\]\(docs/", documents.read_document("README.md"))) > 10
 
 
 def test_decisions_are_numbered_and_have_their_parts() -> None:
@@ -86,7 +86,9 @@ def test_decisions_are_numbered_and_have_their_parts() -> None:
 
 
 def test_package_table_matches_the_import_layers() -> None:
-    rules = tomllib.loads(documents.read("pyproject.toml"))["tool"]["importlinter"]["contracts"]
+    rules = tomllib.loads(documents.read_document("pyproject.toml"))["tool"]["importlinter"][
+        "contracts"
+    ]
     (layers,) = (rule["layers"] for rule in rules if rule["type"] == "layers")
     found = [name for layer in layers for name in layer.split(" | ")]
     rows = cells_of("docs/ARCHITECTURE.md", "| package | contents |")
@@ -101,7 +103,7 @@ def test_the_picture_is_well_formed_and_has_a_title() -> None:
 # ---- commands and targets ------------------------------------------------------------------------------
 @EACH
 def test_commands_exist_with_their_options(path: Path) -> None:
-    for words in documents.commands(text_of(path)):
+    for words in documents.find_commands(text_of(path)):
         shown = f"holdfast {' '.join(words)}"
         command: Any = CLI
         rest = list(words)
@@ -118,18 +120,23 @@ def test_commands_exist_with_their_options(path: Path) -> None:
 
 
 def test_command_check_finds_commands() -> None:
-    seen = [" ".join(words) for words in documents.commands(documents.read("README.md"))]
+    seen = [
+        " ".join(words) for words in documents.find_commands(documents.read_document("README.md"))
+    ]
     assert "user add alice" in seen and any(each.startswith("plan --nodes") for each in seen)
-    seen = [" ".join(words) for words in documents.commands(documents.read("docs/DEPLOYMENT.md"))]
+    seen = [
+        " ".join(words)
+        for words in documents.find_commands(documents.read_document("docs/DEPLOYMENT.md"))
+    ]
     assert "serve" in seen  # of the systemd unit
     assert "status" in seen  # behind `docker compose exec`
 
 
 @EACH
 def test_make_targets_exist(path: Path) -> None:
-    targets = set(re.findall(r"^([a-z-]+):", documents.read("Makefile"), re.MULTILINE))
+    targets = set(re.findall(r"^([a-z-]+):", documents.read_document("Makefile"), re.MULTILINE))
     text = text_of(path)
-    lines = [line for block in documents.blocks(text) for line in block.text.splitlines()]
+    lines = [line for block in documents.parse_blocks(text) for line in block.text.splitlines()]
     for line in (*lines, *documents.code_spans(text)):
         match = re.match(r"make ([a-z-]+)", line)
         assert match is None or match[1] in targets, line
@@ -137,7 +144,9 @@ def test_make_targets_exist(path: Path) -> None:
 
 # ---- settings ------------------------------------------------------------------------------------------
 def test_settings_table_is_current() -> None:
-    rows = documents.table_below(documents.read("docs/DEPLOYMENT.md"), documents.SETTINGS_HEADER)
+    rows = documents.find_table(
+        documents.read_document("docs/DEPLOYMENT.md"), documents.SETTINGS_HEADER
+    )
     assert rows == documents.settings_rows()
 
 
@@ -150,16 +159,18 @@ def test_settings_that_are_named_exist(path: Path) -> None:
 
 @pytest.mark.parametrize("name", ["README.md", "docs/DEPLOYMENT.md"])
 def test_example_environments_are_valid(name: str) -> None:
-    shown = [b.text for b in documents.blocks(documents.read(name)) if b.language == "env"]
+    shown = [
+        b.text for b in documents.parse_blocks(documents.read_document(name)) if b.language == "env"
+    ]
     assert shown
     for text in shown:
         filled_in = text.replace("replace-me", "random")  # or it is refused
-        settings = load({}, dict(line.split("=", 1) for line in filled_in.splitlines()))
+        settings = load_settings({}, dict(line.split("=", 1) for line in filled_in.splitlines()))
         assert len(settings.node_names) == 4 and [p.drives_per_node for p in settings.pools] == [4]
 
 
 def test_ports_are_the_defaults() -> None:
-    defaults = {option.variable: option.default for option in OPTIONS}
+    defaults = {option.env_variable: option.default for option in OPTIONS}
     rows = cells_of("docs/DEPLOYMENT.md", "| port | setting | serves | used by |")
     assert len(rows) == 3
     for port, setting, *_ in rows:
@@ -170,18 +181,24 @@ def test_ports_are_the_defaults() -> None:
 
 # ---- what is computed ----------------------------------------------------------------------------------
 def test_geometry_table_is_current() -> None:
-    rows = documents.table_below(documents.read("docs/DEPLOYMENT.md"), documents.GEOMETRIES_HEADER)
+    rows = documents.find_table(
+        documents.read_document("docs/DEPLOYMENT.md"), documents.GEOMETRIES_HEADER
+    )
     assert rows == documents.geometry_rows()
 
 
 def test_compatibility_pages_are_current() -> None:
-    assert documents.read("docs/S3_COMPATIBILITY.md") == compatibility.document(), "run `make docs`"
-    written = documents.read("docs/IAM_COMPATIBILITY.md")
-    assert written == query_compatibility.document(), "run `make docs`"
+    assert documents.read_document("docs/S3_COMPATIBILITY.md") == compatibility_doc.render_page(), (
+        "run `make docs`"
+    )
+    written = documents.read_document("docs/IAM_COMPATIBILITY.md")
+    assert written == query_compatibility.render_page(), "run `make docs`"
 
 
 def test_operations_listed_as_unimplemented_are_unimplemented() -> None:
-    listed = documents.read("README.md").partition("(status 501):**")[2].partition("\n-")[0]
+    listed = (
+        documents.read_document("README.md").partition("(status 501):**")[2].partition("\n-")[0]
+    )
     names = set(re.findall(r"`(\w+)`", listed))
     assert names and names <= {row.name for row in UNSUPPORTED}
 
@@ -198,7 +215,7 @@ def test_timeout_table_is_current() -> None:
 def test_metrics_that_are_named_exist(path: Path) -> None:
     known = exported_names()
     families = {family.name for family in known.values()}
-    for name in metric_names(documents.prose(text_of(path))):
+    for name in metric_names(documents.strip_blocks(text_of(path))):
         assert name in known or name in families, name
 
 

@@ -19,7 +19,7 @@ from botocore.validate import ParamValidator
 
 from node.cli.app import app
 from tests.fakes.s3_server import ROOT as KEY
-from tests.fakes.s3_server import ROOT_SECRET, FakeSettings, S3TestServer, listening
+from tests.fakes.s3_server import ROOT_SECRET, FakeSettings, S3TestServer, serve_s3
 from tests.unit import documents
 from tests.unit.documents import DOCUMENTS, ROOT, Block
 
@@ -35,7 +35,7 @@ AWS_S3 = {
 
 
 def blocks(language: str) -> list[Block]:
-    every = [block for path in DOCUMENTS for block in documents.blocks(path.read_text())]
+    every = [block for path in DOCUMENTS for block in documents.parse_blocks(path.read_text())]
     return [block for block in every if block.language == language]
 
 
@@ -147,7 +147,7 @@ def test_documented_python_modules_and_options_exist() -> None:
 
 
 def test_the_python_examples_run(capsys: pytest.CaptureFixture[str]) -> None:
-    with listening(S3TestServer(FakeSettings())) as world:
+    with serve_s3(S3TestServer(FakeSettings())) as world:
         for block in blocks("python"):
             text = block.text.replace("127.0.0.1:9000", f"127.0.0.1:{world.port}")
             text = text.replace('key_id="..."', f'key_id="{KEY}"')

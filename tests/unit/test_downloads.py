@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from node.errors import Unavailable
-from node.runtime.keepalive_http_client import DownloadClient
+from node.runtime.keepalive_http_client import KeepAliveHttpClient
 from tests.servers.certificates import Certificates
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -45,8 +45,8 @@ async def serving(
         yield f"{'https' if tls else 'http'}://127.0.0.1:{port}/key", counts
 
 
-def client() -> DownloadClient:
-    return DownloadClient(ssl.create_default_context)
+def client() -> KeepAliveHttpClient:
+    return KeepAliveHttpClient(ssl.create_default_context)
 
 
 async def test_every_framing_is_read_over_one_connection() -> None:
@@ -120,5 +120,5 @@ async def test_the_certificate_is_verified(tmp_path: Path) -> None:
     async with serving(OK, tls=tls) as (url, _):
         with pytest.raises(ssl.SSLCertVerificationError):
             await client().send("GET", url, {}, 10)
-        trusting = DownloadClient(lambda: ssl.create_default_context(cafile=files.ca))
+        trusting = KeepAliveHttpClient(lambda: ssl.create_default_context(cafile=files.ca))
         assert (await trusting.send("GET", url, {}, 10))[2] == b"ok"

@@ -15,7 +15,7 @@ WRITTEN, COPIED, DELETED = epoch(1, 1), epoch(1, 2), epoch(2, 3)
 
 def inline(of):
     return rec.encode(
-        rec.Record(epoch=of, base=ZERO, kind=rec.Kind.OBJECT, mtime_ns=1, size=1, inline=True)
+        rec.Record(epoch=of, base=ZERO, kind=rec.RecordKind.OBJECT, mtime_ns=1, size=1, inline=True)
     )
 
 
@@ -32,8 +32,10 @@ def test_copy_outlives_its_source_and_is_idempotent(size):
         one.keys.commit(drive_ops.Commit(KEY, inline(WRITTEN), b"s" * size))
         vote, waits_for_a_sync = one.keys.commit(COPY)
         assert vote.accepted and waits_for_a_sync
-        one.keys.commit(drive_ops.Commit(KEY, rec.encode(rec.tombstone(DELETED, WRITTEN, 2, 0))))
-        one.keys.decided(drive_ops.MarkCommitted(KEY, DELETED))
+        one.keys.commit(
+            drive_ops.Commit(KEY, rec.encode(rec.new_tombstone(DELETED, WRITTEN, 2, 0)))
+        )
+        one.keys.mark_committed(drive_ops.MarkCommitted(KEY, DELETED))
         assert one.keys.commit(COPY)[0].accepted
         assert shards(one.keys, KEY) == [b""]
         assert shards(one.keys, KEPT) == [b"s" * size]
@@ -61,5 +63,5 @@ def test_fence_after_a_copy_is_enforced():
         one.keys.commit(drive_ops.Commit(KEY, inline(WRITTEN), b"shard"))
         one.keys.commit(COPY)
         one.keys.fence(drive_ops.Fence(KEY, epoch(5, 1)))
-        late = drive_ops.Commit(KEY, rec.encode(rec.tombstone(DELETED, WRITTEN, 2, 0)))
+        late = drive_ops.Commit(KEY, rec.encode(rec.new_tombstone(DELETED, WRITTEN, 2, 0)))
         assert not one.keys.commit(late)[0].accepted

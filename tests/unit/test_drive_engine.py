@@ -9,7 +9,7 @@ import pytest
 import rocksdict
 
 from node.limits import COMPACTION_NICE, KIB
-from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError
 
 ROWS = 12_000
@@ -31,7 +31,7 @@ def test_a_read_of_a_large_catalog_fetches_a_few_blocks(
 ) -> None:
     opened, database = [], rocksdict.Rdict
     monkeypatch.setattr(rocksdict, "Rdict", lambda *how: opened.append(database(*how)) or opened[0])
-    engine = Engine(str(tmp_path / "catalog"))
+    engine = RocksDatabase(str(tmp_path / "catalog"))
     for first in range(12):
         engine.write({row(n): os.urandom(4 * KIB) for n in range(first, ROWS, 12)}, {})
     opened[0].compact_range(None, None)
@@ -45,7 +45,7 @@ def test_a_read_of_a_large_catalog_fetches_a_few_blocks(
 
 
 def test_compaction_runs_at_low_priority(tmp_path: Path) -> None:
-    engine = Engine(str(tmp_path / "catalog"))
+    engine = RocksDatabase(str(tmp_path / "catalog"))
     nice: dict[str, set[int]] = {}
     for task in Path("/proc/self/task").iterdir():
         name = task.joinpath("comm").read_text().strip()
@@ -59,17 +59,17 @@ def test_compaction_runs_at_low_priority(tmp_path: Path) -> None:
 def test_scan_raises_on_an_unreadable_block(tmp_path: Path) -> None:
     """The scan must not end as if there were no more rows."""
     folder = tmp_path / "catalog"
-    engine = Engine(str(folder))
+    engine = RocksDatabase(str(folder))
     engine.write({row(n): os.urandom(KIB) for n in range(1000)}, {})
     engine.close()
-    engine = Engine(str(folder))  # the log has become a table
+    engine = RocksDatabase(str(folder))  # the log has become a table
     assert sum(1 for _ in engine.scan(row(10), row(990))) == 980
     engine.close()
     (table,) = folder.glob("*.sst")
     content = bytearray(table.read_bytes())
     content[len(content) // 2] ^= 1
     table.write_bytes(content)
-    engine = Engine(str(folder))
+    engine = RocksDatabase(str(folder))
     with pytest.raises(DriveError, match="Corruption"):
         list(engine.scan(b"r", b"s"))
     engine.close()

@@ -1,4 +1,4 @@
-"""Tests `DriveGate` with a scripted drive."""
+"""Tests `DriveDispatcher` with a scripted drive."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from dataclasses import replace
 
 import pytest
 
-from node.drives import gate
-from node.drives.gate import DriveGate, DriveState
+from node.drives import dispatcher
+from node.drives.dispatcher import DriveDispatcher, DriveState
 from node.errors import DeadlineExceeded, DriveFailed, HoldfastError, TargetDown, TargetFailed
 from node.guard.guard import Guard
 from node.guard.policy import DRIVE_OPERATIONS
@@ -95,20 +95,20 @@ class Metrics:
         self.checks: list[float] = []
         self.states: list[int] = []
 
-    def disk_check(self, seconds: float) -> None:
+    def record_check(self, seconds: float) -> None:
         self.checks.append(seconds)
 
-    def disk_check_timeout(self, set_drive: str) -> None:
+    def count_check_timeout(self, set_drive: str) -> None:
         self.timeouts.append(set_drive)
 
-    def drive_state(self, drive: str, state: int) -> None:
+    def set_drive_state(self, drive: str, state: int) -> None:
         self.states.append(state)
 
-    def drive_operation(self, drive: str, operation: str, seconds: float) -> None: ...
+    def record_operation(self, drive: str, operation: str, seconds: float) -> None: ...
 
-    def drive_usage(self, drive: str, total: int, free: int, reserve: int) -> None: ...
+    def set_drive_usage(self, drive: str, total: int, free: int, reserve: int) -> None: ...
 
-    def drive_sync(self, drive: str, s: float) -> None: ...
+    def record_sync(self, drive: str, s: float) -> None: ...
 
 
 class Slab:
@@ -127,14 +127,16 @@ class GateHarness:
         self.drive = FakeDrive()
         self.metrics = Metrics()
         clock = clock or SystemClock()
-        self.gate = DriveGate([("/d0", self.drive)], Guard(clock, SystemRng()), clock, self.metrics)
+        self.gate = DriveDispatcher(
+            [("/d0", self.drive)], Guard(clock, SystemRng()), clock, self.metrics
+        )
 
     def call(self, op: drive_ops.DriveOp, **more: object) -> asyncio.Future[bytes]:
         deadline = asyncio.get_running_loop().time() + 20
         return self.gate.call(DRIVE, op, deadline=deadline, **more)  # type: ignore[arg-type]
 
     async def until(self, state: DriveState) -> None:
-        await until(lambda: self.gate.state(DRIVE) is state)
+        await until(lambda: self.gate.drive_state(DRIVE) is state)
 
 
 @pytest.fixture
@@ -143,13 +145,13 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[GateHarness]:
     rows = {
         name: replace(row, attempt_s=row.attempt_s / 60) for name, row in DRIVE_OPERATIONS.items()
     }
-    monkeypatch.setattr(gate, "DRIVE_OPERATIONS", rows)
-    monkeypatch.setattr(gate, "DRIVE_STATE_CHECK_S", CHECK_S)
-    monkeypatch.setattr(gate, "DRIVE_UNRESPONSIVE_CHECK_S", CHECK_S / 2)
-    monkeypatch.setattr(gate, "NEXT_PROBE_S", CHECK_S / 10)
+    monkeypatch.setattr(dispatcher, "DRIVE_OPERATIONS", rows)
+    monkeypatch.setattr(dispatcher, "DRIVE_STATE_CHECK_S", CHECK_S)
+    monkeypatch.setattr(dispatcher, "DRIVE_UNRESPONSIVE_CHECK_S", CHECK_S / 2)
+    monkeypatch.setattr(dispatcher, "NEXT_PROBE_S", CHECK_S / 10)
     one = GateHarness()
     one.gate.start()
-    one.gate.bind(0, DRIVE, "2-7")
+    one.gate.bind_drive_id(0, DRIVE, "2-7")
     yield one
     one.gate.stop()
 
@@ -160,11 +162,11 @@ async def test_operations_are_routed_by_drive_id(world: GateHarness) -> None:
     assert world.drive.frames[-1] == DRIVE + drive_ops.encode(drive_ops.Read(b"k"))
     deadline = asyncio.get_running_loop().time() + 20
     with pytest.raises(DriveFailed) as refused:
-        await world.gate.ask(b"?" * 16, drive_ops.Read(b"k"), deadline=deadline)
+        await world.gate.request(b"?" * 16, drive_ops.Read(b"k"), deadline=deadline)
     assert refused.value.fault == DriveFault.WRONG_DRIVE
     reply = drive_ops.decode_reply(await world.gate.call(DRIVE, b"\x93", deadline=deadline))
     assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.BAD_REQUEST
-    await world.gate.call_by_index(0, drive_ops.FormatRead(), deadline=deadline)
+    await world.gate.request_by_index(0, drive_ops.FormatRead(), deadline=deadline)
     assert world.drive.frames[-1] == bytes(16) + drive_ops.encode(drive_ops.FormatRead())
     (drive,) = world.gate.local_drives()
     assert (drive.index, drive.label, drive.usage) == (0, "2-7", USAGE)
@@ -172,13 +174,15 @@ async def test_operations_are_routed_by_drive_id(world: GateHarness) -> None:
 
 async def test_every_operation_has_a_policy_and_a_tag() -> None:
     assert {
-        gate.operation_name_from_tag(drive_ops.encode(v))
+        dispatcher.operation_name_from_tag(drive_ops.encode(v))
         for v in (drive_ops.HealthCheck(), drive_ops.Scan("b"))
     } == {
         "Check",
         "Scan",
     }
-    assert {drive_ops.label(op) for op in drive_ops.DriveOp.__args__} == set(DRIVE_OPERATIONS)
+    assert {drive_ops.metric_label(op) for op in drive_ops.DriveOp.__args__} == set(
+        DRIVE_OPERATIONS
+    )
 
 
 async def test_slab_stays_pinned_until_the_drive_responds(world: GateHarness) -> None:
@@ -193,7 +197,7 @@ async def test_slab_stays_pinned_until_the_drive_responds(world: GateHarness) ->
     cancelled.cancel()
     await asyncio.sleep(0)
     assert slab.pins == 2
-    world.drive.release(drive_ops.Count(1))
+    world.drive.release(drive_ops.ByteCount(1))
     await asyncio.sleep(0)
     assert slab.pins == 0
     ended = world.call(drive_ops.ShardRead(b"d" * 16, 0, 1, 0), slabs=(slab,))
@@ -201,7 +205,7 @@ async def test_slab_stays_pinned_until_the_drive_responds(world: GateHarness) ->
     with pytest.raises(TargetFailed):
         await ended
     assert slab.pins == 0
-    assert world.gate.state(DRIVE) is DriveState.OFFLINE
+    assert world.gate.drive_state(DRIVE) is DriveState.OFFLINE
 
 
 async def test_hung_drive_is_refused_counted_and_recovers_automatically(
@@ -270,7 +274,7 @@ def test_drive_with_failing_syncs_restarts_with_backoff_and_stays_offline() -> N
     async def scenario() -> None:
         world = GateHarness(LoopClock())
         world.gate.start()
-        world.gate.bind(0, DRIVE)
+        world.gate.bind_drive_id(0, DRIVE)
         await asyncio.sleep(10)
         world.metrics.states.clear()
         good = 0
@@ -295,7 +299,7 @@ def test_drive_with_failing_syncs_restarts_with_backoff_and_stays_offline() -> N
         world.drive.restart = restart  # type: ignore[method-assign]
         world.drive.reply = FakeDrive.healthy
         await asyncio.sleep(30)
-        assert world.gate.state(DRIVE) is DriveState.ONLINE
+        assert world.gate.drive_state(DRIVE) is DriveState.ONLINE
         world.gate.stop()
 
     run_virtual(scenario())
@@ -308,7 +312,7 @@ def test_one_hung_drive_is_enough_for_the_alert_on_timeouts(how: str) -> None:
     async def scenario() -> None:
         world = GateHarness(LoopClock())
         world.gate.start()
-        world.gate.bind(0, DRIVE, "2-7")
+        world.gate.bind_drive_id(0, DRIVE, "2-7")
         await asyncio.sleep(60)
         assert not world.metrics.timeouts
         checks = [
@@ -326,7 +330,7 @@ def test_one_hung_drive_is_enough_for_the_alert_on_timeouts(how: str) -> None:
         world.drive.up(True)
         world.drive.release(USAGE)
         await asyncio.sleep(30)
-        assert world.gate.state(DRIVE) is DriveState.ONLINE
+        assert world.gate.drive_state(DRIVE) is DriveState.ONLINE
         world.gate.stop()
 
     run_virtual(scenario())
@@ -344,13 +348,13 @@ async def test_a_process_that_takes_long_to_start_is_not_hung(
     with pytest.raises(DeadlineExceeded):  # it is queued until its timeout
         await early
     await asyncio.sleep(4 * CHECK_S)
-    assert world.gate.state(DRIVE) is DriveState.STARTING
+    assert world.gate.drive_state(DRIVE) is DriveState.STARTING
     assert len(world.metrics.timeouts) == counted
     world.drive.reply = FakeDrive.healthy
     world.drive.release(USAGE)
     await world.until(DriveState.ONLINE)
     world.drive.up(False)
-    monkeypatch.setattr(gate, "DRIVE_START_S", 2 * CHECK_S)
+    monkeypatch.setattr(dispatcher, "DRIVE_START_S", 2 * CHECK_S)
     world.drive.reply = lambda op: None
     world.drive.up(True)
     await world.until(DriveState.HUNG)
@@ -359,7 +363,7 @@ async def test_a_process_that_takes_long_to_start_is_not_hung(
 async def test_state_follows_the_health_check(world: GateHarness) -> None:
     await world.until(DriveState.ONLINE)
     seen: list[DriveState] = []
-    world.gate.on_state(lambda drive: seen.append(drive.state))
+    world.gate.on_state_change(lambda drive: seen.append(drive.state))
     for fault, state in (
         (DriveFault.FOREIGN, DriveState.FOREIGN),
         (DriveFault.WRONG_DRIVE, DriveState.WRONG),

@@ -13,8 +13,14 @@ import msgspec
 import pytest
 import xxhash
 
-from node.drives import format as formats
-from node.drives.format import VERSION, FormatError, decode_format, encode_format, upgrade_format
+from node.drives import format_file as formats
+from node.drives.format_file import (
+    VERSION,
+    FormatError,
+    decode_format,
+    encode_format,
+    upgrade_format,
+)
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol.drive_ops import DriveFault
@@ -28,7 +34,7 @@ from tests.fakes.memory_drive import MemoryEngine
 DIRECTORY = Path(__file__).parent.parent / "golden" / "drive"
 GOLDEN: dict[str, Any] = json.loads((DIRECTORY / "format-1.json").read_text())
 GOLDEN_2: dict[str, Any] = json.loads((DIRECTORY / "format-2.json").read_text())
-OLD, NEW = ep.make(3, bytes(range(16))), ep.make(4, bytes(range(16, 32)))
+OLD, NEW = ep.make_epoch(3, bytes(range(16))), ep.make_epoch(4, bytes(range(16, 32)))
 DATA = bytes(range(100, 116))
 RECORDS = {name: bytes.fromhex(text) for name, text in GOLDEN["records"].items()}
 STORED = {
@@ -39,7 +45,7 @@ STORED = {
 
 def test_records_round_trip() -> None:
     whole = rec.decode(RECORDS["object"])
-    assert (whole.epoch, whole.base, whole.kind) == (NEW, OLD, rec.Kind.OBJECT)
+    assert (whole.epoch, whole.base, whole.kind) == (NEW, OLD, rec.RecordKind.OBJECT)
     assert (whole.k, whole.n, whole.rotation, whole.size) == (8, 16, 2, 5_000_000)
     assert whole.mtime_ns == 1_700_000_000_123_456_789 and whole.bucket_generation == 7
     assert [part.data_id for part in whole.parts] == [DATA, DATA[::-1]]
@@ -49,7 +55,7 @@ def test_records_round_trip() -> None:
     inline = rec.decode(RECORDS["inline"])
     assert inline.inline and inline.parts[0].size == inline.size == 11
     tombstone = rec.decode(RECORDS["tombstone"])
-    assert tombstone.kind == rec.Kind.TOMBSTONE and tombstone.base == OLD
+    assert tombstone.kind == rec.RecordKind.TOMBSTONE and tombstone.base == OLD
     for data in RECORDS.values():
         assert rec.encode(rec.decode(data)) == data
 
@@ -81,7 +87,7 @@ def again(name: str) -> bytes:
         case "bucket" | "format" | "view":
             return row_format.encode_generation(row, row_format.decode_generation(row, value))
         case _:
-            return row_format.append_checksum(row, row_format.verified_payload(row, value))
+            return row_format.append_checksum(row, row_format.verify_checksum(row, value))
 
 
 @pytest.mark.parametrize("name", STORED)
@@ -92,7 +98,7 @@ def test_rows_round_trip_and_bit_flips_are_detected(name: str) -> None:
         flipped = bytearray(value)
         flipped[at] ^= 1
         with pytest.raises(DriveError) as found:
-            row_format.verified_payload(row, bytes(flipped))
+            row_format.verify_checksum(row, bytes(flipped))
         assert found.value.fault is DriveFault.CORRUPT
 
 
@@ -100,21 +106,21 @@ def test_decoded_row_values() -> None:
     row, value = STORED["register"]
     register = row_format.decode_register(row, value)
     assert register.highest == NEW and [e.epoch for e in register.entries] == [OLD, NEW]
-    assert row_format.embedded_shard(register.entries[0].shard) == b"shard"
+    assert row_format.decode_shard_field(register.entries[0].shard) == b"shard"
     assert register.entries[1].record == RECORDS["tombstone"]
-    assert row_format.split_in_doubt(STORED["undecided"][0]) == (b"bucket\0key", NEW)
-    assert row_format.decode_queue(*STORED["queue"]) == row_format.QueueRow(
+    assert row_format.parse_in_doubt_row(STORED["undecided"][0]) == (b"bucket\0key", NEW)
+    assert row_format.decode_queue(*STORED["queue"]) == row_format.RepairQueueRow(
         NEW, 1_700_000_000.5, (3, 9)
     )
-    assert row_format.decode_data(*STORED["data"]) == row_format.DataRow(123456, 2)
-    assert row_format.verified_payload(*STORED["inline_shard"]) == b"a shard of its own row"
+    assert row_format.decode_data(*STORED["data"]) == row_format.ShardFileRow(123456, 2)
+    assert row_format.verify_checksum(*STORED["inline_shard"]) == b"a shard of its own row"
 
 
 def filled() -> MemoryEngine:
     engine = MemoryEngine()
     names = ("register", "undecided", "queue", "data", "bucket", "format", "view", "floor", "drive")
     engine.write(dict(STORED[name] for name in names), {})
-    engine.flush()
+    engine.sync_wal()
     return engine
 
 
@@ -125,7 +131,7 @@ def test_a_catalog_of_format_1_opens_with_everything_in_it() -> None:
         catalog.generations == {b"bucket": 9} and not catalog.was_clean and not catalog.rebuilding
     )
     assert catalog.in_doubt == {b"bucket\0key": {NEW: 1_700_000_000.25}}
-    register = catalog.load(b"bucket\0key")
+    register = catalog.load_register(b"bucket\0key")
     assert register.highest == NEW
     assert {e.epoch: e.payload.base for e in register.entries} == {OLD: ep.ZERO, NEW: OLD}
     assert [e.decided for e in register.entries] == [True, False]
@@ -185,13 +191,13 @@ def test_format_json_round_trips_and_a_newer_one_is_refused() -> None:
     text = GOLDEN["format_json"].encode()
     value = decode_format(text)
     assert encode_format(value) == text
-    assert value.pool.nodes == ("node1:9002", "node2:9002") and value.pool.parity == 4
-    layout.check_version(text)
+    assert value.first_pool.nodes == ("node1:9002", "node2:9002") and value.first_pool.parity == 4
+    layout.check_format_version(text)
     newer = text.replace(b'"version": 1', b'"version": 3')
     with pytest.raises(FormatError, match=r"version 3.*that wrote it"):
         decode_format(newer)
     with pytest.raises(DriveError, match="version 3") as found:
-        layout.check_version(newer)
+        layout.check_format_version(newer)
     assert found.value.fault is DriveFault.FOREIGN, "not one that a rebuild would empty"
 
 
@@ -202,7 +208,7 @@ def test_format_json_version_2_has_pools_and_weights() -> None:
     assert [pool.nodes[0] for pool in value.pools] == ["node1:9002", "node3:9002"]
     assert (value.weights, value.former_weights, value.revision) == ((800, 400), (800, 0), 3)
     assert (value.placement, value.coming_weights) == (1, None)
-    layout.check_version(text)
+    layout.check_format_version(text)
 
 
 def test_format_json_migrations_preserve_ids_and_sets() -> None:

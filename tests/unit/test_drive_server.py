@@ -23,14 +23,14 @@ from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
-from node.storage_engine.catalog import syncer
-from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.catalog import wal_flusher
+from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError
-from node.storage_engine.server import HEAD, Server
+from node.storage_engine.server import HEAD, DriveServer
 from node.storage_engine.shards import files, orphan_sweep
 from node.storage_engine.store import DriveOptions
 from tests.contract.drive_harness import NO_RESERVE
-from tests.fakes.footprint import remembered
+from tests.fakes.retained_items import count_retained
 
 DRIVE = bytes(range(1, 17))
 KEY, OTHER = b"bucket\0key", b"bucket\0other"
@@ -38,13 +38,15 @@ LONG_S = 20.0
 
 
 def epoch(number: int) -> bytes:
-    return ep.make(number, bytes(ep.ATTEMPT_BYTES))
+    return ep.make_epoch(number, bytes(ep.ATTEMPT_BYTES))
 
 
-def commit(key: bytes, number: int, kind: rec.Kind = rec.Kind.OBJECT) -> drive_ops.Commit:
+def commit(
+    key: bytes, number: int, kind: rec.RecordKind = rec.RecordKind.OBJECT
+) -> drive_ops.Commit:
     base = epoch(number - 1) if number > 1 else ep.ZERO
     record = rec.Record(
-        epoch=epoch(number), base=base, kind=kind, mtime_ns=1, inline=kind is rec.Kind.OBJECT
+        epoch=epoch(number), base=base, kind=kind, mtime_ns=1, inline=kind is rec.RecordKind.OBJECT
     )
     return drive_ops.Commit(key, rec.encode(record))
 
@@ -58,20 +60,20 @@ class ServerThread:
         self.gate.set()
         self.began = threading.Event()
         self.broken: DriveError | None = None
-        flush = Engine.flush
+        flush = RocksDatabase.sync_wal
 
-        def held(engine: Engine) -> None:
+        def held(engine: RocksDatabase) -> None:
             self.began.set()
             assert self.gate.wait(LONG_S)
             if self.broken is not None:
                 raise self.broken
             flush(engine)
 
-        monkeypatch.setattr(Engine, "flush", held)
+        monkeypatch.setattr(RocksDatabase, "sync_wal", held)
         self.socket, theirs = socket.socketpair()
         self.socket.settimeout(LONG_S)
         options = DriveOptions(path=str(path), reserve=NO_RESERVE, unlink_after_s=0.0)
-        self.server = Server(options, theirs, mmap.mmap(-1, 4096))
+        self.server = DriveServer(options, theirs, mmap.mmap(-1, 4096))
         self.thread = threading.Thread(target=self.server.run, daemon=True)
         self.thread.start()
         self.answers: dict[int, drive_ops.Reply] = {}
@@ -145,7 +147,10 @@ def test_only_responses_about_unsynced_state_wait_for_the_flush(
     read = served.answer(waiting[1])
     assert isinstance(read, drive_ops.KeyState) and read.highest == epoch(1)
     page = served.answer(waiting[3])
-    assert isinstance(page, drive_ops.Page) and [e.key for e in page.entries] == [b"key", b"other"]
+    assert isinstance(page, drive_ops.ListingPage) and [e.key for e in page.entries] == [
+        b"key",
+        b"other",
+    ]
     assert served.answer(waiting[5]) == drive_ops.CommitVote(True, epoch(3))
     served.gate.clear()
     assert isinstance(served.ask(drive_ops.Read(KEY)), drive_ops.KeyState), (
@@ -184,7 +189,7 @@ def test_flush_that_began_before_a_write_does_not_acknowledge_it(served: ServerT
 
 
 def test_raised_floor_waits_for_the_flush(served: ServerThread) -> None:
-    served.ask(commit(KEY, 1, rec.Kind.TOMBSTONE))
+    served.ask(commit(KEY, 1, rec.RecordKind.TOMBSTONE))
     served.ask(drive_ops.MarkCommitted(KEY, epoch(1)))
     served.gate.clear()
     waiting = served.send(drive_ops.CollectTombstones(KEY, epoch(1)), drive_ops.Read(OTHER))
@@ -275,7 +280,7 @@ def test_abandoned_files_expire(
     served.ask(drive_ops.StageSync(unnamed, 6))
     store = served.server.store
     assert store is not None
-    paths = [Path(store.files.path_of(data_id)) for data_id in (unfinished, unnamed)]
+    paths = [Path(store.files.file_path(data_id)) for data_id in (unfinished, unnamed)]
     served.ask(drive_ops.HealthCheck())
     assert all(path.exists() for path in paths)
     monkeypatch.setattr(limits, "DRIVE_STAGE_IDLE_S", -1.0)
@@ -288,7 +293,7 @@ def test_abandoned_files_expire(
     lost = rec.Record(
         epoch=epoch(1),
         base=ep.ZERO,
-        kind=rec.Kind.OBJECT,
+        kind=rec.RecordKind.OBJECT,
         mtime_ns=1,
         parts=(rec.Part(1, 6, unnamed, 1),),
     )
@@ -301,11 +306,11 @@ def test_completing_ten_thousand_parts_is_one_commit(served: ServerThread) -> No
     assert store is not None
     ids = [number.to_bytes(16, "big") for number in range(1, 10_001)]
     for data_id in ids:
-        store.catalog.add_staged(data_id, 6)
+        store.catalog.add_staged_file(data_id, 6)
     record = rec.Record(
         epoch=epoch(1),
         base=ep.ZERO,
-        kind=rec.Kind.OBJECT,
+        kind=rec.RecordKind.OBJECT,
         mtime_ns=1,
         parts=tuple(rec.Part(i + 1, 6, data_id, 1) for i, data_id in enumerate(ids)),
     )
@@ -313,13 +318,13 @@ def test_completing_ten_thousand_parts_is_one_commit(served: ServerThread) -> No
     assert reply == drive_ops.CommitVote(True, epoch(1))
     assert not store.catalog.staged
     page = served.ask(drive_ops.ListEntries())
-    assert isinstance(page, drive_ops.RawPage) and len(page.entries[0].data) == 10_000
+    assert isinstance(page, drive_ops.CatalogPage) and len(page.entries[0].data) == 10_000
 
 
-def edit_catalog(change: Callable[[Engine], None], path: Path) -> None:
-    engine = Engine(str(path / layout.CATALOG))
+def edit_catalog(change: Callable[[RocksDatabase], None], path: Path) -> None:
+    engine = RocksDatabase(str(path / layout.CATALOG))
     change(engine)
-    engine.flush()
+    engine.sync_wal()
     engine.close()
 
 
@@ -330,7 +335,7 @@ def test_corrupt_row_is_reported_and_rebuilt_by_repair(
     first.ask(commit(KEY, 1))
     first.close()
 
-    def flip(engine: Engine) -> None:
+    def flip(engine: RocksDatabase) -> None:
         value = bytearray(engine.get(b"r" + KEY) or b"")
         value[5] ^= 1
         engine.write({b"r" + KEY: bytes(value)}, {})
@@ -346,7 +351,7 @@ def test_corrupt_row_is_reported_and_rebuilt_by_repair(
         reply = served.ask(op)
         assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.CORRUPT
     page = served.ask(drive_ops.ListEntries())
-    assert isinstance(page, drive_ops.RawPage)
+    assert isinstance(page, drive_ops.CatalogPage)
     assert [(e.key, e.kind, e.newest) for e in page.entries] == [(KEY, 0, b"")]
     refused = served.ask(drive_ops.Repair(KEY, commit(KEY, 2).record))
     assert isinstance(refused, drive_ops.Failed) and refused.fault == DriveFault.CORRUPT
@@ -370,7 +375,7 @@ def test_invalid_mark_does_not_stop_a_batch_of_commit_notifications(served: Serv
         drive_ops.CommitNotice(b"", epoch(1)),
         drive_ops.CommitNotice(OTHER, epoch(1), (3,)),
     ]
-    reply = served.ask(drive_ops.MarkCommitted.of(marks))
+    reply = served.ask(drive_ops.MarkCommitted.from_notices(marks))
     assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.BAD_REQUEST
     assert in_doubt(served) == set()
     page = served.ask(drive_ops.ListPending())
@@ -397,7 +402,7 @@ class Stopwatch:
 @pytest.fixture
 def stopwatch(monkeypatch: pytest.MonkeyPatch) -> Stopwatch:
     made = Stopwatch()
-    monkeypatch.setattr(syncer, "time", made)
+    monkeypatch.setattr(wal_flusher, "time", made)
     return made
 
 
@@ -416,15 +421,15 @@ def test_serving_thread_flushes_inline_until_a_flush_is_slow(
     quick: ServerThread, stopwatch: Stopwatch, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     threads: list[str] = []
-    flush = Engine.flush
+    flush = RocksDatabase.sync_wal
 
-    def slow(engine: Engine) -> None:
+    def slow(engine: RocksDatabase) -> None:
         threads.append(threading.current_thread().name)
         if len(threads) > 3:
             stopwatch.now_s += 1.0
         flush(engine)
 
-    monkeypatch.setattr(Engine, "flush", slow)
+    monkeypatch.setattr(RocksDatabase, "sync_wal", slow)
     for number in (1, 2, 3, 4, 5):
         assert quick.ask(commit(KEY, number)) == drive_ops.CommitVote(True, epoch(number))
     assert threads[:4] == [quick.thread.name] * 4
@@ -481,7 +486,7 @@ def test_full_drive_accepts_files_once_space_is_free(
         raise DriveError(DriveFault.NO_SPACE)
 
     with monkeypatch.context() as patch:
-        patch.setattr(layout.FreeSpace, "need", full)
+        patch.setattr(layout.FreeSpace, "reserve_space", full)
         for number in range(4):
             reply = served.ask(drive_ops.StageOpen(bytes([number]) * 16, b"header"))
             assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.NO_SPACE
@@ -494,14 +499,14 @@ def test_file_is_removed_after_enospc(
     data = b"d" * 16
     served.ask(drive_ops.StageOpen(data, b"header"))
     store = served.server.store
-    assert store is not None and Path(store.files.path_of(data)).exists()
+    assert store is not None and Path(store.files.file_path(data)).exists()
 
     def full(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
     monkeypatch.setattr(os, "pwritev", full)
     assert isinstance(served.ask(drive_ops.StageWrite(data, 6, 0, 10)), drive_ops.Failed)
-    assert not Path(store.files.path_of(data)).exists()
+    assert not Path(store.files.file_path(data)).exists()
     assert not store.files.open_count()
 
 
@@ -537,9 +542,9 @@ def test_clean_shutdown_unlinks_queued_files(
     try:
         served.ask(drive_ops.StageDrop(data))
         finished = time.monotonic() + LONG_S
-        while not store.files.leaving() and time.monotonic() < finished:
+        while not store.files.pending_unlinks() and time.monotonic() < finished:
             served.ask(drive_ops.Read(KEY))
-        path = Path(store.files.path_of(data))
+        path = Path(store.files.file_path(data))
         assert path.exists()
         served.close()
         assert not path.exists()
@@ -551,7 +556,7 @@ def test_relaxed_durability_does_not_leak_memory(tmp_path: Path) -> None:
     (tmp_path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
     options = DriveOptions(path=str(tmp_path), reserve=NO_RESERVE, relaxed=True)
     ours, theirs = socket.socketpair()
-    server = Server(options, theirs, mmap.mmap(-1, 4096))
+    server = DriveServer(options, theirs, mmap.mmap(-1, 4096))
     server.try_open()
     store = server.store
     assert store is not None
@@ -560,7 +565,7 @@ def test_relaxed_durability_does_not_leak_memory(tmp_path: Path) -> None:
         store.run_catalog_op(commit(b"bucket\0%d" % number, 1))
         store.run_catalog_op(drive_ops.MarkCommitted(b"bucket\0%d" % number, epoch(1)))
         store.end_batch([], [])
-        sizes.add(remembered(store.catalog))
+        sizes.add(count_retained(store.catalog))
     assert len(sizes) == 1
     store.close(LONG_S)
     ours.close()
@@ -595,7 +600,7 @@ def test_corrupt_shard_file_row_is_listed_as_missing(
     record = rec.Record(
         epoch=epoch(1),
         base=ep.ZERO,
-        kind=rec.Kind.OBJECT,
+        kind=rec.RecordKind.OBJECT,
         mtime_ns=1,
         parts=(rec.Part(1, 6, data, 1),),
     )
@@ -606,7 +611,7 @@ def test_corrupt_shard_file_row_is_listed_as_missing(
     edit_catalog(lambda engine: engine.write({b"d" + data: b"rot"}, {}), tmp_path)
     served = ServerThread(tmp_path, monkeypatch)
     page = served.ask(drive_ops.ListEntries())
-    assert isinstance(page, drive_ops.RawPage) and page.entries[0].data == ((data, 0),)
+    assert isinstance(page, drive_ops.CatalogPage) and page.entries[0].data == ((data, 0),)
     served.close()
 
 
@@ -621,7 +626,7 @@ def test_failed_sweep_does_not_leak_memory(tmp_path: Path, monkeypatch: pytest.M
     def failing(*_: object) -> int:
         raise OSError(errno.EIO, "Input/output error")
 
-    monkeypatch.setattr(orphan_sweep, "sweep", failing)
+    monkeypatch.setattr(orphan_sweep, "quarantine_orphans", failing)
     served = ServerThread(tmp_path, monkeypatch)
     served.ask(drive_ops.Read(KEY))
     for thread in threading.enumerate():

@@ -38,7 +38,7 @@ def test_late_commit_is_definitely_refused_only_if_never_accepted() -> None:
         keys = _opened(one, clock)
         for of, base in ((SECOND, FIRST), (THIRD, SECOND)):
             assert _commit(keys, of, base).accepted
-        keys.decided(drive_ops.MarkCommitted(KEYS[0], THIRD))
+        keys.mark_committed(drive_ops.MarkCommitted(KEYS[0], THIRD))
         assert _commit(keys, SECOND, FIRST).accepted, "it was taken once"
 
         keys = _opened(one, clock)
@@ -60,8 +60,8 @@ def test_epochs_are_kept_while_votes_count_or_the_gap_is_reported() -> None:
     clock.now_s += DRIVE_RECALL_S + 1
     superseded.add(b"new")
     assert (
-        superseded.recalls_ms == 0 and b"new" in superseded.since and b"old" not in superseded.since
+        superseded.history_ms == 0 and b"new" in superseded.since and b"old" not in superseded.since
     )
     for number in range(DRIVE_SUPERSEDED_KEPT):
         superseded.add(b"%d" % number)
-    assert b"new" not in superseded.since and superseded.recalls_ms == 1
+    assert b"new" not in superseded.since and superseded.history_ms == 1

@@ -15,7 +15,7 @@ from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.errors import DriveError
-from tests.fakes.memory_drive import Disk
+from tests.fakes.memory_drive import MemoryDisk
 
 BUCKETS = ("one", "two", "empty")
 DRIVE = bytes(16)
@@ -24,8 +24,8 @@ DRIVE = bytes(16)
 class Drive:
     """A catalog with its key operations. `held` computes the expected counters from the registers."""
 
-    def __init__(self, disk: Disk | None = None) -> None:
-        self.disk = disk or Disk(DRIVE)
+    def __init__(self, disk: MemoryDisk | None = None) -> None:
+        self.disk = disk or MemoryDisk(DRIVE)
         self.number = 0
         self.open()
 
@@ -35,25 +35,25 @@ class Drive:
 
     def epoch(self) -> bytes:
         self.number += 1
-        return ep.make(self.number, bytes(ep.ATTEMPT_BYTES))
+        return ep.make_epoch(self.number, bytes(ep.ATTEMPT_BYTES))
 
-    def record(self, kind: rec.Kind, size: int, base: bytes = ep.ZERO) -> rec.Record:
+    def record(self, kind: rec.RecordKind, size: int, base: bytes = ep.ZERO) -> rec.Record:
         return rec.Record(epoch=self.epoch(), base=base, kind=kind, mtime_ns=7, size=size)
 
     def put(self, bucket: str, key: str, size: int) -> None:
         name = rec.catalog_key(bucket, key)
-        record = self.record(rec.Kind.OBJECT, size)
+        record = self.record(rec.RecordKind.OBJECT, size)
         self.keys.commit(drive_ops.Commit(name, rec.encode(record)))
-        self.keys.decided(drive_ops.MarkCommitted(name, record.epoch))
+        self.keys.mark_committed(drive_ops.MarkCommitted(name, record.epoch))
 
     def tallies(self) -> dict[str, UsageCounts]:
-        answer, _ = self.catalog.tallies.report(drive_ops.ReadUsage(BUCKETS))
+        answer, _ = self.catalog.usage.read_usage(drive_ops.ReadUsage(BUCKETS))
         assert isinstance(answer, drive_ops.BucketUsages)
         return dict(zip(BUCKETS, answer.tallies, strict=False))
 
-    def recount(self, keys: int = 1000) -> drive_ops.Recounted:
-        answer, _ = self.catalog.tallies.recount(drive_ops.Recount(keys))
-        assert isinstance(answer, drive_ops.Recounted)
+    def recount(self, keys: int = 1000) -> drive_ops.RecountProgress:
+        answer, _ = self.catalog.usage.recount(drive_ops.Recount(keys))
+        assert isinstance(answer, drive_ops.RecountProgress)
         return answer
 
     def held(self) -> dict[str, UsageCounts]:
@@ -62,14 +62,14 @@ class Drive:
         for row, _ in self.disk.engine.scan(
             row_format.REGISTER, row_format.prefix_upper_bound(row_format.REGISTER)
         ):
-            register = self.catalog.load(row[1:])
+            register = self.catalog.load_register(row[1:])
             bucket, key = rec.split_catalog_key(row[1:])
             older = bucket == SYSTEM_BUCKET
             if older:
                 bucket = key.removeprefix(VERSION_PREFIX).partition("/")[0]
             for entry in register.entries:
                 record = rec.decode(entry.payload.record)
-                if entry.decided and record.kind == rec.Kind.OBJECT:
+                if entry.decided and record.kind == rec.RecordKind.OBJECT:
                     objects, size, olders, older_size = found[bucket]
                     if older:
                         found[bucket] = (objects, size, olders + 1, older_size + record.size)
@@ -84,9 +84,16 @@ def step(drive: Drive, rng: random.Random) -> None:
     name = rec.catalog_key(bucket, key)
     if rng.random() < 0.2:
         name = rec.catalog_key(SYSTEM_BUCKET, f"{VERSION_PREFIX}{bucket}/{key}\0{rng.randrange(2)}")
-    register = drive.catalog.load(name)
-    kind = rng.choice([rec.Kind.OBJECT, rec.Kind.OBJECT, rec.Kind.TOMBSTONE, rec.Kind.MARKER])
-    size = 0 if kind != rec.Kind.OBJECT else rng.randrange(1000)
+    register = drive.catalog.load_register(name)
+    kind = rng.choice(
+        [
+            rec.RecordKind.OBJECT,
+            rec.RecordKind.OBJECT,
+            rec.RecordKind.TOMBSTONE,
+            rec.RecordKind.MARKER,
+        ]
+    )
+    size = 0 if kind != rec.RecordKind.OBJECT else rng.randrange(1000)
     known = [entry.epoch for entry in register.entries] or [drive.epoch()]
     match rng.randrange(6):
         case 0 | 1:
@@ -94,12 +101,12 @@ def step(drive: Drive, rng: random.Random) -> None:
             record = drive.record(kind, size, base)
             drive.keys.commit(drive_ops.Commit(name, rec.encode(record)))
         case 2 | 3:
-            drive.keys.decided(drive_ops.MarkCommitted(name, rng.choice(known)))
+            drive.keys.mark_committed(drive_ops.MarkCommitted(name, rng.choice(known)))
         case 4:
             record = drive.record(kind, size)
             drive.keys.repair(drive_ops.Repair(name, rec.encode(record)))
         case 5:
-            remove = rng.choice([drive.keys.discard, drive.keys.collect])
+            remove = rng.choice([drive.keys.discard, drive.keys.collect_tombstones])
             op = drive_ops.Discard if remove == drive.keys.discard else drive_ops.CollectTombstones
             try:
                 remove(op(name, rng.choice(known)))  # type: ignore[arg-type,operator]
@@ -118,7 +125,7 @@ def test_counters_match_the_registers(seed: int) -> None:
         if rng.random() < 0.3:
             assert not drive.recount(keys=rng.randrange(1, 4)).corrected
         if rng.random() < 0.1:
-            drive.disk.engine.flush(rng.randrange(5))
+            drive.disk.engine.sync_wal(rng.randrange(5))
         if rng.random() < 0.05:
             drive.catalog.write_pending_batch()
             drive.disk.engine.forget_unsynced(rng.randrange(3))
@@ -130,11 +137,11 @@ def test_recount_includes_changes_on_both_sides_of_its_cursor() -> None:
     drive = Drive()
     for key in "bdfh":
         drive.put("one", key, 10)
-    drive.catalog.tallies.change(b"one\0none", rec.NOTHING, (95, 59))  # make the counter wrong
+    drive.catalog.usage.record_change(b"one\0none", rec.NOTHING, (95, 59))  # make the counter wrong
     assert not drive.recount(keys=2).done
     for key in "acgi":
         drive.put("one", key, 100)
-    assert drive.recount() == drive_ops.Recounted(True, 6, corrected=1)
+    assert drive.recount() == drive_ops.RecountProgress(True, 6, corrected=1)
     assert drive.tallies() == drive.held() == {
         "one": UsageCounts(8, 440), "two": UsageCounts(), "empty": UsageCounts()
     }  # fmt: skip
@@ -149,8 +156,8 @@ def test_catalog_without_counters_reports_none_until_recounted() -> None:
     drive.catalog.write_pending_batch()
     drive.disk.engine.write({row_format.ROW_COUNTED: None, row_format.USAGE + b"one": None}, {})
     drive.open()
-    assert drive.tallies() == {} and not drive.catalog.tallies.counted_s
-    assert drive.recount() == drive_ops.Recounted(True, 1)
+    assert drive.tallies() == {} and not drive.catalog.usage.counted_s
+    assert drive.recount() == drive_ops.RecountProgress(True, 1)
     assert drive.tallies()["one"] == UsageCounts(1, 5)
 
 
@@ -177,7 +184,7 @@ def test_repairing_a_corrupt_register_invalidates_the_counters() -> None:
     drive.catalog.write_pending_batch()
     name = rec.catalog_key("one", "a")
     drive.disk.engine.write({row_format.REGISTER + name: b"corrupt"}, {})
-    record = drive.record(rec.Kind.OBJECT, 6)
+    record = drive.record(rec.RecordKind.OBJECT, 6)
     drive.keys.repair(drive_ops.Repair(name, rec.encode(record), highest=record.epoch))
     assert drive.tallies() == {}
     assert drive.recount().done and drive.tallies() == drive.held()

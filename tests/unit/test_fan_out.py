@@ -39,7 +39,7 @@ async def waited(
     fan_out: FanOut[str, str], enough: Callable[[], bool], within_s: float = 10.0
 ) -> tuple[bool, float]:
     began = CLOCK.monotonic()
-    outcome = await fan_out.until(enough, within_s)
+    outcome = await fan_out.wait_until(enough, within_s)
     return outcome, round(CLOCK.monotonic() - began, 6)
 
 

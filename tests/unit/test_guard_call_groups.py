@@ -1,4 +1,4 @@
-"""Tests `Guard.call_group`, which sends one operation to several targets concurrently, and its timer wheel."""
+"""Tests `Guard.start_call_group`, which sends one operation to several targets concurrently, and its timer wheel."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from node.errors import DeadlineExceeded, Shed, TargetDown, TargetFailed
 from node.guard.breaker import BreakerState
 from node.guard.calls import PENDING, Answered, Send
 from node.guard.guard import Guard
-from node.guard.targets import Target
+from node.guard.targets import CallTarget
 from node.guard.timer_wheel import TICK_S, TimerWheel
 from tests.fakes.virtual_time import LoopClock, run_virtual
-from tests.unit.guard_harness import RecordingObserver, make_guard, once
+from tests.unit.guard_harness import RecordingObserver, make_guard, single_attempt
 
 LATE_S = 0.25
 
@@ -29,10 +29,10 @@ class FakeDrives:
         self.guard: Guard
         self.notes: RecordingObserver
         self.guard, self.notes = make_guard()
-        self.targets = [self.guard.target("drive", f"/d{i}", "drive") for i in range(4)]
+        self.targets = [self.guard.get_target("drive", f"/d{i}", "drive") for i in range(4)]
         self.sent: list[str] = []
 
-    def send(self, index: int, after_s: float | None, answer: Any = b"") -> tuple[Target, Send]:
+    def send(self, index: int, after_s: float | None, answer: Any = b"") -> tuple[CallTarget, Send]:
         target = self.targets[index]
 
         def send(answered: Answered) -> None:
@@ -46,10 +46,10 @@ class FakeDrives:
     def call_group(
         self, sends: Sequence[Any], deadline_s: float = 60.0, **changes: object
     ) -> asyncio.Future[list[Any]]:
-        return self.guard.call_group(
+        return self.guard.start_call_group(
             "drive",
             "Commit",
-            once(**changes),
+            single_attempt(**changes),
             sends,
             list,
             late_s=LATE_S,
@@ -183,7 +183,7 @@ def test_offline_target_fails_its_call_and_its_late_response_is_ignored() -> Non
         world = FakeDrives()
         future = world.call_group([world.send(0, 1.0), world.send(1, 0.5)])
         await asyncio.sleep(0.1)
-        world.guard.fail_waiting("/d0")
+        world.guard.mark_offline("/d0")
         answers = await future
         assert isinstance(answers[0], TargetDown) and answers[1] == b"/d1"
         await asyncio.sleep(2.0)
@@ -211,8 +211,14 @@ def test_error_in_the_result_callback_is_propagated() -> None:
             raise ValueError("the caller's")
 
         deadline = world.guard.clock.monotonic() + 9
-        future = world.guard.call_group(
-            "drive", "Commit", once(), [world.send(0, 0.01)], made, late_s=1, deadline=deadline
+        future = world.guard.start_call_group(
+            "drive",
+            "Commit",
+            single_attempt(),
+            [world.send(0, 0.01)],
+            made,
+            late_s=1,
+            deadline=deadline,
         )
         with pytest.raises(ValueError, match="the caller's"):
             await future

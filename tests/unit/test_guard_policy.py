@@ -18,14 +18,14 @@ from node.guard.policy import (
     PEER_METHODS,
     S3_OPERATIONS,
     CallPolicy,
-    Policy,
+    RetryPolicy,
     validate_policy_tables,
 )
 from node.limits import DRIVE_STATE_CHECK_S, LOCK_ATTEMPT_S
-from node.rpc.methods import Method
+from node.rpc.methods import RpcMethod
 
 ROOT = Path(__file__).parents[2]
-METHODS = [method.name for method in Method]
+METHODS = [method.name for method in RpcMethod]
 
 # The operations that have existed since the first version.
 S3 = [
@@ -198,5 +198,7 @@ def test_every_job_and_admin_policy_is_used(product: dict[str, Source]) -> None:
 def test_every_field_of_a_row_is_read(product: dict[str, Source]) -> None:
     modules = ("guard", "retry", "targets", "bulkhead")
     read = set().union(*(product[f"node/guard/{name}.py"].attributes for name in modules))
-    fields = {field.name for kind in (Policy, CallPolicy) for field in dataclasses.fields(kind)}
+    fields = {
+        field.name for kind in (RetryPolicy, CallPolicy) for field in dataclasses.fields(kind)
+    }
     assert fields - read == set()

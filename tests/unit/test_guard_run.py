@@ -1,4 +1,4 @@
-"""Tests `Guard.run` on virtual time: retries, timeouts, load shedding and circuit breakers."""
+"""Tests `Guard.run_with_retries` on virtual time: retries, timeouts, load shedding and circuit breakers."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from node.errors import (
 )
 from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
-from node.guard.targets import Target
+from node.guard.targets import CallTarget
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.guard_harness import make_guard, policy
+from tests.unit.guard_harness import make_guard, make_policy
 
 
 class Attempts:
@@ -45,14 +45,14 @@ class Attempts:
 async def run(
     guard: Guard,
     attempts: Attempts,
-    target: Target | None = None,
+    target: CallTarget | None = None,
     deadline_s: float = 60.0,
     **changes: object,
 ) -> str:
-    return await guard.run(
+    return await guard.run_with_retries(
         "job",
         "heal",
-        policy(**changes),
+        make_policy(**changes),
         target,
         attempts,
         deadline=guard.clock.monotonic() + deadline_s,
@@ -207,7 +207,7 @@ def test_cancelling_a_queued_call_leaks_no_slot() -> None:
 def test_timeouts_open_the_breaker_and_client_errors_do_not() -> None:
     async def scenario() -> None:
         guard, _ = make_guard()
-        drive = guard.target("drive", "disk1", "drive")
+        drive = guard.get_target("drive", "disk1", "drive")
         for _ in range(5):
             with pytest.raises(ClientError):
                 await run(guard, Attempts(guard, NoSuchKey()), drive)
@@ -227,7 +227,7 @@ def test_timeouts_open_the_breaker_and_client_errors_do_not() -> None:
 def test_nested_deadline_is_not_blamed_on_the_target() -> None:
     async def scenario() -> None:
         guard, _ = make_guard()
-        target = guard.target("drive", "disk1", "drive")
+        target = guard.get_target("drive", "disk1", "drive")
         for _ in range(5):
             with pytest.raises(DeadlineExceeded):
                 await run(guard, Attempts(guard, DeadlineExceeded("of a peer")), target)
@@ -239,7 +239,7 @@ def test_nested_deadline_is_not_blamed_on_the_target() -> None:
 def test_probe_with_an_inner_timeout_frees_the_probe_slot() -> None:
     async def scenario() -> None:
         guard, _ = make_guard()
-        target = guard.target("remote", "there/bucket", "remote")
+        target = guard.get_target("remote", "there/bucket", "remote")
         for _ in range(3):
             with pytest.raises(TargetFailed):
                 await run(guard, Attempts(guard, TargetFailed()), target)
@@ -255,11 +255,11 @@ def test_probe_with_an_inner_timeout_frees_the_probe_slot() -> None:
 def test_offline_target_ends_a_run_immediately() -> None:
     async def scenario() -> None:
         guard, _ = make_guard()
-        target = guard.target("peer", "node2:9002", "control")
+        target = guard.get_target("peer", "node2:9002", "control")
         running = asyncio.ensure_future(run(guard, Attempts(guard, takes_s=1e6), target))
         await asyncio.sleep(0.1)
         began = guard.clock.monotonic()
-        guard.fail_waiting("node2:9002")
+        guard.mark_offline("node2:9002")
         with pytest.raises(TargetDown):
             await running
         assert guard.clock.monotonic() == began

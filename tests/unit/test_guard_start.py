@@ -1,4 +1,4 @@
-"""Tests `Guard.start`, which guards a single attempt of a call that returns a future."""
+"""Tests `Guard.start_call`, which guards a single attempt of a call that returns a future."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from node.errors import (
 )
 from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
-from node.guard.targets import Target
+from node.guard.targets import CallTarget
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.guard_harness import make_guard, once
+from tests.unit.guard_harness import make_guard, single_attempt
 
 
 def pending() -> asyncio.Future[bytes]:
@@ -51,14 +51,14 @@ def failing(error: Exception, after_s: float = 0.01) -> Callable[[], asyncio.Fut
 def start(
     guard: Guard,
     begin: Callable[[], asyncio.Future[bytes]],
-    target: Target | None = None,
+    target: CallTarget | None = None,
     deadline_s: float = 60.0,
     **changes: object,
 ) -> asyncio.Future[bytes]:
-    return guard.start(
+    return guard.start_call(
         "peer",
         "COMMIT",
-        once(**changes),
+        single_attempt(**changes),
         target,
         begin,
         deadline=guard.clock.monotonic() + deadline_s,
@@ -108,8 +108,8 @@ def test_no_time_left_sends_nothing() -> None:
 def test_three_failures_open_the_breaker() -> None:
     async def scenario() -> None:
         guard, notes = make_guard()
-        target = guard.target("peer", "node2:9002", "fast")
-        assert target is guard.target("peer", "node2:9002", "fast")
+        target = guard.get_target("peer", "node2:9002", "fast")
+        assert target is guard.get_target("peer", "node2:9002", "fast")
         for _ in range(3):
             with pytest.raises(TargetFailed):
                 await start(guard, failing(TargetFailed("reset")), target)
@@ -118,7 +118,7 @@ def test_three_failures_open_the_breaker() -> None:
         with pytest.raises(TargetDown, match="node2:9002"):
             await start(guard, answering(b"x"), target)
         assert guard.clock.monotonic() == began
-        other = guard.target("peer", "node2:9002", "lock")
+        other = guard.get_target("peer", "node2:9002", "lock")
         assert await start(guard, answering(b"x"), other) == b"x", "each lane has its own breaker"
         assert notes.breakers == [
             ("node2:9002", "fast", 0),
@@ -152,7 +152,7 @@ def answered(error: HoldfastError) -> HoldfastError:
 def test_errors_not_caused_by_the_target_keep_the_breaker_closed(error: Exception) -> None:
     async def scenario() -> None:
         guard, _ = make_guard()
-        target = guard.target("peer", "node2:9002", "fast")
+        target = guard.get_target("peer", "node2:9002", "fast")
         for _ in range(10):
             with pytest.raises(type(error)):
                 await start(guard, failing(error), target)
@@ -164,7 +164,7 @@ def test_errors_not_caused_by_the_target_keep_the_breaker_closed(error: Exceptio
 def test_short_caller_deadline_is_not_blamed_on_the_target() -> None:
     async def scenario() -> None:
         guard, _ = make_guard()
-        hurried = guard.target("peer", "node2:9002", "fast")
+        hurried = guard.get_target("peer", "node2:9002", "fast")
         for _ in range(10):
             with pytest.raises(DeadlineExceeded):
                 await start(guard, pending, hurried, deadline_s=0.1)
@@ -180,7 +180,7 @@ def test_short_caller_deadline_is_not_blamed_on_the_target() -> None:
 def test_cancellation_is_no_failure_and_frees_the_probe_slot() -> None:
     async def scenario() -> None:
         guard, notes = make_guard()
-        target = guard.target("peer", "node2:9002", "fast")
+        target = guard.get_target("peer", "node2:9002", "fast")
         for _ in range(3):
             with pytest.raises(TargetFailed):
                 await start(guard, failing(TargetFailed("reset")), target)
@@ -216,7 +216,7 @@ def test_immediate_failures_are_recorded_without_a_loop_iteration() -> None:
 
     async def scenario() -> None:
         guard, _ = make_guard()
-        target = guard.target("peer", "node2:9002", "fast")
+        target = guard.get_target("peer", "node2:9002", "fast")
 
         def refused() -> asyncio.Future[bytes]:
             future = pending()
@@ -251,13 +251,13 @@ def test_an_error_that_begin_raises_is_an_outcome_like_any_other() -> None:
 def test_offline_peer_fails_only_its_own_pending_calls() -> None:
     async def scenario() -> None:
         guard, _ = make_guard()
-        lost = [guard.target("peer", "node2:9002", lane) for lane in ("fast", "lock")]
-        other = guard.target("peer", "node3:9002", "fast")
+        lost = [guard.get_target("peer", "node2:9002", lane) for lane in ("fast", "lock")]
+        other = guard.get_target("peer", "node3:9002", "fast")
         waiting = [start(guard, pending, target) for target in lost for _ in range(3)]
         kept = start(guard, answering(b"x", 1.0), other)
         await asyncio.sleep(0.1)
         began = guard.clock.monotonic()
-        guard.fail_waiting("node2:9002")
+        guard.mark_offline("node2:9002")
         for call in waiting:
             with pytest.raises(TargetDown):
                 await call
@@ -268,7 +268,7 @@ def test_offline_peer_fails_only_its_own_pending_calls() -> None:
         await asyncio.sleep(30)
         with pytest.raises(TargetDown):  # time alone does not allow a probe
             await start(guard, answering(b"x"), lost[0])
-        guard.allow("node2:9002")
+        guard.allow_probes("node2:9002")
         assert lost[0].breaker.state is BreakerState.HALF_OPEN
         assert await start(guard, answering(b"x"), lost[0]) == b"x"
         await asyncio.sleep(0)
@@ -280,17 +280,17 @@ def test_offline_peer_fails_only_its_own_pending_calls() -> None:
 def test_new_link_closes_the_breaker_unless_the_peer_is_offline() -> None:
     async def scenario() -> None:
         guard, _ = make_guard()
-        target = guard.target("peer", "node2:9002", "fast")
+        target = guard.get_target("peer", "node2:9002", "fast")
         for _ in range(3):
             with pytest.raises(TargetFailed):
                 await start(guard, failing(TargetFailed("reset")), target)
-        guard.probe_succeeded(target)
+        guard.record_probe_success(target)
         assert target.breaker.state is BreakerState.CLOSED
-        guard.fail_waiting("node2:9002")
-        guard.probe_succeeded(target)
+        guard.mark_offline("node2:9002")
+        guard.record_probe_success(target)
         assert target.breaker.state is BreakerState.OPEN
-        guard.allow("node2:9002")
-        guard.probe_succeeded(target)
+        guard.allow_probes("node2:9002")
+        guard.record_probe_success(target)
         assert target.breaker.state is BreakerState.CLOSED
 
     run_virtual(scenario())
@@ -301,13 +301,13 @@ def test_the_hook_keeps_a_breaker_closed() -> None:
         guard, _ = make_guard()
         asked: list[str] = []
 
-        def may_open(target: Target) -> bool:
+        def may_open(target: CallTarget) -> bool:
             asked.append(target.name)
             return target.name != "node2:9002"
 
         guard.set_open_veto(may_open)
-        kept = guard.target("peer", "node2:9002", "fast")
-        opened = guard.target("peer", "node3:9002", "fast")
+        kept = guard.get_target("peer", "node2:9002", "fast")
+        opened = guard.get_target("peer", "node3:9002", "fast")
         for target in (kept, opened):
             for _ in range(3):
                 with pytest.raises(TargetFailed):

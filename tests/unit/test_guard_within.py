@@ -1,4 +1,4 @@
-"""Tests `Guard.within`, which runs a client request until its deadline."""
+"""Tests `Guard.run_request`, which runs a client request until its deadline."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ def test_a_request_is_counted_and_measured() -> None:
     async def scenario() -> None:
         guard, notes = make_guard()
         took: list[float] = []
-        guard.requests.took = took.append
+        guard.requests.on_latency = took.append
         until = guard.clock.monotonic() + 5.0
-        request = asyncio.ensure_future(guard.within("s3", "Get", answer(1.0), deadline=until))
+        request = asyncio.ensure_future(guard.run_request("s3", "Get", answer(1.0), deadline=until))
         await asyncio.sleep(0.5)
-        assert guard.requests.activity() == (1, 1)
+        assert guard.requests.get_counts() == (1, 1)
         assert await request == "done"
-        assert guard.requests.activity() == (0, 1)
+        assert guard.requests.get_counts() == (0, 1)
         assert took == [pytest.approx(1.0)] and notes.outcomes == ["ok"]
 
     run_virtual(scenario())
@@ -38,7 +38,7 @@ def test_request_ends_at_its_deadline_and_does_not_start_after_it() -> None:
         began = guard.clock.monotonic()
         for deadline in (began + 2.0, began):
             with pytest.raises(DeadlineExceeded):
-                await guard.within("s3", "Get", answer(99.0), deadline=deadline)
+                await guard.run_request("s3", "Get", answer(99.0), deadline=deadline)
             assert guard.clock.monotonic() == pytest.approx(began + 2.0)
         assert guard.requests.running == 0 and notes.outcomes == ["timeout"]
 
@@ -55,7 +55,7 @@ def test_errors_are_propagated(error: Exception, outcome: str) -> None:
     async def scenario() -> None:
         guard, notes = make_guard()
         with pytest.raises(type(error)):
-            await guard.within("s3", "Get", fail(), deadline=guard.clock.monotonic() + 1.0)
+            await guard.run_request("s3", "Get", fail(), deadline=guard.clock.monotonic() + 1.0)
         assert notes.outcomes == [outcome]
 
     run_virtual(scenario())

@@ -8,26 +8,26 @@ from typing import Any
 
 import pytest
 
-from node.observe.health import Health, SetLayout, Snapshot, set_health
-from node.status.health import snapshot
+from node.observe.health import ClusterSnapshot, HealthChecks, SetLayout, evaluate_sets
+from node.status.health import build_health_snapshot
 
 NODES = ("n1:9002", "n2:9002", "n3:9002", "n4:9002")
 EIGHT = SetLayout(index=0, k=8, drives=dict.fromkeys(NODES, 4))
 TWELVE = SetLayout(index=0, k=12, drives=dict.fromkeys(NODES, 4))
 
 
-def snap(down: int = 0, layout: SetLayout = EIGHT, **changes: object) -> Snapshot:
+def snap(down: int = 0, layout: SetLayout = EIGHT, **changes: object) -> ClusterSnapshot:
     values: dict[str, object] = {
         "me": NODES[0],
         "nodes": NODES,
         "alive": frozenset(NODES[: len(NODES) - down]),
         "sets": (layout,),
     }
-    return Snapshot(**(values | changes))  # type: ignore[arg-type]
+    return ClusterSnapshot(**(values | changes))  # type: ignore[arg-type]
 
 
-def checks(seen: Snapshot) -> Health:
-    return Health(lambda: seen)
+def checks(seen: ClusterSnapshot) -> HealthChecks:
+    return HealthChecks(lambda: seen)
 
 
 @pytest.mark.parametrize(
@@ -46,36 +46,36 @@ def test_four_nodes(
     layout: SetLayout, down: int, reads: bool, writes: bool, can_stop: bool
 ) -> None:
     seen = snap(down, layout)
-    assert checks(seen).ready()[0] is reads
-    assert checks(seen).cluster_read()[0] is reads
-    assert checks(seen).ready_write()[0] is writes
-    assert checks(seen).cluster(False)[0] is writes
-    assert checks(seen).cluster(True)[0] is can_stop
-    assert checks(seen).live()[0] is True
+    assert checks(seen).check_ready()[0] is reads
+    assert checks(seen).check_cluster_read()[0] is reads
+    assert checks(seen).check_write_ready()[0] is writes
+    assert checks(seen).check_cluster(False)[0] is writes
+    assert checks(seen).check_cluster(True)[0] is can_stop
+    assert checks(seen).check_live()[0] is True
 
 
 def test_tolerances_are_counted_in_drives() -> None:
-    found = set_health(snap(1))[0]
+    found = evaluate_sets(snap(1))[0]
     assert (found.online, found.read_tolerance, found.write_tolerance) == (12, 4, 3)
-    found = set_health(snap(2))[0]
+    found = evaluate_sets(snap(2))[0]
     assert (found.online, found.read_tolerance, found.write_tolerance) == (8, 0, -1)
-    assert EIGHT.margin_wanted == 4
+    assert EIGHT.required_spare_shards == 4
 
 
 def test_failed_drives_count_as_offline() -> None:
     seen = snap(1, offline={(NODES[0], 0): 2, (NODES[1], 0): 2})
-    assert set_health(seen)[0].online == 8
-    assert checks(seen).ready()[0] and not checks(seen).ready_write()[0]
+    assert evaluate_sets(seen)[0].online == 8
+    assert checks(seen).check_ready()[0] and not checks(seen).check_write_ready()[0]
     # Drives of an offline node are not subtracted twice, and a node cannot lose more drives than it has.
-    assert set_health(snap(1, offline={(NODES[3], 0): 4}))[0].online == 12
-    assert set_health(snap(0, offline={(NODES[3], 0): 9}))[0].online == 12
+    assert evaluate_sets(snap(1, offline={(NODES[3], 0): 4}))[0].online == 12
+    assert evaluate_sets(snap(0, offline={(NODES[3], 0): 9}))[0].online == 12
 
 
 def test_one_set_without_quorum_fails_the_check_and_is_named() -> None:
     other = SetLayout(index=1, k=8, drives=dict.fromkeys(NODES, 4))
     offline = {(node, 1): 2 for node in NODES} | {(NODES[0], 1): 3}
     seen = snap(0, sets=(EIGHT, other), offline=offline)
-    fine, details = checks(seen).cluster(False)
+    fine, details = checks(seen).check_cluster(False)
     assert not fine
     assert details["reasons"] == ["set 1 needs 2 more drives for writes"]
     assert [s["online"] for s in details["sets"]] == [16, 7]
@@ -85,11 +85,11 @@ def test_lost_lock_quorum_blocks_writes_despite_drive_quorum() -> None:
     # Two nodes hold all drives and three hold none, so the set is healthy without a lock quorum.
     nodes = ("a:1", "b:1", "c:1", "d:1", "e:1")
     layout = SetLayout(index=0, k=2, drives={"a:1": 2, "b:1": 2})
-    seen = Snapshot(me="a:1", nodes=nodes, alive=frozenset(nodes[:2]), sets=(layout,))
-    assert set_health(seen)[0].write_tolerance == 1
-    fine, details = checks(seen).ready_write()
+    seen = ClusterSnapshot(me="a:1", nodes=nodes, alive=frozenset(nodes[:2]), sets=(layout,))
+    assert evaluate_sets(seen)[0].write_tolerance == 1
+    fine, details = checks(seen).check_write_ready()
     assert not fine and details["reasons"] == ["1 lock servers are missing for a quorum"]
-    assert checks(seen).ready()[0]
+    assert checks(seen).check_ready()[0]
 
 
 @pytest.mark.parametrize(
@@ -106,23 +106,23 @@ def test_lost_lock_quorum_blocks_writes_despite_drive_quorum() -> None:
 )
 def test_not_ready_reason_is_reported(changes: dict[str, object], reason: str) -> None:
     seen = snap(0, **changes)  # type: ignore[arg-type]
-    for answer in (checks(seen).ready(), checks(seen).ready_write()):
+    for answer in (checks(seen).check_ready(), checks(seen).check_write_ready()):
         assert not answer[0]
         assert answer[1]["reasons"] == [reason]
-    assert checks(seen).live()[0]
+    assert checks(seen).check_live()[0]
 
 
 def test_maintenance_check_fails_while_another_lock_server_recovers() -> None:
-    assert checks(snap(lock_servers=4)).cluster(True)[0]
-    assert checks(snap(lock_servers=3)).cluster(False)[0]
-    fine, details = checks(snap(lock_servers=3)).cluster(True)
+    assert checks(snap(lock_servers=4)).check_cluster(True)[0]
+    assert checks(snap(lock_servers=3)).check_cluster(False)[0]
+    fine, details = checks(snap(lock_servers=3)).check_cluster(True)
     assert not fine and "1 lock servers are missing for a quorum" in details["reasons"]
 
 
 def test_unready_node_can_report_a_healthy_cluster() -> None:
     seen = snap(0, not_ready_reason="stopping")
-    assert checks(seen).cluster(False)[0] and checks(seen).cluster_read()[0]
-    assert not checks(seen).ready()[0]
+    assert checks(seen).check_cluster(False)[0] and checks(seen).check_cluster_read()[0]
+    assert not checks(seen).check_ready()[0]
 
 
 def test_single_node() -> None:
@@ -133,25 +133,32 @@ def test_single_node() -> None:
         (2, True, False),
         (3, False, False),
     ):
-        seen = Snapshot(
+        seen = ClusterSnapshot(
             me="n",
             nodes=("n",),
             alive=frozenset({"n"}),
             sets=(layout,),
             offline={("n", 0): offline},
         )
-        assert (checks(seen).ready()[0], checks(seen).ready_write()[0]) == (reads, writes), offline
-        assert not checks(seen).cluster(True)[0]
+        assert (checks(seen).check_ready()[0], checks(seen).check_write_ready()[0]) == (
+            reads,
+            writes,
+        ), offline
+        assert not checks(seen).check_cluster(True)[0]
 
 
 def test_more_failures_never_improve_health() -> None:
     for k, down in itertools.product(range(8, 17), range(4)):
         layout = SetLayout(index=0, k=k, drives=dict.fromkeys(NODES, 4))
         now, later = snap(down, layout), snap(min(down + 1, 3), layout)
-        for check in (Health.ready, Health.ready_write, Health.cluster_read):
+        for check in (
+            HealthChecks.check_ready,
+            HealthChecks.check_write_ready,
+            HealthChecks.check_cluster_read,
+        ):
             assert check(checks(now))[0] >= check(checks(later))[0]
         # Write readiness implies read readiness.
-        assert checks(now).ready()[0] >= checks(now).ready_write()[0]
+        assert checks(now).check_ready()[0] >= checks(now).check_write_ready()[0]
 
 
 def test_a_snapshot_without_its_own_node_is_refused() -> None:
@@ -161,11 +168,15 @@ def test_a_snapshot_without_its_own_node_is_refused() -> None:
 
 def test_each_health_request_takes_a_new_snapshot() -> None:
     down = [0]
-    found = Health(lambda: snap(down[0]))
-    assert found.ready_write()[0] and found.cluster(True)[0]
+    found = HealthChecks(lambda: snap(down[0]))
+    assert found.check_write_ready()[0] and found.check_cluster(True)[0]
     down[0] = 2
-    assert not found.ready_write()[0] and found.ready()[0] and found.cluster_read()[0]
-    assert found.live()[0]
+    assert (
+        not found.check_write_ready()[0]
+        and found.check_ready()[0]
+        and found.check_cluster_read()[0]
+    )
+    assert found.check_live()[0]
 
 
 def test_peer_with_heartbeats_but_no_link_does_not_count_for_reads() -> None:
@@ -181,24 +192,24 @@ def test_peer_with_heartbeats_but_no_link_does_not_count_for_reads() -> None:
     )
     node: Any = SimpleNamespace(
         settings=SimpleNamespace(node="a", node_names=names),
-        membership=SimpleNamespace(alive=lambda: ("b", "c", "d")),
-        peers=SimpleNamespace(linked=linked.__getitem__),
-        handshake=SimpleNamespace(differences=dict),
+        membership=SimpleNamespace(online_peers=lambda: ("b", "c", "d")),
+        peers=SimpleNamespace(is_connected=linked.__getitem__),
+        handshake=SimpleNamespace(peer_mismatches=dict),
         engine=SimpleNamespace(
             cluster=SimpleNamespace(
                 nodes=names,
                 lock_servers=names,
                 views=[view],
-                online=lambda _view: frozenset(range(16)),
+                online_slots=lambda _view: frozenset(range(16)),
                 rebuilding_slots=lambda _view: frozenset(),
             ),
-            lock_servers=lambda: 4,
+            count_ready_lock_servers=lambda: 4,
             identity=SimpleNamespace(ready=True),
         ),
     )
-    answers = Health(lambda: snapshot(node))
-    assert not answers.ready()[0] and not answers.ready_write()[0]
+    answers = HealthChecks(lambda: build_health_snapshot(node))
+    assert not answers.check_ready()[0] and not answers.check_write_ready()[0]
     linked["b"] = True
-    assert answers.ready()[0] and not answers.ready_write()[0]
+    assert answers.check_ready()[0] and not answers.check_write_ready()[0]
     linked["c"] = True
-    assert answers.ready_write()[0]
+    assert answers.check_write_ready()[0]

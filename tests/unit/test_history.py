@@ -11,9 +11,9 @@ import pytest
 
 from node.errors import TargetDown
 from node.limits import HISTORY_COARSE_S, HISTORY_FINE_S, HISTORY_HOURS, HISTORY_MINUTES
-from node.observe.history import History, HistoryPage, IntervalStats
 from node.observe.metrics import Metrics
-from node.status.history import history
+from node.observe.metrics_history import HistoryPage, IntervalStats, MetricsHistory
+from node.status.metrics_history import collect_metrics_history
 
 BEGAN_S = 1_700_000_000
 
@@ -37,39 +37,39 @@ def clock() -> Clock:
 
 def test_step_counts_the_events_of_its_interval(clock: Clock) -> None:
     metrics = Metrics()
-    past = History(metrics, clock)  # type: ignore[arg-type]
+    past = MetricsHistory(metrics, clock)  # type: ignore[arg-type]
     past.run_once()
-    metrics.requests.request("GetObject", 200, 0.2, 0.004)
-    metrics.requests.request("PutObject", 503, 0.02)
-    metrics.requests.received(70)
-    metrics.requests.sent(30)
-    metrics.drives.drive_sync("/d", 0.002)
+    metrics.requests.record_request("GetObject", 200, 0.2, 0.004)
+    metrics.requests.record_request("PutObject", 503, 0.02)
+    metrics.requests.count_received(70)
+    metrics.requests.count_sent(30)
+    metrics.drives.record_sync("/d", 0.002)
     clock.at = HISTORY_FINE_S
     past.run_once()
-    metrics.requests.request("GetObject", 200, 0.2)
-    (step,) = past.page(coarse=False).steps
+    metrics.requests.record_request("GetObject", 200, 0.2)
+    (step,) = past.get_page(coarse=False).steps
     assert (step.at_s, step.seconds) == (BEGAN_S, HISTORY_FINE_S)
     assert (step.requests, step.failed, step.received_bytes, step.sent_bytes) == (2, 1, 70, 30)
     assert sum(step.answers) == 2 and sum(step.syncs) == 1
-    assert past.page(coarse=True).steps == ()
+    assert past.get_page(coarse=True).steps == ()
 
 
 def test_history_is_bounded_and_survives_pauses_and_clock_changes(clock: Clock) -> None:
-    past = History(Metrics(), clock)  # type: ignore[arg-type]
+    past = MetricsHistory(Metrics(), clock)  # type: ignore[arg-type]
     for _ in range(HISTORY_HOURS * 3600 // 5 + 1000):
         past.run_once()
         clock.at += 5
-    assert len(past.page(coarse=False).steps) == HISTORY_MINUTES * 60 // HISTORY_FINE_S
-    assert len(past.page(coarse=True).steps) == HISTORY_HOURS * 3600 // HISTORY_COARSE_S
+    assert len(past.get_page(coarse=False).steps) == HISTORY_MINUTES * 60 // HISTORY_FINE_S
+    assert len(past.get_page(coarse=True).steps) == HISTORY_HOURS * 3600 // HISTORY_COARSE_S
     clock.at += 10 * HISTORY_FINE_S  # the node was paused
     past.run_once()
-    last, newest = past.page(coarse=False).steps[-2:]
+    last, newest = past.get_page(coarse=False).steps[-2:]
     assert newest.at_s - last.at_s == HISTORY_FINE_S and newest.seconds > 10 * HISTORY_FINE_S
     clock.ahead_s = -60.0  # and its clock was set back
     for _ in range(4):
         clock.at += HISTORY_FINE_S
         past.run_once()
-    times = [step.at_s for step in past.page(coarse=False).steps]
+    times = [step.at_s for step in past.get_page(coarse=False).steps]
     assert times == sorted(set(times))
 
 
@@ -99,16 +99,16 @@ def node_with(pages: dict[str, Any], alive: tuple[str, ...]) -> tuple[Any, Any]:
     node = SimpleNamespace(
         settings=SimpleNamespace(node="a:1", node_names=("a:1", "b:1", "c:1", "d:1")),
         clock=SimpleNamespace(monotonic=lambda: 0.0, now=lambda: BEGAN_S + 100.0),
-        membership=SimpleNamespace(alive=lambda: alive, is_quiet=lambda peer: peer == "d:1"),
+        membership=SimpleNamespace(online_peers=lambda: alive, is_quiet=lambda peer: peer == "d:1"),
         peers=SimpleNamespace(call=call),
     )
-    return node, SimpleNamespace(history=lambda order: pages["a:1"])
+    return node, SimpleNamespace(read_history=lambda order: pages["a:1"])
 
 
 async def test_missing_nodes_are_named_and_gaps_stay_empty() -> None:
     pages = {"a:1": page((0, 10), (1, 20), (4, 40)), "b:1": page((1, 30)), "d:1": None}
     node, facts = node_with(pages, ("b:1", "d:1"))
-    found = await history(node, facts, "", coarse=False, deadline=5.0)
+    found = await collect_metrics_history(node, facts, "", coarse=False, deadline=5.0)
     assert found.nodes == ("a:1", "b:1", "c:1", "d:1")
     assert {each.node: each.reason for each in found.silent} == {
         "c:1": "offline",
@@ -124,12 +124,12 @@ async def test_missing_nodes_are_named_and_gaps_stay_empty() -> None:
 async def test_clock_skew_is_corrected() -> None:
     pages = {"a:1": page((0, 10)), "b:1": page((0, 10), ahead_s=3600)}
     node, facts = node_with(pages, ("b:1",))
-    found = await history(node, facts, "", coarse=False, deadline=5.0)
+    found = await collect_metrics_history(node, facts, "", coarse=False, deadline=5.0)
     assert (found.at_s, found.requests_per_s) == ((BEGAN_S,), (2.0,))
 
 
 async def test_a_node_of_an_older_version_is_named() -> None:
     node, facts = node_with({"b:1": TargetDown("no order that is known here")}, ("b:1",))
-    found = await history(node, facts, "b:1", coarse=False, deadline=5.0)
+    found = await collect_metrics_history(node, facts, "b:1", coarse=False, deadline=5.0)
     assert found.at_s == () and found.nodes == ("b:1",)
     assert "no order that is known here" in found.silent[0].reason

@@ -12,7 +12,7 @@ from iam import directory as ops
 from iam.errors import AuthError, SealBroken
 from iam.model import Directory, KeyStatus
 from node import limits
-from node.buckets.system_documents import Document
+from node.buckets.system_documents import SystemDocument
 from node.errors import Unavailable
 from node.identity.directory_encryption import DOCUMENT, DirectoryCipher, KeyEncryptionKeys
 from tests.fakes.virtual_time import SeededRng, run_virtual
@@ -59,7 +59,8 @@ def test_users_authenticate_after_a_start_without_quorum() -> None:
             await asyncio.sleep(0.5)
             assert await _name(world, key, number) == "ann"
             assert (
-                world.identity(number).ready and world.identity(number).replica.known.version == 2
+                world.identity(number).ready
+                and world.identity(number).replica.snapshot.version == 2
             )
             assert world.node(number).seen.version == 2
         with pytest.raises(Unavailable):  # the key may exist elsewhere, so it is not denied
@@ -117,12 +118,12 @@ def test_older_quorum_version_replaces_a_newer_copy() -> None:
         world.store.reachable = False
         world.identity().start()
         await asyncio.sleep(3)
-        assert world.identity().replica.known.version == 2 and world.node(1).published == 2
+        assert world.identity().replica.snapshot.version == 2 and world.node(1).published == 2
         stored = world.store.documents[DOCUMENT]
-        world.store.documents[DOCUMENT] = Document(stored.data, 1, 0)
+        world.store.documents[DOCUMENT] = SystemDocument(stored.data, 1, 0)
         world.store.reachable = True
         await asyncio.sleep(3)
-        assert world.identity().replica.known.version == 1 and world.node(1).published == 1
+        assert world.identity().replica.snapshot.version == 1 and world.node(1).published == 1
 
     run_scenario(scenario)
 
@@ -170,10 +171,10 @@ def test_corrupt_or_foreign_copy_is_not_used() -> None:
 def test_copy_version_is_authenticated() -> None:
     vault = DirectoryCipher(KEKS, CLUSTER_ID, SeededRng())
     key = vault.new_data_key()
-    document = vault.seal(Directory(), key)
-    copy = vault.seal_copy(document, 7, key)
-    version, opened = vault.open_copy(copy)
+    document = vault.encrypt(Directory(), key)
+    copy = vault.encode_local_copy(document, 7, key)
+    version, opened = vault.decrypt_local_copy(copy)
     assert (version, opened.directory, opened.data_key) == (7, Directory(), key)
     fields = msgspec.msgpack.decode(copy)
     with pytest.raises(SealBroken):
-        vault.open_copy(msgspec.msgpack.encode(fields | {"version": 8}))
+        vault.decrypt_local_copy(msgspec.msgpack.encode(fields | {"version": 8}))

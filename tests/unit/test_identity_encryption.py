@@ -26,39 +26,39 @@ def _vault(*own: bytes, first: bytes = b"", cluster: bytes = CLUSTER_ID) -> Dire
 
 
 async def test_opens_by_any_of_its_secrets() -> None:
-    sealed = _vault(OLD).seal(DIRECTORY, DATA_KEY)
+    sealed = _vault(OLD).encrypt(DIRECTORY, DATA_KEY)
     for vault, rewrap in (
         (_vault(OLD), False),
         (_vault(NEW, OLD), True),
         (_vault(NEW, first=OLD), True),
     ):
-        await vault.prepare(sealed)
-        opened = vault.open(sealed, None)
+        await vault.derive_key_for(sealed)
+        opened = vault.decrypt(sealed, None)
         assert (opened.directory, opened.data_key, opened.rewrap) == (DIRECTORY, DATA_KEY, rewrap)
     for reader in (_vault(OLD), _vault(NEW)):
-        both = _vault(NEW, OLD).seal(DIRECTORY, DATA_KEY)
-        assert not reader.open(both, None).rewrap
+        both = _vault(NEW, OLD).encrypt(DIRECTORY, DATA_KEY)
+        assert not reader.decrypt(both, None).rewrap
 
 
 def test_cached_data_key_opens_but_never_triggers_rewrapping() -> None:
-    sealed = _vault(OLD).seal(DIRECTORY, DATA_KEY)
+    sealed = _vault(OLD).encrypt(DIRECTORY, DATA_KEY)
     with pytest.raises(WrongSecret):
-        _vault(NEW).open(sealed, None)
-    opened = _vault(NEW).open(sealed, DATA_KEY)
+        _vault(NEW).decrypt(sealed, None)
+    opened = _vault(NEW).decrypt(sealed, DATA_KEY)
     assert opened.directory == DIRECTORY and not opened.rewrap
 
 
 def test_altered_cut_and_moved_documents_are_refused() -> None:
-    sealed = _vault(OLD).seal(DIRECTORY, DATA_KEY)
+    sealed = _vault(OLD).encrypt(DIRECTORY, DATA_KEY)
     altered = sealed[:-1] + bytes([sealed[-1] ^ 1])
     with pytest.raises(SealBroken):
-        _vault(OLD).open(altered, None)
+        _vault(OLD).decrypt(altered, None)
     with pytest.raises(CorruptDirectory):
-        _vault(OLD).open(sealed[:20], None)
+        _vault(OLD).decrypt(sealed[:20], None)
     with pytest.raises(CorruptDirectory, match="format 2"):
-        _vault(OLD).open(sealed.replace(b"\xa6format\x01", b"\xa6format\x02"), None)
+        _vault(OLD).decrypt(sealed.replace(b"\xa6format\x01", b"\xa6format\x02"), None)
     with pytest.raises((WrongSecret, SealBroken)):
-        _vault(OLD, cluster=b"another-cluster").open(sealed, None)
+        _vault(OLD, cluster=b"another-cluster").decrypt(sealed, None)
 
 
 class _InlineCpu:

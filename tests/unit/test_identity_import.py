@@ -17,7 +17,7 @@ from iam.decide import authorize, find_credential, may_assume
 from iam.document import PolicyKind, parse
 from iam.errors import LimitExceeded, MalformedPolicy
 from iam.evaluate import Decision, Request
-from iam.foreign_policies import bucket_policy, translate_policy
+from iam.foreign_policies import translate_bucket_policy, translate_policy
 from iam.imports import ImportPlan, plan_import
 from iam.model import AccessKey, Directory, KeyStatus, Role
 from node import limits
@@ -26,12 +26,12 @@ from node.model.archives import InvalidArchive
 from tests.fakes.console_server import Console
 from tests.fakes.minio_archives import (
     NEVER,
-    allow,
+    allow_policy,
     iam_archive,
-    identities,
-    key,
-    of_rustfs,
-    packed,
+    iam_export,
+    service_account,
+    to_rustfs_format,
+    zip_files,
 )
 
 READ = Request("s3:GetObject", "arn:aws:s3:::reports/may")
@@ -42,7 +42,7 @@ CONFLICT = "user 'carla' already exists with a different secret"
 def planned(
     archive: dict[str, Any] | None = None, directory: Directory | None = None, root: str = ""
 ) -> ImportPlan:
-    export, unexpected = minio_archive.read(iam_archive(archive))
+    export, unexpected = minio_archive.read_archive(iam_archive(archive))
     assert unexpected == ()
     return plan_import(directory or Directory(), export, root=root, root_key="root-key", now_s=7.0)
 
@@ -79,7 +79,7 @@ def test_imported_policy_keeps_its_meaning_despite_a_name_clash() -> None:
 
 def test_rustfs_archive_gives_the_same_result() -> None:
     """The archive is from an early RustFS version. Later versions use MinIO's format."""
-    theirs, minios = planned(of_rustfs(identities())), planned()
+    theirs, minios = planned(to_rustfs_format(iam_export())), planned()
     assert (theirs.lost, theirs.conflicts) == ((), ())
     assert [step.said for step in theirs.deeds] == [step.said for step in minios.deeds]
     new, same = theirs.directory, minios.directory
@@ -101,12 +101,15 @@ def test_rustfs_archive_gives_the_same_result() -> None:
     ],
 )
 def test_access_key_expiration_formats(text: str | None, seconds: float) -> None:
-    found = {**identities(), "svcaccts": {"CARLAKEY": key("carla", "CARLAKEY", expiration=text)}}
+    found = {
+        **iam_export(),
+        "svcaccts": {"CARLAKEY": service_account("carla", "CARLAKEY", expiration=text)},
+    }
     assert planned(found).directory.key_index["CARLAKEY"][1].expires_s == pytest.approx(seconds)
 
 
 def test_status_is_case_insensitive_and_validated() -> None:
-    found = identities()
+    found = iam_export()
     found["users"]["dora"]["status"] = " Disabled"
     assert not planned(found).directory.user_index["dora"].enabled
     found["users"]["dora"]["status"] = "away"
@@ -116,8 +119,8 @@ def test_status_is_case_insensitive_and_validated() -> None:
 
 def test_invalid_date_is_reported() -> None:
     found = {
-        **identities(),
-        "svcaccts": {"CARLAKEY": key("carla", "CARLAKEY", expiration="31.1.2030")},
+        **iam_export(),
+        "svcaccts": {"CARLAKEY": service_account("carla", "CARLAKEY", expiration="31.1.2030")},
     }
     with pytest.raises(InvalidArchive, match=r"'CARLAKEY'.*invalid expiration.*'31.1.2030'"):
         planned(found)
@@ -127,7 +130,7 @@ def test_repeated_import_adds_only_new_entities() -> None:
     first = planned().directory
     again = planned(directory=first)
     assert again.deeds == () and again.directory is first
-    later = identities()
+    later = iam_export()
     later["users"]["emil"] = {"secretKey": "emil-secret", "status": "enabled"}
     later["groups"]["press"]["members"].append("emil")
     steps = planned(later, first).deeds
@@ -139,8 +142,8 @@ def test_repeated_import_adds_only_new_entities() -> None:
 
 
 def test_root_keys_need_the_root_user_name() -> None:
-    archive = identities()
-    archive["svcaccts"]["ROOTKEY"] = key("minioadmin", "ROOTKEY")
+    archive = iam_export()
+    archive["svcaccts"]["ROOTKEY"] = service_account("minioadmin", "ROOTKEY")
     assert "not a user in the archive" in planned(archive).lost[0]
     found = planned(archive, root="minioadmin")
     assert found.lost == ()
@@ -156,26 +159,26 @@ def test_root_keys_need_the_root_user_name() -> None:
         ({"users": {"carla": {"secretKey": "another-one", "status": "enabled"}}}, CONFLICT),
         ({"users": {"CARLA": {"secretKey": "carla-secret", "status": "enabled"}}}, "already used"),
         ({"users": {"root-key": {"secretKey": "carla-secret"}}}, "another user"),
-        ({"policies": {"reports": allow("s3:*")}}, "different document"),
+        ({"policies": {"reports": allow_policy("s3:*")}}, "different document"),
         ({"group_mappings": {}}, "'press' already exists with different policies"),
         (
-            {"svcaccts": {"CARLAKEY": key("carla", "CARLAKEY", secretKey="x" * 9)}},
+            {"svcaccts": {"CARLAKEY": service_account("carla", "CARLAKEY", secretKey="x" * 9)}},
             "different secret",
         ),
-        ({"svcaccts": {"CARLAKEY": key("dora", "CARLAKEY")}}, "another user"),
+        ({"svcaccts": {"CARLAKEY": service_account("dora", "CARLAKEY")}}, "another user"),
     ],
 )
 def test_name_clashes_are_conflicts(change: dict[str, Any], expected: str) -> None:
     first = planned().directory
-    conflicts = planned({**identities(), **change}, first).conflicts
+    conflicts = planned({**iam_export(), **change}, first).conflicts
     assert expected in "\n".join(conflicts)
 
 
 def test_unsupported_entities_are_reported() -> None:
-    archive = identities()
+    archive = iam_export()
     archive["users"]["a/b"] = {"secretKey": "long-enough", "status": "enabled"}
     archive["users"]["brief"] = {"secretKey": "short", "status": "enabled"}
-    archive["policies"]["tiers"] = allow("admin:SetTier", "admin:ServerInfo")
+    archive["policies"]["tiers"] = allow_policy("admin:SetTier", "admin:ServerInfo")
     archive["stsuser_mappings"] = {"uid=eva,dc=example": {"policy": "readwrite"}}
     archive["groups"]["press"]["status"] = "disabled"
     found = planned(archive)
@@ -189,8 +192,8 @@ def test_unsupported_entities_are_reported() -> None:
 @pytest.mark.parametrize("through", ["user", "group", "group with an invalid name"])
 def test_a_deny_that_is_not_imported_disables_the_users_whom_it_binds(through: str) -> None:
     """Their other policies would otherwise allow what it denies."""
-    archive = identities()
-    deny = {**allow("s3:GetObject")["Statement"][0], "Effect": "Deny"}
+    archive = iam_export()
+    deny = {**allow_policy("s3:GetObject")["Statement"][0], "Effect": "Deny"}
     if through != "group with an invalid name":
         deny["Condition"] = {"StringEquals": {"new:key": "x"}}
     archive["policies"]["careful"] = {"Version": "2012-10-17", "Statement": [deny]}
@@ -208,7 +211,7 @@ def test_a_deny_that_is_not_imported_disables_the_users_whom_it_binds(through: s
     assert planned(archive, found.directory).deeds == ()
     # A user who was imported before gets nothing that the lost Deny might have limited.
     archive["user_mappings"]["carla"]["policy"] += ",readwrite"
-    archive["svcaccts"]["NEWKEY"] = key("carla", "NEWKEY")
+    archive["svcaccts"]["NEWKEY"] = service_account("carla", "NEWKEY")
     later = planned(archive, planned().directory)
     assert "carla" not in " ".join(step.said for step in later.deeds)
     assert "the user 'carla' is enabled here" in later.surplus[0]
@@ -216,7 +219,7 @@ def test_a_deny_that_is_not_imported_disables_the_users_whom_it_binds(through: s
 
 @pytest.mark.parametrize("name", ["consoleAdmin", "readwrite"])
 def test_an_edited_built_in_policy_is_not_taken_for_ours(name: str) -> None:
-    archive = identities()
+    archive = iam_export()
     archive["policies"][name]["Statement"][-1]["Resource"] = ["arn:aws:s3:::other/*"]
     archive["user_mappings"]["carla"] = {"policy": name}
     new = planned(archive).directory
@@ -235,7 +238,7 @@ def test_the_order_within_a_policy_makes_no_conflict() -> None:
             }
             for effect in ("Allow", "Deny")[::order]
         ]
-        found, document = identities(), {"Version": "2012-10-17", "Statement": statements}
+        found, document = iam_export(), {"Version": "2012-10-17", "Statement": statements}
         found["policies"]["reports"] = found["svcaccts"]["CARLAKEY"]["sessionPolicy"] = document
         return found
 
@@ -246,9 +249,9 @@ def test_the_order_within_a_policy_makes_no_conflict() -> None:
 
 
 def test_lists_above_a_limit_are_refused() -> None:
-    archive = identities()
+    archive = iam_export()
     names = [f"p{number}" for number in range(policies.MAX_ATTACHED + 1)]
-    archive["policies"] |= dict.fromkeys(names, allow("s3:GetObject"))
+    archive["policies"] |= dict.fromkeys(names, allow_policy("s3:GetObject"))
     for mappings, holder in (("user_mappings", "carla"), ("group_mappings", "press")):
         assert planned({**archive, mappings: {holder: {"policy": ",".join(names[1:])}}}).lost == ()
         with pytest.raises(LimitExceeded):
@@ -258,9 +261,9 @@ def test_lists_above_a_limit_are_refused() -> None:
 # ---- restricted access keys ----------------------------------------------------------------------
 def test_key_policy_limits_the_access_key() -> None:
     """Neither the user's permissions nor a resource policy that names the user can extend it."""
-    archive = identities()
-    own = allow("s3:ListBucket", "s3:GetObject", resource="arn:aws:s3:::reports*")
-    archive["svcaccts"]["LESS"] = key("carla", "LESS", sessionPolicy=own)
+    archive = iam_export()
+    own = allow_policy("s3:ListBucket", "s3:GetObject", resource="arn:aws:s3:::reports*")
+    archive["svcaccts"]["LESS"] = service_account("carla", "LESS", sessionPolicy=own)
     new = planned(archive).directory
     assert decided(new, "LESS", READ) is Decision.ALLOW
     assert decided(new, "LESS", LIST) is Decision.IMPLICIT_DENY  # the user is not allowed to
@@ -285,7 +288,11 @@ def test_restricted_keys_use_a_format_that_older_nodes_refuse() -> None:
     plain = ops.add_user(Directory(), "ann", now_s=1.0)
     old = AccessKey(id="OLD", secret="long-enough", created_s=1.0)
     assert stored.required_format(ops.add_access_key(plain, "ann", old)) == 1
-    for change in ({"policy": json.dumps(allow("s3:*"))}, {"expires_s": 5.0}, {"title": "t"}):
+    for change in (
+        {"policy": json.dumps(allow_policy("s3:*"))},
+        {"expires_s": 5.0},
+        {"title": "t"},
+    ):
         new = AccessKey(id="NEW", secret="long-enough", created_s=1.0, **change)  # type: ignore[arg-type]
         directory = ops.add_access_key(plain, "ann", new)
         assert stored.required_format(directory) == 3
@@ -299,7 +306,7 @@ def test_restricted_keys_use_a_format_that_older_nodes_refuse() -> None:
 # ---- policies ------------------------------------------------------------------------------------------
 def with_policy(*statements: dict[str, Any]) -> Directory:
     """Returns the imported identities, in which carla has these statements and nothing else."""
-    archive = identities()
+    archive = iam_export()
     archive["policies"]["only"] = {"Version": "2012-10-17", "Statement": list(statements)}
     archive["user_mappings"]["carla"] = {"policy": "only"}
     return planned(archive).directory
@@ -319,7 +326,7 @@ def test_only_administrative_actions_allow_administration(
 
 
 def test_a_deny_of_minio_also_binds_what_an_aws_policy_allows() -> None:
-    deny = {**allow("s3:DeleteObject")["Statement"][0], "Effect": "Deny"}
+    deny = {**allow_policy("s3:DeleteObject")["Statement"][0], "Effect": "Deny"}
     purge = Request("s3:DeleteObjectVersion", READ.resource)
     new = policies.attach(with_policy(deny), "admin", user="carla")
     assert decided(new, "carla", purge) is Decision.EXPLICIT_DENY
@@ -329,7 +336,7 @@ def test_a_deny_of_minio_also_binds_what_an_aws_policy_allows() -> None:
 
 
 def test_the_dialect_is_stored_so_that_older_nodes_refuse_it() -> None:
-    text = translate_policy(allow("s3:*")).text
+    text = translate_policy(allow_policy("s3:*")).text
     plain = ops.add_user(Directory(), "ann", now_s=1.0)
     own = AccessKey(id="NEW", secret="long-enough", created_s=1.0, policy=text)
     for directory in (
@@ -344,16 +351,18 @@ def test_the_dialect_is_stored_so_that_older_nodes_refuse_it() -> None:
 
 def test_a_bucket_policy_moves_with_its_bucket_and_leaves_out_what_minio_ignores() -> None:
     public = {
-        **allow("s3:GetObject", resource="arn:aws:s3:::old/old/*")["Statement"][0],
+        **allow_policy("s3:GetObject", resource="arn:aws:s3:::old/old/*")["Statement"][0],
         "Principal": "*",
     }
     named = {**public, "Principal": {"AWS": ["carla"]}}
-    text, lost = bucket_policy(json.dumps({"Statement": [named, public]}), "old", into="new")
+    text, lost = translate_bucket_policy(
+        json.dumps({"Statement": [named, public]}), "old", into="new"
+    )
     assert [each["Resource"] for each in json.loads(text)["Statement"]] == [
         ["arn:aws:s3:::new/old/*"]
     ]
     assert len(lost) == 1 and "statement 1" in lost[0]
-    assert bucket_policy(json.dumps({"Statement": [named]}), "old").text == ""
+    assert translate_bucket_policy(json.dumps({"Statement": [named]}), "old").text == ""
     with pytest.raises(MalformedPolicy, match="anonymous requests only"):
         parse(
             text.replace('"Principal":"*"', '"Principal":{"AWS":"000000000000"}'),
@@ -367,7 +376,7 @@ def test_a_bucket_policy_moves_with_its_bucket_and_leaves_out_what_minio_ignores
         "text",
         {},
         {"Statement": ["x"]},
-        allow("s3:GetObject", resource=None),
+        allow_policy("s3:GetObject", resource=None),
     ],
 )
 def test_untranslatable_policy_is_refused(document: Any) -> None:
@@ -377,17 +386,17 @@ def test_untranslatable_policy_is_refused(document: Any) -> None:
 
 # ---- archives ------------------------------------------------------------------------------------------
 def test_exported_archive_round_trips() -> None:
-    archive = identities()
-    archive["svcaccts"]["LESS"] = key(
+    archive = iam_export()
+    archive["svcaccts"]["LESS"] = service_account(
         "carla",
         "LESS",
-        sessionPolicy=allow("s3:*"),
+        sessionPolicy=allow_policy("s3:*"),
         expiration="2031-01-02T03:04:05Z",
         status="off",
     )
     whole = policies.attach(planned(archive).directory, "admin", user="carla")
     assert whole.key_index["LESS"][1].status is KeyStatus.INACTIVE
-    export, unexpected = minio_archive.read(minio_archive.write(whole))
+    export, unexpected = minio_archive.read_archive(minio_archive.write_archive(whole))
     again = plan_import(Directory(), export, root="", root_key="", now_s=7.0)
     assert (unexpected, again.lost, again.conflicts) == ((), (), ())
     assert {*again.directory.users} == {*whole.users}
@@ -402,10 +411,10 @@ def test_exported_archive_round_trips() -> None:
 
 def test_repacked_archive_is_read() -> None:
     files: dict[str, str | bytes] = {"__MACOSX/iam-assets/._users.json": b"\0\xff"}
-    for name, value in identities().items():
+    for name, value in iam_export().items():
         text = json.dumps(value, indent=2).replace("\n", "\r\n")
         files[f"my-iam-info\\iam-assets\\{name}.json"] = text.encode("utf-8-sig")
-    assert minio_archive.read(packed(files)) == minio_archive.read(iam_archive())
+    assert minio_archive.read_archive(zip_files(files)) == minio_archive.read_archive(iam_archive())
 
 
 @pytest.mark.parametrize(
@@ -413,32 +422,32 @@ def test_repacked_archive_is_read() -> None:
     [
         (iam_archive()[:-40], "not a complete zip"),
         (b"users", "not a complete zip"),
-        (packed({"photos/versioning.xml": "<a/>"}), "bucket settings"),
-        (packed({"notes.txt": "hello"}), "not an IAM export"),
-        (packed({"a/users.json": "{}", "b/users.json": "{}"}), "in two folders"),
+        (zip_files({"photos/versioning.xml": "<a/>"}), "bucket settings"),
+        (zip_files({"notes.txt": "hello"}), "not an IAM export"),
+        (zip_files({"a/users.json": "{}", "b/users.json": "{}"}), "in two folders"),
         (iam_archive({"users": ["carla"]}), "iam-assets/users.json"),
         (iam_archive({"users": {"carla": {"status": "asleep"}}}), "asleep"),
     ],
 )
 def test_invalid_archive_is_refused_with_the_reason(archive: bytes, expected: str) -> None:
     with pytest.raises(InvalidArchive, match=expected):
-        minio_archive.read(archive)
+        minio_archive.read_archive(archive)
 
 
 def test_unpacked_size_is_limited(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "ARCHIVE_UNPACKED_BYTES", limits.MIB)
-    bomb = packed({"iam-assets/users.json": b" " * (limits.MIB + 1)})
+    bomb = zip_files({"iam-assets/users.json": b" " * (limits.MIB + 1)})
     assert len(bomb) < 10_000
     with pytest.raises(InvalidArchive, match="exceeds 1 MiB"):
-        minio_archive.read(bomb)
+        minio_archive.read_archive(bomb)
 
 
 def test_unknown_and_missing_files_are_reported() -> None:
-    found = identities() | {"robots": {}}
+    found = iam_export() | {"robots": {}}
     del found["svcaccts"]
-    _, unexpected = minio_archive.read(iam_archive(found))
+    _, unexpected = minio_archive.read_archive(iam_archive(found))
     assert [line.split()[0] for line in unexpected] == [
         "iam-assets/robots.json",
         "svcaccts.json",
@@ -472,7 +481,7 @@ async def test_import_is_atomic() -> None:
     assert dry.status_code == 200 and "user carla" in dry.json()["done"]
     assert "secret" not in dry.text
     assert (await console.signed("GET", "/admin/v1/users")).json()["users"] == []
-    lossy = identities()
+    lossy = iam_export()
     lossy["stsuser_mappings"] = {"uid=eva": {"policy": "readwrite"}}
     refused = await sent(console, iam_archive(lossy))
     assert (refused.status_code, refused.json()["code"]) == (409, "ImportRefused")
@@ -502,7 +511,7 @@ async def test_import_needs_permission_for_each_step() -> None:
     assert (await console.signed("POST", "/admin/v1/policies", body)).status_code == 201
     path = "/admin/v1/users/carla/policies/people"
     assert (await console.signed("PUT", path)).status_code == 204
-    archive = identities()
+    archive = iam_export()
     archive["groups"]["more"] = archive["groups"]["press"]
     assert (await sent(console, iam_archive(archive), ("carla", "carla-secret"))).status_code == 200
     archive["groups"]["most"] = archive["groups"]["press"]
@@ -513,8 +522,10 @@ async def test_import_needs_permission_for_each_step() -> None:
 
 async def test_imported_key_expires() -> None:
     console = Console()
-    archive = identities()
-    archive["svcaccts"]["BRIEF"] = key("carla", "BRIEF", expiration="2001-01-01T00:00:00Z")
+    archive = iam_export()
+    archive["svcaccts"]["BRIEF"] = service_account(
+        "carla", "BRIEF", expiration="2001-01-01T00:00:00Z"
+    )
     archive["user_mappings"]["carla"] = {"policy": "consoleAdmin"}
     assert (await sent(console, iam_archive(archive))).status_code == 200
     for access_key, expected in (("BRIEF", "InvalidAccessKeyId"), ("CARLAKEY", None)):

@@ -9,7 +9,7 @@ import pytest
 
 from iam import directory as ops
 from node.errors import QuorumLost
-from node.identity.key_usage import KeyUse
+from node.identity.key_usage import KeyLastUsed
 from node.limits import KEY_USE_RECORD_INTERVAL_S, KEY_USE_RESOLUTION_S
 from tests.fakes.virtual_time import run_virtual
 from tests.unit.identity_cluster import REGION, ROOT_PASSWORD, ROOT_USER, IdentityCluster, change
@@ -28,17 +28,17 @@ async def use(world: IdentityCluster, key: tuple[str, str], node: int = 1) -> No
     await world.identity(node).authenticate(world.request(*key), deadline=world.by(5))
 
 
-async def seen(world: IdentityCluster, key: tuple[str, str], node: int) -> KeyUse | None:
-    return (await world.identity(node).uses.known(deadline=world.by(5))).get(key[0])
+async def seen(world: IdentityCluster, key: tuple[str, str], node: int) -> KeyLastUsed | None:
+    return (await world.identity(node).key_usage.read_last_used(deadline=world.by(5))).get(key[0])
 
 
 async def store(world: IdentityCluster, *nodes: int) -> None:
     """Runs the job that stores key usage, concurrently on the given nodes."""
     await asyncio.gather(
         *(
-            world.identity(node).store_uses(deadline=world.by(5))
+            world.identity(node).flush_key_usage(deadline=world.by(5))
             for node in nodes
-            if world.identity(node).uses.is_due()
+            if world.identity(node).key_usage.needs_flush()
         )
     )
 
@@ -53,12 +53,12 @@ def test_a_use_is_known_at_every_node_and_after_every_restart() -> None:
         key, other = await world.new_key("anna"), await world.new_key("otto")
         began = int(world.clock.now())
         await use(world, key, node=2)
-        assert await seen(world, key, 2) == KeyUse(began, "s3", REGION)
+        assert await seen(world, key, 2) == KeyLastUsed(began, "s3", REGION)
         await store(world, 1, 2)
         for name in world.names:
             world.restart(name)
         for node in (1, 2, 3, 4):
-            assert await seen(world, key, node) == KeyUse(began, "s3", REGION)
+            assert await seen(world, key, node) == KeyLastUsed(began, "s3", REGION)
             assert await seen(world, other, node) is None
 
     run_scenario(scenario)
@@ -100,9 +100,11 @@ def test_deleted_keys_are_dropped_and_root_is_not_tracked() -> None:
         await change(world.identity(), ops.remove_user, "anna", deadline=world.by(5))
         await use(world, other)
         await store(world, 1)
-        assert set(await world.identity(2).uses.known(deadline=world.by(5))) == {other[0]}
+        assert set(await world.identity(2).key_usage.read_last_used(deadline=world.by(5))) == {
+            other[0]
+        }
         await use(world, (ROOT_USER, ROOT_PASSWORD))
-        assert not world.identity().uses.is_due()
+        assert not world.identity().key_usage.needs_flush()
 
     run_scenario(scenario)
 
@@ -110,11 +112,11 @@ def test_deleted_keys_are_dropped_and_root_is_not_tracked() -> None:
 def test_future_timestamp_is_corrected() -> None:
     async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("anna")
-        now_s, uses = world.clock.now, world.identity().uses
+        now_s, uses = world.clock.now, world.identity().key_usage
         ahead = lambda: now_s() + 10 * 365 * 86400.0  # noqa: E731
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(world.clock, "now", ahead, raising=False)
-            uses.note(key[0], "s3", REGION)
+            uses.record_use(key[0], "s3", REGION)
             await store(world, 1)
         await use(world, key)
         await store(world, 1)
@@ -130,7 +132,7 @@ def test_requests_are_served_while_uses_cannot_be_stored() -> None:
         world.store.reachable = False
         await use(world, key)
         with pytest.raises(QuorumLost):
-            await world.identity().uses.store({key[0]}, deadline=world.by(5))
+            await world.identity().key_usage.flush({key[0]}, deadline=world.by(5))
         with pytest.raises(QuorumLost):  # an error, not "never used"
             await seen(world, key, 1)
         world.store.reachable = True

@@ -62,7 +62,7 @@ def test_root_authenticates_without_the_store() -> None:
         world.store.reachable = False
         caller = await _caller(world, (ROOT_USER, ROOT_PASSWORD))
         assert caller.is_root and caller.name == ROOT_USER and not caller.anonymous
-        assert world.identity().allows(caller, "admin:Anything", "*", {})
+        assert world.identity().is_allowed(caller, "admin:Anything", "*", {})
         wrong = world.request(ROOT_USER, "another-password")
         attempt = world.identity().authenticate(wrong, deadline=world.by(5))
         assert await _code(attempt) == "SignatureDoesNotMatch"
@@ -101,7 +101,7 @@ def test_the_stored_directory_holds_no_secret_in_the_clear() -> None:
         stored = world.store.documents[DOCUMENT].data
         for text in (access_key, secret, "ann", ROOT_PASSWORD):
             assert text.encode() not in stored
-        assert secret not in repr(world.node(1).replica.known)
+        assert secret not in repr(world.node(1).replica.snapshot)
 
     run_scenario(scenario)
 
@@ -117,12 +117,12 @@ def test_unknown_key_wrong_secret_and_denial_have_distinct_codes() -> None:
         assert await _code(ask(world.request("HFUNKNOWN", secret))) == "InvalidAccessKeyId"
         assert await _code(ask(world.request(access_key, secret[::-1]))) == "SignatureDoesNotMatch"
         caller = await _caller(world, (access_key, secret), 2)
-        assert not identity.allows(caller, "s3:GetObject", ARN, {})
+        assert not identity.is_allowed(caller, "s3:GetObject", ARN, {})
         unsigned = await identity.authenticate(
             RequestParts("GET", b"/bucket/key", b"", [(b"host", b"h")]), deadline=world.by(1)
         )
         assert unsigned.caller.anonymous and unsigned.verification is None
-        assert not identity.allows(unsigned.caller, "s3:GetObject", ARN, {})
+        assert not identity.is_allowed(unsigned.caller, "s3:GetObject", ARN, {})
 
     run_scenario(scenario)
 
@@ -148,11 +148,11 @@ def test_attach_and_detach_take_effect_on_every_node() -> None:
         )
         await change(world.identity(3), policies.attach, "reads", user="ann", deadline=world.by(5))
         caller = await _caller(world, key, 2)
-        assert world.identity(2).allows(caller, "s3:GetObject", ARN, {})
-        assert not world.identity(2).allows(caller, "s3:PutObject", ARN, {})
+        assert world.identity(2).is_allowed(caller, "s3:GetObject", ARN, {})
+        assert not world.identity(2).is_allowed(caller, "s3:PutObject", ARN, {})
         await change(world.identity(4), policies.detach, "reads", user="ann", deadline=world.by(5))
         await _caller(world, key, 2)
-        assert not world.identity(2).allows(caller, "s3:GetObject", ARN, {})
+        assert not world.identity(2).is_allowed(caller, "s3:GetObject", ARN, {})
 
     run_scenario(scenario)
 
@@ -160,7 +160,7 @@ def test_attach_and_detach_take_effect_on_every_node() -> None:
 def test_inactive_or_deleted_key_is_rejected_on_every_node() -> None:
     async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
-        other = world.identity(1).changes.new_key()
+        other = world.identity(1).changes.new_access_key()
         await change(world.identity(1), ops.add_access_key, "ann", other, deadline=world.by(5))
         await change(
             world.identity(1),
@@ -193,7 +193,7 @@ def test_directory_errors_are_propagated() -> None:
         with pytest.raises(UserExists):
             await create_user(identity, "ann", deadline=world.by(5))
         with pytest.raises(AccessKeyExists):
-            identity.changes.new_key(ROOT_USER, "12345678")
+            identity.changes.new_access_key(ROOT_USER, "12345678")
         with pytest.raises(NoSuchAccessKey):
             await change(identity, ops.remove_access_key, "HFUNKNOWN", deadline=world.by(5))
 
@@ -219,7 +219,7 @@ def test_concurrent_changes_are_all_kept() -> None:
 
         names = [f"user{number}" for number in range(8)]
         await asyncio.gather(*(add(1 + i % 2, name) for i, name in enumerate(names)))
-        directory = await world.identity(3).directory(deadline=world.by(5))
+        directory = await world.identity(3).get_directory(deadline=world.by(5))
         assert sorted(user.name for user in directory.users) == names
 
     run_scenario(scenario)
@@ -233,7 +233,7 @@ def test_many_concurrent_changes_on_all_nodes_succeed() -> None:
         await asyncio.gather(
             *(create_user(n, name, deadline=until) for n, name in zip(nodes, names, strict=True))
         )
-        directory = await world.identity(3).directory(deadline=world.by(5))
+        directory = await world.identity(3).get_directory(deadline=world.by(5))
         assert {user.name for user in directory.users} == set(names)
 
     run_scenario(scenario)
@@ -260,7 +260,7 @@ def test_a_change_is_acknowledged_by_a_majority_of_nodes() -> None:
     async def scenario(world: IdentityCluster) -> None:
         world.unnotified = {world.names[3]}
         await create_user(world.identity(1), "ann", deadline=world.by(5))
-        assert world.node(3).replica.known is not None and world.node(4).replica.known is None
+        assert world.node(3).replica.snapshot is not None and world.node(4).replica.snapshot is None
         world.unnotified = set(world.names[2:])
         with pytest.raises(OutcomeUnknown, match="2 nodes"):
             await create_user(world.identity(1), "bob", deadline=world.by(5))
@@ -328,7 +328,7 @@ def test_no_wait_is_longer_than_the_callers_deadline() -> None:
         world.store.hanging = True
         begun = world.clock.monotonic()
         with pytest.raises(DeadlineExceeded):
-            await world.identity().credential("HFUNKNOWN", deadline=world.by(0.8))
+            await world.identity().get_credential("HFUNKNOWN", deadline=world.by(0.8))
         assert world.clock.monotonic() - begun == pytest.approx(0.8, abs=0.01)
         with pytest.raises(Unavailable):
             await create_user(world.identity(), "ann", deadline=world.by(60))
@@ -357,7 +357,7 @@ def test_unknown_keys_cause_no_storm_of_reads() -> None:
 
 def test_key_just_created_on_another_node_works_immediately() -> None:
     async def scenario(world: IdentityCluster) -> None:
-        await world.identity(2).directory(deadline=world.by(5))
+        await world.identity(2).get_directory(deadline=world.by(5))
         world.unnotified = {world.names[1]}
         key = await world.new_key("ann")
         world.node(1).published = world.node(3).published = world.node(4).published = 0
@@ -375,7 +375,7 @@ def test_refresh_picks_up_unannounced_changes() -> None:
         world.offline = {world.names[3]}
         await create_user(world.identity(1), "ann", deadline=world.by(5))
         await asyncio.sleep(2 * limits.IDENTITY_REFRESH_INTERVAL_S)
-        known = node.replica.known
+        known = node.replica.snapshot
         assert known is not None and "ann" in known.directory.user_index
         assert node.seen.version == known.version and node.seen.lag_s == 0
         assert node.seen.timeouts == 0 and len(node.seen.reads_s) >= 2
@@ -443,8 +443,8 @@ def test_refresh_continues_if_rewrapping_fails(
         world.unnotified = {node.name}
         await create_user(world.identity(2), "bob", deadline=world.by(5))
         await asyncio.sleep(5.0)
-        assert node.replica.known is not None
-        assert "bob" in node.replica.known.directory.user_index
+        assert node.replica.snapshot is not None
+        assert "bob" in node.replica.snapshot.directory.user_index
         await node.identity.close()
 
     run_scenario(scenario)
@@ -492,9 +492,9 @@ def test_wrong_cluster_secret_is_503_with_a_remedy() -> None:
 def test_session_keys_are_the_same_on_every_node_and_differ_by_purpose() -> None:
     async def scenario(world: IdentityCluster) -> None:
         first, other = world.identity(1), world.identity(2)
-        assert first.session_keys("console") == other.session_keys("console")
-        assert first.session_keys("console") != first.session_keys("other")
+        assert first.derive_session_keys("console") == other.derive_session_keys("console")
+        assert first.derive_session_keys("console") != first.derive_session_keys("other")
         rotating = world.restart(world.names[2], KeyEncryptionKeys(own=(NEW, *KEKS.own))).identity
-        assert first.session_keys("console")[0] in rotating.session_keys("console")
+        assert first.derive_session_keys("console")[0] in rotating.derive_session_keys("console")
 
     run_scenario(scenario)

@@ -66,7 +66,7 @@ async def session_of(
     identity = world.identity(number)
     parts = world.request(*key)
     caller = (await identity.authenticate(parts, deadline=world.by(5))).caller
-    return await identity.sessions.of_caller(caller, 3600, deadline=world.by(5))
+    return await identity.sessions.issue_for_caller(caller, 3600, deadline=world.by(5))
 
 
 def test_a_session_works_on_every_node_after_restarts_and_without_a_quorum() -> None:
@@ -112,12 +112,12 @@ def test_session_ends_on_expiry_key_deactivation_or_root_password_change() -> No
 def test_session_of_a_new_role_works_on_a_lagging_node() -> None:
     async def scenario(world: IdentityCluster) -> None:
         world.unnotified = {world.names[3]}
-        await world.identity(4).directory(deadline=world.by(5))
+        await world.identity(4).get_directory(deadline=world.by(5))
         role = Role(name="writer", trust=TRUST, created_s=world.clock.now())
-        await world.identity(1).changes.change_within(
+        await world.identity(1).changes.modify_account(
             ACCOUNT_ID, lambda directory: ops.add_role(directory, role), deadline=world.by(5)
         )
-        given = world.identity(1).sessions.of_role(ACCOUNT_ID, role, "job", 900)
+        given = world.identity(1).sessions.issue_for_role(ACCOUNT_ID, role, "job", 900)
         caller = await caller_of(world, given, 4)
         assert (caller.name, caller.owner, caller.is_owner) == ("writer/job", "root", False)
 
@@ -165,10 +165,10 @@ def test_mfa_code_is_accepted_once_per_cluster() -> None:
             directory = mfa.add_device(directory, device)
             return mfa.enable(directory, "phone", "ann", (code(-1), code(0)), now_s=at_s)
 
-        await world.identity().changes.change_within(ACCOUNT_ID, give, deadline=world.by(5))
+        await world.identity().changes.modify_account(ACCOUNT_ID, give, deadline=world.by(5))
 
         async def prove(number: int, given: str) -> object:
-            factors = world.identity(number).second_factors
+            factors = world.identity(number).mfa_verifier
             try:
                 return await factors.verify(ACCOUNT_ID, "ann", "phone", given, deadline=world.by(5))
             except (WrongCode, Unavailable) as error:

@@ -19,7 +19,7 @@ from node import limits
 from node.cli import client
 from node.cli.app import app
 from node.errors import CodedError
-from node.model.lifecycle_rules import stored_rules
+from node.model.lifecycle_rules import parse_stored_rules
 from tests.unit import documents
 
 ROOT = {"HOLDFAST_ROOT_USER": "admin", "HOLDFAST_ROOT_PASSWORD": "long-enough"}
@@ -28,7 +28,9 @@ Respond = Callable[[str], tuple[int, bytes]]  # for a path, the Content-Length a
 
 
 def test_the_documented_limits_are_those_of_the_code() -> None:
-    rows = re.findall(r"\| ([^|]+) \| `([\w.]+)` \|$", documents.read("docs/LIMITS.md"), re.M)
+    rows = re.findall(
+        r"\| ([^|]+) \| `([\w.]+)` \|$", documents.read_document("docs/LIMITS.md"), re.M
+    )
     assert len(rows) > 40
     for stated, constant in rows:
         number, _, unit = stated.partition(" ")
@@ -41,7 +43,7 @@ def test_the_documented_limits_are_those_of_the_code() -> None:
 def test_every_digit_of_a_lifecycle_number_is_checked(days: str) -> None:
     rule = f"<Prefix/><Status>Enabled</Status><Expiration><Days>{days}</Days></Expiration>"
     with pytest.raises(CodedError, match="must be a number"):
-        stored_rules(f"<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>")
+        parse_stored_rules(f"<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>")
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from node.errors import BucketNotEmpty, OutcomeUnknown
 from node.limits import MIB, RESOLVE_AFTER_S
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, make_data, simulate
 from tests.unit.test_objects_tombstones import raise_floor_above_missed_write
 
 
@@ -28,8 +28,8 @@ class Counts:
             self.listen(node)
 
     def listen(self, node: Any) -> None:
-        node.metrics.settled = lambda direction: self.settled.update([direction])
-        node.metrics.undecided = self._undecided
+        node.metrics.count_resolved_write = lambda direction: self.settled.update([direction])
+        node.metrics.set_in_doubt_writes = self._undecided
 
     def _undecided(self, n: int, oldest_s: float) -> None:
         self.depths.append(n)
@@ -39,7 +39,7 @@ class Counts:
 async def run_resolver(world: InProcessCluster) -> None:
     """Runs only the resolver, on every node."""
     for node in world.up():
-        await world.spawn(node.process, node.engine.resolver.round())
+        await world.spawn(node.process, node.engine.resolver.run_once())
 
 
 def undecided(world: InProcessCluster) -> int:
@@ -58,7 +58,7 @@ def test_old_in_doubt_write_is_resolved_and_counted(reached: int) -> None:
             disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
         world.lose = lambda sender, target, what: what == "COMMIT answer"
         with pytest.raises(OutcomeUnknown):
-            await world.put("k", content(MIB))
+            await world.put("k", make_data(MIB))
         world.lose = lambda sender, target, what: False
         for disk in disks:
             disk.refuse = lambda op: None
@@ -76,7 +76,7 @@ def test_old_in_doubt_write_is_resolved_and_counted(reached: int) -> None:
         assert counts.depths[-4:] == [0] * 4
         assert counts.ages[-4:] == [0.0] * 4
         assert set(counts.settled) == {"forward" if reached == 16 else "back"}
-        assert await world.get("k", at=3) == (content(MIB) if reached == 16 else b"old")
+        assert await world.get("k", at=3) == (make_data(MIB) if reached == 16 else b"old")
 
     simulate(scenario)
 
@@ -114,7 +114,7 @@ def test_restarted_coordinator_resolves_its_writes(step: int) -> None:
 
         world.on_send = count
         with contextlib.suppress(NodePoweredOff):
-            await world.put("k", content(2_000), at=2)
+            await world.put("k", make_data(2_000), at=2)
         world.on_send = lambda sender, target, what: None
         if world.node(2).process.alive:
             return
@@ -122,7 +122,7 @@ def test_restarted_coordinator_resolves_its_writes(step: int) -> None:
         await world.power_on(2)
         await asyncio.sleep(60)
         node = world.node(2)
-        await world.spawn(node.process, node.engine.resolver.round())
+        await world.spawn(node.process, node.engine.resolver.run_once())
         await asyncio.sleep(2)
         # Writes that are in doubt only on other nodes are left to those nodes.
         assert not any(drive.catalog.in_doubt for drive in node.drives)
@@ -144,7 +144,7 @@ def test_unresolvable_write_stays_counted_and_ages() -> None:
             disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
         world.lose = lambda sender, target, what: what == "COMMIT answer"
         with pytest.raises(OutcomeUnknown):
-            await world.put("k", content(2_000))
+            await world.put("k", make_data(2_000))
         world.lose = lambda sender, target, what: False
         # Nine drives hold the write. One of their nodes goes offline, and the other drives refuse commits.
         world.power_off(1)
@@ -161,7 +161,7 @@ def test_unresolvable_write_stays_counted_and_ages() -> None:
             disk.refuse = lambda op: None
         await world.repair()
         assert undecided(world) == 0
-        assert await world.get("k", at=4) == content(2_000)
+        assert await world.get("k", at=4) == make_data(2_000)
 
     simulate(scenario)
 
@@ -195,28 +195,28 @@ def test_key_below_floor_is_repaired_despite_bucket_fence(
 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await raise_floor_above_missed_write(world, content(size))
+        await raise_floor_above_missed_write(world, make_data(size))
         # DeleteBucket's first check finds no key, and its second does.
         lister = world.node(3).engine.data_path.lister
         looked = 0
-        any_key = lister.any_key
+        any_key = lister.has_keys
 
         async def once_blind(bucket: str, **options: Any) -> bool:
             nonlocal looked
             looked += 1
             return looked > 1 and await any_key(bucket, **options)
 
-        lister.any_key = once_blind  # type: ignore[method-assign]
+        lister.has_keys = once_blind  # type: ignore[method-assign]
         with pytest.raises(BucketNotEmpty):
             await world.on(3, lambda o, d: o.delete_bucket("bucket", deadline=d))
-        lister.any_key = any_key  # type: ignore[method-assign]
+        lister.has_keys = any_key  # type: ignore[method-assign]
         assert (await world.census()).by_shards[14] == 1
         for node in world.up():
             node.engine.pause.set_paused(False)
         await world.repair()
         census = await world.census()
-        assert not census.short, census
+        assert not census.degraded_keys, census
         for number in (1, 4):
-            assert await world.get("k", at=number) == content(size)
+            assert await world.get("k", at=number) == make_data(size)
 
     simulate(scenario)

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.app.runner import Job, Runner
+from node.app.job_runner import JobRunner, PeriodicJob
 from node.guard.guard import Guard
 from node.limits import BACKGROUND_TICK_S
 from node.runtime.scheduling import aligned_delay
@@ -44,8 +44,8 @@ async def test_job_runs_only_when_due_and_survives_failing_due_check() -> None:
         events.append(event)
 
     clock, rng = Clock(), SystemRng()
-    runner = Runner(Guard(clock, rng), clock, rng, SimpleNamespace(warning=note, exception=note))
-    runner.start(Job(name="events", interval_s=1.0, work=work, is_due=is_due))
+    runner = JobRunner(Guard(clock, rng), clock, rng, SimpleNamespace(warning=note, exception=note))
+    runner.start(PeriodicJob(name="events", interval_s=1.0, work=work, is_due=is_due))
     await finished.wait()
     await runner.stop()
     failed = "job failed unexpectedly"

@@ -10,7 +10,7 @@ import pytest
 from node.limits import DRIVE_STATE_CHECK_S, MIB, SCRUB_EVERY_S
 from node.protocol import drive_ops
 from node.storage_engine.catalog import row_format
-from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 from tests.unit.test_objects_faults import corrupt_file, corrupt_inline
 
 
@@ -40,7 +40,7 @@ async def scrub(world: InProcessCluster, *numbers: int) -> None:
 def record_faults(world: InProcessCluster) -> Counter[str]:
     found: Counter[str] = Counter()
     for node in world.up():
-        node.metrics.scrub_fault = lambda reason: found.update([reason])
+        node.metrics.count_scrub_fault = lambda reason: found.update([reason])
     return found
 
 
@@ -51,7 +51,7 @@ def states(world: InProcessCluster) -> list[drive_ops.ScrubState]:
 def test_nothing_is_read_before_a_pass_is_due() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(2 * MIB))
+        await world.put("k", make_data(2 * MIB))
         await register_drives(world)
         assert all(state.finished_s > 0 and not state.started_s for state in states(world))
         sent: list[str] = []
@@ -68,9 +68,9 @@ def test_nothing_is_read_before_a_pass_is_due() -> None:
 def test_unread_corruption_is_found_counted_and_repaired() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("large", content(3 * MIB))
+        await world.put("large", make_data(3 * MIB))
         for number in range(8):
-            await world.put(f"small{number}", content(4_000, number))
+            await world.put(f"small{number}", make_data(4_000, number))
         await world.repair()
         await register_drives(world)
         found = record_faults(world)
@@ -89,16 +89,16 @@ def test_unread_corruption_is_found_counted_and_repaired() -> None:
         assert found["missing"] == found["inline"] == found["row"] == 1
         assert all(world.pending()), "queued on every drive"
         await world.repair()
-        assert not (await world.census()).short
+        assert not (await world.census()).degraded_keys
         before = sum(found.values())
         await make_due(world)
         await scrub(world)
         assert sum(found.values()) == before, "a second pass finds nothing"
         assert all(state.finished_s > 0 and not state.started_s for state in states(world))
         assert all(state.keys >= 9 for state in states(world))
-        assert await world.get("large", at=2) == content(3 * MIB)
+        assert await world.get("large", at=2) == make_data(3 * MIB)
         for number in range(8):
-            assert await world.get(f"small{number}", at=3) == content(4_000, number)
+            assert await world.get(f"small{number}", at=3) == make_data(4_000, number)
 
     simulate(scenario)
 
@@ -107,7 +107,7 @@ def test_pass_resumes_after_power_off() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for number in range(30):
-            await world.put(f"k{number:02}", content(3 * MIB, number))
+            await world.put(f"k{number:02}", make_data(3 * MIB, number))
         await world.repair()
         await register_drives(world)
         await make_due(world)
@@ -153,7 +153,7 @@ def test_pass_resumes_after_power_off() -> None:
 def test_failing_drive_does_not_block_the_others() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(2 * MIB))
+        await world.put("k", make_data(2 * MIB))
         await register_drives(world)
         await make_due(world)
         world.disk(1).refuse = lambda op: (
@@ -178,7 +178,7 @@ def test_scrub_is_throttled_under_client_load(busy: bool) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for number in range(4):
-            await world.put(f"k{number}", content(2 * MIB))
+            await world.put(f"k{number}", make_data(2 * MIB))
         await register_drives(world)
         await make_due(world)
         for disk in world.disks[world.names[0]]:
@@ -197,7 +197,7 @@ def test_scrub_is_throttled_under_client_load(busy: bool) -> None:
 def test_file_of_overwritten_version_is_no_fault() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(2 * MIB))
+        await world.put("k", make_data(2 * MIB))
         await world.repair()
         await register_drives(world)
         await make_due(world)
@@ -210,10 +210,10 @@ def test_file_of_overwritten_version_is_no_fault() -> None:
                 disk.files.clear()
                 drive = next(d for n in world.up() for d in n.drives if d.disk is disk)
                 key = b"bucket\0k"
-                register = drive.catalog.load(key)
+                register = drive.catalog.load_register(key)
                 for entry in register.entries:
                     drive.catalog.drop_in_doubt(key, entry.epoch)
-                drive.catalog.store(key, type(register)(register.highest))
+                drive.catalog.store_register(key, type(register)(register.highest))
 
         disk.seen = overwrite
         await scrub(world)

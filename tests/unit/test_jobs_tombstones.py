@@ -13,8 +13,8 @@ from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog import row_format
-from tests.fakes.in_process_cluster import FakeNode, InProcessCluster, content, simulate
-from tests.fakes.memory_drive import Disk
+from tests.fakes.in_process_cluster import FakeNode, InProcessCluster, make_data, simulate
+from tests.fakes.memory_drive import MemoryDisk
 
 
 async def run_collector(world: InProcessCluster, *numbers: int) -> None:
@@ -46,11 +46,11 @@ async def collect_all(world: InProcessCluster) -> None:
     assert sum(tombstones(world)) == 0, tombstones(world)
 
 
-def count_tombstones(disk: Disk) -> int:
+def count_tombstones(disk: MemoryDisk) -> int:
     """Counts the registers that hold a tombstone."""
     return sum(
         any(
-            records.decode(entry.record).kind == records.Kind.TOMBSTONE
+            records.decode(entry.record).kind == records.RecordKind.TOMBSTONE
             for entry in row_format.decode_register(row, value).entries
         )
         for row, value in disk.engine.scan(
@@ -78,12 +78,12 @@ async def repaired(world: InProcessCluster) -> None:
     """Repairs until every node has seen empty queues."""
     await world.repair()
     for node in world.up():
-        await world.spawn(node.process, node.engine.repairs.round())
+        await world.spawn(node.process, node.engine.repairs.run_once())
 
 
 async def deleted(world: InProcessCluster, *keys: str) -> None:
     for key in keys:
-        await world.put(key, content(3_000))
+        await world.put(key, make_data(3_000))
         await world.delete(key)
     await asyncio.sleep(COLLECT_AFTER_S + 5)
 
@@ -104,7 +104,7 @@ def test_old_tombstone_on_every_drive_is_collected() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for key in KEYS:
-            await world.put(key, content(3_000))
+            await world.put(key, make_data(3_000))
             await world.delete(key)
         await collect(world)
         assert tombstones(world) == [12] * 16, "too young"
@@ -151,9 +151,9 @@ def test_rewritten_key_is_kept() -> None:
         await asyncio.sleep(COLLECT_AFTER_S)
         await run_collector(world)
         for disks in world.disks.values():
-            disks[0].engine.flush()
+            disks[0].engine.sync_wal()
         assert await world.get("k", at=4) == b"again"
-        assert not (await world.census()).short
+        assert not (await world.census()).degraded_keys
 
     simulate(scenario)
 
@@ -161,7 +161,7 @@ def test_rewritten_key_is_kept() -> None:
 def test_tombstone_is_kept_until_stale_drive_is_repaired() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(MIB))
+        await world.put("k", make_data(MIB))
         await repaired(world)
         late = world.disk(5)
         late.refuse = lambda op: (
@@ -172,7 +172,7 @@ def test_tombstone_is_kept_until_stale_drive_is_repaired() -> None:
         # Drop the repair queue too, so that the collector must find the missing shard itself.
         for node in world.up():
             for drive in node.drives:
-                drive.catalog.dequeue(b"bucket\0k", b"\xff" * 24)
+                drive.catalog.dequeue_repair(b"bucket\0k", b"\xff" * 24)
         await collect(world)
         await collect(world)
         assert sum(tombstones(world)) == 15
@@ -190,7 +190,7 @@ def test_nothing_is_collected_while_a_node_is_offline() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for key in KEYS:
-            await world.put(key, content(3_000))
+            await world.put(key, make_data(3_000))
         await repaired(world)
         world.power_off(4)
         await world.detect_failures()
@@ -212,7 +212,7 @@ def test_nothing_is_collected_while_a_node_is_offline() -> None:
 def test_tombstone_below_floor_of_stale_drive_is_rewritten() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(3_000))
+        await world.put("k", make_data(3_000))
         await repaired(world)
         late = world.disk(5)
         late.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
@@ -247,7 +247,7 @@ def test_pending_repairs_postpone_collection() -> None:
         await world.put("k", b"1")
         await asyncio.sleep(3)
         for node in world.up():
-            await world.spawn(node.process, node.engine.repairs.round())
+            await world.spawn(node.process, node.engine.repairs.run_once())
         await collect(world)
         assert sum(tombstones(world)) == 16
         world.disk(5).refuse = lambda op: None
@@ -263,7 +263,7 @@ def test_concurrent_collectors_are_safe(monkeypatch: pytest.MonkeyPatch) -> None
         await world.bucket()
         await deleted(world, *KEYS)
         # Make every node responsible for every tombstone.
-        monkeypatch.setattr("node.repair.tombstone_collector.rank_of", lambda *_: 0)
+        monkeypatch.setattr("node.repair.tombstone_collector.node_rank", lambda *_: 0)
         await collect(world)
         await collect(world)
         assert sum(tombstones(world)) == 0
@@ -277,7 +277,7 @@ def test_reported_tombstone_state_survives_cluster_power_off() -> None:
 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(3_000))
+        await world.put("k", make_data(3_000))
         await repaired(world)
         await world.delete("k")
         await asyncio.sleep(0.05)  # the flags are not synced yet
@@ -285,12 +285,14 @@ def test_reported_tombstone_state_survives_cluster_power_off() -> None:
         view = node.engine.cluster.views[0]
         key = b"bucket\0k"
         (epoch,) = {
-            drive.catalog.load(key).entries[-1].epoch for n in world.up() for drive in n.drives
+            drive.catalog.load_register(key).entries[-1].epoch
+            for n in world.up()
+            for drive in n.drives
         }
         ask = drive_ops.CheckTombstones(((key, epoch),))
         answers = await world.spawn(
             node.process,
-            node.engine.data_path.repairer.ask(
+            node.engine.data_path.repairer.request_slots(
                 view, dict.fromkeys(range(16), ask), world.clock.monotonic() + 5
             ),
         )
@@ -315,7 +317,9 @@ async def _tombstone_state(
     view = node.engine.cluster.views[0]
     answers = await world.spawn(
         node.process,
-        node.engine.data_path.repairer.ask(view, {slot: ask}, world.clock.monotonic() + 5),
+        node.engine.data_path.repairer.request_slots(
+            view, {slot: ask}, world.clock.monotonic() + 5
+        ),
     )
     reply = answers[slot]
     assert isinstance(reply, drive_ops.TombstoneStates)

@@ -39,9 +39,9 @@ class LatencyHarness:
             for node in NODES:
                 took_s = seconds.get(node, 0.001)
                 for _ in range(10 if took_s else 0):
-                    self.latencies.note(RequestKind.READ, node, took_s)
+                    self.latencies.record_latency(RequestKind.READ, node, took_s)
             self.clock.now_s += 0.5
-            self.latencies.evaluate(self.metrics.quorum)
+            self.latencies.update_slow_nodes(self.metrics.quorum)
 
     def slow(self) -> list[str]:
         return [node for node in NODES if self.latencies.is_slow(node)]
@@ -91,21 +91,21 @@ def test_slow_node_is_retried_and_marked_again_if_still_slow() -> None:
 
 def test_hedge_delay_follows_typical_latency() -> None:
     world = LatencyHarness()
-    assert world.latencies.late_after_s(RequestKind.READ) == HEDGE_CEILING_S
+    assert world.latencies.adaptive_timeout_s(RequestKind.READ) == HEDGE_CEILING_S
     world.run(10, b=0.2)
-    assert world.latencies.late_after_s(RequestKind.READ) == HEDGE_FLOOR_S
+    assert world.latencies.adaptive_timeout_s(RequestKind.READ) == HEDGE_FLOOR_S
     world.run(10, a=0.03, b=0.2, c=0.03, d=0.03)
-    assert world.latencies.late_after_s(RequestKind.READ) == 0.06
+    assert world.latencies.adaptive_timeout_s(RequestKind.READ) == 0.06
     world.run(10, a=0.3, b=0.3, c=0.3, d=0.3)
-    assert world.latencies.late_after_s(RequestKind.READ) == HEDGE_CEILING_S
+    assert world.latencies.adaptive_timeout_s(RequestKind.READ) == HEDGE_CEILING_S
 
 
 def test_site_latency_marks_no_node_slow_and_extends_the_hedge_delay() -> None:
     world = LatencyHarness("xxyy")
     world.run(20, c=0.041, d=0.043)
     assert world.slow() == []
-    assert world.latencies.late_after_s(RequestKind.READ, "b") == HEDGE_FLOOR_S
-    assert world.latencies.late_after_s(RequestKind.READ, "bc") == 2 * 0.041
+    assert world.latencies.adaptive_timeout_s(RequestKind.READ, "b") == HEDGE_FLOOR_S
+    assert world.latencies.adaptive_timeout_s(RequestKind.READ, "bc") == 2 * 0.041
     world.run(10, c=0.041, d=0.4)
     assert world.slow() == ["d"]
 

@@ -9,8 +9,8 @@ import pytest
 from node import limits
 from node.errors import HoldfastError, Shed, TargetFailed
 from node.rpc.auth import ClusterKeys, IncarnationTable
-from node.rpc.link import Identity, Link, LinkState
-from node.rpc.methods import Lane, Method
+from node.rpc.link import LinkState, NodeCredentials, PeerLink
+from node.rpc.methods import Lane, RpcMethod
 from tests.fakes.virtual_time import LoopClock, run_virtual
 from tests.unit.guard_harness import NoJitterRng
 
@@ -33,7 +33,7 @@ class FakeStream:
         await asyncio.shield(self.broken)
         raise TargetFailed("broken")
 
-    async def end(self) -> None:
+    async def half_close(self) -> None:
         pass
 
     def abort(self) -> None:
@@ -66,15 +66,15 @@ class FakeWire:
         self.closed += 1
 
 
-def make_link(wire: FakeWire, lost: list[str] | None = None) -> Link:
-    def on_lost(_link: Link, error: HoldfastError) -> None:
+def make_link(wire: FakeWire, lost: list[str] | None = None) -> PeerLink:
+    def on_lost(_link: PeerLink, error: HoldfastError) -> None:
         if lost is not None:
             lost.append(str(error))
 
-    return Link(
+    return PeerLink(
         "n2:9002",
         Lane.FAST,
-        me=Identity(node="n1:9002", incarnation=1, keys=ClusterKeys(b"secret")),
+        me=NodeCredentials(node="n1:9002", incarnation=1, keys=ClusterKeys(b"secret")),
         wire=wire,
         roster=IncarnationTable(),
         clock=CLOCK,
@@ -110,7 +110,7 @@ def test_call_fails_fast_during_backoff_and_a_kick_reconnects() -> None:
         attempts = len(wire.dialled)
         began = CLOCK.monotonic()
         with pytest.raises(TargetFailed):
-            await link.submit(Method.DRIVE_OPS, b"", began + 5, "")
+            await link.submit(RpcMethod.DRIVE_OPS, b"", began + 5, "")
         link.retry_now()
         await asyncio.sleep(0)
         await asyncio.sleep(0)
@@ -127,8 +127,8 @@ def test_handshake_timeout_fails_waiting_calls() -> None:
         link = make_link(wire, lost)
         link.start()
         began = CLOCK.monotonic()
-        call = link.submit(Method.DRIVE_OPS, b"", began + 60, "")
-        ready = link.ready()
+        call = link.submit(RpcMethod.DRIVE_OPS, b"", began + 60, "")
+        ready = link.wait_for_session()
         with pytest.raises(TargetFailed, match="handshake timed out"):
             await call
         assert CLOCK.monotonic() - began == pytest.approx(2.0)
@@ -147,7 +147,7 @@ def test_redial_replaces_a_pending_attempt() -> None:
         link.start()
         await asyncio.sleep(0.5)
         assert wire.dialled == [0.0]
-        link.redial()
+        link.restart_connecting()
         await asyncio.sleep(0.001)
         assert wire.dialled == [0.0, 0.5]
         assert link.state is LinkState.DIALLING
@@ -164,9 +164,9 @@ def test_waiting_calls_survive_a_redial() -> None:
         link = make_link(wire)
         link.start()
         await asyncio.sleep(0.5)
-        call = link.submit(Method.DRIVE_OPS, b"", CLOCK.monotonic() + 60, "")
-        session = link.ready()
-        link.redial()
+        call = link.submit(RpcMethod.DRIVE_OPS, b"", CLOCK.monotonic() + 60, "")
+        session = link.wait_for_session()
+        link.restart_connecting()
         await asyncio.sleep(0.001)
         assert wire.dialled == [0.0, 0.5]
         assert not call.done()
@@ -187,16 +187,16 @@ def test_full_queue_sheds_calls_and_cancelled_calls_free_slots() -> None:
         link.start()
         deadline = CLOCK.monotonic() + 60
         calls = [
-            link.submit(Method.DRIVE_OPS, b"", deadline, "")
+            link.submit(RpcMethod.DRIVE_OPS, b"", deadline, "")
             for _ in range(limits.PEER_QUEUE_FRAMES)
         ]
         with pytest.raises(Shed):
-            await link.submit(Method.DRIVE_OPS, b"", deadline, "")
+            await link.submit(RpcMethod.DRIVE_OPS, b"", deadline, "")
         for call in calls[:10]:
             call.cancel()
-        kept = link.submit(Method.DRIVE_OPS, b"", deadline, "")
+        kept = link.submit(RpcMethod.DRIVE_OPS, b"", deadline, "")
         assert not kept.done()
-        link.notify(Method.FINISH, b"", deadline, "")  # kept for the next session
+        link.notify(RpcMethod.FINISH, b"", deadline, "")  # kept for the next session
         await link.stop()
         results = await asyncio.gather(*calls, kept, return_exceptions=True)
         assert all(isinstance(each, TargetFailed | asyncio.CancelledError) for each in results)

@@ -8,13 +8,13 @@ from collections.abc import Iterable
 import pytest
 
 from node.limits import MAX_LIST_KEYS, SCAN_PAGE_BYTES
-from node.model.listings import Listing
+from node.model.listings import ObjectListing
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
-from tests.fakes.memory_drive import Disk, MemoryCursor
+from tests.fakes.memory_drive import MemoryCursor, MemoryDisk
 
 READ_QUORUM = 8
 
@@ -24,7 +24,7 @@ class Cost:
 
     def __init__(self, world: InProcessCluster, monkeypatch: pytest.MonkeyPatch) -> None:
         self.rows = self.scans = 0
-        item = MemoryCursor.item
+        item = MemoryCursor.current_row
 
         def looked_at(cursor: MemoryCursor) -> tuple[bytes, bytes] | None:
             self.rows += 1
@@ -33,12 +33,12 @@ class Cost:
         def seen(op: drive_ops.DriveOp) -> None:
             self.scans += isinstance(op, drive_ops.Scan)
 
-        monkeypatch.setattr(MemoryCursor, "item", looked_at)
+        monkeypatch.setattr(MemoryCursor, "current_row", looked_at)
         for disk in disks(world):
             disk.seen = seen
 
 
-def disks(world: InProcessCluster) -> list[Disk]:
+def disks(world: InProcessCluster) -> list[MemoryDisk]:
     return [disk for of_node in world.disks.values() for disk in of_node]
 
 
@@ -48,14 +48,18 @@ def fill(
     keys: Iterable[str],
     *,
     metadata: str = "",
-    in_doubt_on: Iterable[Disk] = (),
+    in_doubt_on: Iterable[MemoryDisk] = (),
 ) -> None:
     """Writes committed objects directly into every drive's catalog."""
     found = {}
     for number, key in enumerate(keys, start=1):
-        epoch = ep.make(number, bytes(ep.ATTEMPT_BYTES))
+        epoch = ep.make_epoch(number, bytes(ep.ATTEMPT_BYTES))
         record = rec.Record(
-            epoch=epoch, base=ep.ZERO, kind=rec.Kind.OBJECT, mtime_ns=7, metadata={"m": metadata}
+            epoch=epoch,
+            base=ep.ZERO,
+            kind=rec.RecordKind.OBJECT,
+            mtime_ns=7,
+            metadata={"m": metadata},
         )
         row = row_format.REGISTER + rec.catalog_key(bucket, key)
         entry = row_format.EntryRow(epoch, ep.ZERO, rec.encode(record), row_format.SHARD_NONE)
@@ -64,14 +68,14 @@ def fill(
         disk.engine.write(found, {})
     for disk in in_doubt_on:
         open_writes = (
-            row_format.in_doubt_row(row[1:], ep.make(n, bytes(ep.ATTEMPT_BYTES)))
+            row_format.in_doubt_row(row[1:], ep.make_epoch(n, bytes(ep.ATTEMPT_BYTES)))
             for n, row in enumerate(found, 1)
         )
         disk.engine.write({row: row_format.encode_timestamp(row, 0.0) for row in open_writes}, {})
-        disk.engine.flush()
+        disk.engine.sync_wal()
 
 
-async def page(world: InProcessCluster, *, delimiter: str = "", after: str = "") -> Listing:
+async def page(world: InProcessCluster, *, delimiter: str = "", after: str = "") -> ObjectListing:
     return await world.on(
         1, lambda o, d: o.list_objects("bucket", delimiter=delimiter, after=after, deadline=d)
     )

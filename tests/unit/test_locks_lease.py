@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 
 from locks.lease import LeaseKeeper
-from tests.fakes.footprint import remembered
+from tests.fakes.retained_items import count_retained
 
 
 def _keeper(start_s: float = 100.0) -> LeaseKeeper:
@@ -78,7 +78,7 @@ def test_responses_to_old_refreshes_are_dropped() -> None:
     for start_s in (106.0, 109.0, 112.0):
         unanswered.begin_refresh(start_s)
     keeper.on_answer(first, "a", True, 104.0)
-    assert remembered(keeper) == remembered(unanswered)
+    assert count_retained(keeper) == count_retained(unanswered)
 
 
 def test_inconsistent_intervals_are_rejected() -> None:

@@ -21,7 +21,7 @@ from locks.messages import (
 )
 from locks.server import LockServer
 from locks.table import LockTable
-from tests.fakes.footprint import remembered
+from tests.fakes.retained_items import count_retained
 
 _W = LockMode.WRITE
 _R = LockMode.READ
@@ -104,18 +104,18 @@ def test_nothing_is_left_behind() -> None:
     claims = table.claims
     assert not claims.entries
     assert not claims.grants_of("n1") and not claims.grants_of("n2")
-    assert remembered(claims) < 100
-    assert remembered(claims.graph) == 0
+    assert count_retained(claims) < 100
+    assert count_retained(claims.graph) == 0
 
 
 def test_memory_of_early_releases_is_limited() -> None:
     table = _open()
-    empty = remembered(table)
+    empty = count_retained(table)
     for number in range(12_000):
         table.release(Release(("object:b/a",), _owner(number)), 1.0)
-    assert remembered(table) == empty + 10_000
+    assert count_retained(table) == empty + 10_000
     table.tick(10.0)
-    assert remembered(table) == empty
+    assert count_retained(table) == empty
 
 
 def test_entry_and_waiter_limits() -> None:

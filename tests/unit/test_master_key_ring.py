@@ -9,7 +9,7 @@ import pytest
 from iam import master_keys
 from iam.model import Directory
 from node.errors import CodedError, DataCorrupt
-from node.identity.master_keys import MasterKeys
+from node.identity.master_keys import MasterKeyRing
 from node.runtime.system_resources import SystemClock, SystemRng
 
 KEY = bytes(range(32))
@@ -20,7 +20,9 @@ def ring():
     async def directory(*, deadline):
         return master_keys.rotate(master_keys.create(Directory(), "k", b"1" * 32), "k", b"2" * 32)
 
-    return MasterKeys(lambda: SimpleNamespace(directory=directory), SystemClock(), SystemRng())
+    return MasterKeyRing(
+        lambda: SimpleNamespace(get_directory=directory), SystemClock(), SystemRng()
+    )
 
 
 async def test_a_damaged_wrapped_key_is_corrupt(ring):
@@ -35,7 +37,7 @@ async def test_a_damaged_wrapped_key_is_corrupt(ring):
 
 
 async def test_vault_key_is_not_found_on_a_node_without_vault(ring):
-    for call in (ring.unwrap, ring.renew):
+    for call in (ring.unwrap, ring.rewrap):
         with pytest.raises(CodedError, match="no HOLDFAST_VAULT") as caught:
             await call("vault/photos", b"wrapped", "")
         assert caught.value.code == "KMS.NotFoundException"

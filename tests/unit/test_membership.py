@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from node.cluster.failure_detector import DetectorRules, FailureDetector, PeerStatus
+from node.cluster.failure_detector import DetectorTimeouts, FailureDetector, PeerStatus
 from node.cluster.membership import TICK_S, Membership
 from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
@@ -21,11 +21,11 @@ from node.rpc.errors import (
     WRONG_TARGET,
     PeerRefused,
 )
-from node.rpc.link import Identity
+from node.rpc.link import NodeCredentials
 from node.rpc.wire.holdfast import peer_pb2 as pb
 from tests.unit.guard_harness import NoJitterRng, RecordingObserver
 
-RULES = DetectorRules()
+RULES = DetectorTimeouts()
 
 
 # ---- the detector -------------------------------------------------------------------------------------------
@@ -36,7 +36,7 @@ def beating(
     now = 0.0
     while now < until_s:
         now += gaps()
-        detector.beat(now, 0.0, 0.0)
+        detector.record_heartbeat(now, 0.0, 0.0)
     return detector, now
 
 
@@ -44,7 +44,7 @@ def silence(detector: FailureDetector, since: float) -> dict[PeerStatus, float]:
     """Returns the seconds without heartbeats after which each status began, sampled every 100 ms."""
     began: dict[PeerStatus, float] = {}
     for tick in range(60):
-        status = detector.verdict(since + tick * TICK_S)
+        status = detector.update_status(since + tick * TICK_S)
         began.setdefault(status, round(tick * TICK_S, 3))
     return began
 
@@ -74,63 +74,63 @@ def test_overloaded_peer_is_not_declared_offline(seed: int) -> None:
     for _ in range(36_000):  # an hour of ticks
         now += TICK_S
         if now >= next_beat:
-            detector.beat(now, rng.uniform(0.0, 0.5), 0.3)
+            detector.record_heartbeat(now, rng.uniform(0.0, 0.5), 0.3)
             next_beat = now + 0.5 + min(1.7, rng.expovariate(3.0))
-        assert detector.verdict(now) is not PeerStatus.DEAD
+        assert detector.update_status(now) is not PeerStatus.DEAD
 
 
 def test_local_pause_is_not_blamed_on_the_peer() -> None:
     detector, last = beating(10.0)
     back = last + 30.0
     detector.discount_stall(30.0, back)
-    assert detector.verdict(back) is PeerStatus.UP
-    assert detector.verdict(back + 2.6) is PeerStatus.DEAD, "missed heartbeats count again"
+    assert detector.update_status(back) is PeerStatus.UP
+    assert detector.update_status(back + 2.6) is PeerStatus.DEAD, "missed heartbeats count again"
 
 
 def test_reported_loop_lag_determines_the_status() -> None:
     detector, now = beating(10.0)
     for lag_s, status in ((0.4, PeerStatus.UP), (1.6, PeerStatus.SUSPECT), (3.0, PeerStatus.DEAD)):
-        detector.beat(now, lag_s, 0.1)
-        assert detector.verdict(now) is status
-    assert detector.beat(now + 0.5, 3.5, 0.1) is PeerStatus.DEAD
-    assert detector.beat(now + 1.0, 0.0, 0.1) is PeerStatus.UP
+        detector.record_heartbeat(now, lag_s, 0.1)
+        assert detector.update_status(now) is status
+    assert detector.record_heartbeat(now + 0.5, 3.5, 0.1) is PeerStatus.DEAD
+    assert detector.record_heartbeat(now + 1.0, 0.0, 0.1) is PeerStatus.UP
 
 
 def test_peer_that_receives_nothing_from_us_is_offline() -> None:
     detector, now = beating(10.0)
-    detector.beat(now, 0.0, 2.6)
-    assert detector.verdict(now) is PeerStatus.DEAD
-    detector.beat(now + 1, 0.0, 0.2)
-    assert detector.verdict(now + 1) is PeerStatus.UP
+    detector.record_heartbeat(now, 0.0, 2.6)
+    assert detector.update_status(now) is PeerStatus.DEAD
+    detector.record_heartbeat(now + 1, 0.0, 0.2)
+    assert detector.update_status(now + 1) is PeerStatus.UP
 
 
 def test_new_contact_has_a_grace_period() -> None:
     fresh = FailureDetector(RULES, 100.0)
-    assert fresh.beat(100.2, 0.0, 3600.0) is PeerStatus.UP
+    assert fresh.record_heartbeat(100.2, 0.0, 3600.0) is PeerStatus.UP
     thawed, now = beating(10.0)
     thawed.discount_stall(60.0, now + 60.0)
-    thawed.beat(now + 60.1, 0.0, 60.0)
-    assert thawed.verdict(now + 60.1) is PeerStatus.UP
+    thawed.record_heartbeat(now + 60.1, 0.0, 60.0)
+    assert thawed.update_status(now + 60.1) is PeerStatus.UP
 
 
 def test_other_messages_keep_a_peer_online_but_do_not_revive_it() -> None:
     detector, now = beating(10.0)
     for _ in range(10):
         now += 1.0
-        detector.life_at = now
-        assert detector.verdict(now) is PeerStatus.UP
-    assert detector.verdict(now + 3.0) is PeerStatus.DEAD
-    detector.life_at = now + 3.1
-    assert detector.verdict(now + 3.1) is PeerStatus.DEAD
-    assert detector.beat(now + 3.2, 0.0, 0.0) is PeerStatus.UP
+        detector.last_activity_at = now
+        assert detector.update_status(now) is PeerStatus.UP
+    assert detector.update_status(now + 3.0) is PeerStatus.DEAD
+    detector.last_activity_at = now + 3.1
+    assert detector.update_status(now + 3.1) is PeerStatus.DEAD
+    assert detector.record_heartbeat(now + 3.2, 0.0, 0.0) is PeerStatus.UP
 
 
 def test_suspicion_grows_from_zero_to_one() -> None:
     detector, now = beating(10.0)
-    steps = [detector.suspicion(now + s) for s in (0.0, 0.5, 1.5, 2.4)]
+    steps = [detector.suspicion_level(now + s) for s in (0.0, 0.5, 1.5, 2.4)]
     assert steps == sorted(steps) and steps[0] == 0.0 and steps[-1] < 1.0
-    assert detector.suspicion(now + 100) == 1.0
-    assert FailureDetector(RULES, 0.0).suspicion(0.0) == 1.0
+    assert detector.suspicion_level(now + 100) == 1.0
+    assert FailureDetector(RULES, 0.0).suspicion_level(0.0) == 1.0
 
 
 # ---- the membership -----------------------------------------------------------------------------------------
@@ -167,10 +167,10 @@ class Links:
         self.log: list[str] = []
         self.kicks = 0
 
-    def lost(self, peer: str) -> None:
+    def on_peer_offline(self, peer: str) -> None:
         self.log.append(f"lost {peer}")
 
-    def returned(self, peer: str) -> None:
+    def on_peer_online(self, peer: str) -> None:
         self.log.append(f"returned {peer}")
 
     def retry_now(self, peer: str) -> None:
@@ -197,7 +197,9 @@ class Node:
         self.notes = RecordingObserver()
         self.changes: list[tuple[str, PeerStatus, PeerStatus]] = []
         self.membership = Membership(
-            me=Identity(node=name, incarnation=incarnation, keys=ClusterKeys(secret, **former)),
+            me=NodeCredentials(
+                node=name, incarnation=incarnation, keys=ClusterKeys(secret, **former)
+            ),
             peers=tuple(each for each in NAMES if each != name),
             heartbeats=NoHeartbeats(),
             links=self.links,
@@ -208,7 +210,7 @@ class Node:
         self.membership.on_change(lambda *change: self.changes.append(change))
 
     def status(self, peer: str) -> PeerStatus:
-        return self.membership.state(peer).status
+        return self.membership.peer_state(peer).status
 
 
 def talk(clock: ManualClock, seconds: float, *nodes: Node) -> None:
@@ -216,7 +218,7 @@ def talk(clock: ManualClock, seconds: float, *nodes: Node) -> None:
     for tick in range(round(seconds / TICK_S)):
         clock.now_s += TICK_S
         for node in nodes:
-            node.membership.tick()
+            node.membership.check_peers()
         if tick % 5 == 0:
             for sender in nodes:
                 for receiver in nodes:
@@ -226,8 +228,8 @@ def talk(clock: ManualClock, seconds: float, *nodes: Node) -> None:
 
 def beat(sender: Node, receiver: Node) -> None:
     to = receiver.name
-    answer = receiver.membership.receive(sender.membership.make_heartbeat(to))
-    sender.membership.answered(to, answer, 0.001)
+    answer = receiver.membership.handle_heartbeat(sender.membership.make_heartbeat(to))
+    sender.membership.on_heartbeat_response(to, answer, 0.001)
 
 
 def pair(clock: ManualClock) -> tuple[Node, Node]:
@@ -238,29 +240,29 @@ def test_second_node_sends_heartbeats_only_if_it_receives_none() -> None:
     clock = ManualClock()
     a, b = pair(clock)
     to_a, to_b = NAMES[0], NAMES[1]
-    assert b.membership.due_heartbeat(to_a)
+    assert b.membership.heartbeat_if_due(to_a)
     for _ in range(3):
         clock.now_s += 0.5
-        assert a.membership.due_heartbeat(to_b)
+        assert a.membership.heartbeat_if_due(to_b)
         beat(a, b)
         clock.now_s += 0.1
-        assert b.membership.due_heartbeat(to_a) == b""
+        assert b.membership.heartbeat_if_due(to_a) == b""
     clock.now_s += 0.6  # no heartbeat arrived in time
-    assert b.membership.due_heartbeat(to_a)
+    assert b.membership.heartbeat_if_due(to_a)
 
 
 def test_peer_is_online_after_heartbeats_and_unknown_before() -> None:
     clock = ManualClock()
     a, b = pair(clock)
-    assert a.membership.alive() == ()
+    assert a.membership.online_peers() == ()
     talk(clock, 10.0, a, b)
-    assert a.membership.alive() == ("n2:9002",)
+    assert a.membership.online_peers() == ("n2:9002",)
     assert a.status("n3:9002") is PeerStatus.UNKNOWN
     assert not a.membership.is_dead("n3:9002")
     assert a.changes == [("n2:9002", PeerStatus.UNKNOWN, PeerStatus.UP)]
     assert a.links.log == ["returned n2:9002"] and a.links.kicks > 10
     assert ("n2:9002", True) in a.notes.peers
-    assert a.membership.state("n2:9002").since_s == pytest.approx(9.9, abs=0.3)
+    assert a.membership.peer_state("n2:9002").since_s == pytest.approx(9.9, abs=0.3)
 
 
 def test_node_is_offline_within_three_seconds_and_online_with_its_first_heartbeat() -> None:
@@ -273,14 +275,14 @@ def test_node_is_offline_within_three_seconds_and_online_with_its_first_heartbea
         ("n2:9002", PeerStatus.UP, PeerStatus.SUSPECT),
         ("n2:9002", PeerStatus.SUSPECT, PeerStatus.DEAD),
     ]
-    assert a.membership.state("n2:9002").since_s <= clock.now_s - cut
-    assert a.membership.is_dead("n2:9002") and a.membership.alive() == ()
+    assert a.membership.peer_state("n2:9002").since_s <= clock.now_s - cut
+    assert a.membership.is_dead("n2:9002") and a.membership.online_peers() == ()
     assert a.links.log == ["returned n2:9002", "lost n2:9002"]
     again = Node(NAMES[1], clock, incarnation=2)
     beat(again, a)
     assert a.status("n2:9002") is PeerStatus.UP
     assert a.links.log[-1] == "returned n2:9002"
-    assert a.membership.state("n2:9002").incarnation == 2
+    assert a.membership.peer_state("n2:9002").incarnation == 2
 
 
 def test_fast_restart_is_reported_as_offline_then_online() -> None:
@@ -304,10 +306,10 @@ def test_versions_travel_with_heartbeats() -> None:
     b.membership.publish("identity", 7)
     b.membership.publish("config", 2)
     talk(clock, 1.0, a, b)
-    assert a.membership.state("n2:9002").versions == {"identity": 7, "config": 2}
+    assert a.membership.peer_state("n2:9002").versions == {"identity": 7, "config": 2}
     b.membership.publish("identity", 8)
     talk(clock, 1.0, a, b)
-    assert a.membership.state("n2:9002").versions == {"identity": 8, "config": 2}
+    assert a.membership.peer_state("n2:9002").versions == {"identity": 8, "config": 2}
 
 
 def test_blocked_loop_reports_its_lag_and_blames_no_peer() -> None:
@@ -317,11 +319,11 @@ def test_blocked_loop_reports_its_lag_and_blames_no_peer() -> None:
     clock.now_s += 20.0  # a's loop is blocked, but not its heartbeat thread
     sealed = a.membership.make_heartbeat("n2:9002")
     assert a.membership.lag_s == pytest.approx(20.0, abs=0.2)
-    b.membership.tick()
-    b.membership.receive(sealed)
-    b.membership.tick()
+    b.membership.check_peers()
+    b.membership.handle_heartbeat(sealed)
+    b.membership.check_peers()
     assert b.membership.is_dead("n1:9002")
-    a.membership.tick()
+    a.membership.check_peers()
     assert a.status("n2:9002") is PeerStatus.UP
     talk(clock, 1.0, a, b)
     assert b.status("n1:9002") is PeerStatus.UP and a.status("n2:9002") is PeerStatus.UP
@@ -333,10 +335,10 @@ def test_one_way_partition_is_offline_on_both_sides() -> None:
     talk(clock, 10.0, a, b)
     for tick in range(35):  # messages from a are lost; those from b arrive
         clock.now_s += TICK_S
-        a.membership.tick()
-        b.membership.tick()
+        a.membership.check_peers()
+        b.membership.check_peers()
         if tick % 5 == 0:
-            a.membership.receive(b.membership.make_heartbeat("n1:9002"))
+            a.membership.handle_heartbeat(b.membership.make_heartbeat("n1:9002"))
     assert b.membership.is_dead("n1:9002")
     assert a.membership.is_dead("n2:9002")
     talk(clock, 1.5, a, b)
@@ -358,11 +360,11 @@ def test_replayed_heartbeats_are_ignored() -> None:
     clock = ManualClock()
     a, b = pair(clock)
     recorded = b.membership.make_heartbeat("n1:9002")
-    a.membership.receive(recorded)
+    a.membership.handle_heartbeat(recorded)
     talk(clock, 1.0, a, b)
     for _ in range(10):
         talk(clock, 0.5, a)
-        a.membership.receive(recorded)
+        a.membership.handle_heartbeat(recorded)
     assert a.membership.is_dead("n2:9002")
 
 
@@ -381,27 +383,27 @@ def test_heartbeats_that_are_not_for_us_are_refused_and_counted(
     a = Node(NAMES[0], clock)
     other = Node(sender, clock, secret=secret)
     with pytest.raises(PeerRefused) as refused:
-        a.membership.receive(other.membership.make_heartbeat(to))
+        a.membership.handle_heartbeat(other.membership.make_heartbeat(to))
     assert refused.value.reason == reason
     assert a.membership.refused == {reason: 1}
-    assert a.membership.alive() == ()
+    assert a.membership.online_peers() == ()
 
 
 @pytest.mark.parametrize("junk", [b"", b"\xff\xff\xff", b"\x0a\x02\xff\xff", bytes(100)])
 def test_junk_is_refused(junk: bytes) -> None:
     a = Node(NAMES[0], ManualClock())
     with pytest.raises(PeerRefused) as refused:
-        a.membership.receive(junk)
+        a.membership.handle_heartbeat(junk)
     assert refused.value.reason in (BAD_MESSAGE, WRONG_SECRET)
-    a.membership.answered("n2:9002", junk, 0.001)
-    assert a.membership.alive() == ()
+    a.membership.on_heartbeat_response("n2:9002", junk, 0.001)
+    assert a.membership.online_peers() == ()
 
 
 def test_heartbeats_work_during_secret_rotation() -> None:
     clock = ManualClock()
     a, b = Node(NAMES[0], clock, secret=b"new", previous=b"secret"), Node(NAMES[1], clock)
-    a.membership.receive(b.membership.make_heartbeat("n1:9002"))
-    b.membership.receive(a.membership.make_heartbeat("n2:9002"))
+    a.membership.handle_heartbeat(b.membership.make_heartbeat("n1:9002"))
+    b.membership.handle_heartbeat(a.membership.make_heartbeat("n2:9002"))
     assert (a.status("n2:9002"), b.status("n1:9002")) == (PeerStatus.UP, PeerStatus.UP)
 
 
@@ -410,7 +412,7 @@ def test_previous_secret_is_refused_after_rotation() -> None:
     a, b = Node(NAMES[0], clock, secret=b"new"), Node(NAMES[1], clock)
     for sender, receiver, name in ((a, b, "n2:9002"), (b, a, "n1:9002")):
         with pytest.raises(PeerRefused) as refused:
-            receiver.membership.receive(sender.membership.make_heartbeat(name))
+            receiver.membership.handle_heartbeat(sender.membership.make_heartbeat(name))
         assert refused.value.reason == WRONG_SECRET
 
 
@@ -421,7 +423,7 @@ def test_a_heartbeat_may_not_try_many_secrets() -> None:
     sealed.ParseFromString(b.membership.make_heartbeat("n1:9002"))
     sealed.macs[:] = [*(bytes(32) for _ in range(5)), *sealed.macs]
     with pytest.raises(PeerRefused):
-        a.membership.receive(sealed.SerializeToString())
+        a.membership.handle_heartbeat(sealed.SerializeToString())
 
 
 def test_errors_open_breakers_only_as_far_as_a_quorum_can_spare() -> None:
@@ -430,22 +432,22 @@ def test_errors_open_breakers_only_as_far_as_a_quorum_can_spare() -> None:
     talk(clock, 2.0, *nodes)
     a = nodes[0]
     guard = Guard(clock, NoJitterRng())
-    guard.set_open_veto(lambda target: a.membership.may_open(target, guard))
-    targets = [guard.target("peer", name, "fast") for name in NAMES[1:]]
+    guard.set_open_veto(lambda target: a.membership.may_open_breaker(target, guard))
+    targets = [guard.get_target("peer", name, "fast") for name in NAMES[1:]]
     for target in targets:
         for _ in range(5):
-            target.breaker.failed(0, clock.now_s, 0.0)
+            target.breaker.record_failure(0, clock.now_s, 0.0)
     assert [t.breaker.state for t in targets] == [
         BreakerState.OPEN,
         BreakerState.CLOSED,
         BreakerState.CLOSED,
     ], "one of four may go, a second would cost the quorum"
-    drive = guard.target("drive", "disk1", "drive")
+    drive = guard.get_target("drive", "disk1", "drive")
     for _ in range(3):
-        drive.breaker.failed(0, clock.now_s, 0.0)
+        drive.breaker.record_failure(0, clock.now_s, 0.0)
     assert drive.breaker.state is BreakerState.OPEN
     talk(clock, 4.0, *[n for n in nodes if n is not nodes[2]])
     assert a.membership.is_dead(NAMES[2])
-    targets[1].breaker.failed(0, clock.now_s, 0.0)
+    targets[1].breaker.record_failure(0, clock.now_s, 0.0)
     assert targets[1].breaker.state is BreakerState.OPEN, "a dead peer's breaker is not held closed"
-    assert math.isfinite(targets[1].breaker.reopens_in(clock.now_s))
+    assert math.isfinite(targets[1].breaker.seconds_until_probe(clock.now_s))

@@ -12,11 +12,11 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.parser import text_string_to_metric_families
 
 from locks.ports import LockObserver
-from node.drives.gate import DriveState
+from node.drives.dispatcher import DriveState
 from node.limits import METRIC_CHILDREN
-from node.observe.metric_types import Counters
+from node.observe.metric_types import CounterFamily
 from node.observe.metrics import Metrics
-from node.observe.metrics.guard import INSTANT_OUTCOMES
+from node.observe.metrics.calls_and_peers import INSTANT_OUTCOMES
 from node.runtime.interfaces import Clock
 
 SPECIFIED = {
@@ -74,7 +74,7 @@ def test_fake_clock_implements_clock() -> None:
 
 def test_specified_metrics_have_their_exact_names_types_and_labels() -> None:
     metrics = Metrics()
-    metrics.drives.disk_check_timeout("0-3")
+    metrics.drives.count_check_timeout("0-3")
     families = {f.name: f for f in text_string_to_metric_families(metrics.render().decode())}
     rustfs = {name for name in families if name.startswith("rustfs_")}
     assert rustfs == set(SPECIFIED)
@@ -108,9 +108,9 @@ def test_histogram_buckets_include_the_documented_timeouts(bounds: Sequence[floa
 def test_counters_of_rare_events_exist_before_the_first() -> None:
     # Prometheus sees no increase in a counter that first appears with its first event.
     metrics = Metrics(clock=ManualClock())
-    metrics.drives.drive_state("/data/disk1", DriveState.ONLINE)
-    metrics.quorum.margin_wanted({0: 4})
-    metrics.guard.breaker_state("n2:9002", "bulk", 0)
+    metrics.drives.set_drive_state("/data/disk1", DriveState.ONLINE)
+    metrics.quorum.set_required_spares({0: 4})
+    metrics.guard.set_breaker_state("n2:9002", "bulk", 0)
     found = samples(metrics)
     for name in (
         'rustfs_config_lock_timeouts_total{operation="iam"}',
@@ -132,7 +132,7 @@ def test_counters_of_rare_events_exist_before_the_first() -> None:
 def test_histogram_counts_are_cumulative_and_inclusive() -> None:
     metrics = Metrics()
     for seconds in (0.001, 2.0, 2.0001, 3.0, 99.0):
-        metrics.drives.disk_check(seconds)
+        metrics.drives.record_check(seconds)
     found = samples(metrics)
     name = "rustfs_disk_state_check_duration_seconds"
     assert found[f'{name}_bucket{{le="0.005"}}'] == 1
@@ -146,7 +146,7 @@ def test_histogram_counts_are_cumulative_and_inclusive() -> None:
 def test_guard_outcomes_are_counted_and_only_real_calls_are_timed() -> None:
     metrics = Metrics()
     for outcome, seconds in (("ok", 0.01), ("ok", 0.02), ("timeout", 3.0), ("refused", 0.0)):
-        metrics.guard.guard_outcome("peer", "COMMIT", outcome, seconds)
+        metrics.guard.record_outcome("peer", "COMMIT", outcome, seconds)
     found = samples(metrics)
     counted = 'holdfast_guard_outcomes_total{{name="COMMIT",outcome="{}",path="peer"}}'
     assert [found[counted.format(o)] for o in ("ok", "timeout", "refused")] == [2, 1, 1]
@@ -155,12 +155,12 @@ def test_guard_outcomes_are_counted_and_only_real_calls_are_timed() -> None:
 
 def test_requests() -> None:
     metrics = Metrics()
-    metrics.requests.in_flight("GetObject", 1)
-    metrics.requests.in_flight("GetObject", 1)
-    metrics.requests.in_flight("GetObject", -1)
-    metrics.requests.request("GetObject", 200, 8.0, 0.02)
-    metrics.requests.request("HeadObject", 404, 0.3)
-    metrics.requests.shed("s3")
+    metrics.requests.adjust_in_flight("GetObject", 1)
+    metrics.requests.adjust_in_flight("GetObject", 1)
+    metrics.requests.adjust_in_flight("GetObject", -1)
+    metrics.requests.record_request("GetObject", 200, 8.0, 0.02)
+    metrics.requests.record_request("HeadObject", 404, 0.3)
+    metrics.requests.count_shed("s3")
     found = samples(metrics)
     assert found['holdfast_requests_in_flight{operation="GetObject"}'] == 1
     assert found['holdfast_requests_total{operation="GetObject",status="200"}'] == 1
@@ -173,7 +173,7 @@ def test_requests() -> None:
 def test_breakers_show_their_state_and_count_changes_only() -> None:
     metrics = Metrics()
     for state in (0, 0, 2, 2, 1, 0):
-        metrics.guard.breaker_state("n4:9002", "fast", state)
+        metrics.guard.set_breaker_state("n4:9002", "fast", state)
     found = samples(metrics)
     assert found['holdfast_breaker_state{class="fast",peer="n4:9002"}'] == 0
     moved = 'holdfast_breaker_transitions_total{{class="fast",peer="n4:9002",state="{}"}}'
@@ -183,40 +183,56 @@ def test_breakers_show_their_state_and_count_changes_only() -> None:
 def test_a_peer_is_lost_once_until_it_returns() -> None:
     metrics = Metrics()
     for up in (False, True, True, False, False, True, False):  # initially never online
-        metrics.guard.peer_state("n4:9002", up, 0.0, 1)
+        metrics.guard.set_peer_state("n4:9002", up, 0.0, 1)
     assert samples(metrics)['holdfast_peer_lost_total{peer="n4:9002"}'] == 2
 
 
 REPORTS: list[tuple[Callable[[Metrics], None], str, float]] = [
-    (lambda m: m.guard.peer_state("p", True, 0.5, 7), 'holdfast_peer_up{peer="p"}', 1),
-    (lambda m: m.guard.peer_state("p", True, 0.5, 7), 'holdfast_peer_suspicion{peer="p"}', 0.5),
-    (lambda m: m.guard.peer_state("p", True, 0.5, 7), 'holdfast_peer_incarnation{peer="p"}', 7),
+    (lambda m: m.guard.set_peer_state("p", True, 0.5, 7), 'holdfast_peer_up{peer="p"}', 1),
+    (lambda m: m.guard.set_peer_state("p", True, 0.5, 7), 'holdfast_peer_suspicion{peer="p"}', 0.5),
+    (lambda m: m.guard.set_peer_state("p", True, 0.5, 7), 'holdfast_peer_incarnation{peer="p"}', 7),
     (
-        lambda m: m.guard.heartbeat_rtt("p", 0.002),
+        lambda m: m.guard.record_heartbeat_rtt("p", 0.002),
         'holdfast_heartbeat_rtt_seconds_count{peer="p"}',
         1,
     ),
-    (lambda m: m.drives.drive_state("d", DriveState.HUNG), 'holdfast_drive_state{drive="d"}', 7),
     (
-        lambda m: m.drives.drive_operation("d", "Commit", 0.25),
+        lambda m: m.drives.set_drive_state("d", DriveState.HUNG),
+        'holdfast_drive_state{drive="d"}',
+        7,
+    ),
+    (
+        lambda m: m.drives.record_operation("d", "Commit", 0.25),
         'holdfast_drive_operation_duration_seconds_sum{drive="d",operation="Commit"}',
         0.25,
     ),
-    (lambda m: m.drives.drive_usage("d", 100, 40, 1), 'holdfast_drive_total_bytes{drive="d"}', 100),
-    (lambda m: m.drives.drive_usage("d", 100, 40, 1), 'holdfast_drive_free_bytes{drive="d"}', 40),
-    (lambda m: m.drives.drive_usage("d", 100, 40, 1), 'holdfast_drive_reserve_bytes{drive="d"}', 1),
     (
-        lambda m: m.drives.drive_sync("d", 0.5),
+        lambda m: m.drives.set_drive_usage("d", 100, 40, 1),
+        'holdfast_drive_total_bytes{drive="d"}',
+        100,
+    ),
+    (
+        lambda m: m.drives.set_drive_usage("d", 100, 40, 1),
+        'holdfast_drive_free_bytes{drive="d"}',
+        40,
+    ),
+    (
+        lambda m: m.drives.set_drive_usage("d", 100, 40, 1),
+        'holdfast_drive_reserve_bytes{drive="d"}',
+        1,
+    ),
+    (
+        lambda m: m.drives.record_sync("d", 0.5),
         'holdfast_drive_sync_duration_seconds_sum{drive="d"}',
         0.5,
     ),
     (
-        lambda m: m.identity.config_read("iam", 6.0),
+        lambda m: m.identity.record_config_read("iam", 6.0),
         'rustfs_config_read_duration_seconds_bucket{le="7.5",operation="iam"}',
         1,
     ),
     (
-        lambda m: m.identity.config_read_timeout("config"),
+        lambda m: m.identity.count_config_timeout("config"),
         'rustfs_config_read_timeouts_total{operation="config"}',
         1,
     ),
@@ -228,40 +244,44 @@ REPORTS: list[tuple[Callable[[Metrics], None], str, float]] = [
         0.1,
     ),
     (lambda m: m.locks.on_lost("iam"), 'holdfast_locks_lost_total{class="iam"}', 1),
-    (lambda m: m.locks.locks_held(3), "holdfast_locks_held", 3),
-    (lambda m: m.locks.locks_broken(2), "holdfast_locks_broken_total", 2),
-    (lambda m: m.quorum.set_health(0, 12, 4, 3), 'holdfast_set_drives_online{set="0"}', 12),
-    (lambda m: m.quorum.set_health(0, 12, 4, 3), 'holdfast_set_read_tolerance{set="0"}', 4),
-    (lambda m: m.quorum.set_health(0, 8, 0, -1), 'holdfast_set_write_tolerance{set="0"}', -1),
-    (lambda m: m.repair.repair_queue(9, 61.0), "holdfast_repair_queue_depth", 9),
-    (lambda m: m.repair.repair_queue(9, 61.0), "holdfast_repair_oldest_seconds", 61),
-    (lambda m: m.repair.undecided(2, 5.0), "holdfast_undecided_writes", 2),
-    (lambda m: m.repair.undecided(2, 5.0), "holdfast_undecided_oldest_seconds", 5),
+    (lambda m: m.locks.set_locks_held(3), "holdfast_locks_held", 3),
+    (lambda m: m.locks.set_locks_revoked(2), "holdfast_locks_broken_total", 2),
+    (lambda m: m.quorum.record_set_health(0, 12, 4, 3), 'holdfast_set_drives_online{set="0"}', 12),
+    (lambda m: m.quorum.record_set_health(0, 12, 4, 3), 'holdfast_set_read_tolerance{set="0"}', 4),
     (
-        lambda m: m.repair.settled("forward"),
+        lambda m: m.quorum.record_set_health(0, 8, 0, -1),
+        'holdfast_set_write_tolerance{set="0"}',
+        -1,
+    ),
+    (lambda m: m.repair.set_repair_queue(9, 61.0), "holdfast_repair_queue_depth", 9),
+    (lambda m: m.repair.set_repair_queue(9, 61.0), "holdfast_repair_oldest_seconds", 61),
+    (lambda m: m.repair.set_in_doubt_writes(2, 5.0), "holdfast_undecided_writes", 2),
+    (lambda m: m.repair.set_in_doubt_writes(2, 5.0), "holdfast_undecided_oldest_seconds", 5),
+    (
+        lambda m: m.repair.count_resolved_write("forward"),
         'holdfast_settled_writes_total{direction="forward"}',
         1,
     ),
-    (lambda m: m.repair.repaired(4), "holdfast_repaired_shards_total", 4),
-    (lambda m: m.repair.completion_failures(2), "holdfast_census_failures_total", 2),
-    (lambda m: m.quorum.hedge("fast"), 'holdfast_hedges_total{class="fast"}', 1),
-    (lambda m: m.quorum.straggler("bulk"), 'holdfast_stragglers_total{class="bulk"}', 1),
+    (lambda m: m.repair.count_repaired_shards(4), "holdfast_repaired_shards_total", 4),
+    (lambda m: m.repair.count_incomplete_repairs(2), "holdfast_census_failures_total", 2),
+    (lambda m: m.quorum.count_hedged_request("fast"), 'holdfast_hedges_total{class="fast"}', 1),
+    (lambda m: m.quorum.count_straggler("bulk"), 'holdfast_stragglers_total{class="bulk"}', 1),
     (
-        lambda m: m.integrity.shard_replaced("late"),
+        lambda m: m.integrity.count_replaced_shard("late"),
         'holdfast_replaced_shards_total{reason="late"}',
         1,
     ),
-    (lambda m: m.integrity.corrupt_read(), "holdfast_corrupt_reads_total", 1),
-    (lambda m: m.integrity.corrupt_block("d"), 'holdfast_rotten_blocks_total{drive="d"}', 1),
-    (lambda m: m.identity.identity_version(12), "holdfast_identity_version", 12),
-    (lambda m: m.identity.identity_lag(1.5), "holdfast_identity_lag_seconds", 1.5),
+    (lambda m: m.integrity.count_corrupt_read(), "holdfast_corrupt_reads_total", 1),
+    (lambda m: m.integrity.count_corrupt_block("d"), 'holdfast_rotten_blocks_total{drive="d"}', 1),
+    (lambda m: m.identity.set_identity_version(12), "holdfast_identity_version", 12),
+    (lambda m: m.identity.set_identity_lag(1.5), "holdfast_identity_lag_seconds", 1.5),
     (
-        lambda m: m.integrity.scrubbed("d", 1e9),
+        lambda m: m.integrity.set_last_scrub("d", 1e9),
         'holdfast_scrub_last_pass_timestamp_seconds{drive="d"}',
         1e9,
     ),
     (
-        lambda m: m.process.build_info("0.1.0", "isa-l"),
+        lambda m: m.process.set_build_info("0.1.0", "isa-l"),
         'holdfast_build_info{codec="isa-l",version="0.1.0"}',
         1,
     ),
@@ -280,9 +300,9 @@ def test_each_report_is_exported(
 
 def test_margins_and_thin_writes() -> None:
     metrics = Metrics()
-    metrics.quorum.margin_wanted({0: 4, 1: 2})
+    metrics.quorum.set_required_spares({0: 4, 1: 2})
     for set_index, margin in ((0, 4), (0, 3), (0, 8), (1, 2), (1, 1), (2, 1), (2, 0)):
-        metrics.quorum.stripe_margin(set_index, margin)
+        metrics.quorum.record_spare_shards(set_index, margin)
     found = samples(metrics)
     assert [found[f'holdfast_thin_writes_total{{set="{s}"}}'] for s in range(3)] == [1, 1, 1]
     assert found['holdfast_stripe_margin_bucket{le="3.0",set="0"}'] == 1
@@ -302,7 +322,7 @@ def test_memory_is_measured_on_each_scrape() -> None:
     metrics = Metrics()
     assert "holdfast_memory_bytes" not in samples(metrics)
     taken = iter((100, 200))
-    metrics.process.memory(lambda: next(taken), 512)
+    metrics.process.track_memory(lambda: next(taken), 512)
     found = samples(metrics)
     assert (found["holdfast_memory_bytes"], found["holdfast_memory_limit_bytes"]) == (100, 512)
     assert samples(metrics)["holdfast_memory_bytes"] == 200
@@ -314,35 +334,35 @@ def test_cascade_is_counted_once_and_clears_automatically() -> None:
     counted = 'holdfast_cascades_total{pattern="peer_unreachable_to_lock_timeout"}'
     active = 'holdfast_cascade_active{pattern="peer_unreachable_to_lock_timeout"}'
 
-    metrics.guard.peer_state("n4:9002", False, 9.0, 0)  # never online, so not a failure
+    metrics.guard.set_peer_state("n4:9002", False, 9.0, 0)  # never online, so not a failure
     metrics.locks.on_timeout("iam")
     assert samples(metrics)[counted] == 0
 
-    metrics.guard.peer_state("n4:9002", True, 0.0, 1)
-    metrics.guard.peer_state("n4:9002", False, 9.0, 1)
+    metrics.guard.set_peer_state("n4:9002", True, 0.0, 1)
+    metrics.guard.set_peer_state("n4:9002", False, 9.0, 1)
     clock.at += 10
     metrics.locks.on_timeout("object")
     metrics.locks.on_timeout("object")
     assert (samples(metrics)[counted], samples(metrics)[active]) == (1, 1)
-    assert metrics.cascades.active() == ("peer_unreachable_to_lock_timeout",)
+    assert metrics.cascades.active_patterns() == ("peer_unreachable_to_lock_timeout",)
     clock.at += 31
     assert (samples(metrics)[counted], samples(metrics)[active]) == (1, 0)
-    assert metrics.cascades.active() == ()
+    assert metrics.cascades.active_patterns() == ()
 
 
 def test_uploads_that_fail_after_lock_timeouts_are_a_cascade() -> None:
     clock = ManualClock()
     metrics = Metrics(clock=clock)
     metrics.locks.on_timeout("object")
-    metrics.requests.request("GetObject", 503, 0.1)
-    metrics.requests.request("PutObject", 412, 0.1)
-    assert metrics.cascades.active() == ()
-    metrics.requests.request("PutObject", 503, 0.1)
-    assert metrics.cascades.active() == ("lock_timeout_to_upload_failed",)
+    metrics.requests.record_request("GetObject", 503, 0.1)
+    metrics.requests.record_request("PutObject", 412, 0.1)
+    assert metrics.cascades.active_patterns() == ()
+    metrics.requests.record_request("PutObject", 503, 0.1)
+    assert metrics.cascades.active_patterns() == ("lock_timeout_to_upload_failed",)
 
 
 def test_a_family_is_bounded_whatever_its_labels() -> None:
-    family = Counters(CollectorRegistry(), "holdfast_test", "A test.", ["name"])
+    family = CounterFamily(CollectorRegistry(), "holdfast_test", "A test.", ["name"])
     for n in range(METRIC_CHILDREN + 50):
         family.cell(str(n)).value += 1
     assert len(family) == METRIC_CHILDREN + 1
@@ -359,7 +379,7 @@ def test_a_name_is_registered_once() -> None:
 
 def test_nodes_in_one_process_do_not_mix() -> None:
     one, two = Metrics(), Metrics()
-    one.repair.repaired(1)
+    one.repair.count_repaired_shards(1)
     assert samples(two)["holdfast_repaired_shards_total"] == 0
 
 
@@ -374,7 +394,7 @@ def test_hot_reports_stay_cheap() -> None:
 def _timed(metrics: Metrics, rounds: int) -> float:
     began = time.thread_time()
     for _ in range(rounds):
-        metrics.guard.guard_outcome("peer", "PREPARE", "ok", 0.003)
+        metrics.guard.record_outcome("peer", "PREPARE", "ok", 0.003)
     return time.thread_time() - began
 
 

@@ -11,14 +11,14 @@ import pytest
 
 from node import limits
 from node.errors import PreconditionFailed, Unavailable
-from node.migration.job import Task, queue_task, unverified_reason
-from node.migration.source_versions import SourceVersion, with_sort_keys
+from node.migration.job import TaskKind, queue_task, unverified_reason
+from node.migration.source_versions import SourceVersion, assign_sort_keys
 from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObject
 from node.runtime.http_client import HttpResponse
 from node.shards.upload_bodies import BytesBody
-from tests.fakes.in_process_cluster import content, simulate_with
-from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster, copied
+from tests.fakes.in_process_cluster import make_data, simulate_with
+from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster, is_copied
 
 PLAIN = {"content-type": "binary/octet-stream"}  # the S3 API's default
 
@@ -32,15 +32,15 @@ def test_versions_keep_their_order_and_ids() -> None:
         await world.source(versioning="Enabled")
         await world.begin(versioning="Enabled")
         for number in range(3):
-            await world.write("a", content(100 + number), to=SOURCE, metadata={"n": str(number)})
+            await world.write("a", make_data(100 + number), to=SOURCE, metadata={"n": str(number)})
         await world.remove("a", of=SOURCE)
-        await world.write("b", content(3_000_000), to=SOURCE, tags={"x": "1"})
-        job = await world.work(copied)
+        await world.write("b", make_data(3_000_000), to=SOURCE, tags={"x": "1"})
+        job = await world.work(is_copied)
         assert await world.versions(HERE) == await world.versions(SOURCE)
-        tally = job.reports[Task.COPY].tally
+        tally = job.reports[TaskKind.COPY].tally
         assert (tally.versions, tally.copied, tally.failed, tally.etags) == (5, 5, 0, 0)
-        assert await world.get("b", bucket=HERE) == content(3_000_000)
-        job = await world.task(Task.CONTENT)
+        assert await world.get("b", bucket=HERE) == make_data(3_000_000)
+        job = await world.task(TaskKind.CONTENT)
         assert unverified_reason(job) == "", job.reports
 
     run(scenario)
@@ -54,12 +54,12 @@ def test_unversioned_bucket_keeps_timestamps_and_client_changes() -> None:
         await world.begin()
         await world.write("old", b"new", to=HERE)
         importer = world.node(1).engine.migration.importer
-        await importer.hide(HERE, "deleted", deadline=world.clock.monotonic() + 10)
-        await world.work(copied)
+        await importer.delete_with_marker(HERE, "deleted", deadline=world.clock.monotonic() + 10)
+        await world.work(is_copied)
         assert await world.keys(bucket=HERE) == ["old", "same"]
         assert await world.get("old", bucket=HERE) == b"new"
         assert (await world.versions(HERE))[-1] == (await world.versions(SOURCE))[-1]
-        assert unverified_reason(await world.task(Task.VERIFY)) == ""
+        assert unverified_reason(await world.task(TaskKind.VERIFY)) == ""
 
     run(scenario)
 
@@ -68,7 +68,7 @@ def test_power_off_neither_loses_nor_duplicates_versions() -> None:
     async def scenario(world: MigratingCluster) -> None:
         await world.source(versioning="Enabled")
         for number in range(12):
-            await world.write(f"k{number % 4}", content(50 + number), to=SOURCE)
+            await world.write(f"k{number % 4}", make_data(50 + number), to=SOURCE)
         await world.remove("k1", of=SOURCE)
         await world.begin(versioning="Enabled")
         for moment in (40, 160):
@@ -76,10 +76,10 @@ def test_power_off_neither_loses_nor_duplicates_versions() -> None:
             await world.crash_during(1, moment, turn)
             assert not world.node(1).process.alive, "the job finished before the crash point"
             await world.power_on(1)
-        job = await world.work(copied)
+        job = await world.work(is_copied)
         assert await world.versions(HERE) == await world.versions(SOURCE)
-        assert job.reports[Task.COPY].tally.versions == 13
-        assert unverified_reason(await world.task(Task.VERIFY)) == ""
+        assert job.reports[TaskKind.COPY].tally.versions == 13
+        assert unverified_reason(await world.task(TaskKind.VERIFY)) == ""
 
     run(scenario)
 
@@ -94,7 +94,7 @@ def test_throttling_source_is_retried() -> None:
         job = await world.work(lambda job: bool(job.waits))
         assert "default/there answered 503 SlowDown" in job.waits
         world.fault = lambda method, url: None
-        job = await world.work(copied)
+        job = await world.work(is_copied)
         assert not job.waits and await world.get("a", bucket=HERE) == b"1"
 
     run(scenario)
@@ -116,7 +116,7 @@ def test_source_timeout_is_reported_and_retried() -> None:
         job = await world.work(lambda job: bool(job.waits))
         assert job.waits.startswith("default/there ") and job.waits.endswith("within 30 s")
         world.lag_s = 5.0
-        job = await world.work(copied)
+        job = await world.work(is_copied)
         assert not job.waits and await world.get("a", bucket=HERE) == b"1"
 
     simulate_with(Slow, scenario)
@@ -130,14 +130,14 @@ def test_object_changed_during_copy_is_copied_next_round() -> None:
         await world.begin()
         changed = HttpResponse(412, {}, b"<Error><Code>PreconditionFailed</Code></Error>")
         world.fault = lambda method, url: changed if url.endswith("/a") else None
-        job = await world.work(copied)
-        assert job.reports[Task.COPY].named == (
+        job = await world.work(is_copied)
+        assert job.reports[TaskKind.COPY].named == (
             "a: changed at the source; the next round retries it",
         )
         assert not job.whole, "reads still fall back to the source"
         world.fault = lambda method, url: None
         assert await world.read("a") == b"1"
-        job = await world.task(Task.COPY)
+        job = await world.task(TaskKind.COPY)
         assert job.whole and await world.keys(bucket=HERE) == ["a", "b"]
 
     run(scenario)
@@ -149,19 +149,19 @@ def test_final_round_applies_source_deletes_and_overwrites() -> None:
         for key in ("deleted", "changed", "mine"):
             await world.write(key, to=SOURCE)
         await world.begin()
-        await world.work(copied)
+        await world.work(is_copied)
         await world.remove("deleted", of=SOURCE)
         await world.write("changed", b"later", to=SOURCE)
         await world.write("mine", b"here", to=HERE)
-        job = await world.task(Task.COPY)
+        job = await world.task(TaskKind.COPY)
         assert "deleted" in await world.keys(bucket=HERE), "only the last round deletes"
-        job = await world.task(Task.VERIFY)
-        assert job.reports[Task.VERIFY].named == ("deleted: was deleted at the source",)
-        await world.task(Task.SWITCH)
+        job = await world.task(TaskKind.VERIFY)
+        assert job.reports[TaskKind.VERIFY].named == ("deleted: was deleted at the source",)
+        await world.task(TaskKind.SWITCH)
         assert await world.keys(bucket=HERE) == ["changed", "mine"]
         assert await world.get("changed", bucket=HERE) == b"later"
         assert await world.get("mine", bucket=HERE) == b"here"
-        assert unverified_reason(await world.task(Task.VERIFY)) == ""
+        assert unverified_reason(await world.task(TaskKind.VERIFY)) == ""
 
     run(scenario)
 
@@ -170,19 +170,19 @@ def test_suspended_bucket_keeps_its_null_version() -> None:
     async def scenario(world: MigratingCluster) -> None:
         await world.source(versioning="Enabled")
         for number in range(2):
-            await world.write("a", content(10 + number), to=SOURCE)
+            await world.write("a", make_data(10 + number), to=SOURCE)
         suspend = {"versioning": "Suspended"}
         await world.on(
             1, lambda o, d: o.configure_bucket(SOURCE, lambda s: s.update(suspend), deadline=d)
         )
         await world.write("a", b"null", to=SOURCE)
         await world.begin(**suspend)
-        await world.work(copied)
+        await world.work(is_copied)
         found = await world.versions(HERE)
         assert found == await world.versions(SOURCE) and found[0][1] == "null"
         await world.write("a", b"newer", to=HERE)
         assert [one[1] for one in await world.versions(HERE)] == [one[1] for one in found]
-        await world.task(Task.COPY)
+        await world.task(TaskKind.COPY)
         assert await world.get("a", bucket=HERE) == b"newer"
 
     run(scenario)
@@ -197,23 +197,23 @@ def test_source_changes_apply_again_after_rollback(settings: dict[str, str]) -> 
         for key in ("mine", "old", "removed"):
             await world.write(key, key.encode(), to=SOURCE)
         await world.begin(**settings)
-        await world.work(copied)
+        await world.work(is_copied)
         await world.client(lambda store, d: store.delete(HERE, "removed", deadline=d))
         for key in ("mine", "deleted there"):
             await world.write(key, b"here", to=HERE, headers=PLAIN)
-        await world.task(Task.BACK)
+        await world.task(TaskKind.BACK)
         assert await world.get("mine", bucket=SOURCE) == b"here"
         assert await world.keys(bucket=SOURCE) == ["deleted there", "mine", "old"]
         for key in ("mine", "removed"):
             await world.write(key, b"there again", to=SOURCE)
         await world.remove("deleted there", of=SOURCE)
-        job = await world.task(Task.SWITCH)
-        assert not job.reports[Task.SWITCH].tally.failed, job.reports
+        job = await world.task(TaskKind.SWITCH)
+        assert not job.reports[TaskKind.SWITCH].tally.failed, job.reports
         assert await world.keys(bucket=HERE) == ["mine", "old", "removed"]
         for key in ("mine", "removed"):
             assert await world.get(key, bucket=HERE) == b"there again", key
-        job = await world.task(Task.CONTENT)
-        assert unverified_reason(job) == "", job.reports[Task.CONTENT].named
+        job = await world.task(TaskKind.CONTENT)
+        assert unverified_reason(job) == "", job.reports[TaskKind.CONTENT].named
 
     run(scenario)
 
@@ -223,21 +223,21 @@ def test_interrupted_rollback_resumes() -> None:
         await world.source()
         await world.write("old", to=SOURCE)
         await world.begin()
-        await world.work(copied)
+        await world.work(is_copied)
         for number in range(6):
-            await world.write(f"k{number}", content(40 + number), to=HERE)
+            await world.write(f"k{number}", make_data(40 + number), to=HERE)
         job_store = world.node(2).engine.migration.job_store
-        await job_store.change(HERE, lambda job: queue_task(job, Task.BACK), deadline=1e9)
+        await job_store.update(HERE, lambda job: queue_task(job, TaskKind.BACK), deadline=1e9)
         for moment in (30, 90):
             await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
             await world.crash_during(1, moment, world.node(1).engine.migration.worker.run_once())
             assert not world.node(1).process.alive, "the job finished before the crash point"
             await world.power_on(1)
-        job = await world.work(lambda job: Task.BACK in job.reports)
+        job = await world.work(lambda job: TaskKind.BACK in job.reports)
         assert job.paused and not job.whole, "clients write to the source again"
         assert await world.keys(bucket=SOURCE) == [*(f"k{n}" for n in range(6)), "old"]
         await world.write("k1", b"there again", to=SOURCE)
-        await world.task(Task.COPY)
+        await world.task(TaskKind.COPY)
         assert await world.get("k1", bucket=HERE) == b"there again"
 
     run(scenario)
@@ -251,11 +251,11 @@ def test_client_write_survives_finishing_the_migration() -> None:
         for key in ("a", "b"):
             await world.write(key, to=SOURCE)
         await world.begin()
-        await world.work(copied)
+        await world.work(is_copied)
         for key in ("a", "b"):
             await world.client(lambda store, d, key=key: store.delete(HERE, key, deadline=d))
         lister = world.node(1).engine.data_path.lister
-        entries = lister.entries
+        entries = lister.list_entries
 
         async def listed(bucket: str, **how: Any) -> Any:
             found = await entries(bucket, **how)
@@ -263,7 +263,7 @@ def test_client_write_survives_finishing_the_migration() -> None:
                 await world.write("a", b"new", to=HERE)
             return found
 
-        lister.entries = listed
+        lister.list_entries = listed
         await world.finish()
         assert await world.keys(bucket=HERE) == ["a"]
         assert await world.get("a", bucket=HERE) == b"new"
@@ -278,10 +278,10 @@ def test_empty_source_listing_deletes_nothing() -> None:
         await world.source()
         await world.write("a", to=SOURCE)
         await world.begin()
-        await world.work(copied)
+        await world.work(is_copied)
         await world.remove("a", of=SOURCE)
         job_store = world.node(2).engine.migration.job_store
-        await job_store.change(HERE, lambda job: queue_task(job, Task.SWITCH), deadline=1e9)
+        await job_store.update(HERE, lambda job: queue_task(job, TaskKind.SWITCH), deadline=1e9)
         job = await world.work(lambda job: bool(job.waits))
         assert "is now empty" in job.waits
         assert await world.keys(bucket=HERE) == ["a"]
@@ -297,19 +297,19 @@ def test_interrupted_start_leaks_and_hides_nothing() -> None:
         job_store = world.node(1).engine.migration.job_store
         job = await job_store.read(HERE, deadline=1e9)
         assert job is not None
-        await job_store.forget(
+        await job_store.delete(
             HERE, deadline=1e9
         )  # a bucket without its job must not report "a" as missing
         with pytest.raises(Unavailable, match="interrupted"):
             await world.read("a")
         with pytest.raises(Unavailable, match="interrupted"):
             await world.client(lambda store, d: store.list_objects(HERE, deadline=d))
-        await job_store.begin(job, deadline=1e9)
+        await job_store.create(job, deadline=1e9)
         assert await world.read("a") == b"1"
         # A job without its bucket is dropped.
-        await job_store.begin(msgspec.structs.replace(job, bucket="never-made"), deadline=1e9)
+        await job_store.create(msgspec.structs.replace(job, bucket="never-made"), deadline=1e9)
         end = world.clock.monotonic() + limits.MIGRATION_BEGIN_S + 60
-        while "never-made" in await job_store.buckets(deadline=1e9):
+        while "never-made" in await job_store.list_buckets(deadline=1e9):
             assert world.clock.monotonic() < end
             for node in world.up():
                 await asyncio.wait(
@@ -339,8 +339,8 @@ def test_source_outage_keeps_counters_exact() -> None:
         world.fault = fault
         await world.work(lambda job: bool(job.waits))
         waited.append(True)
-        job = await world.work(copied)
-        tally = job.reports[Task.COPY].tally
+        job = await world.work(is_copied)
+        tally = job.reports[TaskKind.COPY].tally
         assert (tally.versions, tally.copied, tally.failed) == (5, 5, 0)
 
     run(scenario)
@@ -354,10 +354,10 @@ def test_versions_with_equal_timestamps_get_a_stable_order() -> None:
         )
         for one in ids
     ]
-    found = with_sort_keys(listed)
+    found = assign_sort_keys(listed)
     assert [one.version for one in found] == ids
     assert [one.sort_key for one in found] == sorted({one.sort_key for one in found})
-    assert found == with_sort_keys(listed) and found[1].sort_key.endswith(
+    assert found == assign_sort_keys(listed) and found[1].sort_key.endswith(
         "00000001000040008000000000000000"
     )
 

@@ -8,11 +8,18 @@ import pytest
 
 from node.limits import MAX_MIGRATION_REPORT_LINES
 from node.migration import job as jobs
-from node.migration.job import Counters, CrossCheckResult, Job, Task, Totals, unverified_reason
+from node.migration.job import (
+    Counters,
+    Job,
+    ListingCheckResult,
+    ListingTotals,
+    TaskKind,
+    unverified_reason,
+)
 from node.model.objects import Conditions
 from node.runtime.http_client import HttpResponse
 from tests.fakes.in_process_cluster import simulate_with
-from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster, copied
+from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster, is_copied
 
 
 @pytest.mark.parametrize("conditional", [False, True])
@@ -25,7 +32,7 @@ def test_a_delete_with_an_unknown_outcome_leaves_no_difference(conditional):
         for key in keys:
             await world.write(key, b"1", to=SOURCE)
         await world.begin()
-        await world.work(copied)
+        await world.work(is_copied)
         conditions = Conditions(if_match=(hashlib.md5(b"1").hexdigest(),) if conditional else ())
         for moment, key in zip(range(1, 180, 2), keys, strict=True):
             store, deadline = world.node(1).engine.migration.store, world.clock.monotonic() + 10
@@ -36,8 +43,8 @@ def test_a_delete_with_an_unknown_outcome_leaves_no_difference(conditional):
                 break
             await world.power_on(1)
         assert 1 < moment < 179, "the moments cover the whole delete"
-        job = await world.task(Task.VERIFY)
-        assert job.reports[Task.VERIFY].named == ()
+        job = await world.task(TaskKind.VERIFY)
+        assert job.reports[TaskKind.VERIFY].named == ()
 
     simulate_with(MigratingCluster, scenario)
 
@@ -51,18 +58,18 @@ def test_a_version_that_failed_once_is_copied_before_it_is_compared():
         await world.begin()
         gone = HttpResponse(404, {}, b"<Error><Code>NoSuchKey</Code></Error>")
         world.fault = lambda method, url: gone if url.endswith("/a") else None
-        assert (await world.work(copied)).reports[Task.COPY].tally.failed == 1
-        assert (await world.task(Task.VERIFY)).reports[Task.VERIFY].named == (
+        assert (await world.work(is_copied)).reports[TaskKind.COPY].tally.failed == 1
+        assert (await world.task(TaskKind.VERIFY)).reports[TaskKind.VERIFY].named == (
             "a: is missing in this cluster",
         )
-        await world.task(Task.COPY)
+        await world.task(TaskKind.COPY)
         world.fault = lambda method, url: None
-        assert unverified_reason(await world.task(Task.VERIFY)) == ""
+        assert unverified_reason(await world.task(TaskKind.VERIFY)) == ""
 
     simulate_with(MigratingCluster, scenario)
 
 
-NO_FINDINGS = CrossCheckResult(Totals())
+NO_FINDINGS = ListingCheckResult(ListingTotals())
 
 
 def after(*rounds, named=(), checked=NO_FINDINGS):
@@ -82,21 +89,21 @@ def after(*rounds, named=(), checked=NO_FINDINGS):
     return job
 
 
-CLEAN = (Task.VERIFY, Counters())
+CLEAN = (TaskKind.VERIFY, Counters())
 
 
 @pytest.mark.parametrize(
     "rounds",
     [
-        [CLEAN, (Task.COPY, Counters(copied=1)), (Task.COPY, Counters())],
-        [CLEAN, (Task.SWITCH, Counters(failed=1))],
-        [CLEAN, (Task.BACK, Counters())],
-        [(Task.CONTENT, Counters(different=1)), CLEAN],
+        [CLEAN, (TaskKind.COPY, Counters(copied=1)), (TaskKind.COPY, Counters())],
+        [CLEAN, (TaskKind.SWITCH, Counters(failed=1))],
+        [CLEAN, (TaskKind.BACK, Counters())],
+        [(TaskKind.CONTENT, Counters(different=1)), CLEAN],
     ],
 )
 def test_outdated_or_weaker_comparison_does_not_verify(rounds):
     assert unverified_reason(after(*rounds))
-    assert not unverified_reason(after(*rounds, (Task.CONTENT, Counters())), complete=True)
+    assert not unverified_reason(after(*rounds, (TaskKind.CONTENT, Counters())), complete=True)
 
 
 def test_comparison_without_cross_check_counts_only_with_older_nodes():
@@ -108,18 +115,20 @@ def test_report_counts_unlisted_differences():
     named = [
         f"k{number}: is missing in this cluster" for number in range(MAX_MIGRATION_REPORT_LINES + 7)
     ]
-    report = after((Task.VERIFY, Counters(different=len(named))), named=named).reports[Task.VERIFY]
+    report = after((TaskKind.VERIFY, Counters(different=len(named))), named=named).reports[
+        TaskKind.VERIFY
+    ]
     assert (len(report.named), report.unnamed) == (MAX_MIGRATION_REPORT_LINES, 7)
 
 
 def test_key_found_by_both_checks_is_reported_once():
-    checked = CrossCheckResult(Totals(), {"a": "unseen", "b": "unseen"})
+    checked = ListingCheckResult(ListingTotals(), {"a": "unseen", "b": "unseen"})
     job = after(
-        (Task.VERIFY, Counters(different=1)),
+        (TaskKind.VERIFY, Counters(different=1)),
         named=["a: is missing in this cluster"],
         checked=checked,
     )
-    report = job.reports[Task.VERIFY]
+    report = job.reports[TaskKind.VERIFY]
     assert (report.named, report.tally.different) == (
         ("b: unseen", "a: is missing in this cluster"),
         2,

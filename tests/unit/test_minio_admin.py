@@ -12,16 +12,16 @@ import pytest
 from node.admin_api import models
 from node.errors import CodedError, Unavailable
 from node.minio_admin import body_encryption
-from node.minio_admin.body_encryption import DecryptionFailed, seal, unseal
+from node.minio_admin.body_encryption import DecryptionFailed, decrypt_body, encrypt_body
 from node.minio_admin.rolling_restart import RollingRestart
 from node.minio_admin.routes import ROUTES
-from tests.fakes.console_server import FakeView
-from tests.fakes.minio_admin_server import MinioAdminServer, code_of
-from tests.fakes.minio_archives import allow, iam_archive, identities
+from tests.fakes.console_server import FakeClusterView
+from tests.fakes.minio_admin_server import MinioAdminServer, status_and_code
+from tests.fakes.minio_archives import allow_policy, iam_archive, iam_export
 from tests.fakes.virtual_time import LoopClock
 
 ANN = ("ann", "ann-secret")
-READ = allow("s3:GetObject", resource="arn:aws:s3:::docs/*")
+READ = allow_policy("s3:GetObject", resource="arn:aws:s3:::docs/*")
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -52,14 +52,16 @@ async def test_user_lifecycle() -> None:
     assert (
         await world.ask("PUT", "add-user", body, sealed=True, accessKey="ann")
     ).status_code == 200
-    assert code_of(await world.ask("GET", "list-users", who=ANN))[1] == "SignatureDoesNotMatch"
+    assert (
+        status_and_code(await world.ask("GET", "list-users", who=ANN))[1] == "SignatureDoesNotMatch"
+    )
     assert list(await world.request_json("GET", "list-users", who=new)) == ["ann"]
     answer = await world.ask("PUT", "set-user-status", accessKey="ann", status="disabled")
     assert answer.status_code == 200
-    assert code_of(await world.ask("GET", "list-users", who=new))[1] == "InvalidAccessKeyId"
+    assert status_and_code(await world.ask("GET", "list-users", who=new))[1] == "InvalidAccessKeyId"
     assert (await world.ask("DELETE", "remove-user", accessKey="ann")).status_code == 200
     gone = await world.ask("GET", "user-info", accessKey="ann")
-    assert code_of(gone) == (404, "XMinioAdminNoSuchUser")
+    assert status_and_code(gone) == (404, "XMinioAdminNoSuchUser")
 
 
 async def test_group_lifecycle() -> None:
@@ -80,12 +82,12 @@ async def test_group_lifecycle() -> None:
     assert (group["members"], group["policy"], group["status"]) == (["ann"], "readwrite", "enabled")
     no_members = {**members, "members": [], "isRemove": True}
     full = await world.ask("PUT", "update-group-members", no_members)
-    assert code_of(full) == (400, "XMinioAdminGroupNotEmpty")
+    assert status_and_code(full) == (400, "XMinioAdminGroupNotEmpty")
     off = await world.ask("PUT", "set-group-status", group="press", status="disabled")
-    assert code_of(off) == (501, "NotImplemented")
+    assert status_and_code(off) == (501, "NotImplemented")
     for body in ({**members, "isRemove": True}, no_members):
         assert (await world.ask("PUT", "update-group-members", body)).status_code == 200
-    assert code_of(await world.ask("GET", "group", group="press")) == (
+    assert status_and_code(await world.ask("GET", "group", group="press")) == (
         404,
         "XMinioAdminNoSuchGroup",
     )
@@ -119,8 +121,8 @@ async def test_minio_policies_are_accepted_and_stored_verbatim() -> None:
     assert (info["PolicyName"], info["Policy"]) == ("docs", READ)
     listed = (await world.ask("GET", "list-canned-policies")).json()
     assert {"docs", "consoleAdmin", "readwrite"} <= listed.keys() and "admin" not in listed
-    lost = await world.ask("PUT", "add-canned-policy", allow("admin:SetTier"), name="tiers")
-    assert code_of(lost) == (400, "XMinioMalformedIAMPolicy") and "SetTier" in lost.text
+    lost = await world.ask("PUT", "add-canned-policy", allow_policy("admin:SetTier"), name="tiers")
+    assert status_and_code(lost) == (400, "XMinioMalformedIAMPolicy") and "SetTier" in lost.text
     answer = await world.ask(
         "PUT",
         "set-user-or-group-policy",
@@ -132,9 +134,9 @@ async def test_minio_policies_are_accepted_and_stored_verbatim() -> None:
     again = await world.ask(
         "POST", "idp/builtin/policy/attach", {"policies": ["docs"], "user": "ann"}, sealed=True
     )
-    assert code_of(again) == (400, "XMinioAdminPolicyChangeAlreadyApplied")
+    assert status_and_code(again) == (400, "XMinioAdminPolicyChangeAlreadyApplied")
     in_use = await world.ask("DELETE", "remove-canned-policy", name="docs")
-    assert code_of(in_use) == (400, "XMinioIAMPolicyInUse")
+    assert status_and_code(in_use) == (400, "XMinioIAMPolicyInUse")
     found = await world.request_json("GET", "idp/builtin/policy-entities", policy=["docs"])
     assert found["policyMappings"] == [{"policy": "docs", "users": ["ann"], "groups": []}]
     assert (await world.request_json("GET", "idp/builtin/policy-entities"))["userMappings"] == [
@@ -146,7 +148,7 @@ async def test_minio_policies_are_accepted_and_stored_verbatim() -> None:
     assert detached["policiesDetached"] == ["docs"]
     assert (await world.ask("DELETE", "remove-canned-policy", name="docs")).status_code == 200
     gone = await world.ask("GET", "info-canned-policy", name="docs")
-    assert code_of(gone) == (404, "XMinioAdminNoSuchPolicy")
+    assert status_and_code(gone) == (404, "XMinioAdminNoSuchPolicy")
 
 
 # ---- access keys ---------------------------------------------------------------------------------------
@@ -157,7 +159,7 @@ async def test_service_account_lifecycle() -> None:
     made = await world.request_json("PUT", "add-service-account", wanted, sealed=True, who=ANN)
     assert made["credentials"]["secretKey"] == "less-secret"
     less = ("LESS", "less-secret")
-    assert code_of(await world.ask("GET", "list-users", who=less)) == (403, "AccessDenied")
+    assert status_and_code(await world.ask("GET", "list-users", who=less)) == (403, "AccessDenied")
     facts = await world.request_json("GET", "info-service-account", accessKey="LESS")
     assert (facts["parentUser"], facts["impliedPolicy"], facts["name"]) == ("ann", False, "backup")
     assert json.loads(facts["policy"]) == READ
@@ -174,9 +176,9 @@ async def test_service_account_lifecycle() -> None:
     ).status_code == 204
     for identifier in ("LESS", "ann"):  # ann's own key is not a service account
         gone = await world.ask("GET", "info-access-key", accessKey=identifier)
-        assert code_of(gone) == (404, "XMinioInvalidIAMCredentials")
+        assert status_and_code(gone) == (404, "XMinioInvalidIAMCredentials")
     none = await world.ask("PUT", "add-service-account", {"name": "x"}, sealed=True)
-    assert code_of(none) == (501, "NotImplemented") and "specify a user" in none.text
+    assert status_and_code(none) == (501, "NotImplemented") and "specify a user" in none.text
 
 
 # ---- the cluster ---------------------------------------------------------------------------------------
@@ -195,7 +197,7 @@ async def test_cluster_info_and_restart() -> None:
     done = (await world.ask("POST", path, **restart)).json()
     assert [each["host"] for each in done["results"]] == list(world.restarts.names)
     assert world.restarts.names[-1] == world.view.facts.node  # the coordinator restarts last
-    assert code_of(await world.ask("POST", path, action="stop"))[1] == "NotImplemented"
+    assert status_and_code(await world.ask("POST", path, action="stop"))[1] == "NotImplemented"
 
 
 async def test_quotas_of_buckets() -> None:
@@ -204,12 +206,12 @@ async def test_quotas_of_buckets() -> None:
     wanted = {"quota": 0, "size": 5 << 30, "rate": 0, "requests": 0, "quotatype": "hard"}
     assert (await world.ask("PUT", "set-bucket-quota", wanted, bucket="docs")).status_code == 200
     assert (await world.ask("GET", "get-bucket-quota", bucket="docs")).json()["size"] == 5 << 30
-    assert code_of(await world.ask("GET", "get-bucket-quota", bucket="none")) == (
+    assert status_and_code(await world.ask("GET", "get-bucket-quota", bucket="none")) == (
         404,
         "NoSuchBucket",
     )
     rate = await world.ask("PUT", "set-bucket-quota", {"rate": 5}, bucket="docs")
-    assert code_of(rate) == (501, "NotImplemented")
+    assert status_and_code(rate) == (501, "NotImplemented")
 
 
 async def test_identity_import_and_export() -> None:
@@ -226,9 +228,9 @@ async def test_identity_import_and_export() -> None:
     other = MinioAdminServer()
     assert (await other.ask("PUT", "import-iam", archive.content)).status_code == 200
     assert (await other.request_json("GET", "list-users")).keys() == {"carla", "dora"}
-    lossy = identities() | {"stsuser_mappings": {"uid=eva": {"policy": "readwrite"}}}
+    lossy = iam_export() | {"stsuser_mappings": {"uid=eva": {"policy": "readwrite"}}}
     refused = await world.ask("PUT", "import-iam", iam_archive(lossy))
-    assert code_of(refused) == (409, "ImportRefused") and "uid=eva" in refused.text
+    assert status_and_code(refused) == (409, "ImportRefused") and "uid=eva" in refused.text
 
 
 # ---- authorization and invalid requests ----------------------------------------------------------------
@@ -266,7 +268,7 @@ async def test_user_without_permissions_is_denied_on_every_route() -> None:
     await with_ann(world)
     for method, path, query in READS:
         answer = await world.ask(method, path, who=ANN, **query)
-        assert code_of(answer) == (403, "AccessDenied"), path
+        assert status_and_code(answer) == (403, "AccessDenied"), path
     bodies: list[tuple[str, str, Any, bool, dict[str, str]]] = [
         ("PUT", "add-user", {"secretKey": "x" * 9}, True, {"accessKey": "bob"}),
         ("PUT", "add-user", {"secretKey": "x" * 9}, True, {"accessKey": "ann"}),
@@ -282,7 +284,7 @@ async def test_user_without_permissions_is_denied_on_every_route() -> None:
     ]
     for method, path, body, sealed, query in bodies:
         answer = await world.ask(method, path, body, who=ANN, sealed=sealed, **query)
-        assert code_of(answer) == (403, "AccessDenied"), path
+        assert status_and_code(answer) == (403, "AccessDenied"), path
     asked = {(method, path) for method, path, _ in READS} | {(b[0], b[1]) for b in bodies}
     assert asked == ROUTES.keys()
 
@@ -290,13 +292,13 @@ async def test_user_without_permissions_is_denied_on_every_route() -> None:
 async def test_invalid_request_error_names_the_problem() -> None:
     world = MinioAdminServer()
     plain = await world.ask("PUT", "add-user", {"secretKey": "x" * 9}, accessKey="bob")
-    assert code_of(plain) == (400, "XMinioAdminInvalidArgument")
+    assert status_and_code(plain) == (400, "XMinioAdminInvalidArgument")
     assert "not encrypted" in plain.text
     missing = await world.ask("GET", "user-info")
     assert "accessKey is missing" in missing.text
     short = await world.ask("PUT", "add-user", {"secretKey": "x"}, sealed=True, accessKey="bob")
     assert "8 to 128" in short.text
-    assert code_of(await world.ask("GET", "speedtest")) == (501, "NotImplemented")
+    assert status_and_code(await world.ask("GET", "speedtest")) == (501, "NotImplemented")
     large = await world.ask("PUT", "add-canned-policy", b" " * 70_000, name="p")
     assert "must not exceed" in large.text
 
@@ -312,33 +314,33 @@ async def test_a_bucket_may_be_called_minio() -> None:
         value = b"AWS4-HMAC-SHA256 Credential=k/20260101/" + credential + b"/aws4_request, x"
         return {"raw_path": path, "headers": [(b"authorization", value)]}
 
-    assert dispatcher.takes(scope(b"/s3"))
-    assert not dispatcher.takes(scope(b"us-east-1/s3"))
-    assert not dispatcher.takes({"raw_path": path, "headers": []})
+    assert dispatcher.matches_request(scope(b"/s3"))
+    assert not dispatcher.matches_request(scope(b"us-east-1/s3"))
+    assert not dispatcher.matches_request({"raw_path": path, "headers": []})
 
 
 # ---- encryption ----------------------------------------------------------------------------------------
 def test_encrypted_body_needs_its_secret_and_detects_tampering() -> None:
     head = bytes(32) + b"\x02" + bytes(8)
     for size in (0, 1, 16 * 1024, 16 * 1024 + 1, 40_000):
-        data = seal("secret", head, bytes(size))
-        assert unseal("secret", data) == bytes(size)
+        data = encrypt_body("secret", head, bytes(size))
+        assert decrypt_body("secret", data) == bytes(size)
         for broken in (data[:-1], data[:41], data[:20], data + b"x", b"\1" + data[1:]):
             with pytest.raises(DecryptionFailed):
-                unseal("secret", broken)
+                decrypt_body("secret", broken)
         with pytest.raises(DecryptionFailed):
-            unseal("Secret", data)
+            decrypt_body("Secret", data)
 
 
 @pytest.mark.parametrize("algorithm", [0, 1])
 def test_argon2_bodies_are_decrypted(algorithm: int) -> None:
     """Key derivation takes 64 MiB, so there are few cases."""
-    data = seal("secret", bytes(32) + bytes([algorithm]) + bytes(8), b"users")
-    assert unseal("secret", data) == b"users"
+    data = encrypt_body("secret", bytes(32) + bytes([algorithm]) + bytes(8), b"users")
+    assert decrypt_body("secret", data) == b"users"
 
 
 # ---- restarting ----------------------------------------------------------------------------------------
-class Restarting(FakeView):
+class Restarting(FakeClusterView):
     """A cluster that rejects the first restart and whose nodes are briefly offline after each restart."""
 
     def __init__(self) -> None:
@@ -360,7 +362,7 @@ class Restarting(FakeView):
         self.silent = 2
         return before
 
-    async def readiness(self, node: str, *, deadline: float) -> models.NodeReadiness:
+    async def fetch_readiness(self, node: str, *, deadline: float) -> models.NodeReadiness:
         if self.silent:
             self.silent -= 1
             raise Unavailable
@@ -373,11 +375,11 @@ async def test_nodes_restart_one_after_another(monkeypatch: pytest.MonkeyPatch) 
     view = Restarting()
     restarts = RollingRestart(view, LoopClock(), NullLog())
     with pytest.raises(CodedError, match="misses"):
-        await restarts.begin(("a", "b"), deadline=9.0)
-    await restarts.begin(("a", "b"), deadline=9.0)
+        await restarts.start(("a", "b"), deadline=9.0)
+    await restarts.start(("a", "b"), deadline=9.0)
     view.refusals = 1
     with pytest.raises(CodedError, match="already"):
-        await restarts.begin(("a", "b"), deadline=9.0)
+        await restarts.start(("a", "b"), deadline=9.0)
     assert restarts.work is not None
     await restarts.work
     assert view.asked == [("restart", "a"), ("restart", "b")]

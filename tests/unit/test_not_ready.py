@@ -8,9 +8,9 @@ from pathlib import Path
 import httpx
 
 from iam.sigv4 import sign_headers
-from node.app.compose import Node
 from node.app.machine import App
-from node.config.settings import load
+from node.app.storage_node import Node
+from node.config.settings import load_settings
 
 USER, PASSWORD = "admin", "long-enough"
 
@@ -22,7 +22,7 @@ async def test_every_api_responds_with_503_before_bootstrap(tmp_path: Path) -> N
         "HOLDFAST_ROOT_PASSWORD": PASSWORD,
         "HOLDFAST_WORKERS": "1",
     }
-    node = Node(load({}, environment))  # never started, so it opens no port and no drive
+    node = Node(load_settings({}, environment))  # never started, so it opens no port and no drive
 
     async def send(
         app: App, method: str, path: str, body: bytes = b"", kind: str = "", **signing: str

@@ -25,7 +25,7 @@ from node.model.listings import CompletedPart
 from node.model.objects import ByteRange, Conditions, NewObject
 from node.protocol.record import Record
 from node.shards.upload_bodies import BytesBody
-from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 
 SIZES = (0, 1, 2, 1023, 64 * 1024, MIB - 1, MIB, MIB + 1, 3 * MIB + 17, 9 * MIB)
 
@@ -35,14 +35,14 @@ def test_objects_of_every_size_round_trip_on_every_node(parity: int | None) -> N
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for size in SIZES:
-            data = content(size, size)
+            data = make_data(size, size)
             etag = await world.put(f"size/{size}", data, at=1 + size % 4)
             assert etag == hashlib.md5(data).hexdigest()
             for node in (1, 2, 3, 4):
                 assert await world.get(f"size/{size}", at=node) == data
         await world.repair()
         census = await world.census()
-        assert not census.short and census.by_shards == {16: len(SIZES) + 1}
+        assert not census.degraded_keys and census.by_shards == {16: len(SIZES) + 1}
 
     simulate(scenario, parity=parity)
 
@@ -51,9 +51,9 @@ def test_other_geometries() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for size in (0, 5, 700_000, 2 * MIB + 1):
-            await world.put(f"k{size}", content(size))
+            await world.put(f"k{size}", make_data(size))
             for node in range(1, 1 + len(world.names)):
-                assert await world.get(f"k{size}", at=node) == content(size)
+                assert await world.get(f"k{size}", at=node) == make_data(size)
         assert len(await world.keys()) == 4
 
     for nodes, drives in ((1, 1), (1, 4), (2, 2), (3, 4), (4, 1), (4, 8)):
@@ -64,7 +64,7 @@ def test_ranges_of_staged_and_inline_objects() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for size in (10_000, 2 * MIB + 5):
-            data = content(size)
+            data = make_data(size)
             await world.put("k", data)
 
             async def part(first: int | None, last: int | None) -> bytes:
@@ -96,9 +96,9 @@ def test_overwrite_and_delete_are_visible_everywhere_and_free_old_data() -> None
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for round_, size in enumerate((3 * MIB, 10, 2 * MIB, 0, 5_000, MIB + 1)):
-            await world.put("k", content(size, round_), at=1 + round_ % 4)
+            await world.put("k", make_data(size, round_), at=1 + round_ % 4)
             for node in (1, 2, 3, 4):
-                assert await world.get("k", at=node) == content(size, round_)
+                assert await world.get("k", at=node) == make_data(size, round_)
         await world.delete("k", at=2)
         for node in (1, 2, 3, 4):
             with pytest.raises(NoSuchKey):
@@ -141,7 +141,7 @@ def test_create_list_and_delete_buckets() -> None:
             with pytest.raises(NoSuchBucket):
                 await world.put("k", b"v", bucket="abc", at=at)
             with pytest.raises(NoSuchBucket):
-                await world.put("large", content(2 * MIB), bucket="abc", at=at)
+                await world.put("large", make_data(2 * MIB), bucket="abc", at=at)
             with pytest.raises(NoSuchBucket):
                 await world.on(at, lambda o, d: o.head_bucket("abc", deadline=d))
         await world.bucket("abc", at=1)
@@ -228,7 +228,7 @@ def test_a_refused_conditional_write_leaves_nothing_behind() -> None:
                 lambda o, d: o.put(
                     "bucket",
                     "k",
-                    BytesBody(content(2 * MIB)),
+                    BytesBody(make_data(2 * MIB)),
                     NewObject(),
                     conditions=Conditions(if_none_match=("*",)),
                     deadline=d,
@@ -249,12 +249,12 @@ def test_copy_keeps_or_replaces_metadata() -> None:
             await world.on(
                 1,
                 lambda o, d, n=new, s=size: o.put(
-                    "bucket", "k", BytesBody(content(s)), n, deadline=d
+                    "bucket", "k", BytesBody(make_data(s)), n, deadline=d
                 ),
             )
             same = await world.on(2, lambda o, d: o.copy("bucket", "k", "other", "c", deadline=d))
             assert (same.headers, same.metadata, same.tags) == (new.headers, new.metadata, new.tags)
-            assert await world.get("c", bucket="other", at=4) == content(size)
+            assert await world.get("c", bucket="other", at=4) == make_data(size)
 
             async def fresh(source: Record) -> NewObject:
                 return NewObject(metadata={"m": source.metadata["m"] + "9"})
@@ -264,7 +264,7 @@ def test_copy_keeps_or_replaces_metadata() -> None:
             )
             record = await world.on(4, lambda o, d: o.head("bucket", "k", deadline=d))
             assert record.metadata == {"m": "19"} and record.tags == {}
-            assert await world.get("k", at=1) == content(size)
+            assert await world.get("k", at=1) == make_data(size)
         with pytest.raises(NoSuchKey):
             await world.on(2, lambda o, d: o.copy("bucket", "no", "other", "c", deadline=d))
         with pytest.raises(NoSuchBucket):
@@ -342,7 +342,7 @@ class Upload:
 def test_last_or_only_part_may_be_empty() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        for parts in ((b"",), (content(MIN_PART_BYTES, 1), b"")):
+        for parts in ((b"",), (make_data(MIN_PART_BYTES, 1), b"")):
             upload = await Upload(world).start()
             for number, data in enumerate(parts, 1):
                 await upload.part(number, data)
@@ -358,9 +358,9 @@ def test_multipart() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload = await Upload(world).start()
-        one, two, three = content(MIN_PART_BYTES, 1), content(MIN_PART_BYTES + 9, 2), b"tail"
+        one, two, three = make_data(MIN_PART_BYTES, 1), make_data(MIN_PART_BYTES + 9, 2), b"tail"
         await upload.part(3, three, at=3)
-        await upload.part(1, content(MIN_PART_BYTES, 99), at=1)
+        await upload.part(1, make_data(MIN_PART_BYTES, 99), at=1)
         await upload.part(1, one, at=2)
         await upload.part(2, two, at=4)
         assert await upload.parts(at=3) == [1, 2, 3]
@@ -412,7 +412,7 @@ def test_abort_removes_upload_and_parts() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload = await Upload(world).start()
-        await upload.part(1, content(MIN_PART_BYTES))
+        await upload.part(1, make_data(MIN_PART_BYTES))
         await upload.part(2, b"x")
         await upload.abort(at=3)
         for call in (upload.abort, upload.parts, upload.complete):
@@ -445,7 +445,7 @@ def test_parts_that_are_too_small_and_conditions_on_complete() -> None:
 def test_copied_parts() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        data = content(2 * MIN_PART_BYTES)
+        data = make_data(2 * MIN_PART_BYTES)
         await world.put("source", data)
         upload = await Upload(world).start()
         for number, wanted in (
@@ -483,7 +483,7 @@ def test_parts_of_large_objects_use_large_stripes() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload = await Upload(world, "k").start()
-        parts = {3: content(8 * MIB), 4: content(8 * MIB, 1), 99: content(MIB + 1, 2)}
+        parts = {3: make_data(8 * MIB), 4: make_data(8 * MIB, 1), 99: make_data(MIB + 1, 2)}
         for number, data in parts.items():
             await upload.part(number, data)
         record = await upload.complete()

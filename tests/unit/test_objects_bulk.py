@@ -12,14 +12,14 @@ import pytest
 from locks.messages import Acquire, LockMode, Owner
 from node.cluster.pools import LEVEL
 from node.config import feature_levels
-from node.drives.gate import operation_name_from_tag
+from node.drives.dispatcher import operation_name_from_tag
 from node.errors import HoldfastError, NoSuchKey, PreconditionFailed
 from node.limits import GROUP_DELETE_KEYS, MIB
-from node.model.objects import Conditions, DeleteResult, Deletion
-from node.model.protection import ObjectLocked
+from node.model.object_lock_rules import ObjectLocked
+from node.model.objects import Conditions, DeleteRequest, DeleteResult
 from node.protocol.drive_ops import CommitCopy, DriveFault
-from node.protocol.record import Kind, Record
-from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, content, simulate
+from node.protocol.record import Record, RecordKind
+from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, make_data, simulate
 from tests.unit.test_objects_lock import hold, locked_bucket
 from tests.unit.test_objects_versions import get, put, versioned, versions
 
@@ -30,17 +30,17 @@ def names(count: int) -> list[str]:
 
 async def fill(world: InProcessCluster, keys: Sequence[str], size: int = 100) -> None:
     for number, key in enumerate(keys):
-        await world.put(key, content(size, number), at=1 + number % 4)
+        await world.put(key, make_data(size, number), at=1 + number % 4)
 
 
 async def delete_all(
-    world: InProcessCluster, deletions: Sequence[Deletion], at: int = 2
+    world: InProcessCluster, deletions: Sequence[DeleteRequest], at: int = 2
 ) -> list[DeleteResult]:
-    return await world.on(at, lambda o, d: o.delete_all("bucket", deletions, deadline=d))
+    return await world.on(at, lambda o, d: o.delete_batch("bucket", deletions, deadline=d))
 
 
-def by_name(keys: Sequence[str]) -> list[Deletion]:
-    return [Deletion(key=key) for key in keys]
+def by_name(keys: Sequence[str]) -> list[DeleteRequest]:
+    return [DeleteRequest(key=key) for key in keys]
 
 
 def kinds(outcomes: Sequence[DeleteResult]) -> Counter[object]:
@@ -75,7 +75,7 @@ def test_batch_uses_few_messages_that_every_release_supports() -> None:
         sent = calls(world)
         ops = record_ops(world)
         outcomes = await delete_all(world, by_name([*reversed(keys), "absent"]))
-        assert kinds(outcomes) == {Kind.TOMBSTONE: len(keys), None: 1}
+        assert kinds(outcomes) == {RecordKind.TOMBSTONE: len(keys), None: 1}
         assert outcomes[-1] is None, "in the order of the request"
         assert ops == {"Read", "Commit", "Decided"}
         # Two batches to three peers: lock, read, commit, notification and unlock, with responses.
@@ -95,7 +95,7 @@ def test_markers_hide_versions_and_ids_delete_them(size: int) -> None:
         keys = names(12)
         await fill(world, keys, size)
         await fill(world, keys[::2], size)
-        assert kinds(await delete_all(world, by_name([*keys, "new"]))) == {Kind.MARKER: 13}
+        assert kinds(await delete_all(world, by_name([*keys, "new"]))) == {RecordKind.MARKER: 13}
         await assert_listings_empty(world)
         there = await versions(world)
         assert len(there) == 12 + 6 + 13
@@ -107,14 +107,17 @@ def test_markers_hide_versions_and_ids_delete_them(size: int) -> None:
                 )
                 got = b"".join([bytes(chunk) async for chunk in reading.chunks()])
                 await reading.close()
-                assert got == content(size, number)
+                assert got == make_data(size, number)
         # Deleting the markers makes the hidden versions current again.
-        markers = [Deletion(key=v.key, version=v.version_id) for v in there if v.is_marker]
-        assert kinds(await delete_all(world, markers, at=3)) == {Kind.MARKER: 13}
+        markers = [DeleteRequest(key=v.key, version=v.version_id) for v in there if v.is_marker]
+        assert kinds(await delete_all(world, markers, at=3)) == {RecordKind.MARKER: 13}
         assert await world.keys(at=1) == keys
         left = await versions(world)
-        gone = [Deletion(key=v.key, version=v.version_id) for v in left]
-        assert kinds(await delete_all(world, [*gone, gone[0]], at=4)) == {Kind.OBJECT: 18, None: 1}
+        gone = [DeleteRequest(key=v.key, version=v.version_id) for v in left]
+        assert kinds(await delete_all(world, [*gone, gone[0]], at=4)) == {
+            RecordKind.OBJECT: 18,
+            None: 1,
+        }
         assert await versions(world) == []
         await world.on(1, lambda o, d: o.delete_bucket("bucket", deadline=d))
         await world.repair()
@@ -144,16 +147,19 @@ def test_older_versions_are_promoted_in_a_batch(size: int) -> None:
         newest = {v.key: v.version_id for v in reversed(await versions(world))}
         await asyncio.sleep(3)
         sent = calls(world)
-        wanted = [Deletion(key=key, version=version) for key, version in newest.items()]
-        assert kinds(await delete_all(world, wanted)) == {Kind.OBJECT: 24, Kind.MARKER: 1}
+        wanted = [DeleteRequest(key=key, version=version) for key, version in newest.items()]
+        assert kinds(await delete_all(world, wanted)) == {
+            RecordKind.OBJECT: 24,
+            RecordKind.MARKER: 1,
+        }
         assert sum(n for what, n in sent.items() if what != "drive op") < 150, sent
         assert await get(world, keys[0]) == b"second"
         for number, key in enumerate(keys[1:], start=1):
             assert await get(world, key) == await get(world, key, first[key])
-            assert await get(world, key) == content(size, number)
+            assert await get(world, key) == make_data(size, number)
         assert len(await versions(world)) == 26
         await world.repair()
-        assert not (await world.census()).short
+        assert not (await world.census()).degraded_keys
 
     simulate(scenario)
 
@@ -169,7 +175,7 @@ def test_markers_replace_null_versions_when_suspended() -> None:
         assert await put(world, "c", b"null") == "null"
         keys = ["a", "b", "c", "null below", "new"]
         for _twice in range(2):
-            assert kinds(await delete_all(world, by_name(keys))) == {Kind.MARKER: 5}
+            assert kinds(await delete_all(world, by_name(keys))) == {RecordKind.MARKER: 5}
             there = [(v.key, v.version_id, v.is_marker) for v in await versions(world)]
             assert there == [
                 ("a", "null", True),
@@ -197,7 +203,7 @@ def test_concurrent_identical_deletes_all_succeed(
         await fill(world, keys)
         wanted = by_name(keys)
         if with_versions:
-            wanted = [Deletion(key=v.key, version=v.version_id) for v in await versions(world)]
+            wanted = [DeleteRequest(key=v.key, version=v.version_id) for v in await versions(world)]
         began = world.clock.monotonic()
         every = await asyncio.gather(*(delete_all(world, wanted, at=1 + n % 4) for n in range(5)))
         assert world.clock.monotonic() - began < 2
@@ -215,13 +221,13 @@ def test_conditions_are_evaluated_per_key() -> None:
         outcomes = await delete_all(
             world,
             [
-                Deletion(key="a", conditions=Conditions(if_match=(etags["a"],))),
-                Deletion(key="b", conditions=Conditions(if_match=("0" * 32,))),
-                Deletion(key="c"),
-                Deletion(key="d", conditions=Conditions(if_match=("0" * 32,))),
+                DeleteRequest(key="a", conditions=Conditions(if_match=(etags["a"],))),
+                DeleteRequest(key="b", conditions=Conditions(if_match=("0" * 32,))),
+                DeleteRequest(key="c"),
+                DeleteRequest(key="d", conditions=Conditions(if_match=("0" * 32,))),
             ],
         )
-        assert kinds(outcomes) == {Kind.TOMBSTONE: 2, PreconditionFailed: 1, NoSuchKey: 1}
+        assert kinds(outcomes) == {RecordKind.TOMBSTONE: 2, PreconditionFailed: 1, NoSuchKey: 1}
         assert isinstance(outcomes[1], PreconditionFailed)
         assert await world.keys() == ["b"]
 
@@ -234,9 +240,9 @@ def test_version_ids_in_unversioned_bucket() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await fill(world, ["a", "b"])
-        wanted = [Deletion(key="a", version="f" * 48), Deletion(key="b", version="null")]
+        wanted = [DeleteRequest(key="a", version="f" * 48), DeleteRequest(key="b", version="null")]
         assert await delete_all(world, wanted[:1]) == [None]
-        assert kinds(await delete_all(world, wanted)) == {None: 1, Kind.TOMBSTONE: 1}
+        assert kinds(await delete_all(world, wanted)) == {None: 1, RecordKind.TOMBSTONE: 1}
         assert await world.keys() == ["a"]
 
     simulate(scenario)
@@ -251,7 +257,7 @@ def test_delete_waits_for_unresponsive_lock_servers() -> None:
         deleting = asyncio.create_task(delete_all(world, by_name(names(3))))
         await asyncio.sleep(3)
         world.lose = lambda sender, target, what: False
-        assert kinds(await deleting) == {Kind.TOMBSTONE: 3}
+        assert kinds(await deleting) == {RecordKind.TOMBSTONE: 3}
 
     simulate(scenario)
 
@@ -263,9 +269,9 @@ def test_protected_version_does_not_block_the_others() -> None:
         held = await put(world, "k", b"held")
         await fill(world, ["a", "z"])
         await hold(world, held)
-        there = [Deletion(key=v.key, version=v.version_id) for v in await versions(world)]
+        there = [DeleteRequest(key=v.key, version=v.version_id) for v in await versions(world)]
         outcomes = await delete_all(world, there)
-        assert kinds(outcomes) == {Kind.OBJECT: 3, ObjectLocked: 1}
+        assert kinds(outcomes) == {RecordKind.OBJECT: 3, ObjectLocked: 1}
         assert [v.version_id for v in await versions(world)] == [held]
 
     simulate(scenario)
@@ -313,7 +319,7 @@ def test_concurrent_writes_are_not_lost(seed: int) -> None:
         for key in seen[1]:
             assert await world.get(key, at=2) in (b"new", b"last")
         await world.repair()
-        assert not (await world.census()).short
+        assert not (await world.census()).degraded_keys
 
     simulate(scenario, seed=seed)
 
@@ -340,14 +346,14 @@ async def assert_hidden_and_intact(
     """Checks that each key has one delete marker, and that nodes 3 and 4 alone can read its data after repair."""
     await assert_listings_empty(world)
     await world.repair()
-    assert not (await world.census()).short
+    assert not (await world.census()).degraded_keys
     there = await versions(world)
     assert [v.is_marker for v in there] == [True, False] * len(keys)
     world.power_off(1)
     world.power_off(2)
     await world.detect_failures()
     for number, kept in enumerate(there[1::2]):
-        assert await get(world, kept.key, kept.version_id, at=3) == content(size, number)
+        assert await get(world, kept.key, kept.version_id, at=3) == make_data(size, number)
 
 
 @pytest.mark.parametrize("size", [0, 100, 100_000])
@@ -359,7 +365,7 @@ def test_drives_copy_shards_locally_if_feature_level_allows(level: int, size: in
         await fill(world, names(4), size)
         world.node(2).membership.publish(LEVEL, level)
         ops = record_ops(world)
-        assert kinds(await delete_all(world, by_name(names(4)))) == {Kind.MARKER: 4}
+        assert kinds(await delete_all(world, by_name(names(4)))) == {RecordKind.MARKER: 4}
         assert ("CommitCopy" in ops) == (level == feature_levels.COPIES)
         await assert_hidden_and_intact(world, names(4), size)
 
@@ -376,7 +382,7 @@ def test_drives_without_source_shard_get_it_from_peers(lacking: int) -> None:
             world.disk(slot).refuse = lambda op: (
                 DriveFault.NOT_FOUND if isinstance(op, CommitCopy) else None
             )
-        assert kinds(await delete_all(world, by_name(names(4)))) == {Kind.MARKER: 4}
+        assert kinds(await delete_all(world, by_name(names(4)))) == {RecordKind.MARKER: 4}
         await assert_hidden_and_intact(world, names(4))
 
     simulate(scenario)
@@ -397,7 +403,7 @@ def test_failed_local_copies_are_retried_as_copies() -> None:
 
         for slot in range(4, 16):
             world.disk(slot).refuse = partial(late_once, slot)
-        assert kinds(await delete_all(world, by_name(names(4)))) == {Kind.MARKER: 4}
+        assert kinds(await delete_all(world, by_name(names(4)))) == {RecordKind.MARKER: 4}
         assert set(asked.values()) == {2}
         await assert_hidden_and_intact(world, names(4))
 

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from node.protocol import drive_ops
-from node.quorum.batches import call_slots
 from node.quorum.erasure_sets import SetMember
+from node.quorum.slot_requests import call_slots
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 
@@ -23,7 +23,7 @@ def test_slot_with_incomplete_response_is_left_out() -> None:
     async def scenario() -> None:
         members = [SetMember("n1", (0, 1), (b"a", b"b"))]
         cluster: Any = SimpleNamespace(
-            clock=LoopClock(), reachable=lambda view: members, run_ops=run_ops
+            clock=LoopClock(), preferred_members=lambda view: members, run_ops=run_ops
         )
         view: Any = SimpleNamespace(drive_of=(b"a", b"b"))
         two = [drive_ops.Read(b"b\0k"), drive_ops.Read(b"b\0l")]

@@ -6,27 +6,27 @@ import dataclasses
 
 import pytest
 
-from node.buckets.encryption import DecryptingReader, Encrypter, ObjectKey
+from node.buckets.encryption import DataKeyManager, DecryptingReader, ObjectEncryptionKey
 from node.errors import DataCorrupt
 from node.limits import MIB
-from node.model.encryption import SEALS, Encryption, Method
+from node.model.encryption import SEALS, EncryptionSettings, SseMethod
 from node.model.listings import CompletedPart
 from node.model.objects import NewObject
 from node.protocol import record as records
-from node.shards.reader import InMemoryReader
+from node.shards.object_reader import InMemoryReader
 from node.shards.upload_bodies import BytesBody
-from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
-from tests.fakes.key_ring import PlainRing
+from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
+from tests.fakes.key_ring import PlaintextKeyRing
 from tests.fakes.virtual_time import SeededRng
 from tests.unit.test_objects_rebalance import TWO_POOLS, move
 
-S3 = NewObject(encryption=Encryption(method=Method.S3))
+S3 = NewObject(encryption=EncryptionSettings(method=SseMethod.S3))
 
 
 @pytest.fixture(autouse=True)
 def plain_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     """Replaces the master keys, because these nodes have no identity store."""
-    monkeypatch.setattr("node.app.engine.MasterKeys", lambda *_: PlainRing())
+    monkeypatch.setattr("node.app.engine.MasterKeyRing", lambda *_: PlaintextKeyRing())
 
 
 def stored(world: InProcessCluster) -> bytes:
@@ -43,7 +43,7 @@ def stored(world: InProcessCluster) -> bytes:
 def test_drives_hold_ciphertext_that_survives_rebalance(size: int) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        data = content(size)
+        data = make_data(size)
         await world.on(1, lambda o, d: o.put("bucket", "k", BytesBody(data), S3, deadline=d))
         assert data[:64] not in stored(world)
         assert await world.get("k", at=3) == data
@@ -57,7 +57,7 @@ def test_drives_hold_ciphertext_that_survives_rebalance(size: int) -> None:
 def test_parts_have_distinct_nonces() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        same = content(5 * MIB)
+        same = make_data(5 * MIB)
         upload = await world.on(1, lambda o, d: o.create_upload("bucket", "k", S3, deadline=d))
         done = []
         for number in (1, 2):
@@ -82,14 +82,14 @@ def test_parts_have_distinct_nonces() -> None:
 
 
 async def test_altered_ciphertext_fails_the_read() -> None:
-    encrypter = Encrypter(PlainRing(), SeededRng(3))
-    key = ObjectKey(bytes(range(32)), {})
-    data = content(50_000)
-    body = encrypter.sealing(BytesBody(data), key)
+    encrypter = DataKeyManager(PlaintextKeyRing(), SeededRng(3))
+    key = ObjectEncryptionKey(bytes(range(32)), {})
+    data = make_data(50_000)
+    body = encrypter.encrypt_body(BytesBody(data), key)
     sealed = bytearray(len(data))
     await body.readinto(memoryview(sealed))
-    body.digest(memoryview(sealed)[:20_000])
-    body.digest(memoryview(sealed)[20_000:])
+    body.update_digests(memoryview(sealed)[:20_000])
+    body.update_digests(memoryview(sealed)[20_000:])
     record = records.Record(
         epoch=bytes(24),
         base=bytes(24),
@@ -97,7 +97,7 @@ async def test_altered_ciphertext_fails_the_read() -> None:
         mtime_ns=0,
         size=len(data),
         parts=(records.Part(1, len(data), bytes(16), len(data)),),
-        system={SEALS: body.seal()},
+        system={SEALS: body.finish_encryption()},
     )
 
     async def read(start: int, end: int) -> bytes:

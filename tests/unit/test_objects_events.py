@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from node import limits
-from node.app.engine import Engine
+from node.app.engine import NodeEngine
 from node.config.options import Secret
 from node.errors import QuorumLost, Unavailable
 from node.model.notifications import NOTIFICATION
@@ -36,7 +36,7 @@ class WebhookCluster(EventCluster):
         self.delivered: list[dict[str, Any]] = []
         self.answer: Callable[[dict[str, Any]], int] = lambda event: 200
 
-    def run_once(self, engine: Engine) -> Awaitable[None]:
+    def run_once(self, engine: NodeEngine) -> Awaitable[None]:
         return engine.delivery.run_once()
 
     async def post(self, sender: str, url: str, data: bytes) -> int:
@@ -66,7 +66,7 @@ async def left(world: WebhookCluster) -> int:
     """Counts the outbox documents."""
     entries, _ = await world.on(
         2,
-        lambda o, d: world.node(2).engine.data_path.lister.entries(
+        lambda o, d: world.node(2).engine.data_path.lister.list_entries(
             SYSTEM_BUCKET, prefix=b"events/", after=b"", limit=1000, deadline=d
         ),
     )  # fmt: skip
@@ -263,7 +263,7 @@ def test_outboxes_are_rarely_scanned_without_webhooks() -> None:
             looks.append(world.clock.monotonic())
             return [], None
 
-        world.node(1).engine.data_path.lister.entries = look
+        world.node(1).engine.data_path.lister.list_entries = look
         for _ in range(100):
             await delivery.run_once()
             await asyncio.sleep(1)

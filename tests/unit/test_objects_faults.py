@@ -23,22 +23,22 @@ from node.observe.failure_prediction import AvoidanceLevel
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.quorum.messages import ShardWriteHeader
-from node.shards.receiver import ShardReceiver
 from node.shards.upload_bodies import BytesBody
+from node.shards.upload_receiver import ShardReceiver
 from node.storage_engine.catalog import row_format
-from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, content, simulate
-from tests.fakes.memory_drive import Disk
+from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, make_data, simulate
+from tests.fakes.memory_drive import MemoryDisk
 
 LARGE = 2 * MIB + 77
 SMALL = 3_000
 
 
-def corrupt_file(disk: Disk, at: int = -5) -> None:
+def corrupt_file(disk: MemoryDisk, at: int = -5) -> None:
     (data,) = disk.files.values()
     data[at] ^= 0x40
 
 
-def corrupt_inline(world: InProcessCluster, disk: Disk, key: str) -> None:
+def corrupt_inline(world: InProcessCluster, disk: MemoryDisk, key: str) -> None:
     """Flips a bit of an inline shard and keeps the row's checksum valid."""
     name = b"bucket\0" + key.encode()
     row = row_format.REGISTER + name
@@ -50,7 +50,7 @@ def corrupt_inline(world: InProcessCluster, disk: Disk, key: str) -> None:
         old.highest, (row_format.EntryRow(entry.epoch, entry.base, entry.record, bytes(shard)),)
     )
     disk.engine.write({row: row_format.encode(row, fresh)}, {})
-    disk.engine.flush()
+    disk.engine.sync_wal()
 
 
 # ---- nodes -------------------------------------------------------------------------------------------
@@ -58,24 +58,24 @@ def test_requests_succeed_with_one_node_offline_and_it_is_repaired() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for size in (SMALL, LARGE):
-            await world.put(f"before{size}", content(size))
+            await world.put(f"before{size}", make_data(size))
         world.power_off(4)
         await world.detect_failures()
         for size in (SMALL, LARGE):
-            assert await world.get(f"before{size}", at=2) == content(size)
-            await world.put(f"during{size}", content(size), at=3)
-            await world.put(f"before{size}", content(size, 2), at=2)
-            assert await world.get(f"during{size}", at=1) == content(size)
+            assert await world.get(f"before{size}", at=2) == make_data(size)
+            await world.put(f"during{size}", make_data(size), at=3)
+            await world.put(f"before{size}", make_data(size, 2), at=2)
+            assert await world.get(f"during{size}", at=1) == make_data(size)
         await world.delete(f"before{SMALL}", at=1)
         await world.power_on(4)
         await world.repair()
         census = await world.census(4)
-        assert not census.short and set(census.by_shards) == {16}, census
+        assert not census.degraded_keys and set(census.by_shards) == {16}, census
         world.power_off(3)
         world.power_off(1)
         await world.detect_failures()
-        assert await world.get(f"before{LARGE}", at=4) == content(LARGE, 2)
-        assert await world.get(f"during{SMALL}", at=2) == content(SMALL)
+        assert await world.get(f"before{LARGE}", at=4) == make_data(LARGE, 2)
+        assert await world.get(f"during{SMALL}", at=2) == make_data(SMALL)
         assert await world.keys(at=4) == [f"before{LARGE}", f"during{SMALL}", f"during{LARGE}"][
             :1
         ] + sorted([f"during{SMALL}", f"during{LARGE}"])
@@ -98,14 +98,14 @@ def test_put_survives_node_loss_mid_upload() -> None:
                     world.power_off(4)
 
         world.on_send = cut
-        data = content(12 * MIB)
+        data = make_data(12 * MIB)
         await world.put("k", data)
         assert sent >= 4
         assert await world.get("k", at=2) == data
         await world.power_on(4)
         await world.repair()
         census = await world.census()
-        assert not census.short and set(census.by_shards) == {16}
+        assert not census.degraded_keys and set(census.by_shards) == {16}
 
     simulate(scenario)
 
@@ -113,26 +113,26 @@ def test_put_survives_node_loss_mid_upload() -> None:
 def test_two_offline_nodes_allow_reads_but_no_writes() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("small", content(SMALL))
-        await world.put("large", content(LARGE))
+        await world.put("small", make_data(SMALL))
+        await world.put("large", make_data(LARGE))
         await world.repair()
         world.power_off(3)
         world.power_off(4)
         await world.detect_failures()
-        assert await world.get("small", at=1) == content(SMALL)
-        assert await world.get("large", at=2) == content(LARGE)
+        assert await world.get("small", at=1) == make_data(SMALL)
+        assert await world.get("large", at=2) == make_data(LARGE)
         assert await world.keys(at=1) == ["large", "small"]
         began = world.clock.monotonic()
         for size in (SMALL, LARGE):
             with pytest.raises(Unavailable):
-                await world.put("more", content(size))
+                await world.put("more", make_data(size))
         with pytest.raises(Unavailable):
             await world.delete("small")
         assert world.clock.monotonic() - began < 1.0, "refused immediately"
         await world.power_on(4)
-        await world.put("more", content(LARGE), at=4)
+        await world.put("more", make_data(LARGE), at=4)
         await world.delete("small", at=1)
-        assert await world.get("more", at=2) == content(LARGE)
+        assert await world.get("more", at=2) == make_data(LARGE)
 
     simulate(scenario)
 
@@ -141,17 +141,17 @@ def test_cluster_power_off_loses_no_acknowledged_write() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for number in range(20):
-            await world.put(f"k{number:02}", content(1 + number * 40_000, number))
+            await world.put(f"k{number:02}", make_data(1 + number * 40_000, number))
         for number in (1, 2, 3, 4):
             world.power_off(number)
         await asyncio.sleep(1)
         for number in (1, 2, 3, 4):
             await world.power_on(number)
         for number in range(20):
-            data = content(1 + number * 40_000, number)
+            data = make_data(1 + number * 40_000, number)
             assert await world.get(f"k{number:02}", at=1 + number % 4) == data
         await world.repair()
-        assert not (await world.census()).short
+        assert not (await world.census()).degraded_keys
 
     simulate(scenario)
 
@@ -160,23 +160,23 @@ def test_cluster_power_off_loses_no_acknowledged_write() -> None:
 def test_hung_drives_delay_requests_briefly_and_are_repaired() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("before", content(LARGE))
+        await world.put("before", make_data(LARGE))
         hung = [world.node(1).drives[0], world.node(2).drives[1]]
         for drive in hung:
             drive.disk.hung = True
         began = world.clock.monotonic()
-        await world.put("small", content(SMALL))
-        await world.put("large", content(LARGE), at=2)
-        assert await world.get("before", at=3) == content(LARGE)
-        assert await world.get("large", at=1) == content(LARGE)
-        assert await world.get("small", at=4) == content(SMALL)
+        await world.put("small", make_data(SMALL))
+        await world.put("large", make_data(LARGE), at=2)
+        assert await world.get("before", at=3) == make_data(LARGE)
+        assert await world.get("large", at=1) == make_data(LARGE)
+        assert await world.get("small", at=4) == make_data(SMALL)
         assert world.clock.monotonic() - began < 15.0
         for drive in hung:
             drive.unhang()
         await asyncio.sleep(10)  # three successful health checks
         await world.repair()
         census = await world.census()
-        assert not census.short and set(census.by_shards) == {16}
+        assert not census.degraded_keys and set(census.by_shards) == {16}
 
     simulate(scenario)
 
@@ -185,22 +185,22 @@ def test_hung_drives_delay_requests_briefly_and_are_repaired() -> None:
 def test_full_drives(size: int) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("before", content(size))
+        await world.put("before", make_data(size))
         for slot in range(0, 14, 2):
             world.disk(slot).full = True
-        await world.put("k", content(size, 1))
-        assert await world.get("k", at=3) == content(size, 1)
+        await world.put("k", make_data(size, 1))
+        assert await world.get("k", at=3) == make_data(size, 1)
         world.disk(14).full = world.disk(1).full = True
         with pytest.raises(Unavailable) as refused:
-            await world.put("too much", content(size, 2))
+            await world.put("too much", make_data(size, 2))
         assert refused.value.drives_full, "a retry would not help"
-        assert await world.get("before", at=3) == content(size)
+        assert await world.get("before", at=3) == make_data(size)
         await world.delete("before", at=2)  # a delete must not need free space
         for slot in range(16):
             world.disk(slot).full = False
         await world.repair()
         census = await world.census()
-        assert not census.short and set(census.by_shards) == {16}
+        assert not census.degraded_keys and set(census.by_shards) == {16}
 
     simulate(scenario)
 
@@ -208,20 +208,20 @@ def test_full_drives(size: int) -> None:
 def test_corrupt_shards_are_replaced_mid_read_and_repaired() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(LARGE))
+        await world.put("k", make_data(LARGE))
         await world.repair()
         corrupt = list(range(0, 16, 2))  # as many as the parity
         for slot in corrupt:
             corrupt_file(world.disk(slot), -5 if slot % 4 else 200)
         reported: list[str] = []
         for node in (1, 2, 3, 4):
-            world.node(node).metrics.corrupt_block = reported.append
-            assert await world.get("k", at=node) == content(LARGE)
+            world.node(node).metrics.count_corrupt_block = reported.append
+            assert await world.get("k", at=node) == make_data(LARGE)
         assert len(reported) >= 8
         await world.repair()
         for slot in range(1, 16, 2):
             corrupt_file(world.disk(slot))
-        assert await world.get("k", at=1) == content(LARGE), "the first eight were repaired"
+        assert await world.get("k", at=1) == make_data(LARGE), "the first eight were repaired"
 
     simulate(scenario)
 
@@ -229,15 +229,15 @@ def test_corrupt_shards_are_replaced_mid_read_and_repaired() -> None:
 def test_lost_shard_files_are_replaced_and_repaired() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(LARGE))
+        await world.put("k", make_data(LARGE))
         await world.repair()
         for slot in range(8):
             world.disk(slot).files.clear()
         for node in (1, 2, 3, 4):
-            assert await world.get("k", at=node) == content(LARGE)
+            assert await world.get("k", at=node) == make_data(LARGE)
         await world.repair()
         census = await world.census()
-        assert not census.short, census
+        assert not census.degraded_keys, census
 
     simulate(scenario)
 
@@ -246,16 +246,16 @@ def test_lost_shard_files_are_replaced_and_repaired() -> None:
 def test_corrupt_inline_shards_are_replaced_and_repaired(count: int) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(SMALL))
+        await world.put("k", make_data(SMALL))
         await world.repair()
         for slot in range(count):
             corrupt_inline(world, world.disk(slot), "k")
         for node in (1, 2, 3, 4):
-            assert await world.get("k", at=node) == content(SMALL)
+            assert await world.get("k", at=node) == make_data(SMALL)
         await world.repair()
         for slot in range(8, 16):
             corrupt_inline(world, world.disk(slot), "k")
-        assert await world.get("k", at=1) == content(SMALL)
+        assert await world.get("k", at=1) == make_data(SMALL)
 
     simulate(scenario)
 
@@ -263,8 +263,8 @@ def test_corrupt_inline_shards_are_replaced_and_repaired(count: int) -> None:
 def test_corruption_beyond_parity_raises_data_corrupt() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("large", content(LARGE))
-        await world.put("small", content(SMALL))
+        await world.put("large", make_data(LARGE))
+        await world.put("small", make_data(SMALL))
         await world.put("other", b"fine")
         await world.repair()
         for slot in range(9):
@@ -279,11 +279,11 @@ def test_corruption_beyond_parity_raises_data_corrupt() -> None:
         world.disk(3).refuse = lambda op: (
             DriveFault.IO if isinstance(op, drive_ops.Commit) else None
         )
-        await world.put("third", content(LARGE, 3))
+        await world.put("third", make_data(LARGE, 3))
         world.disk(3).refuse = lambda op: None
         for _ in range(5):
             for node in world.up():
-                await world.spawn(node.process, node.engine.repairs.round())
+                await world.spawn(node.process, node.engine.repairs.run_once())
             await asyncio.sleep(2)
         assert all(disk.engine.get(b"rbucket\0third") for disk in world.all_disks())
 
@@ -293,7 +293,7 @@ def test_corruption_beyond_parity_raises_data_corrupt() -> None:
 def test_a_slow_node_is_replaced_in_mid_read() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        data = content(12 * MIB)
+        data = make_data(12 * MIB)
         await world.put("k", data)
         await world.repair()
         for disk in world.disks[world.names[1]]:
@@ -311,7 +311,7 @@ def test_read_waits_for_late_drives_that_it_needs(size: int) -> None:
 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(size))
+        await world.put("k", make_data(size))
         await world.repair()
         world.power_off(4)
         await world.detect_failures()
@@ -319,7 +319,7 @@ def test_read_waits_for_late_drives_that_it_needs(size: int) -> None:
             for disk in world.disks[name][2:]:
                 disk.delay_s = 0.7
         for node in (1, 2, 3):
-            assert await world.get("k", at=node) == content(size)
+            assert await world.get("k", at=node) == make_data(size)
 
     simulate(scenario)
 
@@ -330,18 +330,18 @@ def test_writes_and_listings_retry_late_drives(size: int) -> None:
 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("old", content(size))
+        await world.put("old", make_data(size))
         await world.repair()
         world.power_off(4)
         await world.detect_failures()
         for name in world.names[:3]:
             for disk in world.disks[name][2:]:
                 disk.delay_s = 2 * LATE_DRIVE_S
-        await world.put("new", content(size), at=1)
-        await world.put("old", content(size, 2), at=2)
+        await world.put("new", make_data(size), at=1)
+        await world.put("old", make_data(size, 2), at=2)
         assert await world.keys(at=3, limit=10) == ["new", "old"]
         await world.delete("new", at=3)
-        assert await world.get("old", at=1) == content(size, 2)
+        assert await world.get("old", at=1) == make_data(size, 2)
 
     simulate(scenario)
 
@@ -367,9 +367,9 @@ def test_a_power_off_during_an_upload_that_a_slow_node_missed(moment: str, count
                     disk.delay_s = 0.01
 
         world.on_send = cut
-        await world.put("k", content(24 * MIB))
+        await world.put("k", make_data(24 * MIB))
         assert not world.node(4).process.alive
-        assert await world.get("k", at=3) == content(24 * MIB)
+        assert await world.get("k", at=3) == make_data(24 * MIB)
 
     simulate(scenario)
 
@@ -380,14 +380,14 @@ def test_slow_node_is_dropped_from_upload() -> None:
         for disk in world.disks[world.names[2]]:
             disk.delay_s = 2.9
         began = world.clock.monotonic()
-        await world.put("k", content(24 * MIB))
+        await world.put("k", make_data(24 * MIB))
         assert world.clock.monotonic() - began < 12.0
         for disk in world.disks[world.names[2]]:
             disk.delay_s = 0.001
-        assert await world.get("k", at=3) == content(24 * MIB)
+        assert await world.get("k", at=3) == make_data(24 * MIB)
         await asyncio.sleep(15)
         await world.repair()
-        assert not (await world.census()).short
+        assert not (await world.census()).degraded_keys
 
     simulate(scenario)
 
@@ -403,8 +403,8 @@ def test_upload_waits_for_slow_node_while_another_is_unresponsive(
             disk.delay_s = 0.7
         world.power_off(4)
         await asyncio.sleep(silent_s)  # not yet declared offline; buffers still accept its data
-        await world.put("k", content(size))
-        assert await world.get("k", at=2) == content(size)
+        await world.put("k", make_data(size))
+        assert await world.get("k", at=2) == make_data(size)
 
     simulate(scenario)
 
@@ -424,9 +424,9 @@ def test_lost_commit_response_is_retried(size: int) -> None:
             return True
 
         world.lose = lose
-        await world.put("k", content(size))  # needs nine of twelve drives, so all three nodes
+        await world.put("k", make_data(size))  # needs nine of twelve drives, so all three nodes
         assert lost
-        assert await world.get("k", at=4) == content(size)
+        assert await world.get("k", at=4) == make_data(size)
 
     simulate(scenario)
 
@@ -441,7 +441,7 @@ async def no_buffer_is_held(world: InProcessCluster) -> None:
 def test_cancelled_requests_leak_no_buffer() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        data = content(6 * MIB)
+        data = make_data(6 * MIB)
         await world.put("k", data)
         await world.repair()
 
@@ -475,7 +475,7 @@ def test_cancelled_upload_leaks_no_buffer_on_slow_receiver() -> None:
         slow = world.names[1]
         for disk in world.disks[slow]:
             disk.delay_s = 0.6
-        put = asyncio.ensure_future(world.put("k", content(16 * MIB)))
+        put = asyncio.ensure_future(world.put("k", make_data(16 * MIB)))
         await asyncio.sleep(0.8)
         (stream,) = [stream for stream in world.streams if stream.peer == slow]
         assert stream.task is not None
@@ -498,7 +498,7 @@ def test_upload_cancelled_before_encoding_leaks_no_buffer() -> None:
 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        node, body = world.node(1), Leaving(content(6 * MIB))
+        node, body = world.node(1), Leaving(make_data(6 * MIB))
 
         async def put() -> None:
             body.request = asyncio.current_task()
@@ -531,7 +531,7 @@ def test_aborted_upload_leaves_no_file_on_late_drive() -> None:
 def test_failed_requests_leak_no_buffer() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(6 * MIB))
+        await world.put("k", make_data(6 * MIB))
         for slot in range(9):
             world.disk(slot).full = True
             for data in world.disk(slot).files.values():
@@ -540,7 +540,7 @@ def test_failed_requests_leak_no_buffer() -> None:
             with pytest.raises(HoldfastError):
                 await world.get("k", at=node)
             with pytest.raises(HoldfastError):
-                await world.put("k2", content(6 * MIB), at=node)
+                await world.put("k2", make_data(6 * MIB), at=node)
         await no_buffer_is_held(world)
 
     simulate(scenario)
@@ -559,7 +559,7 @@ async def upload_parts_that_were_missed(
         part = await world.on(
             offline % 4 + 1,
             lambda o, d, n=number: o.upload_part(
-                "bucket", "big", info.upload_id, n, BytesBody(content(5 * MIB, n)), deadline=d
+                "bucket", "big", info.upload_id, n, BytesBody(make_data(5 * MIB, n)), deadline=d
             ),
         )
         chosen.append(CompletedPart(number=number, etag=part.etag))
@@ -584,10 +584,10 @@ def test_upload_completes_although_each_part_missed_a_node(
             ),
         )
         assert len(record.parts) == len(offline_nodes)
-        whole = b"".join(content(5 * MIB, n) for n in range(1, len(offline_nodes) + 1))
+        whole = b"".join(make_data(5 * MIB, n) for n in range(1, len(offline_nodes) + 1))
         assert await world.get("big", at=3) == whole
         await world.repair()
-        assert not (await world.census()).short
+        assert not (await world.census()).degraded_keys
         assert await world.get("big", at=4) == whole
 
     simulate(scenario)
@@ -630,14 +630,14 @@ def test_key_of_crashed_writer_is_writable_right_after_startup() -> None:
 def test_reads_skip_an_avoided_peer() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(LARGE))
+        await world.put("k", make_data(LARGE))
         await world.repair()
         slow = world.names[1]
         for disk in world.disks[slow]:
             disk.delay_s = 1.0
         world.nodes[world.names[0]].metrics.avoided[slow] = AvoidanceLevel.AVOIDED_FOR_READS
         began = world.clock.monotonic()
-        assert await world.get("k", at=1) == content(LARGE)
+        assert await world.get("k", at=1) == make_data(LARGE)
         assert world.clock.monotonic() - began < 0.1
 
     simulate(scenario)
@@ -646,16 +646,16 @@ def test_reads_skip_an_avoided_peer() -> None:
 def test_reads_skip_an_avoided_drive() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(LARGE))
+        await world.put("k", make_data(LARGE))
         await world.repair()
         sick = world.names[1]
         world.disks[sick][2].delay_s = 0.2
         world.nodes[sick].metrics.avoided[f"/{sick}/disk3"] = AvoidanceLevel.AVOIDED_FOR_READS
-        world.nodes[sick].engine.gauge()  # normally runs twice a second
+        world.nodes[sick].engine.publish_status()  # normally runs twice a second
         await asyncio.sleep(2.0)
         for number in (1, 2):
             began = world.clock.monotonic()
-            assert await world.get("k", at=number) == content(LARGE)
+            assert await world.get("k", at=number) == make_data(LARGE)
             # At most the record read waits. Without avoidance, every stripe would.
             assert world.clock.monotonic() - began < LATE_DRIVE_S
 
@@ -670,7 +670,7 @@ def test_late_drive_keeps_no_staged_file() -> None:
         late = [world.disks[world.names[number]][2] for number in (0, 1)]
         for disk in late:
             disk.delay_s = 1.3
-        await world.put("k", content(LARGE))
+        await world.put("k", make_data(LARGE))
         for disk in late:
             disk.delay_s = 0.001
         await asyncio.sleep(3)

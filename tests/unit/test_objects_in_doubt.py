@@ -10,7 +10,7 @@ from node.errors import OutcomeUnknown, Unavailable
 from node.limits import MIB
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 
 COORDINATOR = 2
 SMALL, LARGE = 2_000, MIB + 300_000
@@ -65,7 +65,7 @@ def test_reader_resolves_partial_commit(reached: int, offline: bool) -> None:
             first = seen
         await world.repair()
         assert await world.get("k", at=4) == first
-        assert not (await world.census()).short
+        assert not (await world.census()).degraded_keys
 
     simulate(scenario)
 
@@ -82,8 +82,8 @@ def test_background_job_resolves_unread_partial_commits(reached: int) -> None:
             disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
         world.lose = lambda sender, target, what: what == "COMMIT answer"
         for work in (
-            world.put("small", content(SMALL)),
-            world.put("large", content(LARGE)),
+            world.put("small", make_data(SMALL)),
+            world.put("large", make_data(LARGE)),
             world.delete("gone"),
         ):
             with pytest.raises(OutcomeUnknown):
@@ -93,8 +93,8 @@ def test_background_job_resolves_unread_partial_commits(reached: int) -> None:
             disk.refuse = lambda op: None
         await world.repair()
         if reached >= 8:
-            assert await world.get("small", at=3) == content(SMALL)
-            assert await world.get("large", at=3) == content(LARGE)
+            assert await world.get("small", at=3) == make_data(SMALL)
+            assert await world.get("large", at=3) == make_data(LARGE)
         else:
             assert await world.get("small", at=3) == OLD
             assert await world.get("large", at=3) == OLD

@@ -14,7 +14,7 @@ from urllib.parse import unquote
 import pytest
 
 from node import limits
-from node.model.inventory_rules import inventory_of, store_documents
+from node.model.inventory_rules import parse_stored_inventory, store_configurations
 from node.model.notifications import NOTIFICATION
 from node.model.objects import NewObject, Subresource
 from node.object_jobs import inventory
@@ -56,7 +56,7 @@ async def configure(world: InProcessCluster, text: str, **settings: str) -> None
 
     def change(there: dict[str, str]) -> None:
         there.update(settings)
-        store_documents(there, {"daily": text} if text else {})
+        store_configurations(there, {"daily": text} if text else {})
 
     await world.on(1, lambda o, d: o.configure_bucket("bucket", change, deadline=d))
 
@@ -178,7 +178,7 @@ def test_every_version_with_every_column() -> None:
         )
         await world.on(
             2,
-            lambda o, d: o.protect(
+            lambda o, d: o.update_protection(
                 "bucket",
                 "k",
                 lambda p: type(p)(legal_hold=True),
@@ -230,8 +230,8 @@ def test_reports_are_written_daily_and_after_configuration_changes() -> None:
 
 
 def test_weekly_reports_come_on_sundays() -> None:
-    weekly = inventory_of(document(frequency="Weekly"))
-    daily = inventory_of(document())
+    weekly = parse_stored_inventory(document(frequency="Weekly"))
+    daily = parse_stored_inventory(document())
     day_s = 86400.0
     thursday = 1_700_092_800.0  # 2023-11-16
     due = [weekly.is_due(thursday, thursday + n * day_s, day_s) for n in range(5)]
@@ -279,7 +279,7 @@ def test_long_report_is_interleaved_with_others(
             1,
             lambda o, d: o.configure_bucket(
                 "reports",
-                lambda s: store_documents(s, {"daily": document(prefix="none")}),
+                lambda s: store_configurations(s, {"daily": document(prefix="none")}),
                 deadline=d,
             ),
         )
@@ -335,13 +335,13 @@ def test_two_leaders_write_one_report() -> None:
         for node in world.up():
             node.engine.cluster.is_leader = lambda: True  # type: ignore[method-assign]
         slow = world.node(1)
-        deliver = slow.objects.deliver
+        deliver = slow.objects.put_generated_object
 
         async def late(*what: Any) -> Any:
             await asyncio.sleep(5)
             return await deliver(*what)
 
-        slow.objects.deliver = late  # type: ignore[method-assign]
+        slow.objects.put_generated_object = late  # type: ignore[method-assign]
         first = world.spawn(slow.process, slow.engine.inventories.run_once())
         await asyncio.sleep(1)
         await world.spawn(world.node(2).process, world.node(2).engine.inventories.run_once())
@@ -362,7 +362,7 @@ def test_failing_destination_blocks_no_other_report() -> None:
         await world.on(
             1,
             lambda o, d: o.configure_bucket(
-                "elsewhere", lambda s: store_documents(s, {"daily": other}), deadline=d
+                "elsewhere", lambda s: store_configurations(s, {"daily": other}), deadline=d
             ),
         )
         await world.put("k", b"1")

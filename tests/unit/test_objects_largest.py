@@ -19,14 +19,14 @@ from node.limits import (
     MIB,
     SCAN_PAGE_BYTES,
 )
-from node.model.checksums import ALGORITHMS, combine
+from node.model.checksums import ALGORITHMS, combine_checksums
 from node.model.listings import CompletedPart
 from node.model.objects import ByteRange, NewObject
-from node.objects.reader import resolve_range
 from node.objects.upload_records import UploadRecords
+from node.objects.version_reader import resolve_range
 from node.protocol import record as records
-from node.protocol.record import Kind, Part, Record
-from node.s3.messages.xml_bodies import completed_parts
+from node.protocol.record import Part, Record, RecordKind
+from node.s3.messages.xml_bodies import parse_completed_parts
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.virtual_time import run_virtual
@@ -48,7 +48,7 @@ def largest() -> Record:
     return Record(
         epoch=bytes(24),
         base=bytes(24),
-        kind=Kind.OBJECT,
+        kind=RecordKind.OBJECT,
         mtime_ns=1 << 62,
         size=MAX_OBJECT_BYTES,
         etag="f" * 32 + f"-{MAX_PARTS}",
@@ -83,7 +83,7 @@ def test_checksum_is_combined_from_the_parts(algorithm: str) -> None:
     half = MAX_PARTS // 2
 
     def joined(pieces: tuple[Part, ...]) -> dict[str, str]:
-        return combine(algorithm, "FULL_OBJECT", pieces, {})
+        return combine_checksums(algorithm, "FULL_OBJECT", pieces, {})
 
     size = MAX_PART_BYTES * half
     halves = [
@@ -102,13 +102,13 @@ def test_complete_request_is_parsed() -> None:
     )
     data = f"<CompleteMultipartUpload>{entries}\n</CompleteMultipartUpload>".encode()
     assert len(data) < MAX_XML_BYTES
-    assert len(completed_parts(data)) == MAX_PARTS
+    assert len(parse_completed_parts(data)) == MAX_PARTS
 
 
 def test_object_is_completed_listed_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Ten parts stand in for the 10,000, each reported as 1,000 times the maximum size."""
     size = MAX_OBJECT_BYTES // 10
-    find = UploadRecords.parts
+    find = UploadRecords.read_part_records
 
     async def grown(self: UploadRecords, *args: object, **more: object) -> dict[int, Record]:
         found = await find(self, *args, **more)  # type: ignore[arg-type]
@@ -119,7 +119,7 @@ def test_object_is_completed_listed_and_counted(monkeypatch: pytest.MonkeyPatch)
             for number, part in found.items()
         }
 
-    monkeypatch.setattr(UploadRecords, "parts", grown)
+    monkeypatch.setattr(UploadRecords, "read_part_records", grown)
 
     async def scenario() -> None:
         async with InProcessCluster() as world:
@@ -145,7 +145,7 @@ def test_object_is_completed_listed_and_counted(monkeypatch: pytest.MonkeyPatch)
             for node in (1, 3):
                 listed = await world.on(node, lambda o, d: o.list_objects("bucket", deadline=d))
                 assert [entry.size for entry in listed.objects] == [MAX_OBJECT_BYTES]
-                usage = await world.on(node, lambda o, d: o.usage(["bucket"], deadline=d))
+                usage = await world.on(node, lambda o, d: o.get_usage(["bucket"], deadline=d))
                 assert usage["bucket"].size_bytes == MAX_OBJECT_BYTES
             with pytest.raises(Exception, match="larger than the maximum allowable size"):
                 await world.on(2, lambda o, d: o.copy("bucket", "k", "bucket", "c", deadline=d))

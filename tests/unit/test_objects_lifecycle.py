@@ -8,9 +8,9 @@ from dataclasses import replace
 import pytest
 
 from node.errors import NoSuchKey, Undecided
-from node.model.lifecycle_rules import due_ns, stored_rules
+from node.model.lifecycle_rules import action_due_ns, parse_stored_rules
+from node.model.object_lock_rules import OBJECT_LOCK
 from node.model.objects import NewObject, Subresource
-from node.model.protection import OBJECT_LOCK
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, simulate_with
 from tests.unit.test_objects_versions import delete, put, versions
@@ -55,7 +55,7 @@ def run(scenario) -> None:
 
 
 def test_days_end_at_midnight() -> None:
-    assert [due_ns(since, 1, 10) for since in (0, 1, 9, 10, 11)] == [10, 20, 20, 20, 30]
+    assert [action_due_ns(since, 1, 10) for since in (0, 1, 9, 10, 11)] == [10, 20, 20, 20, 30]
 
 
 def test_objects_expire_by_age_size_and_tags() -> None:
@@ -132,7 +132,7 @@ def test_protected_version_does_not_expire() -> None:
         await put(world, "k", b"current")
         await world.on(
             2,
-            lambda o, d: o.protect(
+            lambda o, d: o.update_protection(
                 "bucket",
                 "k",
                 lambda p: replace(p, legal_hold=True),
@@ -203,8 +203,8 @@ def test_expiration_pauses_while_drives_are_offline_and_resumes(
 
 def test_disabled_rules_are_ignored() -> None:
     on = rule("<Expiration><Days>1</Days></Expiration>")
-    assert len(stored_rules(on)) == 1
-    assert stored_rules(on.replace("Enabled", "Disabled")) == ()
+    assert len(parse_stored_rules(on)) == 1
+    assert parse_stored_rules(on.replace("Enabled", "Disabled")) == ()
 
 
 def test_failing_abort_blocks_no_other_expiration(

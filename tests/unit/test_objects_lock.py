@@ -8,15 +8,15 @@ from dataclasses import replace
 import pytest
 
 from node.errors import HoldfastError, NoSuchVersion
-from node.model.objects import NewObject, Subresource
-from node.model.protection import (
+from node.model.object_lock_rules import (
     OBJECT_LOCK,
-    Mode,
     ObjectLocked,
-    Protection,
+    ObjectLockState,
+    RetentionMode,
     default_retention,
     protection_annotations,
 )
+from node.model.objects import NewObject, Subresource
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
 from tests.unit.test_objects_versions import delete, get, put, versions
@@ -31,21 +31,21 @@ async def locked_bucket(world: InProcessCluster, default: str = "") -> None:
 
 
 async def hold(world: InProcessCluster, version: str, *, on: bool = True, at: int = 2) -> None:
-    def change(protection: Protection) -> Protection:
+    def change(protection: ObjectLockState) -> ObjectLockState:
         return replace(protection, legal_hold=on)
 
     await world.on(
         at,
-        lambda o, d: o.protect(
+        lambda o, d: o.update_protection(
             "bucket", "k", change, aspect=Subresource.LEGAL_HOLD, version=version, deadline=d
         ),
     )
 
 
-async def protection(world: InProcessCluster, version: str = "") -> Protection:
+async def protection(world: InProcessCluster, version: str = "") -> ObjectLockState:
     async def read(objects, deadline):
         record = await objects.head("bucket", "k", version=version, deadline=deadline)
-        return await objects.protection("bucket", "k", record, deadline=deadline)
+        return await objects.get_protection("bucket", "k", record, deadline=deadline)
 
     return await world.on(4, read)
 
@@ -79,9 +79,9 @@ def test_explicit_and_default_retention() -> None:
         now_ns = int(world.clock.now() * 1e9)
         by_default = await put(world, "k", b"1")
         found = await protection(world, by_default)
-        assert found.mode is Mode.GOVERNANCE
+        assert found.mode is RetentionMode.GOVERNANCE
         assert 2 * DAY_NS <= found.until_ns - now_ns < 2 * DAY_NS + 10**10
-        own = Protection(mode=Mode.COMPLIANCE, until_ns=now_ns + 30 * 10**9)
+        own = ObjectLockState(mode=RetentionMode.COMPLIANCE, until_ns=now_ns + 30 * 10**9)
         new = NewObject(system=protection_annotations(own))
         record = await world.on(
             1, lambda o, d: o.put("bucket", "k", BytesBody(b"2"), new, deadline=d)
@@ -109,18 +109,24 @@ def test_explicit_and_default_retention() -> None:
 
 def test_allowed_retention_changes() -> None:
     now, later, latest = 100, 200, 300
-    held = Protection(mode=Mode.COMPLIANCE, until_ns=later)
-    assert held.retained(Mode.COMPLIANCE, latest, now, bypass=False).until_ns == latest
-    for mode, until_ns in ((Mode.COMPLIANCE, later - 1), (Mode.GOVERNANCE, latest), (None, 0)):
+    held = ObjectLockState(mode=RetentionMode.COMPLIANCE, until_ns=later)
+    assert (
+        held.with_retention(RetentionMode.COMPLIANCE, latest, now, bypass=False).until_ns == latest
+    )
+    for mode, until_ns in (
+        (RetentionMode.COMPLIANCE, later - 1),
+        (RetentionMode.GOVERNANCE, latest),
+        (None, 0),
+    ):
         for bypass in (False, True):
             with pytest.raises(ObjectLocked):
-                held.retained(mode, until_ns, now, bypass=bypass)
-        assert held.retained(mode, until_ns, later, bypass=False).mode is mode
-        governed = replace(held, mode=Mode.GOVERNANCE)
-        if (mode, until_ns) != (Mode.GOVERNANCE, latest):
+                held.with_retention(mode, until_ns, now, bypass=bypass)
+        assert held.with_retention(mode, until_ns, later, bypass=False).mode is mode
+        governed = replace(held, mode=RetentionMode.GOVERNANCE)
+        if (mode, until_ns) != (RetentionMode.GOVERNANCE, latest):
             with pytest.raises(ObjectLocked):
-                governed.retained(mode, until_ns, now, bypass=False)
-        assert governed.retained(mode, until_ns, now, bypass=True).mode is mode
+                governed.with_retention(mode, until_ns, now, bypass=False)
+        assert governed.with_retention(mode, until_ns, now, bypass=True).mode is mode
     leap_day = 951_782_400 * 10**9  # 2000-02-29
     a_year = default_retention({OBJECT_LOCK: "COMPLIANCE 1 Years"})
     assert a_year is not None and a_year.until_ns(leap_day) == leap_day + 365 * DAY_NS

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from node.limits import MIB
-from node.shards.streams import ShardStream, StripeFrames
+from node.shards.download_streams import ShardStream, StripeFrames
 from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.virtual_time import run_virtual
 

@@ -26,7 +26,7 @@ from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObject
 from node.protocol import drive_ops
 from node.shards.upload_bodies import BytesBody
-from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, make_data, simulate
 
 
 async def outcome(work: Coroutine[Any, Any, Any]) -> Any:
@@ -63,7 +63,7 @@ def test_bucket_settings_apply_everywhere_before_the_response() -> None:
         await world.bucket()
 
         async def seen(at: int) -> str:
-            info = await world.on(at, lambda o, d: o.known_bucket("bucket", deadline=d))
+            info = await world.on(at, lambda o, d: o.get_cached_bucket("bucket", deadline=d))
             return str(info.settings.get("policy"))
 
         async def change(to: str) -> None:
@@ -105,7 +105,7 @@ def test_lost_bucket_change_notification_is_resent() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for at in (2, 3):
-            await world.on(at, lambda o, d: o.known_bucket("bucket", deadline=d))
+            await world.on(at, lambda o, d: o.get_cached_bucket("bucket", deadline=d))
         lost: list[str] = []
 
         def lose(_sender: str, target: str, what: str) -> bool:
@@ -120,7 +120,7 @@ def test_lost_bucket_change_notification_is_resent() -> None:
             lambda o, d: o.configure_bucket("bucket", lambda s: s.update(policy="new"), deadline=d),
         )
         for at in (2, 3):
-            info = await world.on(at, lambda o, d: o.known_bucket("bucket", deadline=d))
+            info = await world.on(at, lambda o, d: o.get_cached_bucket("bucket", deadline=d))
             assert info.settings == {"policy": "new"}
         assert lost
 
@@ -140,7 +140,7 @@ def test_offline_node_learns_new_settings_on_return() -> None:
             "an offline node is not awaited"
         )
         await world.power_on(2)
-        info = await world.on(2, lambda o, d: o.known_bucket("bucket", deadline=d))
+        info = await world.on(2, lambda o, d: o.get_cached_bucket("bucket", deadline=d))
         assert info.settings == {"policy": "new"}
 
     simulate(scenario)
@@ -153,14 +153,14 @@ def test_deleted_bucket_is_gone_everywhere_before_the_response() -> None:
             await world.on(at, lambda o, d: o.list_objects("bucket", deadline=d))
         await world.on(3, lambda o, d: o.delete_bucket("bucket", deadline=d))
         for at in (1, 2, 3, 4):
-            for ask in ("list_objects", "list_versions", "list_uploads", "known_bucket"):
+            for ask in ("list_objects", "list_versions", "list_uploads", "get_cached_bucket"):
                 with pytest.raises(NoSuchBucket):
                     await world.on(at, lambda o, d, a=ask: getattr(o, a)("bucket", deadline=d))
         await world.on(
             2, lambda o, d: o.create_bucket("bucket", "root", settings={"policy": "p"}, deadline=d)
         )
         for at in (1, 2, 3, 4):
-            info = await world.on(at, lambda o, d: o.known_bucket("bucket", deadline=d))
+            info = await world.on(at, lambda o, d: o.get_cached_bucket("bucket", deadline=d))
             assert info.settings == {"policy": "p"}
 
     simulate(scenario)
@@ -184,7 +184,7 @@ def test_concurrent_writers_converge_on_one_value(seed: int) -> None:
         assert len(seen) == 1
         await world.repair()
         assert {await world.get("k", at=node) for node in (1, 2, 3, 4)} == seen
-        assert not (await world.census()).short
+        assert not (await world.census()).degraded_keys
 
     simulate(scenario, seed=seed)
 
@@ -264,7 +264,7 @@ def test_delete_bucket_against_put(delay_ms: int) -> None:
 
         async def write() -> Any:
             await asyncio.sleep(delay_ms / 1000)
-            return await outcome(put(world, 1, content(5_000)))
+            return await outcome(put(world, 1, make_data(5_000)))
 
         async def delete() -> Any:
             return await outcome(world.on(3, lambda o, d: o.delete_bucket("bucket", deadline=d)))
@@ -273,7 +273,7 @@ def test_delete_bucket_against_put(delay_ms: int) -> None:
         if isinstance(written, str):
             assert isinstance(deleted, BucketNotEmpty | CodedError | Unavailable), deleted
             for node in (1, 2, 3, 4):
-                assert await world.get("k", at=node) == content(5_000)
+                assert await world.get("k", at=node) == make_data(5_000)
         elif deleted is None:
             assert isinstance(written, NoSuchBucket | Unavailable), written
             with pytest.raises(NoSuchBucket):
@@ -311,9 +311,9 @@ def test_put_succeeds_after_half_of_the_drives_fenced_the_bucket() -> None:
                         + drive_ops.encode(drive_ops.BucketFence("bucket", info.generation))
                     )
         # The retry succeeds after the bucket is reopened.
-        await world.put("k", content(3_000))
+        await world.put("k", make_data(3_000))
         for node in (1, 2, 3, 4):
-            assert await world.get("k", at=node) == content(3_000)
+            assert await world.get("k", at=node) == make_data(3_000)
         assert await world.keys(at=3) == ["k"]
 
     simulate(scenario)
@@ -341,7 +341,7 @@ def test_write_fenced_by_half_of_the_drives_is_rolled_back() -> None:
 
         world.on_send = cut
         with pytest.raises(NodePoweredOff):
-            await world.put("k", content(3_000), at=2)
+            await world.put("k", make_data(3_000), at=2)
         await asyncio.sleep(1)
         await world.power_on(2)
         for node in (1, 2, 3, 4):
@@ -366,7 +366,7 @@ def test_abort_against_complete(delay_ms: int, monkeypatch: pytest.MonkeyPatch) 
             part = await world.on(
                 number,
                 lambda o, d, n=number: o.upload_part(
-                    "bucket", "k", info.upload_id, n, BytesBody(content(30_000, n)), deadline=d
+                    "bucket", "k", info.upload_id, n, BytesBody(make_data(30_000, n)), deadline=d
                 ),
             )
             parts.append(CompletedPart(number=number, etag=part.etag))
@@ -390,7 +390,7 @@ def test_abort_against_complete(delay_ms: int, monkeypatch: pytest.MonkeyPatch) 
 
         completed, aborted = await asyncio.gather(complete(), abort())
         assert aborted is None or isinstance(aborted, NoSuchUpload | Unavailable), aborted
-        whole = b"".join(content(30_000, n) for n in (1, 2, 3))
+        whole = b"".join(make_data(30_000, n) for n in (1, 2, 3))
         await asyncio.sleep(40)
         await world.repair()
         if isinstance(completed, HoldfastError):
@@ -404,7 +404,7 @@ def test_abort_against_complete(delay_ms: int, monkeypatch: pytest.MonkeyPatch) 
         assert uploads.uploads == ()
         if isinstance(await outcome(world.get("k", at=3)), NoSuchKey):
             assert not any(disk.files for disk in world.all_disks())
-        assert not (await world.census()).short
+        assert not (await world.census()).degraded_keys
 
     simulate(scenario)
 
@@ -508,7 +508,7 @@ def test_frozen_lock_holder_is_overtaken() -> None:
 def test_download_survives_overwrite_and_delete() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        data = content(12 * MIB)
+        data = make_data(12 * MIB)
         await world.put("k", data)
         await world.repair()
 

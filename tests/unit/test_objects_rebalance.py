@@ -13,10 +13,10 @@ from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObject
 from node.object_jobs import rebalance
 from node.protocol import record as records
-from node.protocol.record import Kind
+from node.protocol.record import RecordKind
 from node.shards.upload_bodies import BytesBody
 from node.storage_engine.catalog import row_format
-from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 from tests.unit.test_objects_faults import corrupt_inline
 from tests.unit.test_objects_versions import delete, get, put, versioned, versions
 
@@ -28,11 +28,11 @@ COUNT = 12
 async def fill(world: InProcessCluster) -> dict[str, bytes]:
     """Creates a bucket with small, large, empty and deleted keys. Returns the live keys' data."""
     await world.bucket()
-    data = {f"k{n}": content(LARGE if n % 4 == 0 else SMALL, n) for n in range(COUNT)}
+    data = {f"k{n}": make_data(LARGE if n % 4 == 0 else SMALL, n) for n in range(COUNT)}
     data["empty"] = b""
     for key, value in data.items():
         await world.put(key, value, at=1 + len(key) % 4)
-    await world.put("gone", content(SMALL))
+    await world.put("gone", make_data(SMALL))
     await world.delete("gone")
     return data
 
@@ -49,9 +49,9 @@ async def move(world: InProcessCluster, timeout_s: float = 900.0) -> None:
     async with asyncio.timeout(timeout_s):
         while world.former_weights is not None:
             for node in world.up():
-                await world.spawn(node.process, node.engine.resolver.round())
+                await world.spawn(node.process, node.engine.resolver.run_once())
                 await world.spawn(node.process, node.engine.rebalancer.run_once())
-                world.run_in(node.process, node.engine.gauge)
+                world.run_in(node.process, node.engine.publish_status)
             await asyncio.sleep(MOVE_GRACE_S / 4)
 
 
@@ -69,7 +69,7 @@ def live_keys(world: InProcessCluster, pool: int) -> set[str]:
                 entries = row_format.decode_register(row, value).entries
                 bucket, key = records.split_catalog_key(row[1:])
                 kinds = [records.decode(entry.record).kind for entry in entries]
-                if bucket == "bucket" and kinds[-1:] == [Kind.OBJECT]:
+                if bucket == "bucket" and kinds[-1:] == [RecordKind.OBJECT]:
                     found.add(key)
     return found
 
@@ -79,9 +79,9 @@ def test_a_new_pool_takes_its_share_while_the_cluster_is_used() -> None:
         data = await fill(world)
         world.set_weights(1, 1)
         await check(world, data)
-        data["k1"] = content(SMALL, 101)
-        data["k4"] = content(LARGE, 104)
-        data["new"] = content(SMALL, 105)
+        data["k1"] = make_data(SMALL, 101)
+        data["k4"] = make_data(LARGE, 104)
+        data["new"] = make_data(SMALL, 105)
         for key in ("k1", "k4", "new"):
             await world.put(key, data[key], at=3)
         await world.delete("k2", at=2)
@@ -89,7 +89,7 @@ def test_a_new_pool_takes_its_share_while_the_cluster_is_used() -> None:
         for key in data:  # metadata can be changed in either pool
             await world.on(
                 2,
-                lambda o, d, key=key: o.revise(
+                lambda o, d, key=key: o.update_metadata(
                     "bucket", key, lambda r: records.replace(r, tags={"a": key}), deadline=d
                 ),
             )
@@ -99,7 +99,7 @@ def test_a_new_pool_takes_its_share_while_the_cluster_is_used() -> None:
         assert live_keys(world, 0) | live_keys(world, 1) == data.keys()
         assert not live_keys(world, 0) & live_keys(world, 1), "each key is in one pool"
         assert live_keys(world, 1), "the new pool got its share"
-        usage = await world.on(1, lambda o, d: o.usage(["bucket"], deadline=d))
+        usage = await world.on(1, lambda o, d: o.get_usage(["bucket"], deadline=d))
         assert usage["bucket"] == BucketUsage(
             objects=len(data), size_bytes=sum(map(len, data.values()))
         )
@@ -113,7 +113,7 @@ def test_older_versions_move_with_their_keys() -> None:
         await versioned(world)
         keys = [f"k{n}" for n in range(8)]
         older = {
-            key: await put(world, key, content(LARGE if n % 3 else SMALL, n))
+            key: await put(world, key, make_data(LARGE if n % 3 else SMALL, n))
             for n, key in enumerate(keys)
         }
         for key in keys:
@@ -124,7 +124,7 @@ def test_older_versions_move_with_their_keys() -> None:
             assert await world.get(key) == await get(world, key, older[key])
         await move(world)
         for n, key in enumerate(keys):
-            assert await get(world, key, older[key]) == content(LARGE if n % 3 else SMALL, n)
+            assert await get(world, key, older[key]) == make_data(LARGE if n % 3 else SMALL, n)
 
     simulate(scenario, **TWO_POOLS)
 
@@ -146,17 +146,17 @@ def test_node_with_stale_placement_refuses_relocated_keys() -> None:
         data = await fill(world)
         world.set_weights(0, 1, only=(1, 3, 4))
         only_new = Conditions(if_none_match=("*",))
-        await world.put("k1", content(SMALL, 201), at=1)
+        await world.put("k1", make_data(SMALL, 201), at=1)
         for work in (
             lambda: world.get("k1", at=2),
-            lambda: world.put("k1", content(SMALL, 7), at=2),
+            lambda: world.put("k1", make_data(SMALL, 7), at=2),
             lambda: world.delete("k1", at=2),
         ):
             with pytest.raises(PlacementChanged):
                 await work()
         assert await world.get("k3", at=2) == data["k3"], "an unrelocated key is still readable"
         world.publish_topology((2,))
-        assert await world.get("k1", at=2) == content(SMALL, 201)
+        assert await world.get("k1", at=2) == make_data(SMALL, 201)
         with pytest.raises(PreconditionFailed):
             await world.on(
                 2,
@@ -171,7 +171,7 @@ def test_node_with_stale_placement_refuses_relocated_keys() -> None:
 def test_an_upload_that_began_before_the_change_completes_after_it() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        parts = [content(5 * MIB, 1), content(5 * MIB, 2), content(SMALL, 3)]
+        parts = [make_data(5 * MIB, 1), make_data(5 * MIB, 2), make_data(SMALL, 3)]
         upload = await world.on(
             1, lambda o, d: o.create_upload("bucket", "big", NewObject(), deadline=d)
         )
@@ -208,7 +208,7 @@ def test_an_upload_that_began_before_the_change_completes_after_it() -> None:
 def test_an_upload_whose_small_part_is_moved_can_be_completed(moved_first: bool) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        data = content(SMALL)
+        data = make_data(SMALL)
         upload = await world.on(
             1, lambda o, d: o.create_upload("bucket", "k", NewObject(), deadline=d)
         )
@@ -284,8 +284,8 @@ def test_published_revisions_are_valid_before_placement_is_stored() -> None:
 
     async def scenario(world: InProcessCluster) -> None:
         rebalancer = world.node(1).engine.rebalancer
-        world.node(1).bootstrap.is_stored = False
-        assert min(rebalancer.publish().values()) == 0
+        world.node(1).bootstrap.is_format_stored = False
+        assert min(rebalancer.heartbeat_fields().values()) == 0
 
     simulate(scenario)
 
@@ -321,7 +321,7 @@ def test_previous_copy_is_kept_while_the_new_one_is_corrupt(size: int, overwritt
         await world.bucket()
         if overwritten:
             await versioned(world)
-        await world.put("k", content(size))
+        await world.put("k", make_data(size))
         world.set_weights(0, 1)
         with pytest.raises(TimeoutError):
             await move(world, MOVE_GRACE_S * 0.9)

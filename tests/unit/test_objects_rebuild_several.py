@@ -11,8 +11,8 @@ from node.limits import MIB
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
-from tests.fakes.memory_drive import Disk
+from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
+from tests.fakes.memory_drive import MemoryDisk
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
 
@@ -25,7 +25,7 @@ async def replace(world: InProcessCluster, count: int) -> None:
         world.power_off(node + 1)
     await world.detect_failures()
     for node, drive in lost:
-        world.disks[world.names[node]][drive] = Disk(bytes((node, drive)) * 8, replaced=True)
+        world.disks[world.names[node]][drive] = MemoryDisk(bytes((node, drive)) * 8, replaced=True)
     for node in nodes:
         await world.replace(node + 1, 3)  # every such node's last drive is replaced
 
@@ -36,7 +36,7 @@ async def rebuild(world: InProcessCluster, turns: int = 2) -> None:
             await world.spawn(node.process, node.engine.rebuilder.run_once())
         await asyncio.sleep(3.5)  # until the next drive check
         for node in world.up():
-            world.run_in(node.process, node.engine.gauge)
+            world.run_in(node.process, node.engine.publish_status)
 
 
 def count_rebuilding(world: InProcessCluster) -> int:
@@ -47,18 +47,18 @@ def count_rebuilding(world: InProcessCluster) -> int:
 def test_drives_are_rebuilt_while_a_write_quorum_remains(count: int) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("small", content(SMALL))
-        await world.put("large", content(LARGE))
+        await world.put("small", make_data(SMALL))
+        await world.put("large", make_data(LARGE))
         await world.repair()
         await replace(world, count)
         assert count_rebuilding(world) == count
-        assert await world.get("small") == content(SMALL)
-        await world.put("new", content(SMALL, 2))
+        assert await world.get("small") == make_data(SMALL)
+        await world.put("new", make_data(SMALL, 2))
         await rebuild(world)
         assert not count_rebuilding(world)
         await world.repair()
-        assert (await world.census()).whole
-        assert await world.get("large", at=4) == content(LARGE)
+        assert (await world.census()).is_healthy
+        assert await world.get("large", at=4) == make_data(LARGE)
 
     simulate(scenario)
 
@@ -66,22 +66,22 @@ def test_drives_are_rebuilt_while_a_write_quorum_remains(count: int) -> None:
 def test_set_below_write_quorum_is_read_only_until_rebuilt() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("small", content(SMALL))
-        await world.put("large", content(LARGE))
+        await world.put("small", make_data(SMALL))
+        await world.put("large", make_data(LARGE))
         await world.repair()
         await replace(world, 8)
-        assert await world.get("small") == content(SMALL)
-        assert await world.get("large") == content(LARGE)
+        assert await world.get("small") == make_data(SMALL)
+        assert await world.get("large") == make_data(LARGE)
         with pytest.raises(Unavailable):
-            await world.put("new", content(SMALL, 2))
+            await world.put("new", make_data(SMALL, 2))
         await rebuild(world)
         assert not count_rebuilding(world)
-        await world.put("new", content(SMALL, 2))
+        await world.put("new", make_data(SMALL, 2))
         world.power_off(1)
         world.power_off(2)
         await world.detect_failures()
-        assert await world.get("small", at=3) == content(SMALL)
-        assert await world.get("large", at=4) == content(LARGE)
+        assert await world.get("small", at=3) == make_data(SMALL)
+        assert await world.get("large", at=4) == make_data(LARGE)
 
     simulate(scenario)
 
@@ -97,16 +97,18 @@ async def half_written(world: InProcessCluster, name: str, holders: int) -> None
     assert found.record is not None
     base = found.record.epoch
     late = records.replace(
-        found.record, epoch=ep.make(ep.number(base) + 1, bytes(15) + b"\7"), base=base
+        found.record, epoch=ep.make_epoch(ep.epoch_number(base) + 1, bytes(15) + b"\7"), base=base
     )
-    shards = node.engine.data_path.repairer.inline_shards(found, range(view.n))
+    shards = node.engine.data_path.repairer.rebuild_inline_shards(found, range(view.n))
     asked: dict[int, drive_ops.DriveOp] = {
         slot: drive_ops.Commit(key, records.encode(late), shards[slot], view.number)
         for slot in range(holders)
     }
-    fence = drive_ops.Fence(key, ep.make(ep.number(base) + 2, bytes(16)))
+    fence = drive_ops.Fence(key, ep.make_epoch(ep.epoch_number(base) + 2, bytes(16)))
     asked |= dict.fromkeys(range(holders, view.n), fence)
-    await world.spawn(node.process, node.engine.data_path.repairer.ask(view, asked, deadline))
+    await world.spawn(
+        node.process, node.engine.data_path.repairer.request_slots(view, asked, deadline)
+    )
 
 
 @pytest.mark.parametrize(
@@ -120,21 +122,21 @@ def test_write_that_lost_drives_may_have_committed_needs_overwrite(
 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(SMALL, 1))
-        await world.put("other", content(SMALL, 2))
+        await world.put("k", make_data(SMALL, 1))
+        await world.put("other", make_data(SMALL, 2))
         await world.repair()
         await half_written(world, "k", holders)
         await replace(world, replaced)
         if known:
-            assert await world.get("k") == content(SMALL, 1)
+            assert await world.get("k") == make_data(SMALL, 1)
         else:
             with pytest.raises(Undecided):
                 await world.get("k")
         await rebuild(world)
         assert count_rebuilding(world) == (0 if known else replaced)
-        assert await world.get("other", at=4) == content(SMALL, 2)
-        await world.put("k", content(SMALL, 3))  # the remedy
-        assert await world.get("k", at=4) == content(SMALL, 3)
+        assert await world.get("other", at=4) == make_data(SMALL, 2)
+        await world.put("k", make_data(SMALL, 3))  # the remedy
+        assert await world.get("k", at=4) == make_data(SMALL, 3)
         await rebuild(world)
         assert not count_rebuilding(world)
 

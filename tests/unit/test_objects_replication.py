@@ -13,20 +13,20 @@ import httpx
 import pytest
 
 from node import limits
-from node.app.engine import Engine
+from node.app.engine import NodeEngine
 from node.config.options import RemoteTargetConfig, Secret
-from node.errors import Deleted, Unavailable, Undecided
+from node.errors import LatestIsDeleteMarker, Unavailable, Undecided
 from node.model.listings import CompletedPart
 from node.model.notifications import RequestOrigin
 from node.model.objects import NewObject
-from node.model.replication import REPLICATION, ResyncScan, status
+from node.model.replication import REPLICATION, ResyncScan, replication_status
 from node.protocol.record import Record
 from node.runtime.http_client import HttpResponse
 from node.s3.app import create_app
 from node.shards.upload_bodies import BytesBody
-from node.status.replication import replication
+from node.status.replication import fetch_replication_status
 from tests.fakes.event_cluster import EventCluster
-from tests.fakes.in_process_cluster import content, simulate_with
+from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.s3_server import (
     ROOT,
     ROOT_SECRET,
@@ -63,7 +63,7 @@ class ReplicatingCluster(EventCluster):
         self.apps: dict[Any, Any] = {}  # by serving node
         self.fault: Callable[[str, str], HttpResponse | None] = lambda method, url: None
 
-    def run_once(self, engine: Engine) -> Awaitable[None]:
+    def run_once(self, engine: NodeEngine) -> Awaitable[None]:
         return engine.replication.run_once()
 
     async def request(
@@ -147,7 +147,9 @@ async def versions(world: ReplicatingCluster, name: str) -> list[tuple[str, str,
 
 
 async def state(world: ReplicatingCluster, key: str, version: str = "", name: str = "here") -> str:
-    return status(await world.on(3, lambda o, d: o.head(name, key, version=version, deadline=d)))
+    return replication_status(
+        await world.on(3, lambda o, d: o.head(name, key, version=version, deadline=d))
+    )
 
 
 @pytest.mark.parametrize("size", [0, 3_000, 2 * limits.MIB + 77])
@@ -155,17 +157,19 @@ def test_replica_keeps_version_id_and_metadata(size: int) -> None:
     async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
-        data = content(size, 1)
+        data = make_data(size, 1)
         about = {
             "headers": {"content-type": "text/plain", "cache-control": "no-store"},
             "metadata": {"colour": "gr\u00c3\u00bcn"},  # UTF-8 bytes as received
             "tags": {"a b": "c&d"},
         }
         record = await put(world, "a/../b ü", data, **about)
-        assert status(record) == "PENDING"
+        assert replication_status(record) == "PENDING"
         await world.run_delivery()
         there = await world.on(2, lambda o, d: o.head("there", "a/../b ü", deadline=d))
-        assert status(there) == "REPLICA" and await state(world, "a/../b ü") == "COMPLETED"
+        assert (
+            replication_status(there) == "REPLICA" and await state(world, "a/../b ü") == "COMPLETED"
+        )
         for name in ("version_id", "mtime_ns", "etag", "headers", "metadata", "tags"):
             assert getattr(there, name) == getattr(record, name), name
         assert await world.get("a/../b ü", bucket="there") == data
@@ -181,7 +185,7 @@ def test_multipart_replica_keeps_its_etag(known: bool) -> None:
     async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
-        parts = [content(limits.MIN_PART_BYTES, 1), content(100, 2)]
+        parts = [make_data(limits.MIN_PART_BYTES, 1), make_data(100, 2)]
 
         async def upload(objects: Any, deadline: float) -> Record:
             new = NewObject(metadata={"a": "b"}, checksum_algorithm="CRC32C")
@@ -196,7 +200,7 @@ def test_multipart_replica_keeps_its_etag(known: bool) -> None:
                 "here", "k", begun.upload_id, tuple(done), checksums={}, deadline=deadline
             )
             event = "ObjectCreated:CompleteMultipartUpload"
-            await objects.announce("here", "k", event, record, RequestOrigin("root"))
+            await objects.publish_event("here", "k", event, record, RequestOrigin("root"))
             return record
 
         record = await world.on(1, upload)
@@ -231,7 +235,7 @@ def test_older_versions_and_delete_markers_are_replicated() -> None:
         await put(world, "other")
         await world.run_delivery(5)
         assert await versions(world, "there") == await versions(world, "here")
-        with pytest.raises(Deleted):
+        with pytest.raises(LatestIsDeleteMarker):
             await world.get("k", bucket="there")
 
     run(scenario)
@@ -294,7 +298,8 @@ def test_target_catches_up_after_outage() -> None:
         await world.run_delivery(20)
         assert len(world.requests) < 40
         report = await world.on(
-            2, lambda _, d: replication(world.node(2).engine, "here", "why", deadline=d)
+            2,
+            lambda _, d: fetch_replication_status(world.node(2).engine, "here", "why", deadline=d),
         )
         (there,) = report.destinations
         assert (there.name, there.waiting, report.problem) == ("default/there", 5, "why")
@@ -318,7 +323,7 @@ async def run_resync(world: ReplicatingCluster, name: str = "here") -> ResyncSca
         await world.run_delivery()
         await asyncio.sleep(limits.RESYNC_POLL_INTERVAL_S)
     node = world.up()[-1]
-    return await node.engine.walks.read(name, deadline=world.clock.monotonic() + 5)
+    return await node.engine.replication_scans.read(name, deadline=world.clock.monotonic() + 5)
 
 
 async def rules(world: ReplicatingCluster, to: str) -> None:
@@ -365,7 +370,7 @@ def test_unreadable_key_does_not_stop_resync(monkeypatch: pytest.MonkeyPatch) ->
         await rules(world, "there")
         await world.on(3, lambda o, d: o.resync("here", deadline=d))
         for node in world.up():
-            read = node.objects.version
+            read = node.objects.find_version
 
             async def refusing(
                 name: str, key: str, version: str, read: Any = read, *, deadline: float
@@ -375,7 +380,7 @@ def test_unreadable_key_does_not_stop_resync(monkeypatch: pytest.MonkeyPatch) ->
                 found: Record | None = await read(name, key, version, deadline=deadline)
                 return found
 
-            monkeypatch.setattr(node.objects, "version", refusing)
+            monkeypatch.setattr(node.objects, "find_version", refusing)
         assert (await run_resync(world)).finished_s
         await world.run_delivery()
         assert [key for key, *_ in await versions(world, "there")] == ["b", "c"]
@@ -497,7 +502,7 @@ def test_a_version_that_is_queued_twice_counts_once() -> None:
             await put(world, "k", data)
         assert (await run_resync(world)).lined_up == 2
         report = await world.on(
-            2, lambda _, d: replication(world.node(2).engine, "here", "", deadline=d)
+            2, lambda _, d: fetch_replication_status(world.node(2).engine, "here", "", deadline=d)
         )
         assert [one.waiting for one in report.destinations] == [2]
         assert world.node(1).engine.replication.status.waiting.total() == 2
@@ -540,7 +545,7 @@ def test_every_failing_target_is_reported_with_its_own_error() -> None:
 
 
 def test_a_resync_reaches_buckets_beyond_the_first_page(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.object_jobs.resync.RESYNC_PAGE", 1)
+    monkeypatch.setattr("node.object_jobs.replication_resync.RESYNC_PAGE", 1)
 
     async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "there")

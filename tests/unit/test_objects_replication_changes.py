@@ -12,14 +12,14 @@ import pytest
 from node import limits
 from node.errors import Unavailable
 from node.model.grants import ACL
+from node.model.object_lock_rules import OBJECT_LOCK, ObjectLockState, RetentionMode
 from node.model.objects import Subresource
-from node.model.protection import OBJECT_LOCK, Mode, Protection
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.runtime.http_client import HttpResponse
-from node.s3.authorization.access import OWNERSHIP
 from node.s3.authorization.acl import ALL_USERS
-from node.s3.bucket_rules import WRITER
+from node.s3.authorization.authorizer import OWNERSHIP
+from node.s3.bucket_access_rules import WRITER
 from tests.unit.test_objects_replication import (
     ReplicatingCluster,
     bucket,
@@ -36,7 +36,7 @@ async def tag(
 ) -> Record:
     return await world.on(
         at,
-        lambda o, d: o.revise(
+        lambda o, d: o.update_metadata(
             "here", key, lambda r: records.replace(r, tags=tags), version=version, deadline=d
         ),
     )
@@ -45,18 +45,20 @@ async def tag(
 async def protect(
     world: ReplicatingCluster, key: str, aspect: Subresource, **protection: Any
 ) -> None:
-    def change(there: Protection) -> Protection:
+    def change(there: ObjectLockState) -> ObjectLockState:
         return replace(there, **protection)
 
-    await world.on(2, lambda o, d: o.protect("here", key, change, aspect=aspect, deadline=d))
+    await world.on(
+        2, lambda o, d: o.update_protection("here", key, change, aspect=aspect, deadline=d)
+    )
 
 
 async def there(
     world: ReplicatingCluster, key: str, version: str = ""
-) -> tuple[Record, Protection]:
-    async def read(objects: Any, deadline: float) -> tuple[Record, Protection]:
+) -> tuple[Record, ObjectLockState]:
+    async def read(objects: Any, deadline: float) -> tuple[Record, ObjectLockState]:
         record = await objects.head("there", key, version=version, deadline=deadline)
-        return record, await objects.protection("there", key, record, deadline=deadline)
+        return record, await objects.get_protection("there", key, record, deadline=deadline)
 
     return await world.on(3, read)
 
@@ -74,12 +76,14 @@ def test_tags_retention_legal_hold_and_acl_are_replicated() -> None:
         await tag(world, "k", old.version_id, a="<2>", b="ü")
         await tag(world, "k")
         until_ns = int(world.clock.now() + 86400) * 10**9
-        await protect(world, "k", Subresource.RETENTION, mode=Mode.GOVERNANCE, until_ns=until_ns)
+        await protect(
+            world, "k", Subresource.RETENTION, mode=RetentionMode.GOVERNANCE, until_ns=until_ns
+        )
         await protect(world, "k", Subresource.LEGAL_HOLD, legal_hold=True)
         public = {ACL: f"READ {ALL_USERS}"}
         await world.on(
             4,
-            lambda o, d: o.revise(
+            lambda o, d: o.update_metadata(
                 "here",
                 "k",
                 lambda r: records.replace(r, system=r.system | public),
@@ -91,7 +95,9 @@ def test_tags_retention_legal_hold_and_acl_are_replicated() -> None:
         assert await state(world, "k") == await state(world, "k", old.version_id) == "COMPLETED"
         current, protection = await there(world, "k")
         assert current.tags == {} and ALL_USERS in current.system[ACL]
-        assert protection == Protection(mode=Mode.GOVERNANCE, until_ns=until_ns, legal_hold=True)
+        assert protection == ObjectLockState(
+            mode=RetentionMode.GOVERNANCE, until_ns=until_ns, legal_hold=True
+        )
         assert (await there(world, "k", old.version_id))[0].tags == {"a": "<2>", "b": "ü"}
         assert all("versionId" in path for _, path in world.requests if path != "/there"), (
             world.requests
@@ -100,7 +106,7 @@ def test_tags_retention_legal_hold_and_acl_are_replicated() -> None:
         await protect(world, "k", Subresource.RETENTION, mode=None, until_ns=0)
         await protect(world, "k", Subresource.LEGAL_HOLD, legal_hold=False)
         await world.run_delivery()
-        assert (await there(world, "k"))[1] == Protection(legal_hold=False)
+        assert (await there(world, "k"))[1] == ObjectLockState(legal_hold=False)
         asked = len(world.requests)
         await tag(world, "k")  # no change
         await world.run_delivery()
@@ -145,7 +151,7 @@ def test_change_before_completion_is_recorded_is_replicated(
             raise Unavailable("power is gone")
 
         with monkeypatch.context() as patched:
-            patched.setattr(world.node(1).objects, "replicated", lost)
+            patched.setattr(world.node(1).objects, "update_sync_status", lost)
             await world.run_delivery()
         assert (await there(world, "k"))[0].tags == {"n": "0"}
         assert await state(world, "k") == "PENDING"

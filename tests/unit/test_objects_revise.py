@@ -11,7 +11,7 @@ from node.limits import MIB
 from node.model.objects import NewObject
 from node.protocol.record import Record, replace
 from node.shards.upload_bodies import BytesBody
-from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 
 SIZES = (0, 10, 200_000, 3 * MIB + 17)
 
@@ -20,7 +20,7 @@ async def tag(world: InProcessCluster, key: str, name: str, *, at: int = 1) -> R
     """Adds a tag."""
     return await world.on(
         at,
-        lambda o, d: o.revise(
+        lambda o, d: o.update_metadata(
             "bucket", key, lambda r: replace(r, tags={**r.tags, name: str(at)}), deadline=d
         ),
     )
@@ -35,7 +35,7 @@ def test_revise_changes_metadata_and_keeps_data() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for size in SIZES:
-            key, data = f"k{size}", content(size)
+            key, data = f"k{size}", make_data(size)
             before = await world.on(
                 1,
                 lambda o, d, key=key, data=data: o.put(
@@ -48,9 +48,9 @@ def test_revise_changes_metadata_and_keeps_data() -> None:
                 assert await world.get(key, at=node) == data
                 assert await tags(world, key, at=node) == {"a": "0", "b": "2"}
         await world.repair()  # drops the old records and their references to the shard files
-        assert not (await world.census()).short
+        assert not (await world.census()).degraded_keys
         for size in SIZES:
-            assert await world.get(f"k{size}", at=3) == content(size)
+            assert await world.get(f"k{size}", at=3) == make_data(size)
             await world.delete(f"k{size}")
         await world.repair()
         assert not any(disk.files for disk in world.all_disks())
@@ -61,10 +61,10 @@ def test_revise_changes_metadata_and_keeps_data() -> None:
 def test_concurrent_revisions_all_apply() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(2 * MIB))
+        await world.put("k", make_data(2 * MIB))
         await asyncio.gather(*(tag(world, "k", f"t{at}", at=at) for at in (1, 2, 3, 4)))
         assert await tags(world, "k") == {f"t{at}": str(at) for at in (1, 2, 3, 4)}
-        assert await world.get("k") == content(2 * MIB)
+        assert await world.get("k") == make_data(2 * MIB)
 
     simulate(scenario)
 
@@ -89,7 +89,7 @@ def test_concurrent_overwrite_is_not_undone() -> None:
                 return found
 
             world.node(1).engine.objects.deps.reader.find = find_then_lose
-            return await objects.revise("bucket", "k", change, deadline=deadline)
+            return await objects.update_metadata("bucket", "k", change, deadline=deadline)
 
         record = await world.on(1, overwrite_once)
         assert len(seen) == 2 and record.tags == {"of": seen[1]}
@@ -109,7 +109,7 @@ def test_missing_key_or_failing_change_writes_nothing() -> None:
             raise CodedError("InvalidTag")
 
         with pytest.raises(CodedError):
-            await world.on(1, lambda o, d: o.revise("bucket", "k", refuse, deadline=d))
+            await world.on(1, lambda o, d: o.update_metadata("bucket", "k", refuse, deadline=d))
         assert await tags(world, "k") == {}
 
     simulate(scenario)
@@ -120,13 +120,13 @@ def test_missing_shards_are_rebuilt_to_reach_write_quorum() -> None:
         await world.bucket()
         world.power_off(4)
         await world.detect_failures()
-        await world.put("k", content(2 * MIB))
+        await world.put("k", make_data(2 * MIB))
         await world.power_on(4)
         world.power_off(3)  # leaves k drives with the data, one short of a write quorum
         await world.detect_failures()
         await tag(world, "k", "a")
         for node in (1, 2, 4):
-            assert await world.get("k", at=node) == content(2 * MIB)
+            assert await world.get("k", at=node) == make_data(2 * MIB)
             assert await tags(world, "k", at=node) == {"a": "1"}
 
     simulate(scenario, parity=8)

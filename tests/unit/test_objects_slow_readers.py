@@ -21,12 +21,12 @@ from node.limits import (
     SLOW_ROW_S,
 )
 from node.objects.store import ObjectStore
-from node.s3.admission import Admission, TrafficClass
-from node.shards import reader as reading
-from tests.fakes.in_process_cluster import InProcessCluster, NullMetrics, content, simulate
+from node.s3.admission import AdmissionController, TrafficClass
+from node.shards import object_reader as reading
+from tests.fakes.in_process_cluster import InProcessCluster, NullMetrics, make_data, simulate
 from tests.fakes.virtual_time import LoopClock
 
-DATA = content(8 * MIB)  # eight stripes of 1 MiB, in rows of 128 KiB
+DATA = make_data(8 * MIB)  # eight stripes of 1 MiB, in rows of 128 KiB
 ROW_S = 2.0  # a slow client's time per row: 64 KiB/s
 LIMIT_BYTES = 20 * MIB
 
@@ -37,7 +37,7 @@ class Downloads:
     def __init__(self, world: InProcessCluster, limit_bytes: int = LIMIT_BYTES) -> None:
         self.world = world
         memory_bytes = int(limit_bytes / S3_LANES["download"].share) + 1
-        self.admission = Admission(LoopClock(), NullMetrics(), memory_bytes)
+        self.admission = AdmissionController(LoopClock(), NullMetrics(), memory_bytes)
         self.permits = self.admission.queues[TrafficClass.DOWNLOAD].permits
         self.moved: dict[int, int] = {}
 
@@ -47,18 +47,18 @@ class Downloads:
         async def read(objects: ObjectStore, deadline: float) -> float:
             time = asyncio.get_running_loop().time
             began = time()
-            client = await self.admission.enter(TrafficClass.READ, REQUEST_BYTES, 0)
+            client = await self.admission.admit(TrafficClass.READ, REQUEST_BYTES, 0)
             opened = await objects.get("bucket", "key", deadline=deadline)
             moved = 0
             try:
-                await self.admission.move(
+                await self.admission.reclassify(
                     client, TrafficClass.DOWNLOAD, opened.min_memory_bytes, len(DATA)
                 )
                 async for chunk in opened.chunks(client):
                     assert DATA[moved : moved + len(chunk)] == chunk
                     pauses = moved < pause_after <= moved + len(chunk)
                     taking = asyncio.sleep(60.0 if pauses else row_s, len(chunk))
-                    await client.watch(taking, int)
+                    await client.track_transfer(taking, int)
                     assert DATA[moved : moved + len(chunk)] == chunk, (
                         "the buffer was released too early"
                     )
@@ -67,7 +67,7 @@ class Downloads:
                     del chunk
             finally:
                 await opened.close()
-                self.admission.leave(client)
+                self.admission.release(client)
             assert moved == len(DATA)
             return time() - began
 
@@ -197,12 +197,12 @@ def test_slow_download_keeps_its_version(change: str) -> None:
         active_reads = node.engine.data_path.sources.active_reads
         while not slow.done():  # as the job does
             await asyncio.sleep(SHARD_KEEP_INTERVAL_S)
-            if active_reads.is_due():
+            if active_reads.needs_renewal():
                 await world.spawn(
-                    node.process, active_reads.renew_holds(world.clock.monotonic() + 5.0)
+                    node.process, active_reads.renew_shard_pins(world.clock.monotonic() + 5.0)
                 )
         await slow
-        assert not active_reads.is_due()
+        assert not active_reads.needs_renewal()
         assert shard_files(world) == stored, "kept until the download ended"
         await asyncio.sleep(2 * DRIVE_UNLINK_AFTER_S)
         assert not shard_files(world), "unlinked after the last read"

@@ -13,8 +13,8 @@ import pytest
 
 from node.errors import HoldfastError, NoSuchKey, TargetFailed
 from node.limits import QUIET_AFTER_S, SUSPECT_AFTER_S
-from node.rpc.methods import Method
-from tests.fakes.in_process_cluster import HOP_S, InProcessCluster, content, simulate
+from node.rpc.methods import RpcMethod
+from tests.fakes.in_process_cluster import HOP_S, InProcessCluster, make_data, simulate
 
 SMALL, STAGED = 3_000, 1_100_000
 CLIENTS = 9
@@ -47,7 +47,7 @@ class Stalls:
             if dice < 0.45:
                 await self.timed(f"get {key} at {at}", world.get(key, at=at))
             elif dice < 0.9:
-                data = content(size, rng.randrange(1 << 16))
+                data = make_data(size, rng.randrange(1 << 16))
                 await self.timed(f"put {key} at {at}", world.put(key, data, at=at))
             else:
                 await self.timed(f"delete {key} at {at}", world.delete(key, at=at))
@@ -101,14 +101,14 @@ def test_read_fails_if_only_an_unresponsive_node_has_the_shards() -> None:
         await world.bucket()
         world.power_off(3)
         await world.detect_failures()
-        await world.put("key", content(SMALL, 1))
+        await world.put("key", make_data(SMALL, 1))
         await world.power_on(3)
         world.power_off(1)
         await asyncio.sleep(1.0)  # unresponsive, but not yet declared offline
         with pytest.raises(HoldfastError):
             await world.get("key", at=2)
         await world.power_on(1)
-        assert await world.get("key", at=2) == content(SMALL, 1)
+        assert await world.get("key", at=2) == make_data(SMALL, 1)
 
     simulate(scenario, nodes=3, drives=2)
 
@@ -119,9 +119,9 @@ def test_read_does_not_wait_for_node_lost_after_responding() -> None:
     async def scenario(world: InProcessCluster) -> None:
         _, two, three, four = world.names
         await world.bucket()
-        await world.put("key", content(SMALL, 1), at=1)
+        await world.put("key", make_data(SMALL, 1), at=1)
         world.lose = lambda sender, target, what: what == "COMMIT" and target in (two, three)
-        writing = asyncio.ensure_future(world.put("key", content(SMALL, 2), at=1))
+        writing = asyncio.ensure_future(world.put("key", make_data(SMALL, 2), at=1))
         await asyncio.sleep(0.05)
         late = [two]
 
@@ -136,7 +136,7 @@ def test_read_does_not_wait_for_node_lost_after_responding() -> None:
 
         world.lose = lose
         began = world.clock.monotonic()
-        assert await world.get("key", at=3) == content(SMALL, 2)
+        assert await world.get("key", at=3) == make_data(SMALL, 2)
         assert world.clock.monotonic() - began < MAX_STALL_S
         assert not late and not world.node(4).process.alive
         writing.cancel()
@@ -153,12 +153,12 @@ def test_write_retries_broken_link_without_waiting_for_offline_node(
 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("key", content(SMALL, 1))
+        await world.put("key", make_data(SMALL, 1))
         peers, target, broken = world.node(1).peers, world.names[1], list[bytes]()
         ask = peers.call
 
-        def call(peer: str, method: Method, payload: bytes, **bounds: float) -> object:
-            if (peer, method) != (target, Method.COMMIT) or broken:
+        def call(peer: str, method: RpcMethod, payload: bytes, **bounds: float) -> object:
+            if (peer, method) != (target, RpcMethod.COMMIT) or broken:
                 return ask(peer, method, payload, **bounds)
             broken.append(payload)
             if arrived:
@@ -172,9 +172,9 @@ def test_write_retries_broken_link_without_waiting_for_offline_node(
         if quiet:
             await asyncio.sleep(1.0)
         began = world.clock.monotonic()
-        await world.put("key", content(SMALL, 2))
+        await world.put("key", make_data(SMALL, 2))
         assert broken and world.clock.monotonic() - began < 0.2
-        assert await world.get("key", at=3) == content(SMALL, 2)
+        assert await world.get("key", at=3) == make_data(SMALL, 2)
 
     simulate(scenario)
 
@@ -187,21 +187,21 @@ def test_upload_uses_skipped_node_without_waiting_for_offline_node(
 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("key", content(STAGED, 1))
+        await world.put("key", make_data(STAGED, 1))
         skipped = [world.names[1]]
 
         def lose(_sender: str, target: str, what: str) -> bool:
             return what == "upload" and target in skipped and not skipped.remove(target)
 
         world.lose = lose
-        writing = asyncio.ensure_future(world.put("key", content(STAGED, 2)))
+        writing = asyncio.ensure_future(world.put("key", make_data(STAGED, 2)))
         await asyncio.sleep(cut_after_s)
         assert not skipped and not writing.done()
         world.power_off(4)
         cut = world.clock.monotonic()
         await writing
         assert world.clock.monotonic() - cut < MAX_STALL_S
-        assert await world.get("key", at=3) == content(STAGED, 2)
+        assert await world.get("key", at=3) == make_data(STAGED, 2)
 
     simulate(scenario)
 
@@ -239,8 +239,8 @@ def test_write_uses_avoided_node_if_quorum_needs_it() -> None:
             return await open_upload(peer, header, **bounds)
 
         node.peers.open_upload = breaking
-        await world.put("key", content(STAGED, 1))
+        await world.put("key", make_data(STAGED, 1))
         assert not broken
-        assert await world.get("key", at=3) == content(STAGED, 1)
+        assert await world.get("key", at=3) == make_data(STAGED, 1)
 
     simulate(scenario)

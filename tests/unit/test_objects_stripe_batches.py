@@ -8,12 +8,12 @@ from collections import Counter
 import pytest
 
 from erasure.stripe import StripeLayout
-from node.drives.gate import operation_name_from_tag
+from node.drives.dispatcher import operation_name_from_tag
 from node.errors import TargetFailed
 from node.limits import MIB
 from node.quorum.messages import ShardWriteHeader
-from node.shards.receiver import ShardReceiver
-from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
+from node.shards.upload_receiver import ShardReceiver
+from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 from tests.fakes.memory_drive import MemoryDrive
 from tests.unit.test_objects_faults import no_buffer_is_held
 
@@ -38,7 +38,7 @@ def receiver_at(world: InProcessCluster) -> tuple[ShardReceiver, bytes]:
     node = world.node(1)
     rows = tuple((drive.disk.drive_id, bytes(256)) for drive in node.drives)
     header = ShardWriteHeader(bytes(16), SIZE, 8, MIB, rows)
-    stream = content(len(rows) * (StripeLayout(SIZE, 8, MIB).shard_file_bytes - 256))
+    stream = make_data(len(rows) * (StripeLayout(SIZE, 8, MIB).shard_file_bytes - 256))
     return ShardReceiver(header, node.gate, node.arena, node.engine.cluster.clock), stream
 
 
@@ -61,8 +61,8 @@ def test_stripes_are_batched_unless_memory_is_short(asked, is_short, ops_per_dri
         await world.bucket()
         arenas = [node.arena for node in world.up() if is_short]
         taken = [arena.try_alloc(arena.size_bytes * 2 // 3) for arena in arenas]
-        await world.put("k", content(SIZE))
-        assert await world.get("k") == content(SIZE)
+        await world.put("k", make_data(SIZE))
+        assert await world.get("k") == make_data(SIZE)
         assert (asked["StageWrite"], asked["ShardRead"]) == (16 * ops_per_drive, 8 * ops_per_drive)
         for slab in taken:
             slab.release()
@@ -95,11 +95,11 @@ def test_local_stripe_needs_no_second_buffer():
 def test_truncated_shard_files_do_not_fail_the_read():
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(SIZE))
+        await world.put("k", make_data(SIZE))
         for drive in world.node(1).drives:
             (data,) = drive.disk.files.values()
             del data[len(data) // 3 :]
-        assert await world.get("k", at=1) == await world.get("k", at=2) == content(SIZE)
+        assert await world.get("k", at=1) == await world.get("k", at=2) == make_data(SIZE)
         await no_buffer_is_held(world)
 
     simulate(scenario)

@@ -10,7 +10,7 @@ from node.errors import NoSuchKey
 from node.limits import MIB
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 
 
 async def collect(world: InProcessCluster, key: str, slots: range = range(16)) -> None:
@@ -20,7 +20,7 @@ async def collect(world: InProcessCluster, key: str, slots: range = range(16)) -
     node = world.node(1)
     states = await world.spawn(
         node.process,
-        node.engine.data_path.repairer.ask(
+        node.engine.data_path.repairer.request_slots(
             view, {slot: drive_ops.Read(name) for slot in range(16)}, world.clock.monotonic() + 5
         ),
     )
@@ -28,7 +28,8 @@ async def collect(world: InProcessCluster, key: str, slots: range = range(16)) -
     assert all(len(state.entries) == 1 and state.entries[0].decided for state in states.values())
     ask = {slot: drive_ops.CollectTombstones(name, epoch) for slot in slots}
     await world.spawn(
-        node.process, node.engine.data_path.repairer.ask(view, ask, world.clock.monotonic() + 5)
+        node.process,
+        node.engine.data_path.repairer.request_slots(view, ask, world.clock.monotonic() + 5),
     )
 
 
@@ -61,7 +62,7 @@ def test_returning_node_does_not_resurrect_deleted_keys() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for key, size in (("small", 3_000), ("large", 2 * MIB)):
-            await world.put(key, content(size))
+            await world.put(key, make_data(size))
         await world.repair()
         world.power_off(4)
         await world.detect_failures()
@@ -103,15 +104,15 @@ def test_keys_stay_usable_after_floors_rise() -> None:
 def test_repair_rewrites_live_key_below_floor(size: int) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await raise_floor_above_missed_write(world, content(size))
+        await raise_floor_above_missed_write(world, make_data(size))
         assert (await world.census()).by_shards[14] == 1
         for node in world.up():
             node.engine.pause.set_paused(False)
         await world.repair()
         census = await world.census()
-        assert not census.short, census
+        assert not census.degraded_keys, census
         for node in (1, 4):
-            assert await world.get("k", at=node) == content(size)
+            assert await world.get("k", at=node) == make_data(size)
 
     simulate(scenario)
 
@@ -119,7 +120,7 @@ def test_repair_rewrites_live_key_below_floor(size: int) -> None:
 def test_half_collected_tombstone_still_deletes() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await world.put("k", content(3_000))
+        await world.put("k", make_data(3_000))
         await world.delete("k")
         await world.repair()
         await collect(world, "k", range(8))
@@ -131,6 +132,6 @@ def test_half_collected_tombstone_still_deletes() -> None:
         for node in (1, 2, 3, 4):
             assert await world.get("k", at=node) == b"again"
         await world.repair()
-        assert not (await world.census()).short
+        assert not (await world.census()).degraded_keys
 
     simulate(scenario)

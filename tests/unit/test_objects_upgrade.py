@@ -45,7 +45,7 @@ def test_new_checksums_are_stored_once_every_node_supports_them() -> None:
         async with InProcessCluster() as world:
             await world.on(1, lambda o, d: o.create_bucket("bucket", "me", deadline=d))
             world.node(3).membership.publish(LEVEL, CHECKSUMS - 1)
-            await world.until(lambda: not world.node(1).engine.cluster.supports(CHECKSUMS))
+            await world.until(lambda: not world.node(1).engine.cluster.supports_level(CHECKSUMS))
             for algorithm in NEW:
                 default = {"CRC64NVME": checksum("CRC64NVME", DATA)}
                 assert await kept(world, algorithm) == default
@@ -56,7 +56,7 @@ def test_new_checksums_are_stored_once_every_node_supports_them() -> None:
             assert await begin(world, "SHA1") == "SHA1"
 
             world.node(3).membership.publish(LEVEL, CHECKSUMS)
-            await world.until(lambda: world.node(1).engine.cluster.supports(CHECKSUMS))
+            await world.until(lambda: world.node(1).engine.cluster.supports_level(CHECKSUMS))
             for algorithm in NEW:
                 assert await kept(world, algorithm) == {algorithm: checksum(algorithm, DATA)}
                 assert await begin(world, algorithm) == algorithm

@@ -25,7 +25,7 @@ _ALL = drive_ops.Recount(1000)
 
 
 async def usage(world: InProcessCluster, bucket: str = "bucket", at: int = 1) -> BucketUsage:
-    return (await world.on(at, lambda o, d: o.usage([bucket], deadline=d)))[bucket]
+    return (await world.on(at, lambda o, d: o.get_usage([bucket], deadline=d)))[bucket]
 
 
 async def listed(world: InProcessCluster, bucket: str) -> BucketUsage:
@@ -85,9 +85,9 @@ def test_usage_matches_listings(seed: int) -> None:
         await agree()
         for node in world.up():
             for drive in node.drives:
-                assert not drive.catalog.tallies.recount(_ALL)[0].corrected
+                assert not drive.catalog.usage.recount(_ALL)[0].corrected
         total = await world.spawn(
-            world.node(1).process, world.node(1).engine.usages.refresh(deadline=1e9)
+            world.node(1).process, world.node(1).engine.usages.refresh_total(deadline=1e9)
         )
         shown = [await listed(world, bucket) for bucket in ("plain", "kept")]
         assert total is not None
@@ -131,10 +131,10 @@ def test_drives_without_counters_are_ignored_and_recounted() -> None:
         await asyncio.sleep(SETTLED_S)
         drives = [drive for node in world.up() for drive in node.drives]
         for drive in drives[:8]:  # as a version without usage counters leaves them
-            drive.catalog.tallies.doubt()
+            drive.catalog.usage.invalidate()
             drive.catalog.delete(row_format.USAGE + b"bucket")
         assert await usage(world) == BucketUsage(objects=1, size_bytes=5)
-        drives[8].catalog.tallies.doubt()
+        drives[8].catalog.usage.invalidate()
         with pytest.raises(QuorumLost, match="7 of 16"):
             await usage(world)
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)  # until the next drive check
@@ -143,7 +143,7 @@ def test_drives_without_counters_are_ignored_and_recounted() -> None:
         for node in world.up():
             await world.spawn(node.process, node.engine.recounter.run_once())
         assert await usage(world) == BucketUsage(objects=1, size_bytes=5)
-        assert [bool(drive.catalog.tallies.counted_s) for drive in drives] == [False] + [True] * 15
+        assert [bool(drive.catalog.usage.counted_s) for drive in drives] == [False] + [True] * 15
 
     simulate(scenario)
 
@@ -154,19 +154,19 @@ def test_recount_corrects_and_reports_wrong_counter() -> None:
         await world.put("k", b"12345")
         await asyncio.sleep(SETTLED_S)
         node = world.node(1)
-        tallies = node.drives[0].catalog.tallies
-        tallies.change(b"bucket\0none", (0, 0), (7, 7))
+        tallies = node.drives[0].catalog.usage
+        tallies.record_change(b"bucket\0none", (0, 0), (7, 7))
         corrected: list[int] = []
-        node.metrics.usage_corrected = corrected.append
+        node.metrics.count_usage_corrections = corrected.append
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
         await world.spawn(node.process, node.engine.recounter.run_once())
         assert not corrected  # no recount is due
         for drive in node.drives:
-            drive.catalog.tallies.counted_s -= RECOUNT_EVERY_S
+            drive.catalog.usage.counted_s -= RECOUNT_EVERY_S
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
         await world.spawn(node.process, node.engine.recounter.run_once())
         assert sorted(corrected) == [0, 0, 0, 1]
-        assert tallies.report(drive_ops.ReadUsage(("bucket",)))[0] == drive_ops.BucketUsages(
+        assert tallies.read_usage(drive_ops.ReadUsage(("bucket",)))[0] == drive_ops.BucketUsages(
             (drive_ops.UsageCounts(1, 5),)
         )
 
@@ -214,7 +214,7 @@ def test_quota_is_not_enforced_while_usage_is_unknown() -> None:
         await limited(world, Quota(size_bytes=1))
         for node in world.up():
             for drive in node.drives:
-                drive.catalog.tallies.doubt()
+                drive.catalog.usage.invalidate()
         await world.put("a", b"12345")
 
     simulate(scenario)

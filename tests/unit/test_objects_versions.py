@@ -10,9 +10,9 @@ import pytest
 
 from node.errors import (
     BucketNotEmpty,
-    Deleted,
     HoldfastError,
     IsDeleteMarker,
+    LatestIsDeleteMarker,
     NoSuchVersion,
     PreconditionFailed,
 )
@@ -21,7 +21,7 @@ from node.model.listings import ListedVersion
 from node.model.objects import Conditions, NewObject
 from node.protocol import record as records
 from node.shards.upload_bodies import BytesBody
-from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
 
@@ -72,21 +72,21 @@ async def versions(world: InProcessCluster, **options: object) -> list[ListedVer
 def test_every_version_is_kept_until_it_is_deleted_by_its_id(size: int) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        first = content(size, 1)
+        first = make_data(size, 1)
         assert await put(world, "k", first) == "null"
         await versioned(world)
         ids = ["null"]
         for number in (2, 3, 4):
-            ids.append(await put(world, "k", content(size, number), at=number))
+            ids.append(await put(world, "k", make_data(size, number), at=number))
         for number, version in enumerate(ids, start=1):
-            assert await get(world, "k", version) == content(size, number)
-        assert await get(world, "k") == content(size, 4)
+            assert await get(world, "k", version) == make_data(size, number)
+        assert await get(world, "k") == make_data(size, 4)
         listed = await versions(world)
         assert [one.version_id for one in listed] == ids[::-1]
         assert [one.is_latest for one in listed] == [True, False, False, False]
         # Deleting the current version promotes the next newest.
         assert await delete(world, "k", ids[3]) == ids[3]
-        assert await get(world, "k") == content(size, 3)
+        assert await get(world, "k") == make_data(size, 3)
         assert await delete(world, "k", ids[1]) == ids[1]
         with pytest.raises(NoSuchVersion):
             await get(world, "k", ids[1])
@@ -97,7 +97,7 @@ def test_every_version_is_kept_until_it_is_deleted_by_its_id(size: int) -> None:
         assert await versions(world) == []
         await world.repair()
         census = await world.census()
-        assert not census.short
+        assert not census.degraded_keys
 
     simulate(scenario)
 
@@ -108,7 +108,7 @@ def test_a_delete_hides_and_its_marker_can_be_deleted() -> None:
         await versioned(world)
         one = await put(world, "k", b"one")
         marker = await delete(world, "k")
-        with pytest.raises(Deleted):
+        with pytest.raises(LatestIsDeleteMarker):
             await get(world, "k")
         with pytest.raises(IsDeleteMarker):
             await get(world, "k", marker)
@@ -262,17 +262,19 @@ def test_noncurrent_version_can_be_tagged() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await versioned(world)
-        old, new = await put(world, "k", content(LARGE, 1)), await put(world, "k", b"new")
+        old, new = await put(world, "k", make_data(LARGE, 1)), await put(world, "k", b"new")
 
         def tagged(record: records.Record) -> records.Record:
             return records.replace(record, tags={"a": "b"})
 
-        await world.on(2, lambda o, d: o.revise("bucket", "k", tagged, version=old, deadline=d))
+        await world.on(
+            2, lambda o, d: o.update_metadata("bucket", "k", tagged, version=old, deadline=d)
+        )
         head: Callable = lambda v: world.on(  # noqa: E731
             3, lambda o, d: o.head("bucket", "k", version=v, deadline=d)
         )
         assert (await head(old)).tags == {"a": "b"} and (await head(new)).tags == {}
-        assert await get(world, "k", old) == content(LARGE, 1)
+        assert await get(world, "k", old) == make_data(LARGE, 1)
 
     simulate(scenario)
 
@@ -283,7 +285,7 @@ def test_power_off_during_overwrite_keeps_each_version_once() -> None:
         async def scenario(world: InProcessCluster, moment: int = moment) -> None:
             await world.bucket()
             await versioned(world)
-            first = await put(world, "k", content(SMALL, 1), at=2)
+            first = await put(world, "k", make_data(SMALL, 1), at=2)
             left = [moment]
 
             def sent(sender: str, _target: str, _what: str) -> None:
@@ -293,14 +295,14 @@ def test_power_off_during_overwrite_keeps_each_version_once() -> None:
 
             world.on_send = sent
             try:
-                await put(world, "k", content(SMALL, 2), at=1)
+                await put(world, "k", make_data(SMALL, 2), at=1)
             except Exception:
                 await world.detect_failures()
             world.on_send = lambda sender, target, what: None
-            assert await get(world, "k", first) == content(SMALL, 1)
+            assert await get(world, "k", first) == make_data(SMALL, 1)
             ids = [v.version_id for v in await versions(world)]
             assert first in ids and len(ids) == len(set(ids)) <= 2
-            assert await get(world, "k") in (content(SMALL, 1), content(SMALL, 2))
+            assert await get(world, "k") in (make_data(SMALL, 1), make_data(SMALL, 2))
 
         simulate(scenario)
 

@@ -13,33 +13,35 @@ import pytest
 from node.config.options import BY_NAME, OpenIdLogin
 from node.console.app import create_console
 from node.iam_api.local_client import LocalIamClient
-from node.identity.openid import TokenVerifier
-from node.identity.openid_login import CodeFlow
-from node.runtime.http_client import HttpClient, fetch
+from node.identity.openid import IdTokenVerifier
+from node.identity.openid_login import OpenIdLoginFlow
+from node.runtime.http_client import HttpClient, http_get
 from tests.fakes.console_server import Console, FakeSettings
-from tests.fakes.issuer import Issuer
+from tests.fakes.openid_issuer import FakeIssuer
 from tests.fakes.virtual_time import SeededRng
 
 START = "/login/openid/work"
 
 
 @pytest.fixture(scope="module")
-def issuer() -> Iterator[Issuer]:
-    with Issuer() as found:
+def issuer() -> Iterator[FakeIssuer]:
+    with FakeIssuer() as found:
         yield found
 
 
 @pytest.fixture
-async def console(issuer: Issuer) -> Console:
+async def console(issuer: FakeIssuer) -> Console:
     """Its role `staff` trusts every token of the issuer."""
     found = Console()
     issuer.broken = False
     proxies, settings = FakeSettings.trusted_proxies, FakeSettings()
     identity = found.identities.identity()
-    issuers = TokenVerifier(fetch, found.guard, found.clock)
+    issuers = IdTokenVerifier(http_get, found.guard, found.clock)
     name = issuer.url.partition("://")[2]
     logins = BY_NAME["openid_logins"].parse(f"work=http://ci@{name}?role=staff")
-    flow = CodeFlow(logins, issuers, HttpClient().send, found.guard, found.clock, SeededRng(7))
+    flow = OpenIdLoginFlow(
+        logins, issuers, HttpClient().send, found.guard, found.clock, SeededRng(7)
+    )
     found.app = create_console(
         lambda: found.store, lambda: identity, found.s3.local_client,
         LocalIamClient(lambda: identity, issuers, found.clock, proxies, flow), lambda: found.identities.store,
@@ -48,9 +50,9 @@ async def console(issuer: Issuer) -> Console:
     )  # fmt: skip
     root = await found.logged_in()
     inside = LocalIamClient(lambda: identity, issuers, found.clock, proxies)
-    caller = (await identity.credential("root-user", deadline=found.identities.by(5))).caller
+    caller = (await identity.get_credential("root-user", deadline=found.identities.by(5))).caller
     scope: Any = {"headers": [], "client": ("127.0.0.1", 1), "scheme": "http"}
-    await inside.perform(
+    await inside.run_action(
         scope, caller, "iam:CreateOpenIDConnectProvider",
         {"Url": issuer.url, "ClientIDList": ["ci"]}, deadline=found.identities.by(5),
     )  # fmt: skip
@@ -84,7 +86,7 @@ async def begin(client: httpx.AsyncClient, **query: str) -> dict[str, str]:
     ],
 )
 async def test_wrong_tokens_are_refused(
-    console: Console, issuer: Issuer, claims: dict[str, Any], why: str
+    console: Console, issuer: FakeIssuer, claims: dict[str, Any], why: str
 ) -> None:
     async with console.client() as client:
         asked = await begin(client)
@@ -118,7 +120,7 @@ async def test_login_cookie_fits_with_a_long_return_url(console: Console) -> Non
             assert len(began.headers["set-cookie"]) < 4096
 
 
-async def test_unavailable_issuer_is_503(console: Console, issuer: Issuer) -> None:
+async def test_unavailable_issuer_is_503(console: Console, issuer: FakeIssuer) -> None:
     async with console.client() as client:
         issuer.broken = True
         response = await client.get(START)

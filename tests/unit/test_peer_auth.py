@@ -9,7 +9,7 @@ from node.errors import TargetFailed
 from node.rpc import auth
 from node.rpc.errors import BAD_MESSAGE, WRONG_SECRET, PeerRefused, decode_error, encode_error
 from node.rpc.wire.holdfast import peer_pb2 as pb
-from tests.fakes.footprint import remembered
+from tests.fakes.retained_items import count_retained
 
 KEY = bytes(32)
 
@@ -24,9 +24,9 @@ def handshake(
     for name, value in tampered.items():
         setattr(seen, name, value)
     challenge = pb.Challenge(node="b", incarnation=2, nonce=b"m" * 16, session=b"s" * 16)
-    challenge.proofs.extend(auth.prove_callee(callee, seen, challenge))
+    challenge.proofs.extend(auth.build_callee_proofs(callee, seen, challenge))
     proof, at_caller = auth.answer_challenge(caller, hello, challenge)
-    return at_caller, auth.check_caller(callee, seen, challenge, proof)
+    return at_caller, auth.verify_caller(callee, seen, challenge, proof)
 
 
 def test_both_ends_get_the_same_key() -> None:
@@ -63,14 +63,14 @@ def test_proof_cannot_be_replayed_in_another_handshake() -> None:
     keys = auth.ClusterKeys(b"secret")
     hello = pb.Hello(protocol=1, node="a", target="b", lane="fast", nonce=b"n" * 16)
     first = pb.Challenge(node="b", nonce=b"1" * 16, session=b"s" * 16)
-    first.proofs.extend(auth.prove_callee(keys, hello, first))
+    first.proofs.extend(auth.build_callee_proofs(keys, hello, first))
     proof, _ = auth.answer_challenge(keys, hello, first)
     second = pb.Challenge(node="b", nonce=b"2" * 16, session=b"s" * 16)
     with pytest.raises(PeerRefused):
-        auth.check_caller(keys, hello, second, proof)
+        auth.verify_caller(keys, hello, second, proof)
     # Nor does the callee's own proof serve as the caller's.
     with pytest.raises(PeerRefused):
-        auth.check_caller(keys, hello, first, first.proofs[0])
+        auth.verify_caller(keys, hello, first, first.proofs[0])
 
 
 @pytest.mark.parametrize("size", [0, 1, auth.SEALED_BYTES, auth.SEALED_BYTES + 1, 1 << 20])
@@ -81,18 +81,18 @@ def test_sealed_messages_open_in_order(size: int) -> None:
     )
     for number in range(3):
         body = bytes([number]) * size
-        assert receiver.open(sender.seal(body)) == body
+        assert receiver.verify(sender.sign(body)) == body
 
 
 def test_replayed_dropped_modified_truncated_and_reflected_messages_are_refused() -> None:
     sender = auth.MessageAuthenticator(KEY, auth.TO_CALLEE)
-    first, second = sender.seal(b"first" * 10), sender.seal(b"second" * 10)
+    first, second = sender.sign(b"first" * 10), sender.sign(b"second" * 10)
 
     def receiver(direction: bytes = auth.TO_CALLEE) -> auth.MessageAuthenticator:
         return auth.MessageAuthenticator(KEY, direction)
 
     after_first = receiver()
-    after_first.open(first)
+    after_first.verify(first)
     changed = bytearray(first)
     changed[40] ^= 1
     for opener, message in (
@@ -106,47 +106,51 @@ def test_replayed_dropped_modified_truncated_and_reflected_messages_are_refused(
         (auth.MessageAuthenticator(b"another key", auth.TO_CALLEE), first),
     ):
         with pytest.raises(PeerRefused) as refused:
-            opener.open(message)
+            opener.verify(message)
         assert refused.value.reason == BAD_MESSAGE
 
 
-def opening(seal: auth.StreamOpenAuthenticator, header: bytes = b"h") -> pb.Opening:
+def opening(seal: auth.StreamHeaderAuthenticator, header: bytes = b"h") -> pb.Opening:
     made = pb.Opening(session=b"s" * 16, bound_ms=5, request_id="r", header=header)
-    seal.seal(made)
+    seal.sign(made)
     return made
 
 
 def test_openings_come_in_any_order_but_each_once() -> None:
-    sender, receiver = auth.StreamOpenAuthenticator(KEY), auth.StreamOpenAuthenticator(KEY)
+    sender, receiver = auth.StreamHeaderAuthenticator(KEY), auth.StreamHeaderAuthenticator(KEY)
     openings = [opening(sender) for _ in range(10)]
     for each in reversed(openings):
-        receiver.check(each)
+        receiver.verify(each)
     for each in openings:
         with pytest.raises(PeerRefused, match="replayed"):
-            receiver.check(each)
+            receiver.verify(each)
     forged = opening(sender)
     forged.header = b"other"
     with pytest.raises(PeerRefused, match="MAC"):
-        receiver.check(forged)
+        receiver.verify(forged)
 
 
 def test_replay_window_is_limited() -> None:
-    sender, receiver = auth.StreamOpenAuthenticator(KEY), auth.StreamOpenAuthenticator(KEY)
+    sender, receiver = auth.StreamHeaderAuthenticator(KEY), auth.StreamHeaderAuthenticator(KEY)
     first = opening(sender)
-    receiver.check(first)
+    receiver.verify(first)
     for _ in range(3 * auth.OPENINGS_KEPT):
-        receiver.check(opening(sender))
-    assert remembered(receiver) <= auth.OPENINGS_KEPT
+        receiver.verify(opening(sender))
+    assert count_retained(receiver) <= auth.OPENINGS_KEPT
     with pytest.raises(PeerRefused):
-        receiver.check(first)
+        receiver.verify(first)
 
 
 def test_older_incarnation_is_refused() -> None:
     roster = auth.IncarnationTable()
-    assert roster.current("a") == 0
-    assert roster.observe("a", 5) and roster.observe("a", 5) and roster.observe("a", 7)
-    assert not roster.observe("a", 6)
-    assert roster.current("a") == 7 and roster.observe("b", 1)
+    assert roster.highest_seen("a") == 0
+    assert (
+        roster.record_if_current("a", 5)
+        and roster.record_if_current("a", 5)
+        and roster.record_if_current("a", 7)
+    )
+    assert not roster.record_if_current("a", 6)
+    assert roster.highest_seen("a") == 7 and roster.record_if_current("b", 1)
 
 
 # ---- errors over the wire -------------------------------------------------------------------------------------
@@ -154,7 +158,7 @@ def test_every_error_class_survives_the_wire() -> None:
     for cls in vars(errors).values():
         if not (isinstance(cls, type) and issubclass(cls, errors.HoldfastError)):
             continue
-        if cls in (errors.Deleted, errors.IsDeleteMarker):
+        if cls in (errors.LatestIsDeleteMarker, errors.IsDeleteMarker):
             continue  # see the next test
         made = (
             cls("NoSuchTagSet", "text")
@@ -170,7 +174,7 @@ def test_every_error_class_survives_the_wire() -> None:
 
 
 def test_version_errors_arrive_as_their_base_class() -> None:
-    deleted = decode_error("peer:1", *encode_error(errors.Deleted("key", "v1")))
+    deleted = decode_error("peer:1", *encode_error(errors.LatestIsDeleteMarker("key", "v1")))
     marker = decode_error("peer:1", *encode_error(errors.IsDeleteMarker("v1")))
     assert (type(deleted), type(marker)) == (errors.NoSuchKey, errors.ClientError)
 

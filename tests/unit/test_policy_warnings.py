@@ -19,7 +19,7 @@ from node.s3.operations.table import OPERATIONS
 from tests.fakes.s3_server import ROOT as ACCESS
 from tests.fakes.s3_server import ROOT_SECRET as SECRET
 from tests.fakes.s3_server import S3TestServer as S3World
-from tests.fakes.s3_server import listening
+from tests.fakes.s3_server import serve_s3
 from tests.fakes.virtual_time import run_virtual
 from tests.unit.identity_cluster import IdentityCluster, change
 from tests.unit.test_cli import ROOT, Node, node, run
@@ -96,7 +96,7 @@ def test_bucket_policy_warning_is_logged() -> None:
     statement = {
         "Effect": "Deny", "Principal": "*", "Action": "s3:GetObjekt", "Resource": "arn:aws:s3:::docs-1/*",
     }  # fmt: skip
-    with listening(S3World()) as world, capture_logs() as logs:
+    with serve_s3(S3World()) as world, capture_logs() as logs:
         s3 = boto3.client(
             "s3", endpoint_url=f"http://127.0.0.1:{world.port}", region_name="us-east-1",
             aws_access_key_id=ACCESS, aws_secret_access_key=SECRET,

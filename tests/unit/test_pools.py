@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
-from node.drives.format import FormatError, PoolState
+from node.drives.format_file import FormatError, PoolState
 from node.drives.startup_classification import check_settings_match_format
 from node.errors import ClientError, Unavailable
 from node.status import pools as pool_facts
@@ -24,7 +24,7 @@ SOON = 1e9
 @pytest.fixture
 async def world() -> AsyncIterator[PoolCluster]:
     world = PoolCluster()
-    await world.formed()
+    await world.bootstrap()
     yield world
     await world.close()
 
@@ -41,16 +41,18 @@ async def test_a_pool_joins_and_gets_its_share_when_it_serves(world: PoolCluster
     assert await world.node(2).pools.add(None, deadline=SOON) == 1
     joined = world.node(2).topology
     assert (joined.weights[1], joined.former_weights, joined.revision) == (0, None, 0)
-    assert {joined.home("bucket", f"key{n}").pool for n in range(50)} == {0}
+    assert {joined.set_for_key("bucket", f"key{n}").pool for n in range(50)} == {0}
     await world.until("moving")
     topologies = [node.topology for node in world.online()]
     assert len(topologies) == 8 and {t.revision for t in topologies} == {1}
     moving = topologies[7]
     assert moving.weights == (2000, 2000) and moving.former_weights == (2000, 0)
     assert [(s.pool, s.index) for s in moving.sets] == [(0, 0), (1, 1)]
-    assert {moving.home("bucket", f"key{n}").pool for n in range(50)} == {0, 1}
-    assert all(moving.previous_placement("b", f"k{n}") in (None, moving.sets[0]) for n in range(50))
-    assert moving.lock_servers == joined.lock_servers == world.node(1).cluster.pool.nodes
+    assert {moving.set_for_key("bucket", f"key{n}").pool for n in range(50)} == {0, 1}
+    assert all(
+        moving.previous_set_for_key("b", f"k{n}") in (None, moving.sets[0]) for n in range(50)
+    )
+    assert moving.lock_servers == joined.lock_servers == world.node(1).cluster.first_pool.nodes
     assert world.drives.format("node8:9002", 1).state is PoolState.FORMED
 
 
@@ -63,7 +65,7 @@ async def test_rebalance_ends_once_and_only_for_its_revision(world: PoolCluster)
         await world.node(1).forming.finish_relocation(0)
     for number in (1, 1, 7):  # repeated, and on another node, with the same result
         await world.node(number).forming.finish_relocation(1)
-    assert world.node(1).cluster.matrix == world.node(7).cluster.matrix
+    assert world.node(1).cluster.cluster_fields == world.node(7).cluster.cluster_fields
     await world.until("")
     topology = world.node(4).topology
     assert (topology.former_weights, topology.revision) == (None, 2)
@@ -101,7 +103,7 @@ async def test_drained_pool_is_removed_and_set_numbers_stay(world: PoolCluster) 
     topology = world.node(8).topology
     assert topology.nodes == tuple(f"node{n}:9002" for n in (5, 6, 7, 8))
     assert [(s.index, s.pool) for s in topology.sets] == [(1, 1)]
-    assert topology.home("bucket", "key").index == 1
+    assert topology.set_for_key("bucket", "key").index == 1
     with pytest.raises(ClientError, match=r"no pool 1;.* 2"):
         await world.node(5).pools.drain(0, force=False, deadline=SOON)
     # A node of the removed pool knows after a restart that it is not a member.
@@ -171,7 +173,7 @@ async def test_power_off_during_pool_add_is_atomic(world: PoolCluster, writes: i
         assert world.node(1).cluster.revision == 0
         await world.node(4).pools.add(None, deadline=SOON)
     await world.until("moving")
-    assert len({node.cluster.matrix for node in world.online()}) == 1
+    assert len({node.cluster.cluster_fields for node in world.online()}) == 1
 
 
 async def test_offline_node_is_replaced_under_another_name(world: PoolCluster) -> None:
@@ -186,18 +188,18 @@ async def test_offline_node_is_replaced_under_another_name(world: PoolCluster) -
     await world.step()
     assert "holdfast node replace node3:9002 node9:9002" in world.node(9).forming.waiting_for[0]
     with pytest.raises(ClientError, match="node3:9002 is still online"):
-        await world.node(1).pools.replace("node3:9002", "node9:9002", deadline=SOON)
+        await world.node(1).pools.replace_node("node3:9002", "node9:9002", deadline=SOON)
     world.stop(3)
     with pytest.raises(ClientError, match="does not list node5:9002 instead of node3:9002"):
-        await world.node(1).pools.replace("node3:9002", "node5:9002", deadline=SOON)
-    await world.node(1).pools.replace("node3:9002", "node9:9002", deadline=SOON)
+        await world.node(1).pools.replace_node("node3:9002", "node5:9002", deadline=SOON)
+    await world.node(1).pools.replace_node("node3:9002", "node9:9002", deadline=SOON)
     world.drives.mounts = {"/data/disk1", "/data/disk2"}
     for _ in range(3):
         await world.step()
     cluster = world.node(8).cluster
-    assert cluster.pool.nodes == tuple(f"node{n}:9002" for n in (1, 2, 9, 4))
+    assert cluster.first_pool.nodes == tuple(f"node{n}:9002" for n in (1, 2, 9, 4))
     # Its drives get new ids in the old slots, and the erasure set gets a new view.
-    assert cluster.drive_at("node9:9002", 0) != old.drive_at("node3:9002", 0)
+    assert cluster.drive_id_at("node9:9002", 0) != old.drive_id_at("node3:9002", 0)
     assert world.node(8).topology.sets[0].view == 2
 
 
@@ -217,7 +219,7 @@ async def test_pool_status(world: PoolCluster) -> None:
     node = world.node(1)
 
     def states() -> list[tuple[int | None, str, float]]:
-        found = pool_facts.pools(node.cluster, node.settings.pools, {})
+        found = pool_facts.describe_pools(node.cluster, node.settings.pools, {})
         return [(each.number, each.state, each.share) for each in found]
 
     assert states() == [(1, "active", 1), (None, "listed", 0)]
@@ -235,7 +237,7 @@ async def test_pool_status(world: PoolCluster) -> None:
 async def test_single_node_publishes_that_its_lock_server_is_ready() -> None:
     published: dict[str, int] = {}
     membership: Any = SimpleNamespace(
-        on_change=lambda _: None, states=lambda: (), publish=published.__setitem__
+        on_change=lambda _: None, peer_states=lambda: (), publish=published.__setitem__
     )
     peers: Any = None
     server = LockServer("node1:9002", ("node1:9002",), 1, LoopClock(), membership, peers)

@@ -10,19 +10,19 @@ import re
 from pathlib import Path
 
 NODE = Path(__file__).resolve().parents[2] / "node"
-PORTS = {"node.runtime.interfaces", "node.drives.gate", "node.runtime"}
+PORTS = {"node.runtime.interfaces", "node.drives.dispatcher", "node.runtime"}
 # The users of each port. node.app.machine, compose and process only inject the implementations.
 USERS = {
-    "Wire": {"node.rpc.client", "node.rpc.link", "node.app.machine"},
-    "WireConnection": {"node.rpc.link"},
-    "WireStream": {
+    "PeerTransport": {"node.rpc.client", "node.rpc.link", "node.app.machine"},
+    "PeerConnection": {"node.rpc.link"},
+    "PeerStream": {
         "node.rpc.link",
-        "node.rpc.transfer",
-        "node.peer_api.inbound",
+        "node.rpc.shard_transfer",
+        "node.peer_api.server",
         "node.app.machine",
     },
     "Drive": set(),
-    "DriveService": {"node.app.machine", "node.app.compose", "node.app.process"},
+    "DriveProcessClient": {"node.app.machine", "node.app.storage_node", "node.app.process"},
 }
 
 

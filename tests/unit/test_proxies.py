@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.http.proxies import client_origin
+from node.http.proxies import resolve_client_origin
 
 TRUSTED = ("10.0.0.0/8", "fd00::/8")
 
@@ -25,8 +25,8 @@ def test_only_a_trusted_proxy_sets_the_client_address(
 ) -> None:
     headers = [(b"x-forwarded-for", forwarded.encode())] if forwarded else []
     scope = {"client": (client, 1), "headers": headers, "scheme": "http"}
-    assert client_origin(scope, TRUSTED) == (address, "http")
-    assert client_origin(scope, ()) == (client, "http")
+    assert resolve_client_origin(scope, TRUSTED) == (address, "http")
+    assert resolve_client_origin(scope, ()) == (client, "http")
 
 
 @pytest.mark.parametrize(
@@ -60,5 +60,5 @@ def test_only_a_trusted_proxy_sets_the_scheme(
     given = ((b"x-forwarded-for", forwarded), (b"x-forwarded-proto", proto))
     headers = [(name, value.encode()) for name, value in given if value]
     scope = {"client": (client, 1), "headers": headers, "scheme": arrived}
-    assert client_origin(scope, TRUSTED).scheme == scheme
-    assert client_origin(scope, ()).scheme == arrived
+    assert resolve_client_origin(scope, TRUSTED).scheme == scheme
+    assert resolve_client_origin(scope, ()).scheme == arrived

@@ -24,8 +24,8 @@ def test_blocked_rollback_recovery_is_reported_after_a_delay():
         renewed.append(path)
 
     cluster = SimpleNamespace(
-        view_of_drive=lambda _drive: SimpleNamespace(read_quorum=4),
-        online=lambda _view: frozenset(online),
+        set_for_drive=lambda _drive: SimpleNamespace(read_quorum=4),
+        online_slots=lambda _view: frozenset(online),
         rebuilding_slots=lambda _view: frozenset(),
     )
     gate = SimpleNamespace(local_drives=lambda: [ROLLED_BACK, HEALTHY])

@@ -14,7 +14,7 @@ from node.guard.bulkhead import Bulkhead
 from node.guard.memory_budget import split_memory_limit
 from node.guard.policy import S3_LANES
 from node.observe.metrics.requests import S3_CLASSES
-from node.s3.admission import Admission, Permit, TrafficClass, classify
+from node.s3.admission import AdmissionController, AdmissionPermit, TrafficClass, classify_request
 from node.s3.operations.table import OPERATIONS
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
@@ -28,10 +28,10 @@ class AdmissionRecorder:
         self.now: Counter[tuple[str, str]] = Counter()
         self.refusals: Counter[str] = Counter()
 
-    def admission(self, traffic: str, state: str, delta: int) -> None:
+    def adjust_admitted(self, traffic: str, state: str, delta: int) -> None:
         self.now[traffic, state] += delta
 
-    def refused(self, traffic: str) -> None:
+    def count_rejected(self, traffic: str) -> None:
         self.refusals[traffic] += 1
 
 
@@ -40,7 +40,7 @@ class Port:
 
     def __init__(self, memory_bytes: int = REQUEST_BYTES) -> None:
         self.seen = AdmissionRecorder()
-        self.admission = Admission(LoopClock(), self.seen, memory_bytes)
+        self.admission = AdmissionController(LoopClock(), self.seen, memory_bytes)
         self.tasks: list[asyncio.Task[float]] = []
 
     async def request(
@@ -55,20 +55,20 @@ class Port:
         """Runs one request and returns how long it was queued. Raises Shed if it is rejected."""
         time = asyncio.get_running_loop().time
         asked = time()
-        client = await self.admission.enter(traffic, cost, size)
+        client = await self.admission.admit(traffic, cost, size)
         waited = time() - asked
         try:
             await self._transfer(client, size, bytes_per_s)
             await asyncio.sleep(holds_s)
         finally:
-            self.admission.leave(client)
+            self.admission.release(client)
         return waited
 
-    async def _transfer(self, client: Permit, size: int, bytes_per_s: float) -> None:
+    async def _transfer(self, client: AdmissionPermit, size: int, bytes_per_s: float) -> None:
         moved = 0
         while moved < size:
             step = min(size - moved, max(int(bytes_per_s / 20), 1))
-            await client.watch(asyncio.sleep(step / bytes_per_s, step), int)
+            await client.track_transfer(asyncio.sleep(step / bytes_per_s, step), int)
             moved += step
 
     def begin(self, count: int, traffic: TrafficClass, **how: Any) -> list[asyncio.Task[float]]:
@@ -180,17 +180,17 @@ def test_one_request_always_fits() -> None:
 def test_read_can_move_to_the_download_class() -> None:
     async def scenario() -> None:
         port = Port()
-        client = await port.admission.enter(TrafficClass.READ, limits.REQUEST_BYTES, 0)
-        await port.admission.move(client, TrafficClass.DOWNLOAD, MIB, MIB)
+        client = await port.admission.admit(TrafficClass.READ, limits.REQUEST_BYTES, 0)
+        await port.admission.reclassify(client, TrafficClass.DOWNLOAD, MIB, MIB)
         assert port.seen.now == {("read", "running"): 0, ("download", "running"): 1}
         port.begin(2000, TrafficClass.DOWNLOAD, holds_s=3600.0)
         await asyncio.sleep(1.0)
-        other = await port.admission.enter(TrafficClass.READ, limits.REQUEST_BYTES, 0)
+        other = await port.admission.admit(TrafficClass.READ, limits.REQUEST_BYTES, 0)
         with pytest.raises(Shed):
-            await port.admission.move(other, TrafficClass.DOWNLOAD, MIB, MIB)
+            await port.admission.reclassify(other, TrafficClass.DOWNLOAD, MIB, MIB)
         assert port.seen.now["read", "running"] == 1, "a rejected move keeps its permit"
-        port.admission.leave(other)
-        port.admission.leave(client)
+        port.admission.release(other)
+        port.admission.release(client)
         await port.end()
 
     run_virtual(scenario())
@@ -224,7 +224,7 @@ def test_slow_client_is_evicted_for_a_queued_request() -> None:
 )
 def test_classes_of_operations(name: str, size: int, traffic: TrafficClass) -> None:
     operation = next(each for each in OPERATIONS if each.name == name)
-    assert classify(operation, size)[0] is traffic
+    assert classify_request(operation, size)[0] is traffic
 
 
 def test_every_class_has_its_lane_and_its_metrics() -> None:
@@ -236,14 +236,14 @@ def test_permit_released_during_cancellation_is_not_lost() -> None:
 
     async def scenario() -> None:
         bulkhead = Bulkhead("bulkhead", 1, 4)
-        assert bulkhead.try_enter()
-        late = asyncio.ensure_future(bulkhead.enter())
+        assert bulkhead.try_acquire()
+        late = asyncio.ensure_future(bulkhead.acquire())
         await asyncio.sleep(0)
         late.cancel()
-        bulkhead.leave()
+        bulkhead.release()
         with pytest.raises(asyncio.CancelledError):
             await late
-        assert bulkhead.try_enter() and bulkhead.waiting == 0
+        assert bulkhead.try_acquire() and bulkhead.waiting == 0
 
     run_virtual(scenario())
 
@@ -254,13 +254,13 @@ def test_request_waiting_for_lent_memory_is_not_rejected() -> None:
     async def scenario() -> None:
         port = Port()
         room = int(REQUEST_BYTES * S3_LANES["download"].share)
-        client = await port.admission.enter(TrafficClass.DOWNLOAD, MIB, 1 << 30)
+        client = await port.admission.admit(TrafficClass.DOWNLOAD, MIB, 1 << 30)
         loop = asyncio.get_running_loop()
-        assert client.borrow(room - 3 * MIB, lambda: loop.call_later(0.5, client.keep, 0))
+        assert client.borrow(room - 3 * MIB, lambda: loop.call_later(0.5, client.release_above, 0))
         waited = await asyncio.gather(*port.begin(8, TrafficClass.DOWNLOAD, cost=ROW_BYTES))
         assert max(waited) == pytest.approx(0.5)
         assert not client.borrow(MIB, lambda: None), "nothing is lent right after it was needed"
-        port.admission.leave(client)
+        port.admission.release(client)
         await port.end()
 
     run_virtual(scenario())

@@ -14,7 +14,7 @@ from node.http.body_reader import DirectBodyReader
 from node.model.objects import Body
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.local_store import LocalStore
-from tests.fakes.s3_server import S3TestServer, listening
+from tests.fakes.s3_server import S3TestServer, serve_s3
 from tests.unit.test_s3_wire import Answer, Wire, read_answer
 
 ROW = 100_003  # an odd length, so that buffered chunks never align with a row
@@ -33,7 +33,7 @@ class RowStore(LocalStore):
                     raise TimeoutError
                 row = view[start : start + ROW]
                 await body.readinto(row)
-                body.digest(row)
+                body.update_digests(row)
         await body.finish()
         return await self.real.put(bucket, key, BytesBody(bytes(data)), *more, **options)
 
@@ -57,7 +57,7 @@ def opened(monkeypatch: pytest.MonkeyPatch) -> list[DirectBodyReader]:
 def wire(opened: list[DirectBodyReader]) -> Iterator[Wire]:
     world = S3TestServer()
     world.store = RowStore(world.clock, world.identity)
-    with listening(world):
+    with serve_s3(world):
         found = Wire(world)
         found.ask("PUT", "/bucket")
         yield found

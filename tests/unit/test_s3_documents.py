@@ -17,7 +17,7 @@ DELETE = f'<Delete xmlns="{SPACE}">\r\n\t<Object>\r\n<Key>{ESCAPED}</Key></Objec
 
 
 def keys(data: bytes) -> list[str]:
-    return [entry.key for entry in xml_bodies.delete_entries(data)[1]]
+    return [entry.key for entry in xml_bodies.parse_delete_entries(data)[1]]
 
 
 @pytest.mark.parametrize(
@@ -79,7 +79,7 @@ def test_namespaces_may_be_spelled_in_any_way(text: str) -> None:
 )
 def test_undecodable_document_is_malformed(data: bytes) -> None:
     with pytest.raises(CodedError) as caught:
-        xml_bodies.delete_entries(data)
+        xml_bodies.parse_delete_entries(data)
     assert caught.value.code == "MalformedXML"
 
 
@@ -87,16 +87,16 @@ def test_undecodable_document_is_malformed(data: bytes) -> None:
 def test_unsupported_delete_condition_is_rejected(condition: str) -> None:
     text = f"<Delete><Object><Key>k</Key><{condition}>5</{condition}></Object></Delete>"
     with pytest.raises(CodedError, match=condition) as caught:
-        xml_bodies.delete_entries(text.encode())
+        xml_bodies.parse_delete_entries(text.encode())
     assert caught.value.code == "NotImplemented"
 
 
 def test_unknown_element_is_rejected_by_name() -> None:
     part = "<Part><PartNumber>1</PartNumber><ETag>e</ETag><ChecksumSHA3>x</ChecksumSHA3></Part>"
     with pytest.raises(CodedError, match="ChecksumSHA3 is not implemented"):
-        xml_bodies.completed_parts(
+        xml_bodies.parse_completed_parts(
             f"<CompleteMultipartUpload>{part}</CompleteMultipartUpload>".encode()
         )
     bucket = "<CreateBucketConfiguration><OfTomorrow/></CreateBucketConfiguration>"
     with pytest.raises(CodedError, match="OfTomorrow is not implemented"):
-        xml_bodies.location_constraint(bucket.encode())
+        xml_bodies.parse_location_constraint(bucket.encode())

@@ -7,14 +7,14 @@ import http.client
 from collections import Counter
 from urllib.parse import urlsplit
 
-from tests.fakes.s3_server import S3TestServer, client_of, listening
+from tests.fakes.s3_server import S3TestServer, make_s3_client, serve_s3
 
 REQUESTS = 100
 
 
 def test_a_request_leaves_nothing_to_the_garbage_collector() -> None:
-    with listening(S3TestServer()) as world:
-        s3 = client_of(world)
+    with serve_s3(S3TestServer()) as world:
+        s3 = make_s3_client(world)
         s3.create_bucket(Bucket="bucket")
         s3.put_object(Bucket="bucket", Key="key", Body=b"data")
         where = {"Bucket": "bucket", "Key": "key"}

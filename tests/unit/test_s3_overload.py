@@ -13,16 +13,16 @@ from typing import Any
 import pytest
 import uvloop
 
-from chaos.observer import wait_for
+from chaos.cluster_probe import wait_for
 from node import limits
 from node.errors import ConfigError
 from node.guard.policy import S3_LANES
 from node.http import connection
 from node.http.connection import HttpConnection
-from node.http.exchange import Exchange
+from node.http.request_cycle import RequestResponseCycle
 from node.http.server import HttpServer
 from node.s3.errors import bad_request_response
-from tests.fakes.s3_server import S3TestServer, listening
+from tests.fakes.s3_server import S3TestServer, serve_s3
 from tests.unit.test_s3_wire import Wire, read_answer
 
 
@@ -74,7 +74,7 @@ def test_requests_beyond_the_queue_limit_are_shed(
 ) -> None:
     monkeypatch.setattr(limits, "STUCK_AFTER_S", 20.0)
     limit_class(monkeypatch, "read", max_running=2, waiting=1, wait_s=20.0)
-    with listening(S3TestServer()) as world, ThreadPoolExecutor(8) as pool:
+    with serve_s3(S3TestServer()) as world, ThreadPoolExecutor(8) as pool:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         wire.ask("PUT", "/bucket/k", b"x")
@@ -95,7 +95,7 @@ def test_requests_beyond_the_queue_limit_are_shed(
 
 def test_queue_wait_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     limit_class(monkeypatch, "read", max_running=1, wait_s=0.1)
-    with listening(S3TestServer()) as world, ThreadPoolExecutor(2) as pool:
+    with serve_s3(S3TestServer()) as world, ThreadPoolExecutor(2) as pool:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         wire.ask("PUT", "/bucket/k", b"x")
@@ -112,7 +112,7 @@ def test_requests_are_rejected_immediately_when_all_permits_are_stuck(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     limit_class(monkeypatch, "read", max_running=1, wait_s=60.0)  # longer than the client's timeout
-    with listening(S3TestServer()) as world, ThreadPoolExecutor(2) as pool:
+    with serve_s3(S3TestServer()) as world, ThreadPoolExecutor(2) as pool:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         wire.ask("PUT", "/bucket/k", b"x")
@@ -131,7 +131,7 @@ def test_requests_are_rejected_immediately_when_all_permits_are_stuck(
 def test_slow_client_is_evicted_for_queued_requests(monkeypatch: pytest.MonkeyPatch) -> None:
     limit_class(monkeypatch, "write", max_running=1, wait_s=60.0)
     monkeypatch.setattr(limits, "SLOW_CLIENT_S", 0.05)
-    with listening(S3TestServer()) as world:
+    with serve_s3(S3TestServer()) as world:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         lines = "".join(
@@ -141,7 +141,12 @@ def test_slow_client_is_evicted_for_queued_requests(monkeypatch: pytest.MonkeyPa
         with socket.create_connection(("127.0.0.1", world.port), timeout=20) as slow:
             slow.sendall(f"PUT /bucket/slow HTTP/1.1\r\n{lines}\r\nx".encode())
             queues = world.app.pipeline.admission.queues.values()
-            wait_for("a slow client", lambda: sum(len(q.slow()) for q in queues) == 1, 10, 0.01)
+            wait_for(
+                "a slow client",
+                lambda: sum(len(q.find_slow_clients()) for q in queues) == 1,
+                10,
+                0.01,
+            )
             assert wire.ask("PUT", "/bucket/k", b"x").status == 200  # evicts the slow client
             answer = read_answer(slow)
         assert (answer.status, answer.code) == (400, "RequestTimeout")
@@ -149,7 +154,7 @@ def test_slow_client_is_evicted_for_queued_requests(monkeypatch: pytest.MonkeyPa
 
 def test_hung_object_open_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "OPEN_TIMEOUT_S", 0.1)
-    with listening(S3TestServer()) as world:
+    with serve_s3(S3TestServer()) as world:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         wire.ask("PUT", "/bucket/k", b"x")
@@ -166,7 +171,7 @@ def test_idle_connections_give_way_to_new_ones(monkeypatch: pytest.MonkeyPatch) 
     """The longest idle connections are closed first, one batch at a time."""
     monkeypatch.setattr(limits, "MAX_CONNECTIONS", 3)
     monkeypatch.setattr(connection, "IDLE_CLOSE_BATCH", 1)
-    with listening(S3TestServer()) as world:
+    with serve_s3(S3TestServer()) as world:
         address = ("127.0.0.1", world.port)
         wire = Wire(world)
         with contextlib.ExitStack() as stack:
@@ -188,7 +193,7 @@ def test_idle_connections_give_way_to_new_ones(monkeypatch: pytest.MonkeyPatch) 
 
 def test_connections_beyond_the_maximum_get_slow_down(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_CONNECTIONS", 3)
-    with listening(S3TestServer()) as world, ThreadPoolExecutor(3) as pool:
+    with serve_s3(S3TestServer()) as world, ThreadPoolExecutor(3) as pool:
         held = HeldStore(world)
         wire = Wire(world)
         asked = [pool.submit(wire.ask, "HEAD", "/bucket/k") for _ in range(3)]
@@ -285,15 +290,15 @@ def test_large_upload_is_shed_before_a_task_is_created(
 ) -> None:
     limit_class(monkeypatch, "upload", max_running=1, wait_s=0.5)
     begun: list[Any] = []
-    run = Exchange.run
+    run = RequestResponseCycle.run
 
-    async def noted(self: Exchange, *arguments: Any) -> None:
+    async def noted(self: RequestResponseCycle, *arguments: Any) -> None:
         if asyncio.current_task() is not None:
             begun.append(self)
         await run(self, *arguments)
 
-    monkeypatch.setattr(Exchange, "run", noted)
-    with listening(S3TestServer()) as world:
+    monkeypatch.setattr(RequestResponseCycle, "run", noted)
+    with serve_s3(S3TestServer()) as world:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         with long_upload(wire, "/bucket/first"):

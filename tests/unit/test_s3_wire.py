@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl
 
 import pytest
 
-from chaos.observer import wait_for
+from chaos.cluster_probe import wait_for
 from iam import canonical, sigv4
 from node import limits
 from node.errors import (
@@ -22,14 +22,14 @@ from node.errors import (
     Shed,
 )
 from node.s3.messages.codec import percent_encode
-from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, serve_s3
 
 STREAMING = "STREAMING-UNSIGNED-PAYLOAD-TRAILER"
 
 
 @pytest.fixture(scope="module")
 def shared() -> Iterator[S3TestServer]:
-    with listening(S3TestServer()) as world:
+    with serve_s3(S3TestServer()) as world:
         Wire(world).ask("PUT", "/bucket")
         yield world
 
@@ -500,7 +500,7 @@ def test_early_error_reaches_a_client_that_is_still_uploading(wire: Wire) -> Non
 
 def test_incomplete_header_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "HEADER_TIMEOUT_S", 0.2)
-    with listening(S3TestServer()) as world:
+    with serve_s3(S3TestServer()) as world:
         for opening in (b"", b"GET / HT", b"\r\n"):
             with socket.create_connection(("127.0.0.1", world.port), timeout=10) as connection:
                 connection.sendall(opening)
@@ -509,7 +509,7 @@ def test_incomplete_header_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_stalled_upload_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "BODY_PROGRESS_TIMEOUT_S", 0.2)
-    with listening(S3TestServer()) as world:
+    with serve_s3(S3TestServer()) as world:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         lines = "".join(f"{n}: {v}\r\n" for n, v in wire.signed("PUT", "/bucket/k"))
@@ -523,7 +523,7 @@ def test_stalled_upload_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_client_that_stops_reading_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "BODY_PROGRESS_TIMEOUT_S", 0.3)
-    with listening(S3TestServer()) as world:
+    with serve_s3(S3TestServer()) as world:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         size = 32 * limits.MIB

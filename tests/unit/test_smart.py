@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from node.observe.failure_prediction import ConditionGroup
-from node.runtime import smart
+from node.observe.failure_prediction import FailurePredictor
+from node.runtime import smart_health
 
 SMARTCTL = """#!/bin/sh
 [ "$5" = "" ] && [ "$4" = /dev/sdx ] || exit 2
@@ -25,7 +25,7 @@ def smartctl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     script.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:/usr/bin:/bin")
     monkeypatch.setenv("ANSWER", str(tmp_path / "answer"))
-    monkeypatch.setattr(smart, "find_block_device", lambda _path: "/dev/sdx")
+    monkeypatch.setattr(smart_health, "find_block_device", lambda _path: "/dev/sdx")
     return tmp_path / "answer"
 
 
@@ -40,15 +40,15 @@ def smartctl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 )
 def test_smart_status_is_parsed(smartctl: Path, answer: str, fails: bool | None) -> None:
     smartctl.write_text(answer)
-    assert asyncio.run(smart.predicts_failure("/data/disk1")) is fails
+    assert asyncio.run(smart_health.predicts_failure("/data/disk1")) is fails
 
 
 async def test_without_smartctl_nothing_is_known(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr(smart, "find_block_device", lambda _path: "/dev/sdx")
-    assert await smart.predicts_failure("/data/disk1") is None
+    monkeypatch.setattr(smart_health, "find_block_device", lambda _path: "/dev/sdx")
+    assert await smart_health.predicts_failure("/data/disk1") is None
 
 
 def test_partition_resolves_to_its_disk(tmp_path: Path) -> None:
@@ -58,16 +58,16 @@ def test_partition_resolves_to_its_disk(tmp_path: Path) -> None:
     (partition / "partition").write_text("1")
     (tmp_path / "dev" / "block").mkdir(parents=True)
     link = tmp_path / "dev" / "block" / f"{os.major(number)}:{os.minor(number)}"
-    assert smart.find_block_device(str(tmp_path), tmp_path) is None
+    assert smart_health.find_block_device(str(tmp_path), tmp_path) is None
     link.symlink_to(partition)
-    assert smart.find_block_device(str(tmp_path), tmp_path) == "/dev/sdq"
+    assert smart_health.find_block_device(str(tmp_path), tmp_path) == "/dev/sdq"
 
 
 def test_smart_warning_is_reported_and_can_be_cleared() -> None:
-    group = ConditionGroup()
+    group = FailurePredictor()
     group.set_out_of_service("d", False)
-    group.set_warned("d", True)
-    assert group.notices() == ["d is likely to fail soon: SMART predicts a failure"]
-    assert group.member("d").score == 0.0
-    group.set_warned("d", False)
-    assert group.notices() == [] and group.member("d").score == 1.0
+    group.set_smart_warning("d", True)
+    assert group.list_warnings() == ["d is likely to fail soon: SMART predicts a failure"]
+    assert group.get_member("d").score == 0.0
+    group.set_smart_warning("d", False)
+    assert group.list_warnings() == [] and group.get_member("d").score == 1.0

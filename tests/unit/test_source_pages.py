@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from node.errors import TargetFailed
-from node.migration.source_pages import SourcePages
-from node.migration.source_versions import SourceVersion, with_sort_keys
+from node.migration.source_lister import SourceLister
+from node.migration.source_versions import SourceVersion, assign_sort_keys
 from node.runtime.http_client import HttpResponse
 
 
@@ -18,7 +18,9 @@ class Scripted:
     def __init__(self, *responses: str) -> None:
         self.responses, self.queries = list(responses), []
 
-    async def call(self, method: str, key: str, query: Any, *_: Any, **__: Any) -> HttpResponse:
+    async def request_or_raise(
+        self, method: str, key: str, query: Any, *_: Any, **__: Any
+    ) -> HttpResponse:
         self.queries.append(dict(query))
         response = self.responses[min(len(self.queries), len(self.responses)) - 1]
         return HttpResponse(200, {}, f"<Result>{response}</Result>".encode())
@@ -54,19 +56,21 @@ MARKER = (
 )
 async def test_a_broken_listing_is_an_error(versioned: bool, response: str, message: str) -> None:
     with pytest.raises(TargetFailed, match=message):
-        await SourcePages("old/b", Scripted(response), versioned).page()
+        await SourceLister("old/b", Scripted(response), versioned).list_page()
 
 
 async def test_an_empty_page_is_continued_with_its_token() -> None:
     bucket = Scripted(TOKEN, entry("a") + END)
-    page = await SourcePages("old/b", bucket, False).page()
+    page = await SourceLister("old/b", bucket, False).list_page()
     assert (list(page.keys), page.after) == (["a"], None)
     assert bucket.queries[1]["continuation-token"] == "%2B+ 1="
 
 
 async def test_the_versions_of_a_key_are_continued_with_the_markers_of_the_source() -> None:
     bucket = Scripted(entry("k", "2") + MARKER, entry("k", "1") + END)
-    assert [one.version for one in await SourcePages("old/b", bucket, True).key("k")] == ["2", "1"]
+    assert [
+        one.version for one in await SourceLister("old/b", bucket, True).list_key_versions("k")
+    ] == ["2", "1"]
     assert {"key-marker": "0 opaque", "version-id-marker": "?"}.items() <= bucket.queries[1].items()
 
 
@@ -93,5 +97,5 @@ def test_versions_keep_the_order_of_the_source(listed: str, newest_first: str) -
         )
         for word in listed.split()
     ]
-    found = sorted(with_sort_keys(versions), key=lambda one: one.sort_key)
+    found = sorted(assign_sort_keys(versions), key=lambda one: one.sort_key)
     assert [one.version for one in found] == newest_first.split()

@@ -8,9 +8,9 @@ from typing import Any, cast
 import pytest
 from structlog.testing import capture_logs
 
-from node.app.compose import Node
+from node.app.storage_node import Node
 from node.cluster.membership import PeerStatus
-from node.drives.gate import DriveState, LocalDrive
+from node.drives.dispatcher import DriveState, LocalDrive
 from node.observe.log import get_logger
 
 
@@ -21,21 +21,23 @@ def drive(state: DriveState) -> LocalDrive:
 
 
 def node(**parts: Any) -> Node:
-    inbound = SimpleNamespace(drop=lambda peer: None, superseded=lambda peer: None)
+    inbound = SimpleNamespace(
+        disconnect_peer=lambda peer: None, close_stale_sessions=lambda peer: None
+    )
     return cast(Node, SimpleNamespace(log=get_logger("test"), inbound=inbound, **parts))
 
 
 def test_unformatted_drives_are_not_logged_before_bootstrap() -> None:
     with capture_logs() as logs:
-        Node.on_drive(node(engine=None), drive(DriveState.UNFORMATTED))
+        Node.on_drive_state(node(engine=None), drive(DriveState.UNFORMATTED))
         assert not logs
-        Node.on_drive(node(engine=object()), drive(DriveState.UNFORMATTED))
-        Node.on_drive(node(engine=None), drive(DriveState.CORRUPT))
+        Node.on_drive_state(node(engine=object()), drive(DriveState.UNFORMATTED))
+        Node.on_drive_state(node(engine=None), drive(DriveState.CORRUPT))
     assert [line["now"] for line in logs] == ["unformatted", "corrupt"]
 
 
 @pytest.mark.parametrize(("new", "level"), [(PeerStatus.UP, "info"), (PeerStatus.DEAD, "warning")])
 def test_peer_coming_online_is_not_a_warning(new: PeerStatus, level: str) -> None:
     with capture_logs() as logs:
-        Node.on_member(node(), "n2:9002", PeerStatus.UNKNOWN, new)
+        Node.on_peer_status(node(), "n2:9002", PeerStatus.UNKNOWN, new)
     assert [line["log_level"] for line in logs] == [level]

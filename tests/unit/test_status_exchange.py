@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.drives.gate import DriveState, LocalDrive
+from node.drives.dispatcher import DriveState, LocalDrive
 from node.limits import STATUS_REPORT_IDLE_INTERVAL_S, STATUS_REPORT_INTERVAL_S
 from node.status.reports import NodeReport, StatusExchange
 
@@ -26,7 +26,7 @@ class Node:
         self.engine = None
         self.health = None
         self.settings = SimpleNamespace(node="a:1", volumes=())
-        self.membership = SimpleNamespace(alive=lambda: PEERS)
+        self.membership = SimpleNamespace(online_peers=lambda: PEERS)
         self.gate = SimpleNamespace(local_drives=lambda: ())
         self.clock = SimpleNamespace(monotonic=lambda: self.now)
         self.peers = SimpleNamespace(call=self._call)
@@ -43,7 +43,7 @@ async def rounds(facts: StatusExchange, node: Node, seconds: float) -> int:
     before = node.asked
     for _ in range(round(seconds / STATUS_REPORT_INTERVAL_S)):
         node.now += STATUS_REPORT_INTERVAL_S
-        await facts.poll(node.now + 2)
+        await facts.poll_peers(node.now + 2)
     return (node.asked - before) // len(PEERS)
 
 
@@ -54,7 +54,7 @@ def node() -> Node:
 
 async def test_idle_cluster_is_polled_rarely(node: Node) -> None:
     facts = StatusExchange(node)  # type: ignore[arg-type]
-    await facts.poll(node.now + 2)
+    await facts.poll_peers(node.now + 2)
     assert node.asked == len(PEERS), "the first round is immediate"
     assert await rounds(facts, node, 10 * STATUS_REPORT_IDLE_INTERVAL_S) == 10
 
@@ -79,12 +79,12 @@ async def test_active_repair_increases_the_poll_rate(node: Node, wrong: dict[str
 
 async def test_online_peer_without_a_report_is_polled_immediately(node: Node) -> None:
     facts = StatusExchange(node)  # type: ignore[arg-type]
-    node.membership.alive = lambda: PEERS[:1]
+    node.membership.online_peers = lambda: PEERS[:1]
     await rounds(facts, node, 5)
-    node.membership.alive = lambda: PEERS
+    node.membership.online_peers = lambda: PEERS
     before = node.asked
     node.now += STATUS_REPORT_INTERVAL_S
-    await facts.poll(node.now + 2)
+    await facts.poll_peers(node.now + 2)
     assert node.asked - before == len(PEERS)
 
 
@@ -104,5 +104,5 @@ def test_empty_drive_is_reported_unformatted_only_if_bootstrap_skipped_it(
     )
     node.gate = SimpleNamespace(local_drives=lambda: (drive,))
     node.bootstrap = SimpleNamespace(left_empty={1} if left_out else set())
-    (reported,) = StatusExchange(node).own().drives  # type: ignore[arg-type]
+    (reported,) = StatusExchange(node).build_local_report().drives  # type: ignore[arg-type]
     assert reported.state == state

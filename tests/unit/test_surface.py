@@ -5,18 +5,18 @@ from __future__ import annotations
 import pytest
 
 from tests import surface
-from tests.surface import FILE, Surface, breaking_changes, merged, read
+from tests.surface import FILE, Surface, breaking_changes, merge_surfaces, parse_surface
 
 
 def test_nothing_that_was_released_is_gone() -> None:
-    released = read(FILE.read_text())
+    released = parse_surface(FILE.read_text())
     assert len(released) == 9 and min(map(len, released.values())) > 10
-    assert breaking_changes(released, surface.surface()) == []
+    assert breaking_changes(released, surface.current_surface()) == []
 
 
 def test_the_file_is_as_the_program_writes_it() -> None:
     text = FILE.read_text()
-    assert surface.write(read(text)) == text
+    assert surface.format_surface(parse_surface(text)) == text
 
 
 @pytest.mark.parametrize(
@@ -32,10 +32,10 @@ def test_the_file_is_as_the_program_writes_it() -> None:
     ],
 )
 def test_what_breaks_its_users_is_found(then: str, now: str, found: list[str]) -> None:
-    assert breaking_changes(read(f"[s]\n{then}"), read(f"[s]\n{now}")) == found
+    assert breaking_changes(parse_surface(f"[s]\n{then}"), parse_surface(f"[s]\n{now}")) == found
 
 
 def test_a_new_release_adds_to_the_file_and_takes_nothing_out() -> None:
     then: Surface = {"s": {"a": ("X!", "Y"), "gone": ()}}
     now: Surface = {"s": {"a": ("X", "Z"), "new": ()}}
-    assert merged(then, now) == {"s": {"a": ("X", "Z", "Y"), "gone": (), "new": ()}}
+    assert merge_surfaces(then, now) == {"s": {"a": ("X", "Z", "Y"), "gone": (), "new": ()}}

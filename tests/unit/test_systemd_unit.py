@@ -6,7 +6,7 @@ import configparser
 import socket
 from pathlib import Path
 
-from chaos.environments import free_port
+from chaos.environments import find_free_port
 from tests.unit import documents
 from tests.unit.test_cli import holdfast
 
@@ -14,7 +14,7 @@ from tests.unit.test_cli import holdfast
 def unit() -> str:
     (text,) = [
         b.text
-        for b in documents.blocks(documents.read("docs/DEPLOYMENT.md"))
+        for b in documents.parse_blocks(documents.read_document("docs/DEPLOYMENT.md"))
         if b.language == "ini"
     ]
     return text
@@ -40,8 +40,8 @@ def test_busy_port_and_configuration_error_have_different_exit_codes(tmp_path: P
         "HOLDFAST_VOLUMES": f"{tmp_path}/disk{{1...2}}",
         "HOLDFAST_ROOT_USER": "admin",
         "HOLDFAST_ROOT_PASSWORD": "long-enough",
-        "HOLDFAST_CONSOLE_LISTEN": f"127.0.0.1:{free_port()}",
-        "HOLDFAST_PEER_LISTEN": f"127.0.0.1:{free_port()}",
+        "HOLDFAST_CONSOLE_LISTEN": f"127.0.0.1:{find_free_port()}",
+        "HOLDFAST_PEER_LISTEN": f"127.0.0.1:{find_free_port()}",
     }
     for number in (1, 2):
         (tmp_path / f"disk{number}").mkdir()

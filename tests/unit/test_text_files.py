@@ -12,7 +12,7 @@ import pytest
 
 from node.config import text_files
 from node.config.options import Secret
-from node.config.settings import InvalidConfig, Settings, load
+from node.config.settings import InvalidConfig, Settings, load_settings
 from node.limits import MAX_CONFIG_BYTES
 from tests.unit.test_cli import ROOT, Node, node, run
 
@@ -32,7 +32,9 @@ SAVED = {
 
 def settings(**environment: str) -> Settings:
     base = {"HOLDFAST_VOLUMES": "n1:9002/d{1...4}", "HOLDFAST_ROOT_USER": "admin"}
-    return load({}, base | {f"HOLDFAST_{name}": value for name, value in environment.items()})
+    return load_settings(
+        {}, base | {f"HOLDFAST_{name}": value for name, value in environment.items()}
+    )
 
 
 @pytest.mark.parametrize("how", SAVED)

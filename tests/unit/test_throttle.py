@@ -35,7 +35,7 @@ def test_work_runs_concurrently_without_delay_when_idle() -> None:
         clock, work = LoopClock(), Work()
         throttle = Throttle(clock, lambda: 0)
         began = clock.monotonic()
-        done = await throttle.each(range(20), work, concurrency=4, until=began + 60)
+        done = await throttle.run_each(range(20), work, concurrency=4, until=began + 60)
         assert sorted(done) == list(range(20)) and work.most == 4
         assert clock.monotonic() - began < 20 / 4 * 0.1 + 0.01
 
@@ -47,7 +47,7 @@ def test_work_runs_serially_with_delays_under_client_load() -> None:
         clock, work = LoopClock(), Work()
         throttle = Throttle(clock, lambda: 1)
         began = clock.monotonic()
-        done = await throttle.each(range(10), work, concurrency=4, until=began + 60)
+        done = await throttle.run_each(range(10), work, concurrency=4, until=began + 60)
         took = clock.monotonic() - began
         assert done == list(range(10)) and work.most == 1
         assert took >= 10 * 0.1 * (1 + THROTTLE_DELAY_FACTOR) - 0.01
@@ -59,7 +59,7 @@ def test_delay_is_capped() -> None:
     async def scenario() -> None:
         clock = LoopClock()
         began = clock.monotonic()
-        await Throttle(clock, lambda: 7).delay(1000.0)
+        await Throttle(clock, lambda: 7).sleep_after_work(1000.0)
         assert clock.monotonic() - began <= MAX_THROTTLE_DELAY_S + 0.01
 
     run_virtual(scenario())
@@ -69,7 +69,9 @@ def test_work_beyond_the_deadline_is_left_for_the_next_run() -> None:
     async def scenario() -> None:
         clock, work = LoopClock(), Work(took_s=1.0)
         until = clock.monotonic() + 2.5
-        done = await Throttle(clock, lambda: 0).each(range(100), work, concurrency=2, until=until)
+        done = await Throttle(clock, lambda: 0).run_each(
+            range(100), work, concurrency=2, until=until
+        )
         assert work.order == [0, 1, 2, 3, 4, 5] and sorted(done) == work.order
 
     run_virtual(scenario())
@@ -85,7 +87,7 @@ def test_failing_item_cancels_the_others() -> None:
             return await work(item)
 
         with pytest.raises(ValueError, match="2"):
-            await Throttle(LoopClock(), lambda: 0).each(
+            await Throttle(LoopClock(), lambda: 0).run_each(
                 range(100), fails_at_two, concurrency=3, until=math.inf
             )
         await asyncio.sleep(1)
@@ -106,10 +108,10 @@ def paced(slowed: float, minutes: float = 2.0) -> tuple[float, int]:
             while clock.monotonic() < until:
                 took_s = rng.lognormvariate(math.log(0.01), 0.5) * (slowed if work.running else 1.0)
                 await asyncio.sleep(took_s)
-                throttle.client_impact.request_took(took_s)
+                throttle.client_impact.record_request(took_s)
 
         clients = asyncio.gather(*(client() for _ in range(4)))
-        done = await throttle.each(range(1_000_000), work, concurrency=4, until=until)
+        done = await throttle.run_each(range(1_000_000), work, concurrency=4, until=until)
         await clients
         return throttle.delay_factor, len(done)
 
@@ -126,11 +128,11 @@ def test_delay_adapts_to_client_latency() -> None:
 def test_requests_that_end_between_two_samples_are_counted() -> None:
     begun, running, others = 0, 0, [0]
     clients = ClientLoad(lambda: (running, begun), lambda: others)
-    assert clients.count() == 0
+    assert clients.peak_request_count() == 0
     begun = 5
-    assert clients.tick() == 5 and clients.count() == 5
-    assert clients.tick() == 0 and clients.count() == 0
+    assert clients.sample() == 5 and clients.peak_request_count() == 5
+    assert clients.sample() == 0 and clients.peak_request_count() == 0
     others = [0, 3]
-    assert clients.count() == 3
+    assert clients.peak_request_count() == 3
     running = 9
-    assert clients.count() == 9
+    assert clients.peak_request_count() == 9

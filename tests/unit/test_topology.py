@@ -7,12 +7,17 @@ import asyncio
 import msgspec
 import pytest
 
-from node.cluster.bootstrap_rpc import ClusterDriveAccess, Handshake, WriteFormatRequest
-from node.cluster.topology import build_topology, fingerprint, fingerprint_mismatches, topology_hash
-from node.drives.format import Format, PoolState, decode_format, encode_format
+from node.cluster.bootstrap_rpc import ClusterHandshake, RpcFormatAccess, WriteFormatRequest
+from node.cluster.topology import (
+    build_fingerprint,
+    build_topology,
+    fingerprint_mismatches,
+    topology_hash,
+)
+from node.drives.format_file import DriveFormat, PoolState, decode_format, encode_format
 from node.errors import ClientError, DriveFailed, HoldfastError, TargetFailed
 from node.protocol import drive_ops
-from node.rpc.methods import Method
+from node.rpc.methods import RpcMethod
 from tests.unit.bootstrap_cluster import BootstrapCluster
 
 
@@ -28,8 +33,8 @@ async def test_four_nodes_make_one_set_in_node_order() -> None:
     assert (erasure_set.geometry.k, erasure_set.geometry.n) == (8, 16)
     assert topology.nodes == ("node1:9002", "node2:9002", "node3:9002", "node4:9002")
     assert [position for _, position in topology.local_slots] == [4, 5, 6, 7]
-    assert topology.slot_of(erasure_set.slots[5].drive_id) is erasure_set.slots[5]
-    assert topology.slot_of(bytes(16)) is None
+    assert topology.find_slot(erasure_set.slots[5].drive_id) is erasure_set.slots[5]
+    assert topology.find_slot(bytes(16)) is None
 
 
 async def test_parity_applies_to_objects_and_not_to_system_objects() -> None:
@@ -45,10 +50,10 @@ async def test_many_drives_make_sets_and_keys_spread_over_them() -> None:
     world = BootstrapCluster("node{1...4}:9002/data/disk{1...8}")
     topology = build_topology(world.settings("node1:9002"), await world.form())
     assert len(topology.sets) == 2
-    placed = [topology.home("bucket", f"key{number}").index for number in range(200)]
+    placed = [topology.set_for_key("bucket", f"key{number}").index for number in range(200)]
     assert set(placed) == {0, 1}
-    assert placed == [topology.home("bucket", f"key{number}").index for number in range(200)]
-    assert topology.previous_placement("bucket", "key") is None
+    assert placed == [topology.set_for_key("bucket", f"key{number}").index for number in range(200)]
+    assert topology.previous_set_for_key("bucket", "key") is None
     assert [s.slots[p].drive for s, p in topology.local_slots] == list(range(8))
 
 
@@ -56,16 +61,16 @@ async def test_single_node_has_one_set() -> None:
     world = BootstrapCluster("/data/disk{1...4}")
     topology = build_topology(world.settings("local:9002"), await world.form())
     assert topology.sets[0].geometry.k == 2
-    assert topology.home("b", "k") is topology.sets[0]
+    assert topology.set_for_key("b", "k") is topology.sets[0]
     assert topology.nodes == (topology.me,)
 
 
 async def test_equal_fingerprints_have_no_difference() -> None:
     cluster = await BootstrapCluster().form()
-    replaced = cluster.with_drive("node1:9002", 0, "ab" * 16)
+    replaced = cluster.replace_drive("node1:9002", 0, "ab" * 16)
     assert (
         fingerprint_mismatches(
-            fingerprint(cluster, "node1:9002"), fingerprint(replaced, "node2:9002")
+            build_fingerprint(cluster, "node1:9002"), build_fingerprint(replaced, "node2:9002")
         )
         == []
     )
@@ -86,8 +91,8 @@ async def test_equal_fingerprints_have_no_difference() -> None:
 )
 async def test_each_difference_is_named(change: dict[str, object], message: str) -> None:
     cluster = await BootstrapCluster().form()
-    mine = fingerprint(cluster, "node1:9002")
-    theirs = msgspec.structs.replace(fingerprint(cluster, "node2:9002"), **change)
+    mine = build_fingerprint(cluster, "node1:9002")
+    theirs = msgspec.structs.replace(build_fingerprint(cluster, "node2:9002"), **change)
     (difference,) = fingerprint_mismatches(mine, theirs)
     assert message in difference
 
@@ -107,13 +112,13 @@ class OneGate:
     def __init__(self, world: BootstrapCluster, node: str) -> None:
         self.world, self.node = world, node
 
-    async def call_by_index(
+    async def request_by_index(
         self, index: int, op: drive_ops.FormatRead | drive_ops.FormatWrite, *, deadline: float
     ) -> drive_ops.Reply:
         if isinstance(op, drive_ops.FormatWrite):
             await self.world.write(self.node, index, op.data, deadline=deadline)
             return drive_ops.Done()
-        return drive_ops.Blob(await self.world.read(self.node, index, deadline=deadline))
+        return drive_ops.FileContents(await self.world.read(self.node, index, deadline=deadline))
 
 
 class Mesh:
@@ -121,13 +126,13 @@ class Mesh:
 
     def __init__(self, world: BootstrapCluster) -> None:
         self.world = world
-        self.handshakes: dict[str, Handshake] = {}
+        self.handshakes: dict[str, ClusterHandshake] = {}
         self.bootstraps = {}
         for name in world.nodes:
-            access = ClusterDriveAccess(name, OneGate(world, name), _Calls(self, name))
+            access = RpcFormatAccess(name, OneGate(world, name), _Calls(self, name))
             bootstrap, _, _ = world.node(name, access)
             self.bootstraps[name] = bootstrap
-            self.handshakes[name] = Handshake(name, OneGate(world, name), bootstrap)
+            self.handshakes[name] = ClusterHandshake(name, OneGate(world, name), bootstrap)
 
 
 class _Calls:
@@ -135,10 +140,10 @@ class _Calls:
         self.mesh, self.me = mesh, me
 
     def call(
-        self, peer: str, method: Method, payload: bytes, *, deadline: float
+        self, peer: str, method: RpcMethod, payload: bytes, *, deadline: float
     ) -> asyncio.Future[bytes]:
-        assert method is Method.FORMING
-        answer = self.mesh.handshakes[peer].handle(self.me, payload, deadline=deadline)
+        assert method is RpcMethod.FORMING
+        answer = self.mesh.handshakes[peer].handle_request(self.me, payload, deadline=deadline)
         return asyncio.ensure_future(answer)
 
 
@@ -153,8 +158,8 @@ async def test_handshake_propagates_replaced_drives() -> None:
     mesh = Mesh(BootstrapCluster())
     await asyncio.gather(*(bootstrap.run() for bootstrap in mesh.bootstraps.values()))
     mesh.world.content["node2:9002", 0] = b""
-    await mesh.bootstraps["node2:9002"].review()
-    await mesh.bootstraps["node2:9002"].accept(0)
+    await mesh.bootstraps["node2:9002"].recheck_drives()
+    await mesh.bootstraps["node2:9002"].accept_drive(0)
     calls = _Calls(mesh, "node1:9002")
     found = await mesh.handshakes["node1:9002"].exchange_handshakes(
         "node2:9002", calls, deadline=1e9
@@ -172,21 +177,23 @@ async def test_handshake_with_another_cluster_is_reported_on_both_sides() -> Non
     await other.form()
     stranger, _, _ = other.node("node2:9002")
     await stranger.run()
-    mesh.handshakes["node2:9002"] = Handshake("node2:9002", OneGate(other, "node2:9002"), stranger)
+    mesh.handshakes["node2:9002"] = ClusterHandshake(
+        "node2:9002", OneGate(other, "node2:9002"), stranger
+    )
     calls = _Calls(mesh, "node1:9002")
     found = await mesh.handshakes["node1:9002"].exchange_handshakes(
         "node2:9002", calls, deadline=1e9
     )
     assert "node2:9002 belongs to cluster" in found[0]
-    assert mesh.handshakes["node1:9002"].differences() == {"node2:9002": found}
+    assert mesh.handshakes["node1:9002"].peer_mismatches() == {"node2:9002": found}
     assert (
         "node1:9002 belongs to cluster"
-        in mesh.handshakes["node2:9002"].differences()["node1:9002"][0]
+        in mesh.handshakes["node2:9002"].peer_mismatches()["node1:9002"][0]
     )
 
 
-async def _write(mesh: Mesh, drive: int, value: Format) -> None:
-    access = ClusterDriveAccess(
+async def _write(mesh: Mesh, drive: int, value: DriveFormat) -> None:
+    access = RpcFormatAccess(
         "node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
     )
     await access.write("node2:9002", drive, encode_format(value), deadline=1e9)
@@ -204,12 +211,12 @@ async def test_harmful_format_writes_from_a_peer_are_refused() -> None:
         await _write(mesh, 0, alien.for_drive("node2:9002", 0))
     with pytest.raises(DriveFailed, match="for drive 2 of node2"):
         await _write(mesh, 0, cluster.for_drive("node2:9002", 1))
-    replaced = cluster.with_drive("node2:9002", 0, "ab" * 16)
+    replaced = cluster.replace_drive("node2:9002", 0, "ab" * 16)
     with pytest.raises(DriveFailed, match="different id"):
         await _write(mesh, 0, replaced.for_drive("node2:9002", 0))
     assert mesh.world.content == before
     mesh.world.content["node2:9002", 0] = b""
-    await mesh.bootstraps["node2:9002"].review()
+    await mesh.bootstraps["node2:9002"].recheck_drives()
     with pytest.raises(DriveFailed, match="already formed"):
         await _write(mesh, 0, cluster.for_drive("node2:9002", 0))
     assert mesh.world.content["node2:9002", 0] == b""
@@ -219,11 +226,13 @@ async def test_invalid_requests_are_refused() -> None:
     mesh = Mesh(BootstrapCluster())
     handshake = mesh.handshakes["node2:9002"]
     with pytest.raises(ClientError):
-        await handshake.handle("node1:9002", b"\xff", deadline=1e9)
+        await handshake.handle_request("node1:9002", b"\xff", deadline=1e9)
     payload = msgspec.msgpack.encode(WriteFormatRequest(0, b"{}"))
-    reply = drive_ops.decode_reply(await handshake.handle("node1:9002", payload, deadline=1e9))
+    reply = drive_ops.decode_reply(
+        await handshake.handle_request("node1:9002", payload, deadline=1e9)
+    )
     assert isinstance(reply, drive_ops.Failed)
-    access = ClusterDriveAccess(
+    access = RpcFormatAccess(
         "node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
     )
     with pytest.raises(DriveFailed, match="fewer drives"):
@@ -233,7 +242,7 @@ async def test_invalid_requests_are_refused() -> None:
 async def test_drive_faults_are_preserved_over_rpc() -> None:
     mesh = Mesh(BootstrapCluster())
     mesh.world.broken["node2:9002", 1] = DriveFailed("foreign", "found photos")
-    access = ClusterDriveAccess(
+    access = RpcFormatAccess(
         "node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
     )
     with pytest.raises(DriveFailed) as caught:

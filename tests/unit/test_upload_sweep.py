@@ -12,18 +12,18 @@ from node.errors import NoSuchUpload, QuorumLost, Unavailable
 from node.model.listings import CompletedPart
 from node.model.objects import NewObject
 from node.objects.upload_records import UploadRecords
-from node.quorum.lookup import Lookup
+from node.quorum.lookup import QuorumLookup
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import (
     REQUEST_TIMEOUT_S,
     InProcessCluster,
     NodePoweredOff,
-    content,
+    make_data,
     simulate,
 )
 from tests.unit.test_objects_versions import versioned, versions
 
-DATA = content(40_000, 7)
+DATA = make_data(40_000, 7)
 
 
 async def begin(world: InProcessCluster, key: str, bucket: str = "bucket") -> tuple[str, str]:
@@ -48,7 +48,7 @@ async def sweep(world: InProcessCluster) -> list[int]:
     """Runs the sweep on every node. Returns how many uploads each removed."""
     deadline = world.clock.monotonic() + REQUEST_TIMEOUT_S
     return [
-        await world.spawn(node.process, node.engine.upload_sweep.round(deadline=deadline))
+        await world.spawn(node.process, node.engine.upload_sweep.run_once(deadline=deadline))
         for node in world.up()
     ]
 
@@ -69,7 +69,7 @@ def test_completed_upload_is_swept_after_power_off(
         await world.bucket()
         upload, etag = await begin(world, "k")
         with monkeypatch.context() as patched:
-            patched.setattr(UploadRecords, "end", _die)
+            patched.setattr(UploadRecords, "delete_upload", _die)
             await complete(world, "k", upload, etag, at=2)
         world.power_off(2)
         assert await uploads(world) == ["k"], "what the power-off left"
@@ -157,7 +157,7 @@ async def leftovers(world: InProcessCluster, monkeypatch: pytest.MonkeyPatch, *k
     """Completes uploads without their cleanup."""
     begun = [(key, *await begin(world, key)) for key in keys]
     with monkeypatch.context() as patched:
-        patched.setattr(UploadRecords, "end", _die)
+        patched.setattr(UploadRecords, "delete_upload", _die)
         for key, upload, etag in begun:
             await complete(world, key, upload, etag, at=1)
 
@@ -166,14 +166,14 @@ def test_unreadable_key_blocks_no_other_upload(monkeypatch: pytest.MonkeyPatch) 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await leftovers(world, monkeypatch, "a", "b", "c")
-        locate = Lookup.locate
+        locate = QuorumLookup.find_in_either_set
 
-        async def asked(self: Lookup, view: Any, key: bytes, *rest: Any, **how: Any) -> Any:
+        async def asked(self: QuorumLookup, view: Any, key: bytes, *rest: Any, **how: Any) -> Any:
             if key == b"bucket\0a":
                 raise QuorumLost("its outcome is unknown")
             return await locate(self, view, key, *rest, **how)
 
-        monkeypatch.setattr(Lookup, "locate", asked)
+        monkeypatch.setattr(QuorumLookup, "find_in_either_set", asked)
         with pytest.raises(QuorumLost):
             await sweep(world)
         assert await uploads(world) == ["a"]
@@ -185,19 +185,19 @@ def test_sweep_resumes_across_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await leftovers(world, monkeypatch, *"abcdefgh")
-        locate = Lookup.locate
+        locate = QuorumLookup.find_in_either_set
 
-        async def slowly(self: Lookup, view: Any, key: bytes, *rest: Any, **how: Any) -> Any:
+        async def slowly(self: QuorumLookup, view: Any, key: bytes, *rest: Any, **how: Any) -> Any:
             if key.startswith(b"bucket\0"):
                 await asyncio.sleep(1)
             return await locate(self, view, key, *rest, **how)
 
-        monkeypatch.setattr(Lookup, "locate", slowly)
+        monkeypatch.setattr(QuorumLookup, "find_in_either_set", slowly)
         node = world.node(1)
         for _ in range(4):
             with contextlib.suppress(Unavailable):
                 until = world.clock.monotonic() + 3.5
-                await world.spawn(node.process, node.engine.upload_sweep.round(deadline=until))
+                await world.spawn(node.process, node.engine.upload_sweep.run_once(deadline=until))
         assert await uploads(world) == []
 
     simulate(scenario)
@@ -232,7 +232,7 @@ def test_retried_completion_creates_one_version(
         await versioned(world)
         upload, etag = await begin(world, "k")
         with monkeypatch.context() as patched:
-            patched.setattr(UploadRecords, "forget", _refuse)
+            patched.setattr(UploadRecords, "_delete_record", _refuse)
             with pytest.raises(QuorumLost):
                 await complete(world, "k", upload, etag, at=2)
         await complete(world, "k", upload, etag, at=3)

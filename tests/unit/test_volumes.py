@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from node.config.volumes import Volume, node_names, parse_volumes, site_names, volume_list_hash
+from node.config.volumes import Volume, node_names, parse_volumes, sites_by_node, volume_list_hash
 from node.errors import ConfigError
 
 
@@ -58,14 +58,14 @@ def test_ports_may_be_ranges() -> None:
 
 def test_sites_are_named_in_front_of_their_entries() -> None:
     volumes = parse_volumes("Bonn=node{1...2}:9002/data=x/d{1...2} kiel=[fd00::1]:9002/d{1...2}")
-    assert site_names(volumes) == {
+    assert sites_by_node(volumes) == {
         "node1:9002": "bonn",
         "node2:9002": "bonn",
         "[fd00::1]:9002": "kiel",
     }
     assert str(volumes[0]) == "node1:9002/data=x/d1"
     plain = parse_volumes("node{1...2}:9002/data=x/d{1...2} [fd00::1]:9002/d{1...2}")
-    assert site_names(plain) == {}
+    assert sites_by_node(plain) == {}
     assert volume_list_hash(plain) != volume_list_hash(volumes)
 
 

@@ -11,8 +11,8 @@ from typing import Any
 import msgspec
 
 from node.cluster.membership import PeerStatus
-from node.cluster.rollback_check import RollbackCheck, WatermarkExchange
-from node.drives.gate import DriveState
+from node.cluster.rollback_check import RollbackCheck, WatermarkMessage
+from node.drives.dispatcher import DriveState
 from node.errors import ClientError, DriveFailed, TargetDown
 from node.limits import (
     OFFLINE_AFTER_S,
@@ -50,7 +50,7 @@ class Drive:
     def remember(self, op: drive_ops.StoreWatermarks) -> drive_ops.Reply:
         for mark in op.watermarks:
             if mark.drive != self.drive_id:
-                self.kept.learn(mark)
+                self.kept.add(mark)
             elif mark.incarnation != self.incarnation and mark.number > self.ends.get(
                 mark.incarnation, -1
             ):
@@ -100,10 +100,14 @@ class Nodes:
                 incarnation=self.nodes[peer].starts,
             )
 
-        gate: Any = SimpleNamespace(local_drives=local_drives, ask=ask, check_now=lambda _: None)
+        gate: Any = SimpleNamespace(
+            local_drives=local_drives, request=ask, check_now=lambda _: None
+        )
         members: Any = SimpleNamespace(
-            alive=lambda: tuple(n.name for n in self.nodes.values() if n.on and n is not node),
-            state=state,
+            online_peers=lambda: tuple(
+                n.name for n in self.nodes.values() if n.on and n is not node
+            ),
+            peer_state=state,
         )
         peers: Any = SimpleNamespace(call=lambda to, _, data, deadline: self.call(node, to, data))
         node.marks = RollbackCheck(node.name, gate, peers, members, LoopClock())
@@ -112,7 +116,7 @@ class Nodes:
             for n in self.nodes.values()
         }
         one = SimpleNamespace(nodes=tuple(self.nodes), slots=tuple(slots.values()))
-        node.marks.adopt(SimpleNamespace(sets=(one,), slot_of=slots.get))  # type: ignore[arg-type]
+        node.marks.apply_topology(SimpleNamespace(sets=(one,), find_slot=slots.get))  # type: ignore[arg-type]
         node.task = asyncio.get_running_loop().create_task(self.turns(node.marks))
 
     async def turns(self, marks: RollbackCheck) -> None:
@@ -130,8 +134,8 @@ class Nodes:
         if asked.old:
             raise ClientError("unknown request")
         assert asked.marks is not None
-        exchange = msgspec.msgpack.decode(payload, type=WatermarkExchange)
-        return msgspec.msgpack.encode(asked.marks.handle(asking.name, exchange))
+        exchange = msgspec.msgpack.decode(payload, type=WatermarkMessage)
+        return msgspec.msgpack.encode(asked.marks.handle_watermarks(asking.name, exchange))
 
     def power_off(self, *names: str) -> None:
         for name in names:

@@ -10,14 +10,14 @@ import threading
 import pytest
 
 from node.app.workers import messages
-from node.app.workers.channel import Response, SocketChannel
 from node.app.workers.fork_server import ForkServer
-from node.app.workers.lock_owners import first_owner_number, owner_process
+from node.app.workers.ipc_channel import Response, SocketChannel
+from node.app.workers.lock_owners import first_lock_owner_id, process_for_lock_owner
 from node.app.workers.messages import MessageType
-from node.app.workers.relay import Relay, handle_relayed_request
+from node.app.workers.request_relay import RequestRelay, handle_relayed_request
 from node.app.workers.shared_epoch_cache import SharedEpochCache
-from node.config import resources, workers
-from node.config.settings import load
+from node.config import cgroup_limits, workers
+from node.config.settings import load_settings
 from node.errors import NoSuchBucket, TargetFailed
 from node.guard.memory_budget import split_memory_limit
 from node.http.asgi import Message, Receive, Scope, Send
@@ -30,7 +30,9 @@ LONG_S = 20.0
 
 async def pair(*handlers: dict[int, object]) -> tuple[SocketChannel, SocketChannel]:
     ends = socket.socketpair()
-    first, second = [await SocketChannel.over(e, h) for e, h in zip(ends, handlers, strict=True)]  # type: ignore[arg-type]
+    first, second = [
+        await SocketChannel.from_socket(e, h) for e, h in zip(ends, handlers, strict=True)
+    ]  # type: ignore[arg-type]
     return first, second
 
 
@@ -96,19 +98,19 @@ def test_worker_counters_are_summed_and_survive_worker_exit() -> None:
     pairs = [(MetricsReporter(each), MetricsMerger(page)) for each in (one, two)]
     for each, n in ((one, 3), (two, 5)):
         for _ in range(n):
-            each.requests.request("PutObject", 200, 0.02)
-            each.requests.in_flight("PutObject", 1)
-            each.drives.disk_check(0.1)
+            each.requests.record_request("PutObject", 200, 0.02)
+            each.requests.adjust_in_flight("PutObject", 1)
+            each.drives.record_check(0.1)
     for _ in range(2):  # the second report is empty
         for reporter, merger in pairs:
-            merger.add(reporter.take())
+            merger.merge_report(reporter.build_report())
     text = page.render().decode()
     assert 'holdfast_requests_total{operation="PutObject",status="200"} 8.0' in text
     assert 'holdfast_request_duration_seconds_count{operation="PutObject"} 8.0' in text
     assert 'holdfast_requests_in_flight{operation="PutObject"} 8.0' in text
     # Reported by the main process only.
     assert "rustfs_disk_state_check_duration_seconds_count 0.0" in text
-    pairs[1][1].forget()
+    pairs[1][1].reset_gauges()
     text = page.render().decode()
     assert 'holdfast_requests_total{operation="PutObject",status="200"} 8.0' in text
     assert 'holdfast_requests_in_flight{operation="PutObject"} 3.0' in text
@@ -147,33 +149,33 @@ async def test_relay_preserves_request_and_response() -> None:
         "client": ("192.0.2.7", 4),
         "scheme": "http",
     }
-    await Relay(here.request, max_bytes=100)(scope, receive, send)
+    await RequestRelay(here.request, max_bytes=100)(scope, receive, send)
     assert sent[0]["status"] == 201 and sent[0]["headers"] == [(b"X-Asked", b"h")]
     assert sent[1]["body"] == "POST /ä 192.0.2.7 ab".encode()
     here.close()
     sent.clear()
-    await Relay(here.request)(scope, receive, send)
+    await RequestRelay(here.request)(scope, receive, send)
     assert sent[0]["status"] == 503
 
 
 def test_written_epochs_are_forwarded_once() -> None:
     own, worker = SharedEpochCache(forward_observed=True), SharedEpochCache(forward_observed=False)
-    worker.wrote(0, b"k", b"e" * 24, is_object=True)
+    worker.record_write(0, b"k", b"e" * 24, is_object=True)
     worker.observe_commit(0, b"other", b"e" * 24, is_object=True)
-    written = messages.decode_written(messages.encode(worker.take()))
-    assert written == ((0, b"k", b"e" * 24, True),) and worker.take() == ()
+    written = messages.decode_written(messages.encode(worker.pop_unsent()))
+    assert written == ((0, b"k", b"e" * 24, True),) and worker.pop_unsent() == ()
     own.observe_commit(0, b"k", b"e" * 24, is_object=True)
-    assert own.take() == written
+    assert own.pop_unsent() == written
 
 
 def test_lock_owner_ids_identify_their_process() -> None:
     service = 1 << 62
     for number in (0, 1, 2, 1 << 19):
         for attempt in (
-            first_owner_number(number) + 1,
-            service + first_owner_number(number) + 12345,
+            first_lock_owner_id(number) + 1,
+            service + first_lock_owner_id(number) + 12345,
         ):
-            assert owner_process(attempt) == number
+            assert process_for_lock_owner(attempt) == number
 
 
 # ---- worker count ----------------------------------------------------------------------------------
@@ -184,7 +186,7 @@ def test_lock_owner_ids_identify_their_process() -> None:
 def test_default_worker_count_is_limited_by_cores_and_memory(
     monkeypatch: pytest.MonkeyPatch, cores: int, memory_mib: int, expected: int
 ) -> None:
-    monkeypatch.setattr(resources, "available_cores", lambda: cores)
+    monkeypatch.setattr(cgroup_limits, "available_cores", lambda: cores)
     count = workers.default_workers(memory_mib * MIB)
     assert count == expected and not workers.memory_limit_error(count, memory_mib * MIB)
 
@@ -204,14 +206,14 @@ def test_default_worker_count_is_limited_by_cores_and_memory(
 def test_worker_count_and_memory_limit_default_to_the_machine(
     monkeypatch, cores, machine_gib, variables, count, limit_mib
 ) -> None:
-    monkeypatch.setattr(resources, "available_cores", lambda: cores)
-    monkeypatch.setattr(resources, "available_memory_bytes", lambda: machine_gib << 30)
+    monkeypatch.setattr(cgroup_limits, "available_cores", lambda: cores)
+    monkeypatch.setattr(cgroup_limits, "available_memory_bytes", lambda: machine_gib << 30)
     needed = {
         "HOLDFAST_VOLUMES": "node1:9002/data/disk{1...4}",
         "HOLDFAST_ROOT_USER": "root-of-it",
         "HOLDFAST_ROOT_PASSWORD": "a long enough password",
     }
-    settings = load(environ=needed | variables)
+    settings = load_settings(environ=needed | variables)
     assert (settings.workers, settings.memory_limit_bytes) == (count, limit_mib * MIB)
 
 
@@ -241,12 +243,15 @@ def test_worker_count_and_memory_limit_default_to_the_machine(
 )
 def test_cgroup_limits_are_detected(monkeypatch, tmp_path, groups, files) -> None:
     monkeypatch.setattr("os.sched_getaffinity", lambda _: range(16))
-    assert resources.available_cores(tmp_path) == 16
+    assert cgroup_limits.available_cores(tmp_path) == 16
     there = {f"sys/fs/cgroup/{name}": value for name, value in files.items()}
     for name, value in (there | {"proc/self/cgroup": groups}).items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(f"{value}\n")
-    assert (resources.available_cores(tmp_path), resources.available_memory_bytes(tmp_path)) == (
+    assert (
+        cgroup_limits.available_cores(tmp_path),
+        cgroup_limits.available_memory_bytes(tmp_path),
+    ) == (
         3,
         64 * MIB,
     )

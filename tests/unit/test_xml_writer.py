@@ -13,15 +13,15 @@ from node.xml_writer import (
     element,
     encode_document,
     fields,
+    render_rows,
     replace_illegal_characters,
-    rows,
 )
 
 
 @given(st.text().map(replace_illegal_characters))
 @example('</a><b c="d">&amp;%s\r\n')
 def test_text_never_becomes_markup(text: str) -> None:
-    content = (element("a", text), fields(a=text), rows("<a>%s</a>", [text]))
+    content = (element("a", text), fields(a=text), render_rows("<a>%s</a>", [text]))
     root = ElementTree.fromstring(element("root", *content, attributes={"b": text}).encode())
     assert root.attrib == {"b": text}
     assert [(child.tag, child.text or "", len(child)) for child in root] == [("a", text, 0)] * 3
@@ -33,7 +33,7 @@ def test_text_never_becomes_markup(text: str) -> None:
 @example(["plain"] * 8 + ["\ufffe"])
 @example(["plain"] * 8 + ["\x7f"])
 def test_rows_escape_like_elements(texts: list[str]) -> None:
-    assert rows("<a>%s</a>", texts) == [element("a", text) for text in texts]
+    assert render_rows("<a>%s</a>", texts) == [element("a", text) for text in texts]
 
 
 @given(st.text())
@@ -51,4 +51,4 @@ def test_fields_keep_their_order_and_omit_only_none() -> None:
 @pytest.mark.parametrize("count", [1, 8])
 def test_rows_reject_columns_of_different_lengths(count: int) -> None:
     with pytest.raises(ValueError, match="zip"):
-        rows("<a>%s%s</a>", ["1"] * count, ["2"] * (count + 1))
+        render_rows("<a>%s%s</a>", ["1"] * count, ["2"] * (count + 1))

@@ -25,7 +25,7 @@ class Bucket(ApiModel):
     public: bool | None = None
 
 
-class Buckets(ApiModel):
+class BucketList(ApiModel):
     buckets: tuple[Bucket, ...]
 
 
@@ -40,18 +40,18 @@ class BucketQuota(ApiModel):
     objects: int = Field(default=0, ge=0, lt=1 << 63)
 
 
-class Object(ApiModel):
+class ListedObject(ApiModel):
     key: str
     size: int
     etag: str
     modified_s: float
 
 
-class Objects(ApiModel):
+class ObjectListing(ApiModel):
     """One page of a listing. Pass `next_after` as `after` to get the next page."""
 
     prefixes: tuple[str, ...]
-    objects: tuple[Object, ...]
+    objects: tuple[ListedObject, ...]
     next_after: str | None
 
 

@@ -7,7 +7,7 @@ from typing import Literal
 from pydantic import Field
 
 from node.admin_api.models.base import ApiModel
-from node.admin_api.models.repair import ClusterUsage, Lifecycle, Repair
+from node.admin_api.models.repair import ClusterUsage, LifecycleStatus, RepairStatus
 
 BreakerName = Literal["closed", "half-open", "open"]
 
@@ -132,18 +132,18 @@ class NewPool(ApiModel):
     parity: int | None = None
 
 
-class PoolToDrain(ApiModel):
+class DrainPoolRequest(ApiModel):
     """A request to drain a pool. `force` proceeds even if the other pools may not have enough free space."""
 
     force: bool = False
 
 
-class NodeToReplace(ApiModel):
+class ReplaceNodeRequest(ApiModel):
     old: str
     new: str
 
 
-class NodeToStop(ApiModel):
+class StopNodeRequest(ApiModel):
     """A request to stop or restart a node. `force` proceeds even if the cluster loses write quorum."""
 
     node: str
@@ -159,7 +159,7 @@ class NodeReadiness(ApiModel):
     hindrances: tuple[str, ...] = ()
 
 
-class Cluster(ApiModel):
+class ClusterStatus(ApiModel):
     """The status of the cluster as one node sees it. `holds` is the total usage, or None while that is unknown."""
 
     cluster_id: str
@@ -173,8 +173,8 @@ class Cluster(ApiModel):
     nodes: tuple[Node, ...] = ()
     sets: tuple[ErasureSet, ...] = ()
     placement: Pools = Pools()
-    repair: Repair = Repair()
-    lifecycle: Lifecycle = Lifecycle()
+    repair: RepairStatus = RepairStatus()
+    lifecycle: LifecycleStatus = LifecycleStatus()
     holds: ClusterUsage | None = None
 
 
@@ -209,10 +209,10 @@ class SupportBundle(ApiModel):
     files: dict[str, str]
 
 
-class DriveToAccept(ApiModel):
+class AcceptDriveRequest(ApiModel):
     node: str
     path: str
 
 
-class ResourceToRelease(ApiModel):
+class ReleaseLockRequest(ApiModel):
     resource: str

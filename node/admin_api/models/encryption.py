@@ -29,7 +29,7 @@ class KeyScanRequest(ApiModel):
     after: KeyScanCursor | None = None
 
 
-class KeyFailure(KeyScanCursor):
+class KeyScanFailure(KeyScanCursor):
     reason: str
 
 
@@ -40,5 +40,5 @@ class KeyScanResult(ApiModel):
     in_use: dict[int, int]
     older_nodes: bool = False
     rewrapped: int = 0
-    failures: tuple[KeyFailure, ...] = ()
+    failures: tuple[KeyScanFailure, ...] = ()
     next: KeyScanCursor | None = None

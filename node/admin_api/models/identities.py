@@ -73,18 +73,18 @@ class NewUser(ApiModel):
     name: str
 
 
-class UserChange(ApiModel):
+class EnableRequest(ApiModel):
     enabled: bool
 
 
-class NewKey(ApiModel):
+class NewAccessKey(ApiModel):
     """Creates an access key. Omitted values are generated."""
 
     access_key: str = ""
     secret_key: str = ""
 
 
-class Key(ApiModel):
+class AccessKeyPair(ApiModel):
     access_key: str
     secret_key: str
 
@@ -98,7 +98,7 @@ class AccessKeyInfo(ApiModel):
     used_s: float | None = None
 
 
-class Keys(ApiModel):
+class AccessKeyList(ApiModel):
     keys: tuple[AccessKeyInfo, ...]
 
 
@@ -144,7 +144,7 @@ class NewAccount(ApiModel):
     name: str
 
 
-class AccountKey(ApiModel):
+class CreatedAccount(ApiModel):
     """A new account with its access key."""
 
     id: str
@@ -196,7 +196,7 @@ class SimulationRequest(ApiModel):
     resources: tuple[str, ...] = ()
 
 
-class Decision(ApiModel):
+class SimulationResult(ApiModel):
     """One result of a simulation. `implicitDeny` means that no policy allows the action."""
 
     action: str
@@ -204,16 +204,16 @@ class Decision(ApiModel):
     decision: Literal["allowed", "explicitDeny", "implicitDeny"]
 
 
-class Decisions(ApiModel):
-    decisions: tuple[Decision, ...]
+class SimulationResults(ApiModel):
+    decisions: tuple[SimulationResult, ...]
 
 
-class Credentials(ApiModel):
+class LoginRequest(ApiModel):
     access_key: str = Field(max_length=256)
     secret_key: str = Field(max_length=256)
 
 
-class Session(ApiModel):
+class ConsoleSession(ApiModel):
     """A console session. Send `csrf` in the X-CSRF-Token header of every request that changes data."""
 
     name: str

@@ -22,7 +22,7 @@ class LogLine(ApiModel):
     event: str = ""
 
 
-class Log(ApiModel):
+class RecentLogLines(ApiModel):
     """A node's recent log lines, oldest first. Pass `next_after` as `after` to get newer ones."""
 
     node: str
@@ -43,7 +43,7 @@ class TracedRequest(ApiModel):
     client: str
 
 
-class Trace(ApiModel):
+class RecentRequests(ApiModel):
     """A node's recent S3 requests, oldest first. Pass `next_after` as `after` to get newer ones."""
 
     node: str

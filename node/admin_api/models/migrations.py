@@ -25,7 +25,7 @@ class NewMigration(ApiModel):
     accept_losses: tuple[str, ...] = ()
 
 
-class MigrationLoss(ApiModel):
+class UnmigratedSetting(ApiModel):
     """A setting that cannot be migrated. A `critical` loss must be accepted by its `name`."""
 
     name: str
@@ -41,10 +41,10 @@ class MigrationPlan(ApiModel):
     versioned: bool
     carried: tuple[str, ...] = ()
     lost: tuple[str, ...] = ()
-    losses: tuple[MigrationLoss, ...] = ()
+    losses: tuple[UnmigratedSetting, ...] = ()
 
 
-class MigrationTask(ApiModel):
+class MigrationTaskOptions(ApiModel):
     """Options of a migration task. `accept_losses` names differences to ignore; `prefix` limits a repair.
 
     `target` and `source_bucket` name the source for comparing a bucket whose migration has ended.
@@ -125,7 +125,7 @@ class Migrations(ApiModel):
     migrations: tuple[Migration, ...] = ()
 
 
-class MigrationSources(ApiModel):
+class SourceBuckets(ApiModel):
     """The buckets at a source endpoint."""
 
     buckets: tuple[str, ...] = ()

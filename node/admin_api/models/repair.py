@@ -51,7 +51,7 @@ class RedundancyScan(ApiModel):
     eta_s: float | None = None
 
 
-class ScrubbedDrive(ApiModel):
+class DriveScrubProgress(ApiModel):
     """Scrub progress of a drive: `keys` of about `expected`. `finished_s` is the end of the last complete pass."""
 
     drive: str
@@ -64,10 +64,10 @@ class ScrubbedDrive(ApiModel):
     finished_s: float | None = None
 
 
-class Scrub(ApiModel):
+class ScrubStatus(ApiModel):
     """Scrub progress of the drives of all reporting nodes. Faults are repaired automatically."""
 
-    drives: tuple[ScrubbedDrive, ...]
+    drives: tuple[DriveScrubProgress, ...]
 
 
 class DriveRebuild(ApiModel):
@@ -82,7 +82,7 @@ class DriveRebuild(ApiModel):
     problem: str = ""
 
 
-class Repair(ApiModel):
+class RepairStatus(ApiModel):
     """Cluster-wide repair status. `undecided` counts in-doubt writes. `census` is the newest redundancy scan."""
 
     queue: int = 0
@@ -97,7 +97,7 @@ class Repair(ApiModel):
     census: RedundancyScan | None = None
 
 
-class Lifecycle(ApiModel):
+class LifecycleStatus(ApiModel):
     """What bucket lifecycle rules have done since the nodes started. `bucket` is the bucket being processed.
 
     `protected` counts due versions under retention or legal hold. `finished_s` is the Unix time at which all due
@@ -120,5 +120,5 @@ class ClusterUsage(ApiModel):
     size_bytes: int
 
 
-class Pause(ApiModel):
+class PauseRequest(ApiModel):
     paused: bool

@@ -5,7 +5,7 @@ from __future__ import annotations
 from node.admin_api.models.base import ApiModel
 
 
-class Destination(ApiModel):
+class DestinationBacklog(ApiModel):
     """A replication destination (TARGET/BUCKET), its number of pending versions, and the age of the oldest."""
 
     name: str
@@ -13,7 +13,7 @@ class Destination(ApiModel):
     oldest_s: float | None = None
 
 
-class Resync(ApiModel):
+class ResyncProgress(ApiModel):
     """Progress of the last resync scan of a bucket. A time is None until the scan reaches that point."""
 
     begun_s: float | None = None
@@ -23,10 +23,10 @@ class Resync(ApiModel):
     finished_s: float | None = None
 
 
-class Replication(ApiModel):
+class ReplicationStatus(ApiModel):
     """The replication status of one bucket. `problem` is set while replication is blocked."""
 
     bucket: str
-    destinations: tuple[Destination, ...] = ()
+    destinations: tuple[DestinationBacklog, ...] = ()
     problem: str = ""
-    resync: Resync = Resync()
+    resync: ResyncProgress = ResyncProgress()

@@ -8,50 +8,50 @@ from fastapi import APIRouter, Request
 
 from iam.model import owner_display_name
 from node.admin_api import models
-from node.admin_api.access import AccessControl, Requester
+from node.admin_api.access_control import AccessControl, Requester
 from node.admin_api.routes.identities import paginate
-from node.admin_api.services import Services, request_deadline
-from node.buckets.quota import quota_of, set_quota
+from node.admin_api.services import RouteServices, request_deadline
+from node.buckets.quota import get_quota, set_quota
 from node.errors import HoldfastError
 from node.model.bucket_import import ImportOptions
 from node.model.buckets import BucketInfo, BucketUsage, Quota
 from node.model.names import check_bucket_name
-from node.s3.bucket_imports import import_settings
+from node.s3.bucket_imports import import_bucket_settings
 
 
-async def buckets_with_usage(
-    services: Services, found: Sequence[BucketInfo], deadline: float
+async def describe_buckets(
+    services: RouteServices, found: Sequence[BucketInfo], deadline: float
 ) -> tuple[models.Bucket, ...]:
     """Returns the buckets with their usage. Buckets are still returned if the usage is unavailable."""
     usage: dict[str, BucketUsage] = {}
     if found:
         try:
-            usage = await services.store.usage([each.name for each in found], deadline=deadline)
+            usage = await services.store.get_usage([each.name for each in found], deadline=deadline)
         except HoldfastError as error:
             services.log.info("bucket usage unavailable", error=str(error))
     return tuple(
-        [await bucket_model(services, each, usage.get(each.name), deadline) for each in found]
+        [await describe_bucket(services, each, usage.get(each.name), deadline) for each in found]
     )
 
 
-async def visible_buckets(
-    request: Request, services: Services, requester: Requester
-) -> models.Buckets:
+async def list_visible_buckets(
+    request: Request, services: RouteServices, requester: Requester
+) -> models.BucketList:
     """Returns the buckets visible to the requester, with details for those that they may list."""
     deadline = request_deadline(request)
-    found = await services.data.buckets(request.scope, requester.caller, deadline=deadline)
-    detailed = await buckets_with_usage(
+    found = await services.data.list_buckets(request.scope, requester.caller, deadline=deadline)
+    detailed = await describe_buckets(
         services, [info for info, may_read in found if may_read], deadline
     )
     known = {bucket.name: bucket for bucket in detailed}
     names = (models.Bucket(name=b.name, created_s=b.created_s, owner="") for b, _ in found)
-    return models.Buckets(buckets=tuple(known.get(each.name, each) for each in names))
+    return models.BucketList(buckets=tuple(known.get(each.name, each) for each in names))
 
 
-async def bucket_model(
-    services: Services, info: BucketInfo, usage: BucketUsage | None, deadline: float
+async def describe_bucket(
+    services: RouteServices, info: BucketInfo, usage: BucketUsage | None, deadline: float
 ) -> models.Bucket:
-    quota = quota_of(info.settings)
+    quota = get_quota(info.settings)
     try:
         public = await services.data.is_public(info, deadline=deadline)
     except HoldfastError:  # one unreadable policy must not hide the list of buckets
@@ -70,16 +70,16 @@ async def bucket_model(
     )
 
 
-def add_bucket_routes(router: APIRouter, services: Services, access: AccessControl) -> None:
+def add_bucket_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
 
-    @router.get("/buckets", dependencies=access.require("ListBuckets"))
-    async def list_buckets(request: Request, after: str = "") -> models.Buckets:
+    @router.get("/buckets", dependencies=access.require_action("ListBuckets"))
+    async def list_buckets(request: Request, after: str = "") -> models.BucketList:
         """Lists the buckets of all owners by name. To get the next page, pass the last name as `after`."""
         deadline = request_deadline(request)
         page = paginate(await services.store.list_buckets(deadline=deadline), after)
-        return models.Buckets(buckets=await buckets_with_usage(services, page, deadline))
+        return models.BucketList(buckets=await describe_buckets(services, page, deadline))
 
-    @router.put("/buckets/{bucket}/quota", dependencies=access.require("SetBucketQuota"))
+    @router.put("/buckets/{bucket}/quota", dependencies=access.require_action("SetBucketQuota"))
     async def put_quota(request: Request, bucket: str, wanted: models.BucketQuota) -> models.Bucket:
         """Sets a bucket's quota. Existing objects are kept even if they exceed it."""
         check_bucket_name(bucket)
@@ -88,9 +88,9 @@ def add_bucket_routes(router: APIRouter, services: Services, access: AccessContr
         changed = await services.store.configure_bucket(
             bucket, lambda settings: set_quota(settings, quota), deadline=deadline
         )
-        return (await buckets_with_usage(services, [changed], deadline))[0]
+        return (await describe_buckets(services, [changed], deadline))[0]
 
-    @router.post("/buckets/import", dependencies=access.require("ListBuckets"))
+    @router.post("/buckets/import", dependencies=access.require_action("ListBuckets"))
     async def import_buckets(
         request: Request, dry_run: bool = False, partial: bool = False, all_locked: bool = False
     ) -> models.ImportResult:
@@ -101,19 +101,21 @@ def add_bucket_routes(router: APIRouter, services: Services, access: AccessContr
         """
         requester = await access.authenticate(request)
         archive, deadline = await request.body(), request_deadline(request)
-        directory = await services.identity.directory(deadline=deadline)
+        directory = await services.identity.get_directory(deadline=deadline)
 
         async def create_key(name: str) -> None:
             await services.identity.changes.create_master_key(name, deadline=deadline)
 
         options = ImportOptions(
-            quotas=access.may(request, requester, "admin:SetBucketQuota"),
+            quotas=access.is_allowed(request, requester, "admin:SetBucketQuota"),
             master_keys=frozenset(key.name for key in directory.master_keys),
-            create_key=create_key if access.may(request, requester, "kms:CreateKey") else None,
+            create_key=create_key
+            if access.is_allowed(request, requester, "kms:CreateKey")
+            else None,
             all_locked=all_locked,
             partial=partial,
         )
-        found = await import_settings(
+        found = await import_bucket_settings(
             services.data.services,
             request.scope,
             requester.caller,

@@ -10,34 +10,34 @@ from iam import directory as directories
 from iam.model import Group as StoredGroup
 from iam.model import Role as StoredRole
 from node.admin_api import models
-from node.admin_api.access import AccessControl
+from node.admin_api.access_control import AccessControl
 from node.admin_api.routes.identities import (
     add_attachment_routes,
-    inline_policy_names,
+    list_inline_policies,
     paginate,
-    policy_text,
+    serialize_policy,
 )
 from node.iam_api.local_client import AuthorizedDirectory
 
 
 # ---- conversion to JSON models ----------------------------------------------------------------------
-def group_model(allowed: AuthorizedDirectory, group: StoredGroup) -> models.Group:
+def describe_group(allowed: AuthorizedDirectory, group: StoredGroup) -> models.Group:
     """Returns the group's model, without the members and policies that the caller may not list."""
-    sees_members = allowed.may("iam:GetGroup", GroupName=group.name)
-    sees_policies = allowed.may("iam:ListAttachedGroupPolicies", GroupName=group.name)
+    sees_members = allowed.is_allowed("iam:GetGroup", GroupName=group.name)
+    sees_policies = allowed.is_allowed("iam:ListAttachedGroupPolicies", GroupName=group.name)
     return models.Group(
         name=group.name,
         created_s=group.created_s,
         members=group.members if sees_members else None,
         policies=group.policies if sees_policies else None,
-        inline_policies=inline_policy_names(allowed, "Group", group),
+        inline_policies=list_inline_policies(allowed, "Group", group),
     )
 
 
-def role_model(allowed: AuthorizedDirectory, role: StoredRole) -> models.Role:
+def describe_role(allowed: AuthorizedDirectory, role: StoredRole) -> models.Role:
     """Returns the role's model, without the policies that the caller may not read."""
-    reads = allowed.may("iam:GetRole", RoleName=role.name)
-    sees_policies = allowed.may("iam:ListAttachedRolePolicies", RoleName=role.name)
+    reads = allowed.is_allowed("iam:GetRole", RoleName=role.name)
+    sees_policies = allowed.is_allowed("iam:ListAttachedRolePolicies", RoleName=role.name)
     return models.Role(
         name=role.name,
         created_s=role.created_s,
@@ -45,7 +45,7 @@ def role_model(allowed: AuthorizedDirectory, role: StoredRole) -> models.Role:
         max_session_s=role.max_session_s,
         trust=json.loads(role.trust) if reads else None,
         policies=role.policies if sees_policies else None,
-        inline_policies=inline_policy_names(allowed, "Role", role),
+        inline_policies=list_inline_policies(allowed, "Role", role),
     )
 
 
@@ -54,38 +54,38 @@ def add_group_routes(router: APIRouter, access: AccessControl) -> None:
     @router.get("/groups")
     async def list_groups(request: Request, after: str = "") -> models.Groups:
         """Lists groups by name. To get the next page, pass the last name as `after`."""
-        allowed = await access.identities(request, "iam:ListGroups")
+        allowed = await access.authorize_iam(request, "iam:ListGroups")
         found = paginate(allowed.directory.groups, after)
-        return models.Groups(groups=tuple(group_model(allowed, group) for group in found))
+        return models.Groups(groups=tuple(describe_group(allowed, group) for group in found))
 
     @router.post("/groups", status_code=201)
     async def create_group(request: Request, new: models.NewGroup) -> models.Group:
         """Creates an empty group."""
-        allowed = await access.identities(request, "iam:CreateGroup", GroupName=new.name)
-        made = await allowed.change(
+        allowed = await access.authorize_iam(request, "iam:CreateGroup", GroupName=new.name)
+        made = await allowed.update(
             lambda old: directories.add_group(old, new.name, now_s=allowed.now_s)
         )
-        return group_model(allowed, made.group_index[new.name])
+        return describe_group(allowed, made.group_index[new.name])
 
     @router.delete("/groups/{name}", status_code=204)
     async def delete_group(request: Request, name: str) -> None:
         """Deletes a group. It must have no members."""
-        allowed = await access.identities(request, "iam:DeleteGroup", GroupName=name)
-        await allowed.change(lambda old: directories.remove_group(old, name))
+        allowed = await access.authorize_iam(request, "iam:DeleteGroup", GroupName=name)
+        await allowed.update(lambda old: directories.remove_group(old, name))
 
     @router.put("/groups/{name}/members/{user}", status_code=204)
     async def add_member(request: Request, name: str, user: str) -> None:
-        allowed = await access.identities(
+        allowed = await access.authorize_iam(
             request, "iam:AddUserToGroup", GroupName=name, UserName=user
         )
-        await allowed.change(lambda old: directories.add_member(old, name, user))
+        await allowed.update(lambda old: directories.add_member(old, name, user))
 
     @router.delete("/groups/{name}/members/{user}", status_code=204)
     async def remove_member(request: Request, name: str, user: str) -> None:
-        allowed = await access.identities(
+        allowed = await access.authorize_iam(
             request, "iam:RemoveUserFromGroup", GroupName=name, UserName=user
         )
-        await allowed.change(lambda old: directories.remove_member(old, name, user))
+        await allowed.update(lambda old: directories.remove_member(old, name, user))
 
     add_attachment_routes(router, access, "group")
 
@@ -95,28 +95,28 @@ def add_role_routes(router: APIRouter, access: AccessControl) -> None:
     @router.get("/roles")
     async def list_roles(request: Request, after: str = "") -> models.Roles:
         """Lists roles by name. To get the next page, pass the last name as `after`."""
-        allowed = await access.identities(request, "iam:ListRoles")
+        allowed = await access.authorize_iam(request, "iam:ListRoles")
         found = paginate(allowed.directory.roles, after)
-        return models.Roles(roles=tuple(role_model(allowed, role) for role in found))
+        return models.Roles(roles=tuple(describe_role(allowed, role) for role in found))
 
     @router.post("/roles", status_code=201)
     async def create_role(request: Request, new: models.NewRole) -> models.Role:
         """Creates a role with a trust policy and no permissions."""
-        allowed = await access.identities(request, "iam:CreateRole", RoleName=new.name)
+        allowed = await access.authorize_iam(request, "iam:CreateRole", RoleName=new.name)
         role = StoredRole(
             name=new.name,
-            trust=policy_text(new.trust),
+            trust=serialize_policy(new.trust),
             created_s=allowed.now_s,
             description=new.description,
             max_session_s=new.max_session_s,
         )
-        made = await allowed.change(lambda old: directories.add_role(old, role))
-        return role_model(allowed, made.role_index[new.name])
+        made = await allowed.update(lambda old: directories.add_role(old, role))
+        return describe_role(allowed, made.role_index[new.name])
 
     @router.delete("/roles/{name}", status_code=204)
     async def delete_role(request: Request, name: str) -> None:
         """Deletes a role, which ends all its sessions."""
-        allowed = await access.identities(request, "iam:DeleteRole", RoleName=name)
-        await allowed.change(lambda old: directories.remove_role(old, name))
+        allowed = await access.authorize_iam(request, "iam:DeleteRole", RoleName=name)
+        await allowed.update(lambda old: directories.remove_role(old, name))
 
     add_attachment_routes(router, access, "role")

@@ -19,8 +19,8 @@ from iam.model import Directory, Holder, KeyStatus, Policy, canonical_id
 from iam.model import User as StoredUser
 from node import limits
 from node.admin_api import models
-from node.admin_api.access import AccessControl
-from node.admin_api.services import Services, request_deadline
+from node.admin_api.access_control import AccessControl
+from node.admin_api.services import RouteServices, request_deadline
 from node.iam_api.local_client import AuthorizedDirectory
 from node.identity import archive_import
 
@@ -33,35 +33,35 @@ class _Named(Protocol):
 _Row = TypeVar("_Row", bound=_Named)
 
 
-def add_identity_routes(router: APIRouter, services: Services, access: AccessControl) -> None:
-    _add_users(router, access)
+def add_identity_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
+    _add_user_routes(router, access)
     add_attachment_routes(router, access, "user")
-    _add_keys(router, services, access)
-    _add_policies(router, access)
-    _add_import(router, access)
+    _add_key_routes(router, services, access)
+    _add_policy_routes(router, access)
+    _add_import_routes(router, access)
 
 
 # ---- conversion to JSON models ----------------------------------------------------------------------
-def inline_policy_names(
+def list_inline_policies(
     allowed: AuthorizedDirectory, kind: str, holder: Holder
 ) -> tuple[str, ...] | None:
     """Returns the names of the inline policies of a "User", "Group" or "Role", or None if listing them is denied."""
-    if not allowed.may(f"iam:List{kind}Policies", **{f"{kind}Name": holder.name}):
+    if not allowed.is_allowed(f"iam:List{kind}Policies", **{f"{kind}Name": holder.name}):
         return None
     return tuple(policy.name for policy in holder.inline)
 
 
-def user_model(allowed: AuthorizedDirectory, user: StoredUser) -> models.User:
+def describe_user(allowed: AuthorizedDirectory, user: StoredUser) -> models.User:
     """Returns the user's model, without the policies, groups and keys that the caller may not list."""
-    sees_policies = allowed.may("iam:ListAttachedUserPolicies", UserName=user.name)
-    sees_keys = allowed.may("iam:ListAccessKeys", UserName=user.name)
-    sees_groups = allowed.may("iam:ListGroupsForUser", UserName=user.name)
+    sees_policies = allowed.is_allowed("iam:ListAttachedUserPolicies", UserName=user.name)
+    sees_keys = allowed.is_allowed("iam:ListAccessKeys", UserName=user.name)
+    sees_groups = allowed.is_allowed("iam:ListGroupsForUser", UserName=user.name)
     groups = tuple(group.name for group in allowed.directory.groups_by_user.get(user.name, ()))
     return models.User(
         name=user.name,
         enabled=user.enabled,
         policies=user.policies if sees_policies else None,
-        inline_policies=inline_policy_names(allowed, "User", user),
+        inline_policies=list_inline_policies(allowed, "User", user),
         groups=groups if sees_groups else None,
         keys=tuple(key.id for key in user.access_keys) if sees_keys else None,
         created_s=user.created_s,
@@ -69,24 +69,24 @@ def user_model(allowed: AuthorizedDirectory, user: StoredUser) -> models.User:
     )
 
 
-def user_models(allowed: AuthorizedDirectory) -> tuple[models.User, ...]:
+def describe_users(allowed: AuthorizedDirectory) -> tuple[models.User, ...]:
     users = sorted(allowed.directory.users, key=lambda each: each.name)
-    return tuple(user_model(allowed, user) for user in users)
+    return tuple(describe_user(allowed, user) for user in users)
 
 
-def policy_model(allowed: AuthorizedDirectory, policy: Policy) -> models.Policy:
+def describe_policy(allowed: AuthorizedDirectory, policy: Policy) -> models.Policy:
     """Returns the policy's model, with its document if the caller may read it."""
-    reads = allowed.may("iam:GetPolicyVersion", PolicyName=policy.name)
+    reads = allowed.is_allowed("iam:GetPolicyVersion", PolicyName=policy.name)
     document = json.loads(policy.document) if reads else None
     return models.Policy(name=policy.name, document=document, built_in=policy.built_in)
 
 
-def policy_models(allowed: AuthorizedDirectory) -> tuple[models.Policy, ...]:
+def describe_policies(allowed: AuthorizedDirectory) -> tuple[models.Policy, ...]:
     policies = sorted(allowed.directory.policy_index.values(), key=lambda each: each.name)
-    return tuple(policy_model(allowed, policy) for policy in policies)
+    return tuple(describe_policy(allowed, policy) for policy in policies)
 
 
-def policy_text(document: object) -> str:
+def serialize_policy(document: object) -> str:
     return document if isinstance(document, str) else json.dumps(document)
 
 
@@ -97,37 +97,37 @@ def paginate(rows: Iterable[_Row], after: str) -> list[_Row]:
 
 
 # ---- users ------------------------------------------------------------------------------------------
-def _add_users(router: APIRouter, access: AccessControl) -> None:
+def _add_user_routes(router: APIRouter, access: AccessControl) -> None:
     @router.get("/users")
     async def list_users(request: Request, after: str = "") -> models.Users:
         """Lists users by name. To get the next page, pass the last name as `after`."""
-        allowed = await access.identities(request, "iam:ListUsers")
+        allowed = await access.authorize_iam(request, "iam:ListUsers")
         found = paginate(allowed.directory.users, after)
-        return models.Users(users=tuple(user_model(allowed, user) for user in found))
+        return models.Users(users=tuple(describe_user(allowed, user) for user in found))
 
     @router.post("/users", status_code=201)
     async def create_user(request: Request, new: models.NewUser) -> models.User:
         """Creates a user with no access keys or policies."""
-        allowed = await access.identities(request, "iam:CreateUser", UserName=new.name)
-        made = await allowed.change(
+        allowed = await access.authorize_iam(request, "iam:CreateUser", UserName=new.name)
+        made = await allowed.update(
             lambda directory: directories.add_user(directory, new.name, now_s=allowed.now_s)
         )
-        return user_model(allowed, made.user_index[new.name])
+        return describe_user(allowed, made.user_index[new.name])
 
     @router.patch("/users/{name}")
-    async def update_user(request: Request, name: str, change: models.UserChange) -> models.User:
+    async def update_user(request: Request, name: str, change: models.EnableRequest) -> models.User:
         """Enables or disables a user."""
-        allowed = await access.identities(request, "iam:SetUserEnabled", UserName=name)
-        made = await allowed.change(
+        allowed = await access.authorize_iam(request, "iam:SetUserEnabled", UserName=name)
+        made = await allowed.update(
             lambda directory: directories.set_user_enabled(directory, name, change.enabled)
         )
-        return user_model(allowed, made.user_index[name])
+        return describe_user(allowed, made.user_index[name])
 
     @router.delete("/users/{name}", status_code=204)
     async def delete_user(request: Request, name: str) -> None:
         """Deletes a user and their access keys."""
-        allowed = await access.identities(request, "iam:DeleteUser", UserName=name)
-        await allowed.change(lambda directory: directories.remove_user(directory, name))
+        allowed = await access.authorize_iam(request, "iam:DeleteUser", UserName=name)
+        await allowed.update(lambda directory: directories.remove_user(directory, name))
 
 
 def add_attachment_routes(router: APIRouter, access: AccessControl, kind: str) -> None:
@@ -137,31 +137,31 @@ def add_attachment_routes(router: APIRouter, access: AccessControl, kind: str) -
     @router.put(path, status_code=204)
     async def attach_policy(request: Request, name: str, policy: str) -> None:
         given = {f"{title}Name": name, "PolicyName": policy}
-        allowed = await access.identities(request, f"iam:Attach{title}Policy", **given)
-        await allowed.change(lambda old: policy_changes.attach(old, policy, **{kind: name}))
+        allowed = await access.authorize_iam(request, f"iam:Attach{title}Policy", **given)
+        await allowed.update(lambda old: policy_changes.attach(old, policy, **{kind: name}))
 
     @router.delete(path, status_code=204)
     async def detach_policy(request: Request, name: str, policy: str) -> None:
         given = {f"{title}Name": name, "PolicyName": policy}
-        allowed = await access.identities(request, f"iam:Detach{title}Policy", **given)
-        await allowed.change(lambda old: policy_changes.detach(old, policy, **{kind: name}))
+        allowed = await access.authorize_iam(request, f"iam:Detach{title}Policy", **given)
+        await allowed.update(lambda old: policy_changes.detach(old, policy, **{kind: name}))
 
 
 # ---- access keys ------------------------------------------------------------------------------------
-async def access_key_models(
-    allowed: AuthorizedDirectory, services: Services, name: str, *, deadline: float
-) -> models.Keys:
+async def describe_access_keys(
+    allowed: AuthorizedDirectory, services: RouteServices, name: str, *, deadline: float
+) -> models.AccessKeyList:
     """Returns a user's access keys, with the time of last use if the caller may read it."""
     user = allowed.directory.user_index.get(name)
     if user is None:
         raise NoSuchUser(name)
-    uses = await services.identity.uses.known(deadline=deadline)
+    uses = await services.identity.key_usage.read_last_used(deadline=deadline)
 
     def used_s(key: str) -> float | None:
-        sees = allowed.may("iam:GetAccessKeyLastUsed", AccessKeyId=key)
+        sees = allowed.is_allowed("iam:GetAccessKeyLastUsed", AccessKeyId=key)
         return uses[key].at_s if sees and key in uses else None
 
-    return models.Keys(
+    return models.AccessKeyList(
         keys=tuple(
             models.AccessKeyInfo(
                 access_key=key.id,
@@ -174,48 +174,50 @@ async def access_key_models(
     )
 
 
-def _add_keys(router: APIRouter, services: Services, access: AccessControl) -> None:
+def _add_key_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
     @router.get("/users/{name}/keys")
-    async def list_keys(request: Request, name: str) -> models.Keys:
+    async def list_keys(request: Request, name: str) -> models.AccessKeyList:
         """Lists a user's access keys and when each was last used."""
-        allowed = await access.identities(request, "iam:ListAccessKeys", UserName=name)
-        return await access_key_models(allowed, services, name, deadline=request_deadline(request))
+        allowed = await access.authorize_iam(request, "iam:ListAccessKeys", UserName=name)
+        return await describe_access_keys(
+            allowed, services, name, deadline=request_deadline(request)
+        )
 
     @router.post("/users/{name}/keys", status_code=201)
     async def create_key(
-        request: Request, name: str, new: models.NewKey | None = None
-    ) -> models.Key:
+        request: Request, name: str, new: models.NewAccessKey | None = None
+    ) -> models.AccessKeyPair:
         """Creates an access key. Its secret is returned only in this response."""
-        allowed = await access.identities(request, "iam:CreateAccessKey", UserName=name)
-        wanted = new or models.NewKey()
-        key = allowed.new_key(wanted.access_key, wanted.secret_key)
-        await allowed.change(lambda directory: directories.add_access_key(directory, name, key))
-        return models.Key(access_key=key.id, secret_key=key.secret)
+        allowed = await access.authorize_iam(request, "iam:CreateAccessKey", UserName=name)
+        wanted = new or models.NewAccessKey()
+        key = allowed.new_access_key(wanted.access_key, wanted.secret_key)
+        await allowed.update(lambda directory: directories.add_access_key(directory, name, key))
+        return models.AccessKeyPair(access_key=key.id, secret_key=key.secret)
 
     @router.patch("/users/{name}/keys/{access_key}", status_code=204)
     async def update_key(
-        request: Request, name: str, access_key: str, change: models.UserChange
+        request: Request, name: str, access_key: str, change: models.EnableRequest
     ) -> None:
         """Activates or deactivates an access key."""
-        allowed = await access.identities(request, "iam:UpdateAccessKey", UserName=name)
+        allowed = await access.authorize_iam(request, "iam:UpdateAccessKey", UserName=name)
         status = KeyStatus.ACTIVE if change.enabled else KeyStatus.INACTIVE
-        await allowed.change(
+        await allowed.update(
             lambda directory: directories.set_access_key_status(
-                directory, _key_of(directory, name, access_key), status
+                directory, _require_own_key(directory, name, access_key), status
             )
         )
 
     @router.delete("/users/{name}/keys/{access_key}", status_code=204)
     async def delete_key(request: Request, name: str, access_key: str) -> None:
-        allowed = await access.identities(request, "iam:DeleteAccessKey", UserName=name)
-        await allowed.change(
+        allowed = await access.authorize_iam(request, "iam:DeleteAccessKey", UserName=name)
+        await allowed.update(
             lambda directory: directories.remove_access_key(
-                directory, _key_of(directory, name, access_key)
+                directory, _require_own_key(directory, name, access_key)
             )
         )
 
 
-def _key_of(directory: Directory, user: str, access_key: str) -> str:
+def _require_own_key(directory: Directory, user: str, access_key: str) -> str:
     """Returns `access_key`. Raises NoSuchAccessKey unless it belongs to the user."""
     found = directory.key_index.get(access_key)
     if found is None or found[0].name != user:
@@ -224,12 +226,12 @@ def _key_of(directory: Directory, user: str, access_key: str) -> str:
 
 
 # ---- policies ---------------------------------------------------------------------------------------
-def _add_policies(router: APIRouter, access: AccessControl) -> None:
+def _add_policy_routes(router: APIRouter, access: AccessControl) -> None:
     @router.get("/policies")
     async def list_policies(request: Request, after: str = "") -> models.Policies:
-        allowed = await access.identities(request, "iam:ListPolicies")
+        allowed = await access.authorize_iam(request, "iam:ListPolicies")
         found = paginate(allowed.directory.policy_index.values(), after)
-        return models.Policies(policies=tuple(policy_model(allowed, policy) for policy in found))
+        return models.Policies(policies=tuple(describe_policy(allowed, policy) for policy in found))
 
     @router.post("/policies", status_code=201)
     async def put_policy(
@@ -239,13 +241,13 @@ def _add_policies(router: APIRouter, access: AccessControl) -> None:
 
         Elements that the policy evaluator does not support are rejected.
         """
-        text = policy_text(policy.document)
+        text = serialize_policy(policy.document)
 
         def action(directory: Directory) -> str:
             replaces = replace and policy.name in directory.policy_index
             return "iam:CreatePolicyVersion" if replaces else "iam:CreatePolicy"
 
-        allowed = await access.identities(request, action, PolicyName=policy.name)
+        allowed = await access.authorize_iam(request, action, PolicyName=policy.name)
 
         def store(directory: Directory) -> Directory:
             taken = not replace and policy.name in directory.policy_index
@@ -253,17 +255,17 @@ def _add_policies(router: APIRouter, access: AccessControl) -> None:
                 raise PolicyExists(policy.name)
             return policy_changes.put_policy(directory, policy.name, text)
 
-        await allowed.change(store)
+        await allowed.update(store)
         return models.Policy(name=policy.name, document=json.loads(text))
 
     @router.delete("/policies/{name}", status_code=204)
     async def delete_policy(request: Request, name: str) -> None:
-        allowed = await access.identities(request, "iam:DeletePolicy", PolicyName=name)
-        await allowed.change(lambda directory: policy_changes.remove_policy(directory, name))
+        allowed = await access.authorize_iam(request, "iam:DeletePolicy", PolicyName=name)
+        await allowed.update(lambda directory: policy_changes.remove_policy(directory, name))
 
 
 # ---- import from MinIO and RustFS -------------------------------------------------------------------
-def _add_import(router: APIRouter, access: AccessControl) -> None:
+def _add_import_routes(router: APIRouter, access: AccessControl) -> None:
     @router.post("/identities/import")
     async def import_identities(
         request: Request, root: str = "", dry_run: bool = False, partial: bool = False
@@ -272,27 +274,27 @@ def _add_import(router: APIRouter, access: AccessControl) -> None:
 
         `root` is the name of the source's root user. `partial` skips unsupported items.
         """
-        allowed = await access.identities(request, "iam:ListUsers")
+        allowed = await access.authorize_iam(request, "iam:ListUsers")
         found = await archive_import.import_archive(
             allowed, await request.body(), root=root, partial=partial, dry_run=dry_run
         )
-        return _imported(found)
+        return _describe_import(found)
 
     @router.post("/identities/correct")
     async def correct_policies(
         request: Request, root: str = "", dry_run: bool = False
     ) -> models.ImportResult:
         """Reimports the policies in an archive (the body) that an earlier version imported with wrong permissions."""
-        allowed = await access.identities(request, "iam:ListUsers")
+        allowed = await access.authorize_iam(request, "iam:ListUsers")
         archive = await request.body()
-        return _imported(
+        return _describe_import(
             await archive_import.correct_imported_policies(
                 allowed, archive, root=root, dry_run=dry_run
             )
         )
 
 
-def _imported(found: archive_import.ImportResult) -> models.ImportResult:
+def _describe_import(found: archive_import.ImportResult) -> models.ImportResult:
     return models.ImportResult(
         done=tuple(step.said for step in found.steps),
         lost=found.lost,

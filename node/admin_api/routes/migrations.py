@@ -5,25 +5,28 @@ from __future__ import annotations
 from fastapi import APIRouter, Request
 
 from node.admin_api import models
-from node.admin_api.access import AccessControl
-from node.admin_api.models.migrations import MigrationTask
-from node.admin_api.services import Services, request_deadline
+from node.admin_api.access_control import AccessControl
+from node.admin_api.models.migrations import MigrationTaskOptions
+from node.admin_api.services import RouteServices, request_deadline
 
 
-def add_migration_routes(router: APIRouter, services: Services, access: AccessControl) -> None:
-    may_read, may_start = access.require("GetMigration"), access.require("StartMigration")
+def add_migration_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
+    may_read, may_start = (
+        access.require_action("GetMigration"),
+        access.require_action("StartMigration"),
+    )
 
     @router.get("/migrations", dependencies=may_read)
     async def list_migrations(request: Request) -> models.Migrations:
         """Lists all migrations with their progress."""
         return models.Migrations(
-            migrations=await services.migrations.migrations(deadline=request_deadline(request))
+            migrations=await services.migrations.list_migrations(deadline=request_deadline(request))
         )
 
     @router.get("/migrations/sources/{target}", dependencies=may_start)
-    async def list_source_buckets(target: str) -> models.MigrationSources:
+    async def list_source_buckets(target: str) -> models.SourceBuckets:
         """Lists the buckets at a configured remote target."""
-        return models.MigrationSources(buckets=await services.migrations.source_buckets(target))
+        return models.SourceBuckets(buckets=await services.migrations.list_source_buckets(target))
 
     @router.post("/migrations/plan", dependencies=may_start)
     async def plan_migration(request: Request, wanted: models.NewMigration) -> models.MigrationPlan:
@@ -37,40 +40,42 @@ def add_migration_routes(router: APIRouter, services: Services, access: AccessCo
     async def start_migration(request: Request, wanted: models.NewMigration) -> models.Migration:
         """Creates the bucket and starts copying from the source. Clients can use the bucket immediately."""
         requester = await access.authenticate(request)
-        return await services.migrations.begin(
+        return await services.migrations.start(
             request.scope, requester.caller, wanted, deadline=request_deadline(request)
         )
 
     @router.get("/migrations/{bucket}", dependencies=may_read)
     async def get_migration(request: Request, bucket: str) -> models.Migration:
         """Returns a migration's progress and the results of its last tasks."""
-        return await services.migrations.migration(bucket, deadline=request_deadline(request))
+        return await services.migrations.get_migration(bucket, deadline=request_deadline(request))
 
     @router.post("/migrations/{bucket}/pause", dependencies=may_start)
     async def pause_migration(
-        request: Request, bucket: str, wanted: models.Pause
+        request: Request, bucket: str, wanted: models.PauseRequest
     ) -> models.Migration:
         """Pauses or resumes a migration on all nodes. The setting survives restarts."""
-        return await services.migrations.pause(
+        return await services.migrations.set_paused(
             bucket, wanted.paused, deadline=request_deadline(request)
         )
 
     @router.post("/migrations/{bucket}/tasks/{task}", dependencies=may_start)
     async def start_task(
-        request: Request, bucket: str, task: str, wanted: MigrationTask | None = None
+        request: Request, bucket: str, task: str, wanted: MigrationTaskOptions | None = None
     ) -> models.Migration:
         """Starts a task without waiting for it: copy, switch, verify, content, repair or back."""
         requester = await access.authenticate(request)
-        return await services.migrations.request(
+        return await services.migrations.request_task(
             request.scope,
             requester.caller,
             bucket,
             task,
-            wanted or MigrationTask(),
+            wanted or MigrationTaskOptions(),
             deadline=request_deadline(request),
         )
 
-    @router.post("/migrations/{bucket}/finish", dependencies=access.require("FinishMigration"))
+    @router.post(
+        "/migrations/{bucket}/finish", dependencies=access.require_action("FinishMigration")
+    )
     async def finish_migration(
         request: Request, bucket: str, wanted: models.FinishMigration
     ) -> models.Migration:

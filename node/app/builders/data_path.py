@@ -9,26 +9,26 @@ from functools import partial
 from locks.driver import LockService
 from locks.messages import Owner
 from locks.policy import LockPolicy
-from node.app.host import Host
-from node.app.workers.lock_owners import LOCK_SERVICE_OWNERS, first_owner_number
-from node.buckets.listing import Lister
+from node.app.node_components import NodeComponents
+from node.app.workers.lock_owners import LOCK_SERVICE_OWNERS, first_lock_owner_id
+from node.buckets.listing import KeyLister
 from node.buckets.registry import BucketRegistry
-from node.buckets.system_documents import Documents
+from node.buckets.system_documents import DocumentStore
 from node.cluster.lock_server import LockServer
 from node.cluster.topology import Topology
 from node.limits import LOCK_ATTEMPT_S, LOCK_LATE_S, LOCK_LEASE_S, LOCK_REFRESH_S
 from node.observe.failure_prediction import AvoidanceLevel
 from node.protocol.epoch import AttemptIdGenerator
-from node.quorum.coordinator import Coordinator
+from node.quorum.coordinator import WriteCoordinator
 from node.quorum.erasure_sets import Cluster, LocalState
 from node.quorum.group_commit import GroupCommitter
 from node.quorum.key_locks import KeyLocks
-from node.quorum.local_member import LocalMember
-from node.quorum.lookup import Lookup
+from node.quorum.local_member import LocalSetMember
+from node.quorum.lookup import QuorumLookup
 from node.repair.key_repair import KeyRepairer
-from node.repair.relocate import Relocator
+from node.repair.relocate import KeyRelocator
 from node.shards.body_writer import BodyWriter
-from node.shards.streams import ShardSources
+from node.shards.download_streams import ShardStreamFactory
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,20 +36,20 @@ class DataPath:
     """The components that the object store and the background jobs are built from."""
 
     cluster: Cluster
-    lookup: Lookup
-    writer: Coordinator
+    lookup: QuorumLookup
+    writer: WriteCoordinator
     group_committer: GroupCommitter
-    sources: ShardSources
+    sources: ShardStreamFactory
     body_writer: BodyWriter
     repairer: KeyRepairer
-    relocator: Relocator
-    lister: Lister
-    documents: Documents
+    relocator: KeyRelocator
+    lister: KeyLister
+    documents: DocumentStore
     buckets: BucketRegistry
 
 
-def build_lock_service(node: Host, topology: Topology, locks: LockServer) -> LockService:
-    owners = itertools.count(LOCK_SERVICE_OWNERS + first_owner_number(node.number) + 1)
+def build_lock_service(node: NodeComponents, topology: Topology, locks: LockServer) -> LockService:
+    owners = itertools.count(LOCK_SERVICE_OWNERS + first_lock_owner_id(node.number) + 1)
     return LockService(
         locks.transport,
         node.clock,
@@ -68,32 +68,34 @@ def build_lock_service(node: Host, topology: Topology, locks: LockServer) -> Loc
     )
 
 
-def build_cluster(node: Host, topology: Topology, locks: LockServer) -> Cluster:
+def build_cluster(node: NodeComponents, topology: Topology, locks: LockServer) -> Cluster:
     def avoided_drives() -> int:
-        step, drives = node.metrics.condition.drive_step, node.gate.local_drives()
+        step, drives = node.metrics.condition.drive_avoidance, node.gate.local_drives()
         return sum(1 << d.index for d in drives if step(d.path) >= AvoidanceLevel.AVOIDED_FOR_READS)
 
     local = LocalState(
-        online_drives=node.gate.online,
-        rebuilding_drives=node.gate.rebuilding,
+        online_drives=node.gate.online_mask,
+        rebuilding_drives=node.gate.rebuilding_mask,
         avoided_drives=avoided_drives,
         avoided_for_reads=partial(
-            node.metrics.condition.peers_from, AvoidanceLevel.AVOIDED_FOR_READS
+            node.metrics.condition.peers_avoided_at, AvoidanceLevel.AVOIDED_FOR_READS
         ),
         avoided_for_writes=partial(
-            node.metrics.condition.peers_from, AvoidanceLevel.AVOIDED_FOR_WRITES
+            node.metrics.condition.peers_avoided_at, AvoidanceLevel.AVOIDED_FOR_WRITES
         ),
-        worker_revisions=node.worker_revisions,
+        worker_revisions=node.oldest_worker_revisions,
     )
-    member = LocalMember(node.gate, locks, node.epochs)
+    member = LocalSetMember(node.gate, locks, node.epochs)
     return Cluster(topology, member, node.peers, node.membership, node.clock, local)
 
 
-def build_data_path(node: Host, cluster: Cluster, lock_service: LockService) -> DataPath:
+def build_data_path(node: NodeComponents, cluster: Cluster, lock_service: LockService) -> DataPath:
     gate, arena, epochs = node.gate, node.arena, node.epochs
     # A lookup completes interrupted writes through the repairer, which in turn needs lookups.
-    lookup: Lookup = Lookup(cluster, lambda: repairer, node.metrics.quorum.hedge)
-    sources = ShardSources(cluster, gate, arena)
+    lookup: QuorumLookup = QuorumLookup(
+        cluster, lambda: repairer, node.metrics.quorum.count_hedged_request
+    )
+    sources = ShardStreamFactory(cluster, gate, arena)
     repairer = KeyRepairer(cluster, lookup, sources, gate, arena)
     key_locks = KeyLocks(
         cluster,
@@ -102,13 +104,13 @@ def build_data_path(node: Host, cluster: Cluster, lock_service: LockService) -> 
         epochs,
         node.incarnation,
         node.metrics.locks,
-        first_owner_number(node.number),
+        first_lock_owner_id(node.number),
     )
     # Random, because an incarnation can repeat after the clock is set back.
     attempts = AttemptIdGenerator(cluster.me, int.from_bytes(node.rng.bytes(6), "big"))
-    writer = Coordinator(cluster, lookup, key_locks, epochs, attempts, node.metrics.quorum)
+    writer = WriteCoordinator(cluster, lookup, key_locks, epochs, attempts, node.metrics.quorum)
     body_writer = BodyWriter(cluster, gate, arena, node.cpu, node.rng)
-    documents = Documents(cluster, lookup, writer, node.rng)
+    documents = DocumentStore(cluster, lookup, writer, node.rng)
     buckets = BucketRegistry(
         cluster,
         documents,
@@ -125,8 +127,8 @@ def build_data_path(node: Host, cluster: Cluster, lock_service: LockService) -> 
         sources=sources,
         body_writer=body_writer,
         repairer=repairer,
-        relocator=Relocator(cluster, lookup, writer, body_writer, sources, buckets),
-        lister=Lister(cluster, lookup),
+        relocator=KeyRelocator(cluster, lookup, writer, body_writer, sources, buckets),
+        lister=KeyLister(cluster, lookup),
         documents=documents,
         buckets=buckets,
     )

@@ -9,15 +9,15 @@ from locks.driver import LockService
 from locks.errors import LockError
 from locks.messages import LockMode
 from node.app.builders.data_path import DataPath
-from node.app.host import Host
-from node.buckets.repair_pause import PauseSwitch
+from node.app.node_components import NodeComponents
+from node.buckets.repair_pause import RepairPauseFlag
 from node.buckets.throttle import Throttle
 from node.cluster.pools import PoolManager
 from node.errors import ClientError
 from node.object_jobs.rebalance import Rebalancer
 from node.observe.log import get_logger
 from node.quorum.erasure_sets import SetView
-from node.repair.completion_check import CompletionCheck
+from node.repair.completion_check import RepairCompletionCheck
 from node.repair.queue import RepairQueue
 from node.repair.rebuild import DriveRebuilder
 from node.repair.redundancy_scan import RedundancyScanner
@@ -26,9 +26,9 @@ from node.repair.rollback_recovery import RollbackRecovery
 _TOPOLOGY_LOCK = "cluster/shape"
 
 
-def build_repair(
-    node: Host, path: DataPath, pause: PauseSwitch, throttle: Throttle
-) -> tuple[RepairQueue, RedundancyScanner, CompletionCheck]:
+def build_repair_jobs(
+    node: NodeComponents, path: DataPath, pause: RepairPauseFlag, throttle: Throttle
+) -> tuple[RepairQueue, RedundancyScanner, RepairCompletionCheck]:
     log = get_logger("holdfast.repair")
     repairs = RepairQueue(
         path.cluster,
@@ -45,28 +45,33 @@ def build_repair(
     return (
         repairs,
         redundancy_scanner,
-        CompletionCheck(
-            path.cluster, redundancy_scanner, repairs, node.facts.filling, node.metrics.repair, log
+        RepairCompletionCheck(
+            path.cluster,
+            redundancy_scanner,
+            repairs,
+            node.status_exchange.is_any_drive_rebuilding,
+            node.metrics.repair,
+            log,
         ),
     )
 
 
-def build_rebuild(
-    node: Host, path: DataPath, pause: PauseSwitch, throttle: Throttle
+def build_drive_rebuilder(
+    node: NodeComponents, path: DataPath, pause: RepairPauseFlag, throttle: Throttle
 ) -> tuple[DriveRebuilder, RollbackRecovery]:
     log = get_logger("holdfast.fill")
     rebuilder = DriveRebuilder(path.cluster, node.gate, path.repairer, log, pause, throttle)
     return rebuilder, RollbackRecovery(
         path.cluster,
         node.gate,
-        lambda drive: node.facts.accept(drive, rebuild=True),
+        lambda drive: node.status_exchange.accept_drive(drive, rebuild=True),
         node.clock,
         log,
     )
 
 
 def build_rebalancer(
-    node: Host, path: DataPath, pause: PauseSwitch, throttle: Throttle
+    node: NodeComponents, path: DataPath, pause: RepairPauseFlag, throttle: Throttle
 ) -> Rebalancer:
     def expected_keys(view: SetView) -> int:
         drives = (d for d in node.gate.local_drives() if d.drive_id in view.drive_of)
@@ -84,11 +89,11 @@ def build_rebalancer(
         get_logger("holdfast.rebalance"),
         expected_keys,
         lambda revision: node.bootstrap.finish_relocation(revision),
-        lambda: node.bootstrap.is_stored,
+        lambda: node.bootstrap.is_format_stored,
     )
 
 
-def build_pools(node: Host, lock_service: LockService) -> PoolManager:
+def build_pool_manager(node: NodeComponents, lock_service: LockService) -> PoolManager:
     @contextlib.asynccontextmanager
     async def topology_lock(deadline: float) -> AsyncIterator[Callable[[], None]]:
         try:

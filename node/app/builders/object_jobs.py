@@ -3,25 +3,29 @@
 from __future__ import annotations
 
 from node.app.builders.data_path import DataPath
-from node.app.host import Host
+from node.app.node_components import NodeComponents
 from node.buckets import event_outbox
 from node.buckets.throttle import Throttle
-from node.object_jobs.cold_storage import ColdStorage
+from node.object_jobs.cold_storage import ColdStorageJob
 from node.object_jobs.event_delivery import DeliveryJob
 from node.object_jobs.inventory import InventoryJob
-from node.object_jobs.lifecycle import Lifecycle
+from node.object_jobs.lifecycle import LifecycleJob
+from node.object_jobs.replication_resync import ResyncJob
 from node.object_jobs.replicator import Replicator
-from node.object_jobs.resync import Resync
-from node.object_jobs.webhooks import Webhooks
+from node.object_jobs.webhooks import WebhookSender
 from node.objects.store import ObjectStore
 from node.observe.log import get_logger
-from node.remote_s3.client import Endpoints
+from node.remote_s3.client import RemoteTargets
 
 
-def build_lifecycle(
-    node: Host, path: DataPath, objects: ObjectStore, endpoints: Endpoints, throttle: Throttle
-) -> tuple[ColdStorage, Lifecycle]:
-    cold = ColdStorage(
+def build_lifecycle_jobs(
+    node: NodeComponents,
+    path: DataPath,
+    objects: ObjectStore,
+    endpoints: RemoteTargets,
+    throttle: Throttle,
+) -> tuple[ColdStorageJob, LifecycleJob]:
+    cold = ColdStorageJob(
         path.cluster,
         objects,
         path.documents,
@@ -33,7 +37,7 @@ def build_lifecycle(
         get_logger("holdfast.lifecycle"),
         node.settings.lifecycle_day_s,
     )
-    return cold, Lifecycle(
+    return cold, LifecycleJob(
         path.cluster,
         objects,
         cold,
@@ -45,8 +49,8 @@ def build_lifecycle(
     )
 
 
-def build_inventories(
-    node: Host, path: DataPath, objects: ObjectStore, throttle: Throttle
+def build_inventory_job(
+    node: NodeComponents, path: DataPath, objects: ObjectStore, throttle: Throttle
 ) -> InventoryJob:
     return InventoryJob(
         path.cluster,
@@ -63,13 +67,13 @@ def build_inventories(
     )
 
 
-def build_notifications(node: Host, path: DataPath) -> DeliveryJob:
+def build_notification_job(node: NodeComponents, path: DataPath) -> DeliveryJob:
     return DeliveryJob(
         path.cluster,
         path.documents,
         path.lister,
         event_outbox.EVENTS,
-        Webhooks(
+        WebhookSender(
             {name: address.value for name, address in node.settings.webhooks.items()},
             node.machine.post,
         ),
@@ -78,10 +82,14 @@ def build_notifications(node: Host, path: DataPath) -> DeliveryJob:
     )
 
 
-def build_replication(
-    node: Host, path: DataPath, objects: ObjectStore, replicator: Replicator, throttle: Throttle
-) -> tuple[DeliveryJob, Resync]:
-    log, walks = get_logger("holdfast.replication"), objects.deps.scans
+def build_replication_jobs(
+    node: NodeComponents,
+    path: DataPath,
+    objects: ObjectStore,
+    replicator: Replicator,
+    throttle: Throttle,
+) -> tuple[DeliveryJob, ResyncJob]:
+    log, scans = get_logger("holdfast.replication"), objects.deps.resync_scans
     replication = DeliveryJob(
         path.cluster,
         path.documents,
@@ -91,6 +99,6 @@ def build_replication(
         node.metrics.replication,
         log,
     )
-    return replication, Resync(
-        path.cluster, objects, walks, path.lister, replication, throttle, log
+    return replication, ResyncJob(
+        path.cluster, objects, scans, path.lister, replication, throttle, log
     )

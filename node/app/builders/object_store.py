@@ -3,42 +3,42 @@
 from __future__ import annotations
 
 from node.app.builders.data_path import DataPath
-from node.app.host import Host
+from node.app.node_components import NodeComponents
 from node.buckets import event_outbox
 from node.buckets.access_log import AccessLog
-from node.buckets.encryption import Encrypter, KeyRing
-from node.buckets.event_outbox import Outbox
-from node.buckets.quota import Quotas
-from node.buckets.replication_scans import ReplicationScans
+from node.buckets.encryption import DataKeyManager, KeyRing
+from node.buckets.event_outbox import EventOutbox
+from node.buckets.quota import QuotaEnforcer
+from node.buckets.resync_progress import ResyncScanStore
 from node.buckets.usage import UsageReader
 from node.buckets.version_listing import VersionLister
-from node.identity.kms.client import TransitClient
-from node.identity.kms.keys import VaultKeys
-from node.identity.kms.token import TokenRenewer
+from node.identity.kms.client import VaultTransitClient
+from node.identity.kms.keys import VaultKeyRing
+from node.identity.kms.token_renewer import TokenRenewer
 from node.object_jobs.cold_transfer import ColdRangeReader
 from node.objects.batch_delete import BatchDeleter
 from node.objects.batch_delete_versions import VersionBatchDeleter
-from node.objects.commits import ObjectCommitter
-from node.objects.metadata_commits import MetadataCommitter
-from node.objects.multipart import Multipart
+from node.objects.metadata_committer import MetadataCommitter
+from node.objects.multipart import MultipartUploader
+from node.objects.object_committer import ObjectCommitter
 from node.objects.object_lock import ObjectLock
-from node.objects.reader import Reader
 from node.objects.store import ObjectStore
 from node.objects.upload_records import UploadRecords
 from node.objects.use_cases.base import StoreDependencies
 from node.objects.use_cases.replication import ReplicationQueue
 from node.objects.use_cases.writing import WriteOperations
-from node.objects.versions import Versions
+from node.objects.version_reader import VersionReader
+from node.objects.versions import VersionStore
 from node.observe.log import get_logger
 from node.quorum.erasure_sets import Cluster
-from node.remote_s3.client import Endpoints
+from node.remote_s3.client import RemoteTargets
 from node.remote_s3.credential_reload import CredentialReloader
 from node.repair.multipart_repair import PartRepairer
 
 
-def build_endpoints(node: Host) -> Endpoints:
+def build_remote_targets(node: NodeComponents) -> RemoteTargets:
     file = node.settings.replication_targets_file
-    return Endpoints(
+    return RemoteTargets(
         node.settings.replication_targets,
         node.machine.request,
         node.guard,
@@ -47,30 +47,30 @@ def build_endpoints(node: Host) -> Endpoints:
     )
 
 
-def build_vault(
-    node: Host, cluster: Cluster, own_keys: KeyRing
-) -> tuple[VaultKeys, TokenRenewer] | tuple[None, None]:
+def build_vault_keys(
+    node: NodeComponents, cluster: Cluster, own_keys: KeyRing
+) -> tuple[VaultKeyRing, TokenRenewer] | tuple[None, None]:
     """Returns a key ring that adds Vault's keys to the cluster's own, and its token renewer, if Vault is configured."""
     settings, clock, metrics = node.settings, node.clock, node.metrics
     if settings.vault is None or settings.vault_token_file is None:
         return None, None
     request = node.machine.vault_request
-    client = TransitClient(
+    client = VaultTransitClient(
         settings.vault, settings.vault_token_file, request, node.cpu, clock, metrics.vault
     )
     token = TokenRenewer(client, clock, metrics.vault, get_logger("holdfast.vault"))
-    return VaultKeys(own_keys, client, cluster.supports, clock, node.rng), token
+    return VaultKeyRing(own_keys, client, cluster.supports_level, clock, node.rng), token
 
 
 def build_object_store(
-    node: Host, path: DataPath, keys: KeyRing, endpoints: Endpoints
+    node: NodeComponents, path: DataPath, keys: KeyRing, endpoints: RemoteTargets
 ) -> ObjectStore:
     cluster, buckets = path.cluster, path.buckets
-    encrypter = Encrypter(keys, node.rng)
+    encrypter = DataKeyManager(keys, node.rng)
     part_repairer = PartRepairer(cluster, path.lookup, path.repairer)
     shared_data = MetadataCommitter(path.lookup, part_repairer)
     uploads = UploadRecords(cluster, path.lookup, path.writer, path.lister, path.group_committer)
-    multipart = Multipart(
+    multipart = MultipartUploader(
         cluster,
         path.lookup,
         path.writer,
@@ -81,7 +81,9 @@ def build_object_store(
         path.relocator,
         encrypter,
     )
-    versions = Versions(cluster, path.lookup, path.writer, path.lister, shared_data, path.relocator)
+    versions = VersionStore(
+        cluster, path.lookup, path.writer, path.lister, shared_data, path.relocator
+    )
     removals = BatchDeleter(
         cluster,
         path.lookup,
@@ -89,7 +91,7 @@ def build_object_store(
         path.group_committer,
         VersionBatchDeleter(cluster, path.lookup, path.lister, buckets, path.group_committer),
     )
-    reader = Reader(
+    reader = VersionReader(
         cluster,
         path.lookup,
         buckets,
@@ -110,22 +112,22 @@ def build_object_store(
         buckets=buckets,
         lister=path.lister,
         version_lister=VersionLister(path.lister),
-        usages=usages,
-        quotas=Quotas(usages, node.clock),
+        usage_reader=usages,
+        quotas=QuotaEnforcer(usages, node.clock),
         encrypter=encrypter,
         reader=reader,
         versions=versions,
         commits=ObjectCommitter(buckets, path.writer, versions),
-        shared_data=shared_data,
+        metadata_committer=shared_data,
         batch_deleter=removals,
         object_lock=object_lock,
         multipart=multipart,
         uploads=uploads,
-        outbox=Outbox(cluster, path.documents, node.rng),
+        outbox=EventOutbox(cluster, path.documents, node.rng),
         replication=ReplicationQueue(
-            cluster, Outbox(cluster, path.documents, node.rng, event_outbox.REPLICATION)
+            cluster, EventOutbox(cluster, path.documents, node.rng, event_outbox.REPLICATION)
         ),
-        scans=ReplicationScans(path.documents, node.clock),
+        resync_scans=ResyncScanStore(path.documents, node.clock),
     )
-    deliver, log = WriteOperations(deps).deliver, get_logger("holdfast.access_log")
+    deliver, log = WriteOperations(deps).put_generated_object, get_logger("holdfast.access_log")
     return ObjectStore(deps, AccessLog(deliver, node.clock, node.rng, node.metrics.buckets, log))

@@ -32,7 +32,7 @@ class ForkServer:
         node = os.getpid()
         if os.fork() == 0:
             self._socket.close()
-            _serve(theirs, node, work)
+            _serve_fork_requests(theirs, node, work)
         theirs.close()
         self._socket.setblocking(False)
 
@@ -45,7 +45,7 @@ class ForkServer:
         self._socket.close()
 
 
-def _serve(connection: socket.socket, node: int, work: Work) -> None:
+def _serve_fork_requests(connection: socket.socket, node: int, work: Work) -> None:
     """The main loop of the fork server."""
     try:
         _exit_with_parent(node, "holdfast-crew")
@@ -58,7 +58,7 @@ def _serve(connection: socket.socket, node: int, work: Work) -> None:
             message, descriptors, _, _ = socket.recv_fds(connection, _MESSAGE_BYTES, _DESCRIPTORS)
             if not message:
                 break
-            if _fork() == 0:
+            if _try_fork() == 0:
                 connection.close()
                 _exit_with_parent(me, "holdfast-worker")
                 signal.signal(signal.SIGCHLD, signal.SIG_DFL)
@@ -72,7 +72,7 @@ def _serve(connection: socket.socket, node: int, work: Work) -> None:
     os._exit(0)
 
 
-def _fork() -> int:
+def _try_fork() -> int:
     """Returns -1 if the fork fails. The main process then sees the connection close and retries."""
     try:
         return os.fork()

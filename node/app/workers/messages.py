@@ -1,4 +1,4 @@
-"""The messages that the main process and its workers exchange over node.app.workers.channel."""
+"""The messages that the main process and its workers exchange over node.app.workers.ipc_channel."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class MessageType(enum.IntEnum):
     STOP = 9
 
 
-class StartWorker(msgspec.Struct, array_like=True, frozen=True):
+class WorkerStartMessage(msgspec.Struct, array_like=True, frozen=True):
     """The start parameters of a worker. `number` is never reused in this node; `index` is its slot, from 1."""
 
     number: int
@@ -38,7 +38,9 @@ class StartWorker(msgspec.Struct, array_like=True, frozen=True):
     listen_early: bool  # the node is still waiting for its cluster
 
 
-Written = tuple[tuple[int, bytes, bytes, bool], ...]  # set, key, epoch, whether it is an object
+EpochUpdates = tuple[
+    tuple[int, bytes, bytes, bool], ...
+]  # set, key, epoch, whether it is an object
 
 
 class StateUpdate(msgspec.Struct, array_like=True, frozen=True):
@@ -46,7 +48,7 @@ class StateUpdate(msgspec.Struct, array_like=True, frozen=True):
 
     heartbeats: tuple[tuple[str, bytes, float], ...]  # (peer if a response, else "", data, rtt_s)
     identity: int  # version of the node's identities
-    written: Written
+    written: EpochUpdates
     audit_full: bool
 
 
@@ -99,10 +101,10 @@ class RelayedResponse(msgspec.Struct, array_like=True, frozen=True):
 
 
 encode = msgspec.msgpack.Encoder().encode
-decode_start = msgspec.msgpack.Decoder(StartWorker).decode
+decode_start = msgspec.msgpack.Decoder(WorkerStartMessage).decode
 decode_state_update = msgspec.msgpack.Decoder(StateUpdate).decode
 decode_format_update = msgspec.msgpack.Decoder(FormatUpdate).decode
 decode_report = msgspec.msgpack.Decoder(WorkerReport).decode
 decode_relayed = msgspec.msgpack.Decoder(RelayedRequest).decode
 decode_response = msgspec.msgpack.Decoder(RelayedResponse).decode
-decode_written = msgspec.msgpack.Decoder(Written).decode
+decode_written = msgspec.msgpack.Decoder(EpochUpdates).decode

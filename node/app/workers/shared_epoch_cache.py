@@ -14,20 +14,20 @@ class SharedEpochCache(EpochCache):
         self._forward_observed = forward_observed
         self._unsent: dict[tuple[int, bytes], tuple[bytes, bool]] = {}
 
-    def wrote(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
-        super().wrote(set_index, key, epoch, is_object=is_object)
-        self._note(set_index, key, epoch, is_object)
+    def record_write(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
+        super().record_write(set_index, key, epoch, is_object=is_object)
+        self._queue_unsent(set_index, key, epoch, is_object)
 
     def observe_commit(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
         super().observe_commit(set_index, key, epoch, is_object=is_object)
         if self._forward_observed:
-            self._note(set_index, key, epoch, is_object)
+            self._queue_unsent(set_index, key, epoch, is_object)
 
-    def _note(self, set_index: int, key: bytes, epoch: bytes, is_object: bool) -> None:
+    def _queue_unsent(self, set_index: int, key: bytes, epoch: bytes, is_object: bool) -> None:
         if len(self._unsent) < EPOCH_CACHE_KEYS:  # receivers cache no more than this
             self._unsent[set_index, key] = epoch, is_object
 
-    def take(self) -> tuple[tuple[int, bytes, bytes, bool], ...]:
+    def pop_unsent(self) -> tuple[tuple[int, bytes, bytes, bool], ...]:
         """Returns and clears the unsent entries."""
         unsent, self._unsent = self._unsent, {}
         return tuple((at, key, epoch, of) for (at, key), (epoch, of) in unsent.items())

@@ -19,16 +19,16 @@ from locks.messages import encode as encode_lock
 from node.app.audit import AuditSink
 from node.app.machine import App
 from node.app.workers import messages as ipc
-from node.app.workers.channel import MessageChannel, Response
-from node.app.workers.environment import WorkerEnvironment, WorkerHandle
-from node.app.workers.lock_owners import owner_process
+from node.app.workers.ipc_channel import MessageChannel, Response
+from node.app.workers.launcher import WorkerHandle, WorkerLauncher
+from node.app.workers.lock_owners import process_for_lock_owner
 from node.app.workers.messages import MessageType
-from node.app.workers.relay import handle_relayed_request
+from node.app.workers.request_relay import handle_relayed_request
 from node.app.workers.shared_epoch_cache import SharedEpochCache
 from node.buckets.registry import BucketRegistry
 from node.buckets.throttle import Throttle
-from node.drives.format import Format, encode_format
-from node.drives.startup_classification import DriveProbe
+from node.drives.format_file import DriveFormat, encode_format
+from node.drives.startup_classification import DriveClassification
 from node.errors import HoldfastError
 from node.identity.replica import VERSION_NAME
 from node.limits import (
@@ -42,7 +42,7 @@ from node.observe.worker_metrics import MetricsMerger
 from node.quorum import messages
 from node.quorum.erasure_sets import SetMember
 from node.rpc.wire.holdfast import peer_pb2 as pb
-from node.runtime.memory_usage import shared_bytes
+from node.runtime.memory_usage import proportional_bytes
 from node.runtime.scheduling import aligned_delay
 from node.s3.app import S3App
 from node.status import interfaces
@@ -57,23 +57,23 @@ _LONG_BACKOFF_S = 1.0  # longer than clients should wait for a replacement
 _NOTIFY_TIMEOUT_S = BUCKET_NOTIFY_TIMEOUT_S - 1.0
 
 
-class Engine(interfaces.Engine, Protocol):
-    """The parts of node.app.engine.Engine that the supervisor uses."""
+class SupervisorEngine(interfaces.StatusEngine, Protocol):
+    """The parts of node.app.engine.HttpEngine that the supervisor uses."""
 
     buckets: BucketRegistry
     throttle: Throttle
 
 
-class Host(interfaces.Node, Protocol):
-    """The parts of node.app.compose.Node that the supervisor uses."""
+class SupervisorNode(interfaces.StatusNode, Protocol):
+    """The parts of node.app.storage_node.Node that the supervisor uses."""
 
     s3: S3App
     audit: AuditSink | None
 
-    def audited(self, app: App) -> App: ...
+    def wrap_with_audit(self, app: App) -> App: ...
 
     @property
-    def engine(self) -> Engine | None: ...
+    def engine(self) -> SupervisorEngine | None: ...
 
 
 class WorkerSlot:
@@ -89,24 +89,24 @@ class WorkerSlot:
         # The format, view and placement revisions that the worker uses until its first report.
         self.initial_revisions = (NO_REVISION, NO_REVISION, NO_REVISION)
 
-    def begin(self, number: int, *, is_early: bool) -> None:
+    def reset(self, number: int, *, is_early: bool) -> None:
         self.number, self.is_early, self.report = number, is_early, None
 
     @property
-    def serving(self) -> bool:
+    def is_serving(self) -> bool:
         return self.process is not None and self.report is not None and self.report.serving
 
     def kill(self) -> None:
         if self.process is not None and self.report is not None:
             self.process.kill(self.report.pid)
         elif self.process is not None:
-            self.process.line.close()  # the worker exits when its channel closes
+            self.process.channel.close()  # the worker exits when its channel closes
 
 
-class Supervisor:
+class WorkerSupervisor:
     """Manages the workers from the main process. `arena_bytes` is the size of each worker's arena."""
 
-    def __init__(self, node: Host, environment: WorkerEnvironment, arena_bytes: int) -> None:
+    def __init__(self, node: SupervisorNode, environment: WorkerLauncher, arena_bytes: int) -> None:
         self._node = node
         self.epochs = SharedEpochCache(forward_observed=True)
         self._environment = environment
@@ -129,14 +129,14 @@ class Supervisor:
 
     def start(self) -> None:
         loop = asyncio.get_running_loop()
-        self._tasks = [loop.create_task(self._supervise(slot)) for slot in self._slots]
-        self._tasks.append(loop.create_task(self._tick_loop()))
+        self._tasks = [loop.create_task(self._keep_worker_running(slot)) for slot in self._slots]
+        self._tasks.append(loop.create_task(self._monitor_workers()))
 
     async def stop(self, grace_s: float) -> None:
         """Lets the workers drain their requests, and kills those that still run after `grace_s`."""
         self._stopping = True
         self._environment.close()
-        lines = self._channels()
+        lines = self._worker_channels()
         for line in lines:
             line.notify(MessageType.STOP)
         if lines:
@@ -147,7 +147,7 @@ class Supervisor:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    async def _supervise(self, slot: WorkerSlot) -> None:
+    async def _keep_worker_running(self, slot: WorkerSlot) -> None:
         """Keeps a worker running in the slot, with exponential backoff between restarts."""
         pause_s = RESTART_BACKOFF_S
         while True:
@@ -158,13 +158,13 @@ class Supervisor:
                 self._log.error("worker failed to start", worker=slot.index, reason=str(error))
                 # The fork server has exited.
                 if isinstance(error, BrokenPipeError | ConnectionError):
-                    self._node.ending.ask(restart=True)
+                    self._node.shutdown.request(restart=True)
                     return
             if self._stopping:
                 return
             lived_s = self._clock.monotonic() - began
             pause_s = RESTART_BACKOFF_S if lived_s > MAX_RESTART_BACKOFF_S else pause_s
-            self._node.metrics.process.worker_ended()
+            self._node.metrics.process.count_worker_exit()
             self._log.warning(
                 "worker exited; restarting it",
                 worker=slot.index,
@@ -178,30 +178,30 @@ class Supervisor:
     async def _run_worker(self, slot: WorkerSlot) -> None:
         self._number += 1
         assert self._number < MAX_CALLERS, "worker numbers are exhausted"
-        slot.begin(self._number, is_early=not self._format)
+        slot.reset(self._number, is_early=not self._format)
         metric_receiver = MetricsMerger(self._node.metrics)
         try:
-            handlers = self._handlers(slot, metric_receiver)
-            slot.process = await self._environment.spawn(self._start_message(slot), handlers)
+            handlers = self._build_message_handlers(slot, metric_receiver)
+            slot.process = await self._environment.spawn(self._build_start_message(slot), handlers)
             slot.last_seen_at = self._clock.monotonic()
-            slot.initial_revisions = self._own_revisions()
-            self._send_initial_state(slot.process.line)
-            await slot.process.line.lost
+            slot.initial_revisions = self._main_process_revisions()
+            self._send_initial_state(slot.process.channel)
+            await slot.process.channel.lost
         finally:
             if slot.process is not None:
                 slot.process.close()
                 slot.process = None
-            metric_receiver.forget()
+            metric_receiver.reset_gauges()
             if slot.report is not None:
                 self._begun += slot.report.begun
-            self._gauge()
-            self._unlock(slot.number)
+            self._update_worker_gauge()
+            self._release_worker_locks(slot.number)
             # A request that was still queued may be granted a lock later.
             loop = asyncio.get_running_loop()
-            loop.call_later(2 * LOCK_ATTEMPT_S, self._unlock, slot.number)
+            loop.call_later(2 * LOCK_ATTEMPT_S, self._release_worker_locks, slot.number)
 
-    def _start_message(self, slot: WorkerSlot) -> ipc.StartWorker:
-        return ipc.StartWorker(
+    def _build_start_message(self, slot: WorkerSlot) -> ipc.WorkerStartMessage:
+        return ipc.WorkerStartMessage(
             number=slot.number,
             index=slot.index,
             incarnation=self._node.incarnation,
@@ -211,16 +211,18 @@ class Supervisor:
 
     def _send_initial_state(self, line: MessageChannel) -> None:
         """Sends the current state, so that a new worker need not wait for the next updates."""
-        alive = self._node.membership.alive()
+        alive = self._node.membership.online_peers()
         heartbeats = tuple(beat for peer, beat in self._newest.items() if peer in alive)
         line.notify(
             MessageType.STATE,
-            ipc.encode(ipc.StateUpdate(heartbeats, self._identity(), (), self._audit_full())),
+            ipc.encode(
+                ipc.StateUpdate(heartbeats, self._identity_version(), (), self._is_audit_full())
+            ),
         )
         if self._format:
             line.notify(MessageType.FORMAT, self._format)
 
-    def _unlock(self, number: int) -> None:
+    def _release_worker_locks(self, number: int) -> None:
         """Releases the locks of an exited worker, so that other requests need not wait for the leases to expire."""
         engine, now = self._node.engine, self._clock.monotonic()
         if engine is None or self._stopping:
@@ -228,38 +230,38 @@ class Supervisor:
         held: dict[Owner, list[str]] = {}
         for entry in engine.locks.table.snapshot(now, limit=LOCK_TABLE_ENTRIES):
             owner = entry.owner
-            if owner.node == engine.topology.me and owner_process(owner.attempt) == number:
+            if owner.node == engine.topology.me and process_for_lock_owner(owner.attempt) == number:
                 held.setdefault(owner, []).append(entry.resource)
-        members = [SetMember(node, (), ()) for node in engine.cluster.not_offline()]
+        members = [SetMember(node, (), ()) for node in engine.cluster.non_offline_nodes()]
         for owner, resources in held.items():
             release = encode_lock(Release(tuple(sorted(resources)), owner))
             message = messages.CommitNotification(release=release)
-            engine.cluster.finish(members, message, deadline=now + WORKER_TIMEOUT_S)
+            engine.cluster.send_notification(members, message, deadline=now + WORKER_TIMEOUT_S)
 
     # ---- messages to workers --------------------------------------------------------------------
-    def on_heartbeat(self, peer: str, beat: bytes, rtt_s: float) -> None:
+    def forward_heartbeat(self, peer: str, beat: bytes, rtt_s: float) -> None:
         """Queues a heartbeat for the workers. `peer` is "" unless it is a response."""
         self._heartbeats.append((peer, beat, rtt_s))
-        self._newest[peer or _sender(beat)] = self._heartbeats[-1]
+        self._newest[peer or _parse_heartbeat_sender(beat)] = self._heartbeats[-1]
 
-    def on_format(self, cluster: Format, drives: Sequence[DriveProbe]) -> None:
+    def forward_format(self, cluster: DriveFormat, drives: Sequence[DriveClassification]) -> None:
         """Sends a new or changed cluster format to the workers."""
         left_out = tuple(each.drive for each in drives if each.is_wrong_drive)
-        keks = self._engine().identity.keks
+        keks = self._require_engine().identity.keks
         self._format = ipc.encode(ipc.FormatUpdate(encode_format(cluster), left_out, keks))
-        for line in self._channels():
+        for line in self._worker_channels():
             line.notify(MessageType.FORMAT, self._format)
 
-    def _channels(self) -> list[MessageChannel]:
-        return [slot.process.line for slot in self._slots if slot.process is not None]
+    def _worker_channels(self) -> list[MessageChannel]:
+        return [slot.process.channel for slot in self._slots if slot.process is not None]
 
-    def _identity(self) -> int:
-        return self._node.membership.published(VERSION_NAME)
+    def _identity_version(self) -> int:
+        return self._node.membership.local_value(VERSION_NAME)
 
-    def _audit_full(self) -> bool:
-        return self._node.audit is not None and self._node.audit.full
+    def _is_audit_full(self) -> bool:
+        return self._node.audit is not None and self._node.audit.is_full
 
-    async def _tick_loop(self) -> None:
+    async def _monitor_workers(self) -> None:
         """Sends state updates and kills unresponsive workers."""
         while True:
             pause_s = aligned_delay(self._clock.monotonic(), WORKER_TICK_S)
@@ -267,10 +269,13 @@ class Supervisor:
             await self._clock.sleep(pause_s)
             heartbeats, self._heartbeats = tuple(self._heartbeats), []
             update = ipc.StateUpdate(
-                heartbeats, self._identity(), self.epochs.take(), self._audit_full()
+                heartbeats,
+                self._identity_version(),
+                self.epochs.pop_unsent(),
+                self._is_audit_full(),
             )
             encoded = ipc.encode(update)
-            for line in self._channels():
+            for line in self._worker_channels():
                 line.notify(MessageType.STATE, encoded)
             now = self._clock.monotonic()
             for slot in self._slots:
@@ -284,16 +289,16 @@ class Supervisor:
     async def notify_bucket_change(self, notice: bytes, deadline: float) -> bool:
         """Returns whether all workers dropped the cached bucket by the deadline. A worker that is late is killed."""
         requests = self._request_all(MessageType.BUCKET, notice)
-        for answer, slot in requests.items():
+        for response, slot in requests.items():
             asyncio.get_running_loop().call_later(
-                _NOTIFY_TIMEOUT_S, self._kill_if_unconfirmed, slot, slot.number, answer
+                _NOTIFY_TIMEOUT_S, self._kill_if_unconfirmed, slot, slot.number, response
             )
-        return await self._confirmed_by(requests, deadline)
+        return await self._await_confirmations(requests, deadline)
 
     def _kill_if_unconfirmed(
-        self, slot: WorkerSlot, number: int, answer: asyncio.Future[bytes]
+        self, slot: WorkerSlot, number: int, response: asyncio.Future[bytes]
     ) -> None:
-        if not answer.done() and slot.number == number:
+        if not response.done() and slot.number == number:
             self._log.warning(
                 "worker did not confirm a bucket change; killing it", worker=slot.index
             )
@@ -301,18 +306,20 @@ class Supervisor:
 
     async def notify_identity_change(self, announcement: bytes, deadline: float) -> None:
         """Announces new identities. A worker that misses this learns of them from the next state update."""
-        await self._confirmed_by(self._request_all(MessageType.IDENTITY, announcement), deadline)
+        await self._await_confirmations(
+            self._request_all(MessageType.IDENTITY, announcement), deadline
+        )
 
     def _request_all(
         self, subject: MessageType, payload: bytes
     ) -> dict[asyncio.Future[bytes], WorkerSlot]:
         return {
-            slot.process.line.request(subject, payload): slot
+            slot.process.channel.request(subject, payload): slot
             for slot in self._slots
             if slot.process is not None
         }
 
-    async def _confirmed_by(
+    async def _await_confirmations(
         self, requests: Iterable[asyncio.Future[bytes]], deadline: float
     ) -> bool:
         """Returns whether every request finished by the deadline. An exited worker counts as confirmed."""
@@ -321,85 +328,89 @@ class Supervisor:
             return True
         left_s = max(0.0, deadline - self._clock.monotonic())
         done, pending = await asyncio.wait(waiting, timeout=left_s)
-        for answer in done:
-            answer.exception()
+        for response in done:
+            response.exception()
         return not pending
 
     # ---- messages from workers ------------------------------------------------------------------
-    def _handlers(
+    def _build_message_handlers(
         self, slot: WorkerSlot, metric_receiver: MetricsMerger
     ) -> dict[int, Callable[[bytes], Response]]:
         return {
-            MessageType.LOCK: self._on_lock,
+            MessageType.LOCK: self._on_lock_request,
             MessageType.RELAY: lambda payload: handle_relayed_request(
-                self._node.audited(self._node.s3), payload
+                self._node.wrap_with_audit(self._node.s3), payload
             ),
-            MessageType.REPORT: lambda payload: self._on_report(slot, metric_receiver, payload),
-            MessageType.WROTE: self._on_written,
-            MessageType.BUCKET: self._on_bucket,
-            MessageType.AUDIT: self._on_line,
+            MessageType.REPORT: lambda payload: self._on_worker_report(
+                slot, metric_receiver, payload
+            ),
+            MessageType.WROTE: self._on_epoch_updates,
+            MessageType.BUCKET: self._on_bucket_change,
+            MessageType.AUDIT: self._on_audit_record,
         }
 
-    def _engine(self) -> Engine:
+    def _require_engine(self) -> SupervisorEngine:
         engine = self._node.engine
         if engine is None:
             raise HoldfastError("the node is waiting for its cluster")
         return engine
 
-    def _on_lock(self, payload: bytes) -> Response:
-        locks = self._engine().locks
-        answer = locks.answer(payload)
-        if not isinstance(answer, asyncio.Future):
-            return encode_lock(answer)
+    def _on_lock_request(self, payload: bytes) -> Response:
+        locks = self._require_engine().locks
+        response = locks.handle_encoded(payload)
+        if not isinstance(response, asyncio.Future):
+            return encode_lock(response)
 
         async def later() -> bytes:
-            return encode_lock(await answer)
+            return encode_lock(await response)
 
         return later()
 
-    def _on_written(self, payload: bytes) -> bytes:
+    def _on_epoch_updates(self, payload: bytes) -> bytes:
         for set_index, key, epoch, is_object in ipc.decode_written(payload):
             self.epochs.observe_commit(set_index, key, epoch, is_object=is_object)
         return b""
 
-    def _on_line(self, line: bytes) -> bytes:
+    def _on_audit_record(self, line: bytes) -> bytes:
         if self._node.audit is not None:
-            self._node.audit.note(line)
+            self._node.audit.append(line)
         return b""
 
-    async def _on_bucket(self, notice: bytes) -> bytes:
+    async def _on_bucket_change(self, notice: bytes) -> bytes:
         """Passes a worker's bucket change to this node's processes. The worker notifies the peers."""
-        engine = self._engine()
-        engine.buckets.on_changed(None, notice)
+        engine = self._require_engine()
+        engine.buckets.handle_invalidation(None, notice)
         await self.notify_bucket_change(notice, self._clock.monotonic() + _NOTIFY_TIMEOUT_S)
         return b""
 
-    def _on_report(self, slot: WorkerSlot, metric_receiver: MetricsMerger, payload: bytes) -> bytes:
+    def _on_worker_report(
+        self, slot: WorkerSlot, metric_receiver: MetricsMerger, payload: bytes
+    ) -> bytes:
         report = ipc.decode_report(payload)
         slot.last_seen_at, slot.report = self._clock.monotonic(), report
         slot.is_early &= not report.serving
-        metric_receiver.add(report.share)
+        metric_receiver.merge_report(report.share)
         for line in report.lines:
             recent.add(line)
         for request in report.requests:
             self._node.trace.add(request)
         if (engine := self._node.engine) is not None:
             for began, seconds in report.took:
-                engine.throttle.client_impact.request_took(seconds, began)
-        self._gauge()
+                engine.throttle.client_impact.record_request(seconds, began)
+        self._update_worker_gauge()
         return b""
 
-    def _gauge(self) -> None:
-        self._node.metrics.process.workers_serving(sum(slot.serving for slot in self._slots))
+    def _update_worker_gauge(self) -> None:
+        self._node.metrics.process.set_worker_count(sum(slot.is_serving for slot in self._slots))
 
     # ---- totals over all workers ----------------------------------------------------------------
     @property
     def is_starting(self) -> bool:
         """Whether no worker is ready, or a client could reach one that is not."""
         slots = self._slots
-        return any(h.is_early for h in slots) or not any(h.serving for h in slots)
+        return any(h.is_early for h in slots) or not any(h.is_serving for h in slots)
 
-    def activity(self) -> tuple[int, int]:
+    def request_counts(self) -> tuple[int, int]:
         """Returns the numbers of client requests in flight and since startup."""
         reports = self._live_reports()
         return sum(r.running for r in reports), self._begun + sum(r.begun for r in reports)
@@ -407,7 +418,7 @@ class Supervisor:
     def _live_reports(self) -> list[ipc.WorkerReport]:
         return [slot.report for slot in self._slots if slot.process is not None and slot.report]
 
-    def _own_revisions(self) -> tuple[int, int, int]:
+    def _main_process_revisions(self) -> tuple[int, int, int]:
         engine, cluster = self._node.engine, self._node.bootstrap.cluster
         if engine is None or cluster is None:
             return NO_REVISION, NO_REVISION, NO_REVISION
@@ -424,11 +435,11 @@ class Supervisor:
         revisions, views, placements = zip(*found, strict=True)
         return min(revisions), min(views), min(placements)
 
-    def used_bytes(self) -> int:
+    def memory_used_bytes(self) -> int:
         """Returns the memory that the workers use in addition to the main and drive processes."""
-        return sum(shared_bytes(each.pid) for each in self._live_reports())
+        return sum(proportional_bytes(each.pid) for each in self._live_reports())
 
 
-def _sender(beat: bytes) -> str:
+def _parse_heartbeat_sender(beat: bytes) -> str:
     """Returns the sender of an already verified heartbeat."""
     return str(pb.Beat.FromString(pb.Sealed.FromString(beat).body).node)

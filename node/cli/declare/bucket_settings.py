@@ -51,36 +51,36 @@ _REPEATABLE = (
 class BucketClient:
     """Manages the caller's buckets and their settings through the S3 API."""
 
-    def __init__(self, access: ClientConfig) -> None:
-        self._access = access
+    def __init__(self, config: ClientConfig) -> None:
+        self._config = config
 
-    def names(self) -> list[str]:
+    def list_buckets(self) -> list[str]:
         found: list[str] = []
         token = ""
         while True:
             query = (("continuation-token", token),) if token else ()
-            answer = fromstring(self._request("GET", "/", query))
-            found += [str(each.text) for each in answer.iterfind("{*}Buckets/{*}Bucket/{*}Name")]
-            token = answer.findtext("{*}ContinuationToken") or ""
+            response = fromstring(self._request("GET", "/", query))
+            found += [str(each.text) for each in response.iterfind("{*}Buckets/{*}Bucket/{*}Name")]
+            token = response.findtext("{*}ContinuationToken") or ""
             if not token:
                 return found
 
-    def create(self, bucket: str) -> None:
-        self._request("PUT", _path(bucket))
+    def create_bucket(self, bucket: str) -> None:
+        self._request("PUT", _bucket_path(bucket))
 
-    def get(self, bucket: str, setting: str) -> Table:
+    def get_setting(self, bucket: str, setting: str) -> Table:
         """Returns a setting as a table, which is empty if the setting is unset or has its default value."""
         address, root = _SUBRESOURCES[setting]
         try:
-            answer = self._request("GET", _path(bucket), ((address, ""),))
+            response = self._request("GET", _bucket_path(bucket), ((address, ""),))
         except RequestFailed as error:
             if error.status == 404 and "NoSuchBucket:" not in str(error):
                 return {}
             raise
-        found: Table = json.loads(answer) if not root else xml_to_table(fromstring(answer))
-        return {} if equivalent(found, _DEFAULTS.get(setting, {})) else found
+        found: Table = json.loads(response) if not root else xml_to_table(fromstring(response))
+        return {} if is_equivalent(found, _DEFAULTS.get(setting, {})) else found
 
-    def put(self, bucket: str, setting: str, table: Table) -> None:
+    def put_setting(self, bucket: str, setting: str, table: Table) -> None:
         """Saves a setting. An empty table removes it."""
         address, root = _SUBRESOURCES[setting]
         method = "PUT"
@@ -92,22 +92,22 @@ class BucketClient:
             data = tostring(table_to_xml(root, _DEFAULTS[setting]))
         elif not table and setting not in ("versioning", "notifications", "logging"):
             method, data = "DELETE", b""
-        self._request(method, _path(bucket), ((address, ""),), data)
+        self._request(method, _bucket_path(bucket), ((address, ""),), data)
 
     def _request(self, method: str, path: str, query: Query = (), data: bytes = b"") -> bytes:
-        endpoint = self._access.s3
-        status, answer = send_signed(self._access, endpoint, method, path, query, data)
+        endpoint = self._config.s3
+        status, response = send_signed(self._config, endpoint, method, path, query, data)
         if status < 300:
-            return answer
+            return response
         try:
-            error_body = fromstring(answer)
+            error_body = fromstring(response)
             reason = f"{error_body.findtext('{*}Code')}: {error_body.findtext('{*}Message')}"
         except ParseError:
             reason = ""
         raise RequestFailed(f"{endpoint} returned {status} {reason}".strip(), status)
 
 
-def _path(bucket: str) -> str:
+def _bucket_path(bucket: str) -> str:
     return f"/{quote_segment(bucket)}"
 
 
@@ -125,7 +125,7 @@ def _add_children(parent: Element, value: Any) -> None:
             for each in inside if isinstance(inside, list) else [inside]:
                 _add_children(SubElement(parent, name), each)
     else:
-        parent.text = _text(value)
+        parent.text = _format_scalar(value)
 
 
 def xml_to_table(element: Element) -> Table:
@@ -133,7 +133,7 @@ def xml_to_table(element: Element) -> Table:
     found: Table = {}
     for child in element:
         name = child.tag.rpartition("}")[2]
-        value = xml_to_table(child) if len(child) else _value(child.text or "")
+        value = xml_to_table(child) if len(child) else _parse_scalar(child.text or "")
         if name in _REPEATABLE or name in found:
             before = found.get(name, [])
             found[name] = [*(before if isinstance(before, list) else [before]), value]
@@ -142,17 +142,17 @@ def xml_to_table(element: Element) -> Table:
     return found
 
 
-def _text(value: Any) -> str:
+def _format_scalar(value: Any) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _value(text: str) -> Any:
+def _parse_scalar(text: str) -> Any:
     if text in ("true", "false"):
         return text == "true"
     return int(text) if re.fullmatch(r"0|[1-9]\d{0,8}", text) else text
 
 
-def equivalent(one: Any, other: Any) -> bool:
+def is_equivalent(one: Any, other: Any) -> bool:
     """Returns whether two values produce the same XML, such as 1 and "1", [x] and x, or {} and ""."""
     return bool(_normalize(one) == _normalize(other))
 
@@ -162,4 +162,4 @@ def _normalize(value: Any) -> Any:
         return {name: _normalize(inside) for name, inside in value.items()} or ""
     if isinstance(value, list):
         return _normalize(value[0]) if len(value) == 1 else [_normalize(each) for each in value]
-    return _text(value)
+    return _format_scalar(value)

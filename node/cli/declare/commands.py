@@ -21,8 +21,15 @@ import typer
 from node.cli.admin_requests import AdminApi, quote_segment
 from node.cli.archive_import import DryRun
 from node.cli.client import ClientConfig, RequestFailed, send_signed
-from node.cli.declare.bucket_settings import SETTINGS, BucketClient, Table, equivalent
-from node.cli.declare.config_file import Bucket, DesiredState, Key, User, read, resolve_secret
+from node.cli.declare.bucket_settings import SETTINGS, BucketClient, Table, is_equivalent
+from node.cli.declare.config_file import (
+    DeclaredBucket,
+    DeclaredKey,
+    DeclaredUser,
+    DesiredState,
+    read_config_file,
+    resolve_secret,
+)
 from node.errors import ConfigError
 
 
@@ -40,27 +47,27 @@ class CurrentState:
         self.buckets = BucketClient(api.load_config())
         self.policies = {each["name"]: each for each in api.list_all("policies")}
         self.users = {each["name"]: each for each in api.list_all("users")}
-        self.limits = {each["name"]: each for each in api.list_all("buckets")}
+        self.quotas = {each["name"]: each for each in api.list_all("buckets")}
 
     def plan_request(
         self, description: str, method: str, path: str, body: object = None
     ) -> PlannedChange:
         return PlannedChange(description, partial(self.api.request, method, path, body))
 
-    def keys_of(self, user: str) -> dict[str, bool]:
+    def list_keys(self, user: str) -> dict[str, bool]:
         """Returns whether each of the user's access keys is enabled."""
         rows = self.api.request("GET", f"/users/{quote_segment(user)}/keys")["keys"]
         return {each["access_key"]: each["enabled"] for each in rows}
 
 
 # ---- apply -----------------------------------------------------------------------------------------------
-def apply(
+def apply_config(
     api: AdminApi,
     file: Annotated[Path, typer.Argument(help='TOML file, or "-" for standard input.')],
     dry_run: DryRun = False,
 ) -> None:
     """Create or update the users, keys, policies and buckets in a file. Everything else is left unchanged."""
-    wanted = read(file)
+    wanted = read_config_file(file)
     cluster = CurrentState(api)
     steps = list(plan_changes(wanted, cluster, file))
     for number, step in enumerate(steps):
@@ -88,19 +95,19 @@ def plan_changes(
             action = "update" if existing else "create"
             yield cluster.plan_request(f"{action} policy {name}", "POST", "/policies", body)
     for name, user in wanted.users.items():
-        yield from _steps_for_user(name, user, cluster, file)
-    names = set(cluster.buckets.names())
+        yield from _plan_user_changes(name, user, cluster, file)
+    names = set(cluster.buckets.list_buckets())
     for name, bucket in wanted.buckets.items():
-        yield from _steps_for_bucket(name, bucket, cluster, name in names)
+        yield from _plan_bucket_changes(name, bucket, cluster, name in names)
 
 
-def _steps_for_user(
-    name: str, user: User, cluster: CurrentState, file: Path
+def _plan_user_changes(
+    name: str, user: DeclaredUser, cluster: CurrentState, file: Path
 ) -> Iterator[PlannedChange]:
     existing, path = cluster.users.get(name), f"/users/{quote_segment(name)}"
     if existing is None:
         yield cluster.plan_request(f"create user {name}", "POST", "/users", {"name": name})
-    keys = cluster.keys_of(name) if existing else {}
+    keys = cluster.list_keys(name) if existing else {}
     for key in user.keys:
         if key.id not in keys:
             secret = resolve_secret(key, file)
@@ -136,18 +143,18 @@ def _steps_for_user(
         )
 
 
-def _steps_for_bucket(
-    name: str, bucket: Bucket, cluster: CurrentState, exists: bool
+def _plan_bucket_changes(
+    name: str, bucket: DeclaredBucket, cluster: CurrentState, exists: bool
 ) -> Iterator[PlannedChange]:
     if not exists:
-        yield PlannedChange(f"create bucket {name}", partial(cluster.buckets.create, name))
+        yield PlannedChange(f"create bucket {name}", partial(cluster.buckets.create_bucket, name))
     for setting, table in bucket.settings.items():
-        if not equivalent(table, cluster.buckets.get(name, setting) if exists else {}):
+        if not is_equivalent(table, cluster.buckets.get_setting(name, setting) if exists else {}):
             yield PlannedChange(
                 f"{'set' if table else 'remove'} {setting} of bucket {name}",
-                partial(cluster.buckets.put, name, setting, table),
+                partial(cluster.buckets.put_setting, name, setting, table),
             )
-    row = cluster.limits.get(name, {})
+    row = cluster.quotas.get(name, {})
     before = (row.get("quota_bytes") or 0, row.get("quota_objects") or 0)
     size, objects = bucket.limits.size_bytes, bucket.limits.max_objects
     after = (before[0] if size is None else size, before[1] if objects is None else objects)
@@ -159,7 +166,7 @@ def _steps_for_bucket(
 
 
 # ---- export ----------------------------------------------------------------------------------------------
-def export(
+def export_config(
     api: AdminApi,
     with_keys: Annotated[
         bool, typer.Option("--with-keys", help="Include secret keys. Store the output securely.")
@@ -167,48 +174,48 @@ def export(
 ) -> None:
     """Print users, keys, policies and buckets as a file for `holdfast config apply`."""
     cluster = CurrentState(api)
-    known = _secrets(api.load_config()) if with_keys else {}
+    known = _fetch_secret_keys(api.load_config()) if with_keys else {}
     tables = {
         "policies": {
             name: each["document"]
             for name, each in cluster.policies.items()
             if not each["built_in"]
         },
-        "users": {name: _user(cluster, name, known) for name in cluster.users},
-        "buckets": {name: _bucket(cluster, name) for name in cluster.buckets.names()},
+        "users": {name: _export_user(cluster, name, known) for name in cluster.users},
+        "buckets": {name: _export_bucket(cluster, name) for name in cluster.buckets.list_buckets()},
     }
     typer.echo(tomli_w.dumps({name: table for name, table in tables.items() if table}), nl=False)
 
 
-def _user(cluster: CurrentState, name: str, secrets: dict[str, str]) -> Table:
+def _export_user(cluster: CurrentState, name: str, secrets: dict[str, str]) -> Table:
     existing = cluster.users[name]
-    user = User(
+    user = DeclaredUser(
         enabled=existing["enabled"],
         policies=existing["policies"],
         keys=[
-            Key(id=key, secret=secrets.get(key, ""), enabled=enabled)
-            for key, enabled in cluster.keys_of(name).items()
+            DeclaredKey(id=key, secret=secrets.get(key, ""), enabled=enabled)
+            for key, enabled in cluster.list_keys(name).items()
         ],
     )
     found: Table = msgspec.to_builtins(user)
     return found
 
 
-def _bucket(cluster: CurrentState, name: str) -> Table:
-    found = {setting: cluster.buckets.get(name, setting) for setting in SETTINGS}
-    row = cluster.limits.get(name, {})
+def _export_bucket(cluster: CurrentState, name: str) -> Table:
+    found = {setting: cluster.buckets.get_setting(name, setting) for setting in SETTINGS}
+    row = cluster.quotas.get(name, {})
     limits = {"quota": row.get("quota_bytes"), "max_objects": row.get("quota_objects")}
     return {name: value for name, value in {**limits, **found}.items() if value}
 
 
-def _secrets(access: ClientConfig) -> dict[str, str]:
+def _fetch_secret_keys(config: ClientConfig) -> dict[str, str]:
     """Returns the secret of every access key, using the API and permissions of `mc admin cluster iam export`."""
     # Clients of the MinIO admin API sign without a region.
-    without_region = replace(access, region="")
-    status, answer = send_signed(without_region, access.s3, "GET", "/minio/admin/v3/export-iam")
+    without_region = replace(config, region="")
+    status, response = send_signed(without_region, config.s3, "GET", "/minio/admin/v3/export-iam")
     if status >= 300:
-        raise RequestFailed(f"{access.s3} returned {status}: {answer.decode(errors='replace')}")
-    with zipfile.ZipFile(BytesIO(answer)) as archive:
+        raise RequestFailed(f"{config.s3} returned {status}: {response.decode(errors='replace')}")
+    with zipfile.ZipFile(BytesIO(response)) as archive:
         users, keys = (
             msgspec.json.decode(archive.read(f"iam-assets/{name}.json"))
             for name in ("users", "svcaccts")

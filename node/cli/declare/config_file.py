@@ -31,7 +31,7 @@ _TOML_TYPES = {
 }
 
 
-class Key(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
+class DeclaredKey(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """An access key. A new key needs `secret` or `secret_file`."""
 
     id: str
@@ -40,15 +40,15 @@ class Key(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     enabled: bool = True
 
 
-class User(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
+class DeclaredUser(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """A user. `policies` is the complete list of attached policies; None leaves them unchanged."""
 
     enabled: bool = True
     policies: list[str] | None = None
-    keys: list[Key] = []
+    keys: list[DeclaredKey] = []
 
 
-class Quota(msgspec.Struct, omit_defaults=True):
+class DeclaredQuota(msgspec.Struct, omit_defaults=True):
     """A bucket's quota. None leaves a limit unchanged."""
 
     quota: str | int | None = None
@@ -59,23 +59,23 @@ class Quota(msgspec.Struct, omit_defaults=True):
         return None if self.quota is None else parse_size(str(self.quota))
 
 
-class Bucket(msgspec.Struct):
+class DeclaredBucket(msgspec.Struct):
     """A bucket. `settings` uses the names and the order of `bucket_settings.SETTINGS`."""
 
-    limits: Quota
+    limits: DeclaredQuota
     settings: dict[str, Table]
 
 
 class DesiredState(msgspec.Struct):
     policies: dict[str, Table]
-    users: dict[str, User]
-    buckets: dict[str, Bucket]
+    users: dict[str, DeclaredUser]
+    buckets: dict[str, DeclaredBucket]
 
 
-def read(path: Path) -> DesiredState:
+def read_config_file(path: Path) -> DesiredState:
     """Reads the file, or standard input for "-". Raises ConfigError with the location of the problem."""
     try:
-        text = text_files.read_input() if str(path) == "-" else text_files.read(path)
+        text = text_files.read_stdin() if str(path) == "-" else text_files.read(path)
         tables = tomllib.loads(text)
         if not tables:
             raise ValueError("the file is empty; the export that wrote it may have failed")
@@ -88,36 +88,41 @@ def read(path: Path) -> DesiredState:
 
 def parse_tables(tables: Table) -> DesiredState:
     """Validates the parsed TOML. Raises ValueError with the name of the invalid table."""
-    _refuse_unknown("the file", tables, DesiredState.__struct_fields__)
-    given = {name: _tables(name, tables.get(name, {})) for name in DesiredState.__struct_fields__}
+    _reject_unknown_keys("the file", tables, DesiredState.__struct_fields__)
+    given = {
+        name: _require_tables(name, tables.get(name, {})) for name in DesiredState.__struct_fields__
+    }
     return DesiredState(
         policies=given["policies"],
         users={
-            name: _convert(f"users.{name}", each, User) for name, each in given["users"].items()
+            name: _convert_table(f"users.{name}", each, DeclaredUser)
+            for name, each in given["users"].items()
         },
-        buckets={name: _bucket(f"buckets.{name}", each) for name, each in given["buckets"].items()},
+        buckets={
+            name: _parse_bucket(f"buckets.{name}", each) for name, each in given["buckets"].items()
+        },
     )
 
 
-def _bucket(where: str, table: Table) -> Bucket:
-    _refuse_unknown(where, table, (*Quota.__struct_fields__, *SETTINGS))
-    limits = _convert(where, table, Quota)
+def _parse_bucket(where: str, table: Table) -> DeclaredBucket:
+    _reject_unknown_keys(where, table, (*DeclaredQuota.__struct_fields__, *SETTINGS))
+    limits = _convert_table(where, table, DeclaredQuota)
     try:
         _ = limits.size_bytes
     except ValueError as error:
         raise ValueError(f"{where}.quota: {error}") from None
     settings = {name: table[name] for name in SETTINGS if name in table}
-    return Bucket(limits, _tables(where, settings))
+    return DeclaredBucket(limits, _require_tables(where, settings))
 
 
-def _convert(where: str, table: Table, kind: type[T]) -> T:
+def _convert_table(where: str, table: Table, kind: type[T]) -> T:
     try:
         return msgspec.convert(table, kind)
     except msgspec.ValidationError as error:
-        raise ValueError(_in_toml_terms(where, str(error))) from None
+        raise ValueError(_reword_error(where, str(error))) from None
 
 
-def _in_toml_terms(where: str, message: str) -> str:
+def _reword_error(where: str, message: str) -> str:
     """Rewrites a message of msgspec, which names Python's types, for the author of a TOML file."""
     message, _, path = message.partition(" - at `$")
     key = where + path.rstrip("`")
@@ -131,7 +136,7 @@ def _in_toml_terms(where: str, message: str) -> str:
     return f"{key}: {message}"
 
 
-def _tables(where: str, value: Any) -> dict[str, Table]:
+def _require_tables(where: str, value: Any) -> dict[str, Table]:
     if not isinstance(value, dict):
         raise ValueError(f"{where} must be a table")
     for name, each in value.items():
@@ -140,14 +145,14 @@ def _tables(where: str, value: Any) -> dict[str, Table]:
     return value
 
 
-def _refuse_unknown(where: str, table: Table, known: Iterable[str]) -> None:
+def _reject_unknown_keys(where: str, table: Table, known: Iterable[str]) -> None:
     for name in table:
         if name not in known:
             near = difflib.get_close_matches(name, known, n=1, cutoff=0.0)[0]
             raise ValueError(f"{where} has the unknown key {name!r}; did you mean {near}?")
 
 
-def resolve_secret(key: Key, config_path: Path) -> str:
+def resolve_secret(key: DeclaredKey, config_path: Path) -> str:
     """Returns the key's secret, or "" if the file gives none. `secret_file` is relative to the configuration file."""
     if not key.secret_file:
         return key.secret

@@ -8,15 +8,15 @@ from fastapi import Request
 from fastapi.responses import RedirectResponse, Response
 
 from iam.errors import AuthError
-from node.admin_api.routes.buckets import visible_buckets
+from node.admin_api.routes.buckets import list_visible_buckets
 from node.admin_api.services import request_deadline
-from node.console.objects import list_page
-from node.console.pages.rendering import MenuEntry, PageRouter, Pages
+from node.console.object_routes import list_objects_page
+from node.console.pages.rendering import MenuEntry, PageRenderer, PageRouter
 
 NAVIGATION = (MenuEntry(group="Storage", title="Buckets", path="/buckets", icon="bucket"),)
 
 
-def add_pages(router: PageRouter, pages: Pages) -> None:
+def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     access, services = pages.access, pages.services
 
     @router.page("/buckets")
@@ -25,8 +25,8 @@ def add_pages(router: PageRouter, pages: Pages) -> None:
         requester = await access.authenticate(request)
         if name:
             return RedirectResponse(f"/buckets/{quote(name, safe='')}", status_code=303)
-        found = await visible_buckets(request, services, requester)
-        may_limit = access.may(request, requester, "admin:SetBucketQuota")
+        found = await list_visible_buckets(request, services, requester)
+        may_limit = access.is_allowed(request, requester, "admin:SetBucketQuota")
         return pages.render(
             request, "buckets.html", requester, buckets=found.buckets, may_limit=may_limit
         )
@@ -35,7 +35,7 @@ def add_pages(router: PageRouter, pages: Pages) -> None:
     async def objects(request: Request, bucket: str, prefix: str = "") -> Response:
         requester = await access.authenticate(request)
         try:
-            first = await list_page(request, services, requester, bucket, prefix, "", "/")
+            first = await list_objects_page(request, services, requester, bucket, prefix, "", "/")
         except AuthError as error:
             if error.code != "AccessDenied":
                 raise
@@ -51,12 +51,12 @@ def add_pages(router: PageRouter, pages: Pages) -> None:
     async def settings(request: Request, bucket: str) -> Response:
         """Renders the settings page. Its script reads each setting with a separately authorized S3 operation."""
         requester = await access.authenticate(request)
-        await services.data.perform(
+        await services.data.run_operation(
             request.scope,
             requester.caller,
             "HeadBucket",
             bucket,
             deadline=request_deadline(request),
         )
-        may_limit = access.may(request, requester, "admin:SetBucketQuota")
+        may_limit = access.is_allowed(request, requester, "admin:SetBucketQuota")
         return pages.render(request, "settings.html", requester, bucket=bucket, may_limit=may_limit)

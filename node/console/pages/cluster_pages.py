@@ -9,10 +9,10 @@ from fastapi import Request
 from fastapi.responses import Response
 
 from node.admin_api import models, runbooks
-from node.admin_api.routes.router import active_alerts, cluster_status
-from node.admin_api.services import Services, request_deadline
+from node.admin_api.routes.router import get_cluster_status, list_active_alerts
+from node.admin_api.services import RouteServices, request_deadline
 from node.console import health_summary
-from node.console.pages.rendering import MenuEntry, PageRouter, Pages, format_utc_time
+from node.console.pages.rendering import MenuEntry, PageRenderer, PageRouter, format_utc_time
 from node.errors import CodedError, HoldfastError
 from node.model.replication import REPLICATION
 
@@ -28,20 +28,20 @@ _REPLICATED = 20  # buckets shown; each needs its own status query
 
 May = Callable[[str], bool]  # whether the user is allowed an admin action
 Values = dict[str, object]  # template variables
-LoadValues = Callable[[Services, Request, May], Awaitable[Values]]
+LoadValues = Callable[[RouteServices, Request, May], Awaitable[Values]]
 
 
-def add_pages(router: PageRouter, pages: Pages) -> None:
-    _add_live_page(router, pages, "cluster", "GetCluster", _health_values)
-    _add_live_page(router, pages, "alerts", "GetCluster", _alert_values)
-    _add_live_page(router, pages, "migrations", "GetMigration", _migration_values)
-    _add_live_page(router, pages, "locks", "ListLocks", _lock_values)
+def add_pages(router: PageRouter, pages: PageRenderer) -> None:
+    _add_live_page(router, pages, "cluster", "GetCluster", _load_health_page)
+    _add_live_page(router, pages, "alerts", "GetCluster", _load_alerts_page)
+    _add_live_page(router, pages, "migrations", "GetMigration", _load_migrations_page)
+    _add_live_page(router, pages, "locks", "ListLocks", _load_locks_page)
     access, services = pages.access, pages.services
 
     @router.page("/manual/{page}")
     async def manual(request: Request, page: str) -> Response:
         """Renders a page of the bundled manual."""
-        requester = await access.admin("GetCluster")(request)
+        requester = await access.permission_check("GetCluster")(request)
         text = runbooks.render_manual_page(page)
         if text is None:
             raise CodedError("NoSuchPage", "Manual page not found.")
@@ -50,21 +50,21 @@ def add_pages(router: PageRouter, pages: Pages) -> None:
     @router.page("/load")
     async def metrics(request: Request, node: str = "", hours: bool = False) -> Response:
         """Renders the metrics page. Its script draws the charts from /admin/v1/history."""
-        requester = await access.admin("GetCluster")(request)
-        nodes = services.view.cluster().nodes
+        requester = await access.permission_check("GetCluster")(request)
+        nodes = services.view.cluster_status().nodes
         return pages.render(request, "load.html", requester, nodes=nodes, chosen=node, hours=hours)
 
     @router.page("/logs")
     async def logs(request: Request, view: str = "log") -> Response:
         """Renders the log viewer. Its script polls every node for new log lines or requests."""
         requests = view == "requests"
-        requester = await access.admin("GetTrace" if requests else "GetLogs")(request)
-        nodes = services.view.cluster().nodes
+        requester = await access.permission_check("GetTrace" if requests else "GetLogs")(request)
+        nodes = services.view.cluster_status().nodes
         return pages.render(request, "logs.html", requester, nodes=nodes, requests=requests)
 
 
 def _add_live_page(
-    router: PageRouter, pages: Pages, name: str, action: str, load_values: LoadValues
+    router: PageRouter, pages: PageRenderer, name: str, action: str, load_values: LoadValues
 ) -> None:
     """Adds the page /NAME, and the fragment /NAME/part that it reloads every two seconds.
 
@@ -72,10 +72,10 @@ def _add_live_page(
     """
 
     async def render(request: Request, template: str) -> Response:
-        requester = await pages.access.admin(action)(request)
+        requester = await pages.access.permission_check(action)(request)
 
         def may(other: str) -> bool:
-            return pages.access.may(request, requester, f"admin:{other}")
+            return pages.access.is_allowed(request, requester, f"admin:{other}")
 
         values = await load_values(pages.services, request, may)
         return pages.render(request, template, requester, may=may, **values)
@@ -89,49 +89,53 @@ def _add_live_page(
         return await render(request, f"_{name}.html")
 
 
-async def _health_values(services: Services, request: Request, may: May) -> Values:
-    status = cluster_status(services)
+async def _load_health_page(services: RouteServices, request: Request, may: May) -> Values:
+    status = get_cluster_status(services)
     return {
         "status": status,
-        "alerts": services.view.alerts(),
-        "summary": health_summary.summarize(status),
+        "alerts": services.view.list_alerts(),
+        "summary": health_summary.summarize_health(status),
         "stale_s": health_summary.STALE_S,
         "as_of": format_utc_time(services.clock.now()),
     }
 
 
-async def _alert_values(services: Services, request: Request, may: May) -> Values:
+async def _load_alerts_page(services: RouteServices, request: Request, may: May) -> Values:
     return {
-        "found": active_alerts(services),
-        "nodes": len(services.view.cluster().nodes),
+        "found": list_active_alerts(services),
+        "nodes": len(services.view.cluster_status().nodes),
         "render_markdown": runbooks.render_markdown,
     }
 
 
-async def _lock_values(services: Services, request: Request, may: May) -> Values:
-    return {"locks": services.view.locks(), "may_release": may("ReleaseLock")}
+async def _load_locks_page(services: RouteServices, request: Request, may: May) -> Values:
+    return {"locks": services.view.list_locks(), "may_release": may("ReleaseLock")}
 
 
-async def _migration_values(services: Services, request: Request, may: May) -> Values:
+async def _load_migrations_page(services: RouteServices, request: Request, may: May) -> Values:
     deadline = request_deadline(request)
-    replicated, more = await _replicated(services, deadline) if may("GetReplication") else ([], 0)
-    migrations = await services.migrations.migrations(deadline=deadline)
+    replicated, more = (
+        await _fetch_replication_statuses(services, deadline) if may("GetReplication") else ([], 0)
+    )
+    migrations = await services.migrations.list_migrations(deadline=deadline)
     return {"migrations": migrations, "replicated": replicated, "more": more}
 
 
-async def _replicated(services: Services, deadline: float) -> tuple[list[models.Replication], int]:
+async def _fetch_replication_statuses(
+    services: RouteServices, deadline: float
+) -> tuple[list[models.ReplicationStatus], int]:
     """Returns the status of the first replicated buckets, and the number of buckets omitted."""
     every = await services.store.list_buckets(deadline=deadline)
     names = sorted(info.name for info in every if REPLICATION in info.settings)
     shown = names[:_REPLICATED]
     found = await asyncio.gather(
-        *(services.view.replication(name, deadline=deadline) for name in shown),
+        *(services.view.replication_status(name, deadline=deadline) for name in shown),
         return_exceptions=True,
     )
     statuses = []
     for name, each in zip(shown, found, strict=True):
         if isinstance(each, HoldfastError):
-            each = models.Replication(bucket=name, problem=str(each))
+            each = models.ReplicationStatus(bucket=name, problem=str(each))
         if isinstance(each, BaseException):
             raise each
         statuses.append(each)

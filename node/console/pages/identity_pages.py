@@ -9,17 +9,17 @@ from fastapi.responses import Response
 
 from iam.errors import NoSuchGroup, NoSuchPolicy, NoSuchRole, NoSuchUser
 from iam.model import Holder, canonical_id
-from node.admin_api.routes.groups import group_model, role_model
+from node.admin_api.routes.groups import describe_group, describe_role
 from node.admin_api.routes.identities import (
-    access_key_models,
-    policy_model,
-    policy_models,
-    user_model,
-    user_models,
+    describe_access_keys,
+    describe_policies,
+    describe_policy,
+    describe_user,
+    describe_users,
 )
 from node.admin_api.services import request_deadline
 from node.console.pages.openid import add_openid_pages
-from node.console.pages.rendering import MenuEntry, PageRouter, Pages
+from node.console.pages.rendering import MenuEntry, PageRenderer, PageRouter
 from node.iam_api.local_client import AuthorizedDirectory
 
 NAVIGATION = (
@@ -35,19 +35,21 @@ _TEMPLATE = {
 }
 
 
-def _policy_names(allowed: AuthorizedDirectory) -> list[str]:
+def _list_policy_names(allowed: AuthorizedDirectory) -> list[str]:
     """Returns the names of the attachable policies, if the requester may list them."""
-    return sorted(allowed.directory.policy_index) if allowed.may("iam:ListPolicies") else []
+    return sorted(allowed.directory.policy_index) if allowed.is_allowed("iam:ListPolicies") else []
 
 
-def _inline_documents(allowed: AuthorizedDirectory, kind: str, holder: Holder) -> dict[str, object]:
+def _read_inline_policies(
+    allowed: AuthorizedDirectory, kind: str, holder: Holder
+) -> dict[str, object]:
     """Returns the inline policies of a "User", "Group" or "Role" that the requester may read, by name."""
-    if not allowed.may(f"iam:Get{kind}Policy", **{f"{kind}Name": holder.name}):
+    if not allowed.is_allowed(f"iam:Get{kind}Policy", **{f"{kind}Name": holder.name}):
         return {}
     return {policy.name: json.loads(policy.document) for policy in holder.inline}
 
 
-def _trusts(allowed: AuthorizedDirectory) -> list[tuple[str, str]]:
+def _build_trust_templates(allowed: AuthorizedDirectory) -> list[tuple[str, str]]:
     """Returns trust policy templates as (title, JSON): one for this account and one per identity provider."""
     account = allowed.directory.account
 
@@ -58,7 +60,7 @@ def _trusts(allowed: AuthorizedDirectory) -> list[tuple[str, str]]:
     found = [
         ("This account", format_trust({"AWS": f"arn:aws:iam::{account}:root"}, "sts:AssumeRole"))
     ]
-    if allowed.may("iam:ListOpenIDConnectProviders"):
+    if allowed.is_allowed("iam:ListOpenIDConnectProviders"):
         for each in allowed.directory.providers:
             arn = f"arn:aws:iam::{account}:oidc-provider/{each.name}"
             audience = {"StringEquals": {f"{each.name}:aud": list(each.clients)}}
@@ -69,7 +71,7 @@ def _trusts(allowed: AuthorizedDirectory) -> list[tuple[str, str]]:
     return found
 
 
-def add_pages(router: PageRouter, pages: Pages) -> None:
+def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     access, services = pages.access, pages.services
     add_openid_pages(router, pages)
 
@@ -77,29 +79,29 @@ def add_pages(router: PageRouter, pages: Pages) -> None:
     @router.page("/users")
     async def users(request: Request) -> Response:
         requester = await access.authenticate(request)
-        allowed = await access.identities(request, "iam:ListUsers")
-        return pages.render(request, "users.html", requester, users=user_models(allowed))
+        allowed = await access.authorize_iam(request, "iam:ListUsers")
+        return pages.render(request, "users.html", requester, users=describe_users(allowed))
 
     @router.page("/users/{name}")
     async def user(request: Request, name: str) -> Response:
         requester = await access.authenticate(request)
-        allowed = await access.identities(request, "iam:GetUser", UserName=name)
+        allowed = await access.authorize_iam(request, "iam:GetUser", UserName=name)
         directory = allowed.directory
         if name not in directory.user_index:
             raise NoSuchUser(name)
         keys = None
-        if allowed.may("iam:ListAccessKeys", UserName=name):
+        if allowed.is_allowed("iam:ListAccessKeys", UserName=name):
             deadline = request_deadline(request)
-            keys = (await access_key_models(allowed, services, name, deadline=deadline)).keys
-        groups = sorted(directory.group_index) if allowed.may("iam:ListGroups") else []
+            keys = (await describe_access_keys(allowed, services, name, deadline=deadline)).keys
+        groups = sorted(directory.group_index) if allowed.is_allowed("iam:ListGroups") else []
         return pages.render(
             request,
             "user.html",
             requester,
-            user=user_model(allowed, directory.user_index[name]),
-            inline=_inline_documents(allowed, "User", directory.user_index[name]),
+            user=describe_user(allowed, directory.user_index[name]),
+            inline=_read_inline_policies(allowed, "User", directory.user_index[name]),
             keys=keys,
-            policies=_policy_names(allowed),
+            policies=_list_policy_names(allowed),
             groups=groups,
         )
 
@@ -107,48 +109,51 @@ def add_pages(router: PageRouter, pages: Pages) -> None:
     @router.page("/groups")
     async def groups(request: Request) -> Response:
         requester = await access.authenticate(request)
-        allowed = await access.identities(request, "iam:ListGroups")
+        allowed = await access.authorize_iam(request, "iam:ListGroups")
         found = sorted(allowed.directory.groups, key=lambda each: each.name)
         return pages.render(
-            request, "groups.html", requester, groups=[group_model(allowed, each) for each in found]
+            request,
+            "groups.html",
+            requester,
+            groups=[describe_group(allowed, each) for each in found],
         )
 
     @router.page("/groups/{name}")
     async def group(request: Request, name: str) -> Response:
         requester = await access.authenticate(request)
-        allowed = await access.identities(request, "iam:GetGroup", GroupName=name)
+        allowed = await access.authorize_iam(request, "iam:GetGroup", GroupName=name)
         found = allowed.directory.group_index.get(name)
         if found is None:
             raise NoSuchGroup(name)
-        users = sorted(allowed.directory.user_index) if allowed.may("iam:ListUsers") else []
+        users = sorted(allowed.directory.user_index) if allowed.is_allowed("iam:ListUsers") else []
         return pages.render(
             request,
             "group.html",
             requester,
-            group=group_model(allowed, found),
-            inline=_inline_documents(allowed, "Group", found),
+            group=describe_group(allowed, found),
+            inline=_read_inline_policies(allowed, "Group", found),
             users=users,
-            policies=_policy_names(allowed),
+            policies=_list_policy_names(allowed),
         )
 
     # ---- roles ----
     @router.page("/roles")
     async def roles(request: Request) -> Response:
         requester = await access.authenticate(request)
-        allowed = await access.identities(request, "iam:ListRoles")
+        allowed = await access.authorize_iam(request, "iam:ListRoles")
         found = sorted(allowed.directory.roles, key=lambda each: each.name)
         return pages.render(
             request,
             "roles.html",
             requester,
-            roles=[role_model(allowed, each) for each in found],
-            trusts=_trusts(allowed),
+            roles=[describe_role(allowed, each) for each in found],
+            trusts=_build_trust_templates(allowed),
         )
 
     @router.page("/roles/{name}")
     async def role(request: Request, name: str) -> Response:
         requester = await access.authenticate(request)
-        allowed = await access.identities(request, "iam:GetRole", RoleName=name)
+        allowed = await access.authorize_iam(request, "iam:GetRole", RoleName=name)
         found = allowed.directory.role_index.get(name)
         if found is None:
             raise NoSuchRole(name)
@@ -156,30 +161,34 @@ def add_pages(router: PageRouter, pages: Pages) -> None:
             request,
             "role.html",
             requester,
-            role=role_model(allowed, found),
-            inline=_inline_documents(allowed, "Role", found),
-            policies=_policy_names(allowed),
+            role=describe_role(allowed, found),
+            inline=_read_inline_policies(allowed, "Role", found),
+            policies=_list_policy_names(allowed),
         )
 
     # ---- policies ----
     @router.page("/policies")
     async def policies(request: Request) -> Response:
         requester = await access.authenticate(request)
-        allowed = await access.identities(request, "iam:ListPolicies")
+        allowed = await access.authorize_iam(request, "iam:ListPolicies")
         directory = allowed.directory
         holders = {
             name: sum(name in holder.policies for holder in directory.holders)
             for name in directory.policy_index
         }
         return pages.render(
-            request, "policies.html", requester, policies=policy_models(allowed), holders=holders
+            request,
+            "policies.html",
+            requester,
+            policies=describe_policies(allowed),
+            holders=holders,
         )
 
     @router.page("/policies/edit")
     async def edit(request: Request, name: str = "") -> Response:
         """Renders the editor for the policy `name`, or for a new policy."""
         requester = await access.authenticate(request)
-        allowed = await access.identities(request, "iam:ListPolicies")
+        allowed = await access.authorize_iam(request, "iam:ListPolicies")
         policy = allowed.directory.policy_index.get(name)
         if name and policy is None:
             raise NoSuchPolicy(name)
@@ -187,16 +196,18 @@ def add_pages(router: PageRouter, pages: Pages) -> None:
             request,
             "policy.html",
             requester,
-            policy=None if policy is None else policy_model(allowed, policy),
+            policy=None if policy is None else describe_policy(allowed, policy),
             template=_TEMPLATE,
-            users=sorted(allowed.directory.user_index) if allowed.may("iam:ListUsers") else [],
+            users=sorted(allowed.directory.user_index)
+            if allowed.is_allowed("iam:ListUsers")
+            else [],
         )
 
     # ---- accounts ----
     @router.page("/accounts")
     async def accounts(request: Request) -> Response:
-        requester = await access.admin("organizations:ListAccounts")(request)
-        directory = await services.identity.directory(deadline=request_deadline(request))
+        requester = await access.permission_check("organizations:ListAccounts")(request)
+        directory = await services.identity.get_directory(deadline=request_deadline(request))
         found = [
             (each, canonical_id(each.name))
             for each in sorted(directory.accounts, key=lambda each: each.name)

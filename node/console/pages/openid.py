@@ -14,13 +14,13 @@ from fastapi.responses import RedirectResponse, Response
 
 from iam.errors import AuthError
 from node import limits
-from node.admin_api.access import AccessControl
+from node.admin_api.access_control import AccessControl
 from node.admin_api.errors import TooManyAttempts
-from node.admin_api.services import Services, request_deadline
-from node.console.pages.rendering import PageRouter, Pages, is_local_path
+from node.admin_api.services import RouteServices, request_deadline
+from node.console.pages.rendering import PageRenderer, PageRouter, is_local_path
 from node.errors import ClientError, CodedError, Unavailable
 from node.identity.callers import Credential
-from node.identity.openid_login import PURPOSE, CodeFlow, LoginResult
+from node.identity.openid_login import PURPOSE, LoginResult, OpenIdLoginFlow
 
 _PATH = "/login/openid"
 _COOKIE = "holdfast_login"
@@ -28,7 +28,7 @@ _SESSION_NAME_CHARS = 64
 _NEXT_BYTES = 2560  # a longer address would not fit into the ticket's cookie
 
 
-def add_openid_pages(router: PageRouter, pages: Pages) -> None:
+def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
     access, services = pages.access, pages.services
     flow = services.authorizer.logins
     if flow is None or not flow.names:
@@ -38,11 +38,11 @@ def add_openid_pages(router: PageRouter, pages: Pages) -> None:
     @router.page(f"{_PATH}/{{name}}")
     async def start_login(request: Request, name: str, next: str = "/") -> Response:
         """Redirects to the provider. `next` is the console page to open after login."""
-        begun = await flow.begin(
+        begun = await flow.start_login(
             name,
-            _redirect_uri(request, access, name),
+            _build_redirect_uri(request, access, name),
             next if is_local_path(next) and len(next.encode()) <= _NEXT_BYTES else "/",
-            services.identity.session_keys(PURPOSE),
+            services.identity.derive_session_keys(PURPOSE),
             deadline=request_deadline(request),
         )
         response = RedirectResponse(begun.address, status_code=303)
@@ -52,58 +52,64 @@ def add_openid_pages(router: PageRouter, pages: Pages) -> None:
     @router.page(f"{_PATH}/{{name}}/back")
     async def finish_login(request: Request, name: str) -> Response:
         """Handles the provider's callback and starts the session."""
-        proof = await _complete_login(request, services, access, flow, name)
-        credential, token = await _role(request, services, proof)
+        login = await _complete_login(request, services, access, flow, name)
+        credential, token = await _assume_login_role(request, services, login)
         cookie, _, _ = access.start_session(credential.caller, credential.secret, token)
         services.log.info("console login succeeded", user=credential.caller.name, issuer=name)
-        response = pages.render(request, "openid.html", None, then=proof.then)
+        response = pages.render(request, "openid.html", None, then=login.then)
         access.set_cookie(request, response, cookie)
         _set_ticket_cookie(request, response, access, "")
         return response
 
 
 async def _complete_login(
-    request: Request, services: Services, access: AccessControl, flow: CodeFlow, name: str
+    request: Request,
+    services: RouteServices,
+    access: AccessControl,
+    flow: OpenIdLoginFlow,
+    name: str,
 ) -> LoginResult:
     """Completes the code flow. Attempts are throttled like other logins, because each one calls the provider."""
     now = services.clock.monotonic()
-    source = access.source(request)
-    if wait_s := services.throttle.take(source, now):
+    source = access.throttle_address(request)
+    if wait_s := services.throttle.try_acquire(source, now):
         raise TooManyAttempts(wait_s)
     try:
-        proof = await flow.end(
+        login = await flow.finish_login(
             name,
-            request.cookies.get(_cookie(request, access), ""),
-            _redirect_uri(request, access, name),
+            request.cookies.get(_ticket_cookie_name(request, access), ""),
+            _build_redirect_uri(request, access, name),
             request.query_params,
-            services.identity.session_keys(PURPOSE),
+            services.identity.derive_session_keys(PURPOSE),
             deadline=request_deadline(request),
         )
     except Unavailable:
         services.throttle.refund(source, now)
         raise
     services.throttle.refund(source, now)
-    return proof
+    return login
 
 
-async def _role(request: Request, services: Services, proof: LoginResult) -> tuple[Credential, str]:
+async def _assume_login_role(
+    request: Request, services: RouteServices, login: LoginResult
+) -> tuple[Credential, str]:
     """Assumes the first of the login's roles whose trust policy allows the user."""
-    name = _session_name(proof.name)
-    for role in proof.roles:
+    name = _make_role_session_name(login.name)
+    for role in login.roles:
         try:
             return await services.authorizer.assume_role(
-                request.scope, proof.token, role, name, deadline=request_deadline(request)
+                request.scope, login.token, role, name, deadline=request_deadline(request)
             )
         except (AuthError, ClientError) as error:
             if error.code != "AccessDenied":
                 raise
     raise CodedError(
         "AccessDenied",
-        f"You authenticated as {proof.name}, but may not assume any of these roles: {', '.join(proof.roles)}",
+        f"You authenticated as {login.name}, but may not assume any of these roles: {', '.join(login.roles)}",
     )
 
 
-def _session_name(person: str) -> str:
+def _make_role_session_name(person: str) -> str:
     """Returns a RoleSessionName. It is part of `aws:userid`, so where characters of the person's name
     are lost, a digest keeps two people apart."""
     name = re.sub(r"[^\w+=,.@-]", "-", person, flags=re.ASCII).ljust(2, "-")
@@ -113,13 +119,13 @@ def _session_name(person: str) -> str:
     return f"{name[: _SESSION_NAME_CHARS - len(digest) - 1]}-{digest}"
 
 
-def _redirect_uri(request: Request, access: AccessControl, name: str) -> str:
+def _build_redirect_uri(request: Request, access: AccessControl, name: str) -> str:
     """Returns the redirect URI, built from the Host header. The provider rejects unregistered URIs."""
-    return f"{access.scheme(request)}://{request.headers.get('host', '')}{_PATH}/{name}/back"
+    return f"{access.client_scheme(request)}://{request.headers.get('host', '')}{_PATH}/{name}/back"
 
 
-def _cookie(request: Request, access: AccessControl) -> str:
-    return f"__Host-{_COOKIE}" if access.scheme(request) == "https" else _COOKIE
+def _ticket_cookie_name(request: Request, access: AccessControl) -> str:
+    return f"__Host-{_COOKIE}" if access.client_scheme(request) == "https" else _COOKIE
 
 
 def _set_ticket_cookie(
@@ -127,10 +133,10 @@ def _set_ticket_cookie(
 ) -> None:
     """Sets the login ticket cookie. It is SameSite=Lax, so that the provider's redirect includes it."""
     response.set_cookie(
-        _cookie(request, access),
+        _ticket_cookie_name(request, access),
         ticket,
         max_age=int(limits.OPENID_LOGIN_TIMEOUT_S) if ticket else 0,
         httponly=True,
         samesite="lax",
-        secure=access.scheme(request) == "https",
+        secure=access.client_scheme(request) == "https",
     )

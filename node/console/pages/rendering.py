@@ -21,11 +21,11 @@ from fastapi.responses import HTMLResponse, RedirectResponse, Response
 
 from iam.actions import text_warnings
 from node import limits
-from node.admin_api.access import AccessControl, Requester
+from node.admin_api.access_control import AccessControl, Requester
 from node.admin_api.errors import ErrorInfo
-from node.admin_api.services import Services
+from node.admin_api.services import RouteServices
 from node.console import health_summary
-from node.console.middleware import REQUEST_ID, content_security_policy
+from node.console.middleware import REQUEST_ID, build_csp_header
 from node.errors import CodedError
 
 _CONSOLE = Path(__file__).parents[1]
@@ -60,7 +60,7 @@ class PageRouter(APIRouter):
 class PageModule(Protocol):
     @property
     def NAVIGATION(self) -> Sequence[MenuEntry]: ...
-    def add_pages(self, router: PageRouter, pages: Pages) -> None: ...
+    def add_pages(self, router: PageRouter, pages: PageRenderer) -> None: ...
 
 
 def format_utc_time(seconds: float) -> str:
@@ -72,7 +72,7 @@ def url_with_query(path: str, **values: str) -> str:
 
 
 @cache
-def _compiled_templates() -> jinja2.Environment:
+def _compile_templates() -> jinja2.Environment:
     """Compiles every template while the console loads in its thread, so that no request does it on the event loop."""
     sources = {
         path.name: path.read_text("utf-8") for path in (_CONSOLE / "templates").glob("*.html")
@@ -100,20 +100,20 @@ def _compiled_templates() -> jinja2.Environment:
     return templates
 
 
-class Pages:
+class PageRenderer:
     """Renders pages. Templates are loaded up front, because the disk may be unresponsive later.
 
     `login_options` lists (title, path) of the login methods other than access keys.
     """
 
     def __init__(
-        self, services: Services, access: AccessControl, navigation: Sequence[MenuEntry]
+        self, services: RouteServices, access: AccessControl, navigation: Sequence[MenuEntry]
     ) -> None:
         self.services = services
         self.access = access
         self.login_options: list[tuple[str, str]] = []
         self._navigation = navigation
-        self._templates = _compiled_templates()
+        self._templates = _compile_templates()
 
     def render(
         self, request: Request, name: str, requester: Requester | None, **values: Any
@@ -122,21 +122,23 @@ class Pages:
             "node": self.services.settings.node,
             "requester": requester,
             "csrf": requester.csrf if requester else "",
-            "menu": self._menu(request, requester) if requester else (),
+            "menu": self._build_menu(request, requester) if requester else (),
         }
         html = self._templates.get_template(name).render(shown | values)
-        policy = content_security_policy(self.access.s3_url(request))
+        policy = build_csp_header(self.access.s3_url(request))
         return HTMLResponse(html, headers={"content-security-policy": policy})
 
-    def _menu(self, request: Request, requester: Requester) -> list[tuple[str, list[MenuEntry]]]:
+    def _build_menu(
+        self, request: Request, requester: Requester
+    ) -> list[tuple[str, list[MenuEntry]]]:
         """Returns the menu entries that the requester may use, by group."""
         groups: dict[str, list[MenuEntry]] = {}
         for link in self._navigation:
-            if not link.action or self.access.may(request, requester, link.action):
+            if not link.action or self.access.is_allowed(request, requester, link.action):
                 groups.setdefault(link.group, []).append(link)
         return list(groups.items())
 
-    def fault(self, request: Request, fault: ErrorInfo) -> HTMLResponse:
+    def render_error(self, request: Request, fault: ErrorInfo) -> HTMLResponse:
         """Renders an error page."""
         request_id = request.scope.get(REQUEST_ID, "")
         response = self.render(request, "fault.html", None, fault=fault, request_id=request_id)
@@ -146,12 +148,12 @@ class Pages:
         return response
 
     # ---- home and login -------------------------------------------------------------------------------
-    async def home(self, request: Request) -> Response:
+    async def redirect_home(self, request: Request) -> Response:
         requester = await self.access.authenticate(request)
-        sees = self.access.may(request, requester, "admin:GetCluster")
+        sees = self.access.is_allowed(request, requester, "admin:GetCluster")
         return RedirectResponse("/cluster" if sees else "/buckets", status_code=303)
 
-    async def login(self, request: Request, next: str = "/") -> Response:
+    async def render_login(self, request: Request, next: str = "/") -> Response:
         """Renders the login page. `next` is the console page to open after login."""
         return self.render(
             request,
@@ -174,10 +176,10 @@ def redirect_to_login(request: Request) -> Response:
     return RedirectResponse(target, status_code=303)
 
 
-def page_router(pages: Pages, modules: Sequence[PageModule]) -> PageRouter:
+def build_page_router(pages: PageRenderer, modules: Sequence[PageModule]) -> PageRouter:
     router = PageRouter(include_in_schema=False, default_response_class=HTMLResponse)
-    router.page("/")(pages.home)
-    router.page("/login")(pages.login)
+    router.page("/")(pages.redirect_home)
+    router.page("/login")(pages.render_login)
     for module in modules:
         module.add_pages(router, pages)
     static = _CONSOLE / "static"
@@ -186,7 +188,7 @@ def page_router(pages: Pages, modules: Sequence[PageModule]) -> PageRouter:
         for path in static.rglob("*")
         if path.suffix in _TYPES
     }
-    marks = {
+    etags = {
         name: f'"{hashlib.sha256(data).hexdigest()[:16]}"' for name, (data, _) in files.items()
     }
 
@@ -194,8 +196,8 @@ def page_router(pages: Pages, modules: Sequence[PageModule]) -> PageRouter:
     async def static_file(request: Request, name: str) -> Response:
         if name not in files:
             raise CodedError("NoSuchPage", "File not found.")
-        headers = {"cache-control": "no-cache", "etag": marks[name]}
-        if request.headers.get("if-none-match") == marks[name]:
+        headers = {"cache-control": "no-cache", "etag": etags[name]}
+        if request.headers.get("if-none-match") == etags[name]:
             return Response(status_code=304, headers=headers)
         data, kind = files[name]
         return Response(data, media_type=kind, headers=headers)

@@ -4,27 +4,27 @@ from __future__ import annotations
 
 from iam import policies
 from iam.model import Directory, Group, Role, User
-from node.iam_api.handlers.inline_policies import find_identity
+from node.iam_api.handlers.inline_policies import get_target_holder
 from node.iam_api.handlers.policies import policy_by_arn
-from node.iam_api.types import Call
+from node.iam_api.types import IamRequest
 
 
-def requested_boundary(call: Call, directory: Directory) -> str:
+def requested_boundary(call: IamRequest, directory: Directory) -> str:
     """Returns the name of the policy in the PermissionsBoundary parameter, or "" if there is none."""
     arn = call.get("PermissionsBoundary")
     return policy_by_arn(directory, arn).name if arn else ""
 
 
-async def set_boundary(call: Call) -> None:
+async def set_boundary(call: IamRequest) -> None:
     """Sets the boundary, or removes it for the Delete actions, which have no PermissionsBoundary parameter."""
-    await call.change(
+    await call.update_directory(
         lambda directory: policies.set_boundary(
             directory, get_user_or_role(call, directory), requested_boundary(call, directory)
         )
     )
 
 
-def get_user_or_role(call: Call, directory: Directory) -> User | Role:
-    found = find_identity(call, directory)
+def get_user_or_role(call: IamRequest, directory: Directory) -> User | Role:
+    found = get_target_holder(call, directory)
     assert not isinstance(found, Group)
     return found

@@ -10,47 +10,50 @@ from iam.errors import NoSuchInlinePolicy
 from iam.model import Directory, Holder
 from node.iam_api import responses
 from node.iam_api.responses import Element
-from node.iam_api.types import Call
+from node.iam_api.types import IamRequest
 
 
-def identity_lookup_kwargs(call: Call) -> dict[str, Any]:
+def holder_lookup_kwargs(call: IamRequest) -> dict[str, Any]:
     """Returns the keyword argument by which iam.directory looks up the user, group or role that the request names."""
     kinds = (("UserName", "user"), ("GroupName", "group"), ("RoleName", "role"))
-    return {kind: call[name] for name, kind in kinds if name in call.given}
+    return {kind: call[name] for name, kind in kinds if name in call.params}
 
 
-def find_identity(call: Call, directory: Directory) -> Holder:
-    return ops.get_holder(directory, **identity_lookup_kwargs(call))
+def get_target_holder(call: IamRequest, directory: Directory) -> Holder:
+    return ops.get_holder(directory, **holder_lookup_kwargs(call))
 
 
-async def put(call: Call) -> None:
-    await call.change(
+async def put_inline_policy(call: IamRequest) -> None:
+    await call.update_directory(
         lambda directory: policies.put_inline(
-            directory, find_identity(call, directory), call["PolicyName"], call["PolicyDocument"]
+            directory,
+            get_target_holder(call, directory),
+            call["PolicyName"],
+            call["PolicyDocument"],
         )
     )
 
 
-async def get(call: Call) -> Element:
-    found, name = find_identity(call, call.identities), call["PolicyName"]
+async def get_inline_policy(call: IamRequest) -> Element:
+    found, name = get_target_holder(call, call.identities), call["PolicyName"]
     for policy in found.inline:
         if policy.name == name:
-            given = {key: value for key, value in call.given.items() if key != "PolicyName"}
-            document = responses.policy_text(policy.document)
+            given = {key: value for key, value in call.params.items() if key != "PolicyName"}
+            document = responses.encode_policy(policy.document)
             return {**given, "PolicyName": name, "PolicyDocument": document}
     raise NoSuchInlinePolicy(name, found.name)
 
 
-async def delete(call: Call) -> None:
-    await call.change(
+async def delete_inline_policy(call: IamRequest) -> None:
+    await call.update_directory(
         lambda directory: policies.remove_inline(
-            directory, find_identity(call, directory), call["PolicyName"]
+            directory, get_target_holder(call, directory), call["PolicyName"]
         )
     )
 
 
-async def list_policy_names(call: Call) -> Element:
-    found, rest = call.page(
-        (policy.name for policy in find_identity(call, call.identities).inline), str
+async def list_policy_names(call: IamRequest) -> Element:
+    found, rest = call.paginate(
+        (policy.name for policy in get_target_holder(call, call.identities).inline), str
     )
     return {"PolicyNames": found, **rest}

@@ -9,26 +9,26 @@ from iam import mfa
 from iam.errors import NoSuchMfaDevice, WrongCode
 from iam.model import Directory, MfaDevice, PrincipalKind, iam_arn
 from node.iam_api import responses
-from node.iam_api.errors import Refused
+from node.iam_api.errors import IamApiError
 from node.iam_api.responses import Element
-from node.iam_api.types import Call
+from node.iam_api.types import IamRequest
 
 
-def device_name(call: Call) -> str:
+def get_device_name(call: IamRequest) -> str:
     """Returns the name of the device whose ARN is the SerialNumber parameter."""
     serial: str = call["SerialNumber"]
     name = serial.rpartition("/")[2]
     for device in call.identities.mfa_devices:
         if device.name == name and serial_number(call.identities, device) == serial:
             return name
-    raise Refused("NoSuchEntity", f"There is no MFA device with the serial number {serial}.")
+    raise IamApiError("NoSuchEntity", f"There is no MFA device with the serial number {serial}.")
 
 
 def serial_number(directory: Directory, device: MfaDevice) -> str:
     return iam_arn(directory.account, "mfa", device.name, device.path)
 
 
-async def create(call: Call) -> Element:
+async def create_device(call: IamRequest) -> Element:
     """Creates a device. This is the only response that contains its seed."""
     device = MfaDevice(
         name=call["VirtualMFADeviceName"],
@@ -37,47 +37,49 @@ async def create(call: Call) -> Element:
         created_s=call.now_s,
         tags=call.tags,
     )
-    made = await call.change(lambda directory: mfa.add_device(directory, device))
+    made = await call.update_directory(lambda directory: mfa.add_device(directory, device))
     seed = base64.b64encode(base64.b32encode(device.secret)).decode()
-    return {"VirtualMFADevice": {**_element(made, device), "Base32StringSeed": seed}}
+    return {"VirtualMFADevice": {**_render_device(made, device), "Base32StringSeed": seed}}
 
 
-async def delete(call: Call) -> None:
-    name = device_name(call)
-    await call.change(lambda directory: mfa.remove_device(directory, name))
+async def delete_device(call: IamRequest) -> None:
+    name = get_device_name(call)
+    await call.update_directory(lambda directory: mfa.remove_device(directory, name))
 
 
-async def _submit_codes(call: Call, operation: Callable[..., Directory]) -> None:
-    name, user = device_name(call), call["UserName"]
+async def _submit_codes(call: IamRequest, operation: Callable[..., Directory]) -> None:
+    name, user = get_device_name(call), call["UserName"]
     codes = call["AuthenticationCode1"], call["AuthenticationCode2"]
-    await call.change(lambda directory: operation(directory, name, user, codes, now_s=call.now_s))
+    await call.update_directory(
+        lambda directory: operation(directory, name, user, codes, now_s=call.now_s)
+    )
 
 
-async def enable(call: Call) -> None:
+async def enable_device(call: IamRequest) -> None:
     await _submit_codes(call, mfa.enable)
 
 
-async def resync(call: Call) -> None:
+async def resync_device(call: IamRequest) -> None:
     await _submit_codes(call, mfa.resync)
 
 
-async def deactivate(call: Call) -> None:
-    name = device_name(call)
-    await call.change(lambda directory: mfa.disable(directory, name, call.user_name))
+async def deactivate_device(call: IamRequest) -> None:
+    name = get_device_name(call)
+    await call.update_directory(lambda directory: mfa.disable(directory, name, call.user_name))
 
 
-async def list_for_user(call: Call) -> Element:
+async def list_user_devices(call: IamRequest) -> Element:
     """Lists the devices of a user, by default the caller. Root and account owners have none."""
     above = call.caller.principal.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER)
-    name = None if above and "UserName" not in call.given else call.user_name
-    found, rest = call.page(
+    name = None if above and "UserName" not in call.params else call.user_name
+    found, rest = call.paginate(
         (device for device in call.identities.mfa_devices if device.user and device.user == name),
         lambda device: device.name,
     )
-    return {"MFADevices": [_used(call.identities, device) for device in found], **rest}
+    return {"MFADevices": [_render_assignment(call.identities, device) for device in found], **rest}
 
 
-def _used(directory: Directory, device: MfaDevice) -> Element:
+def _render_assignment(directory: Directory, device: MfaDevice) -> Element:
     return {
         "UserName": device.user,
         "SerialNumber": serial_number(directory, device),
@@ -85,9 +87,9 @@ def _used(directory: Directory, device: MfaDevice) -> Element:
     }
 
 
-async def list_devices(call: Call) -> Element:
+async def list_devices(call: IamRequest) -> Element:
     status = call.get("AssignmentStatus", "Any")
-    found, rest = call.page(
+    found, rest = call.paginate(
         (
             device
             for device in call.identities.mfa_devices
@@ -95,38 +97,43 @@ async def list_devices(call: Call) -> Element:
         ),
         lambda device: device.name,
     )
-    return {"VirtualMFADevices": [_element(call.identities, device) for device in found], **rest}
-
-
-def _element(directory: Directory, device: MfaDevice) -> Element:
-    user = directory.user_index.get(device.user)
     return {
-        "SerialNumber": serial_number(directory, device),
-        "User": None if user is None else responses.user(directory, user),
-        "EnableDate": responses.format_timestamp(device.enabled_s) if user is not None else None,
-        "Tags": responses.tags(device.tags) or None,
+        "VirtualMFADevices": [_render_device(call.identities, device) for device in found],
+        **rest,
     }
 
 
-async def verify_code(call: Call) -> float:
+def _render_device(directory: Directory, device: MfaDevice) -> Element:
+    user = directory.user_index.get(device.user)
+    return {
+        "SerialNumber": serial_number(directory, device),
+        "User": None if user is None else responses.render_user(directory, user),
+        "EnableDate": responses.format_timestamp(device.enabled_s) if user is not None else None,
+        "Tags": responses.render_tags(device.tags) or None,
+    }
+
+
+async def verify_code(call: IamRequest) -> float:
     """Verifies the request's MFA code and returns the time of verification, or 0.0 if there is no code."""
-    if "SerialNumber" not in call.given and "TokenCode" not in call.given:
+    if "SerialNumber" not in call.params and "TokenCode" not in call.params:
         return 0.0
     principal = call.caller.principal
     if principal.kind is not PrincipalKind.USER:
-        raise Refused("AccessDenied", "Only IAM users can have MFA devices.")
+        raise IamApiError("AccessDenied", "Only IAM users can have MFA devices.")
     if not call.get("SerialNumber") or not call.get("TokenCode"):
-        raise Refused("ValidationError", "SerialNumber and TokenCode must be specified together.")
+        raise IamApiError(
+            "ValidationError", "SerialNumber and TokenCode must be specified together."
+        )
     try:
-        return await call.identity.second_factors.verify(
+        return await call.identity.mfa_verifier.verify(
             call.account,
             principal.name,
-            device_name(call),
+            get_device_name(call),
             call["TokenCode"],
             deadline=call.deadline,
         )
-    except (Refused, WrongCode, NoSuchMfaDevice):
-        raise Refused(
+    except (IamApiError, WrongCode, NoSuchMfaDevice):
+        raise IamApiError(
             "AccessDenied",
             "MultiFactorAuthentication failed: the code is not valid for the caller's "
             "device, or was already used. Wait for the next code.",

@@ -10,10 +10,10 @@ from iam import policies
 from iam.errors import NoSuchPolicy
 from iam.model import Directory, Group, Holder, Policy, PolicyVersion, principal_id
 from node.iam_api import responses
-from node.iam_api.errors import Refused
-from node.iam_api.handlers.inline_policies import find_identity, identity_lookup_kwargs
+from node.iam_api.errors import IamApiError
+from node.iam_api.handlers.inline_policies import get_target_holder, holder_lookup_kwargs
 from node.iam_api.responses import Element
-from node.iam_api.types import Call
+from node.iam_api.types import IamRequest
 
 
 def policy_by_arn(directory: Directory, arn: str) -> Policy:
@@ -24,7 +24,7 @@ def policy_by_arn(directory: Directory, arn: str) -> Policy:
     return policy
 
 
-async def create(call: Call) -> Element:
+async def create_policy(call: IamRequest) -> Element:
     policy = Policy(
         name=call["PolicyName"],
         document=call["PolicyDocument"],
@@ -33,16 +33,16 @@ async def create(call: Call) -> Element:
         description=call.get("Description"),
         tags=call.tags,
     )
-    made = await call.change(lambda directory: policies.add_policy(directory, policy))
-    return {"Policy": responses.policy(made, policy)}
+    made = await call.update_directory(lambda directory: policies.add_policy(directory, policy))
+    return {"Policy": responses.render_policy(made, policy)}
 
 
-async def get(call: Call) -> Element:
+async def get_policy(call: IamRequest) -> Element:
     found = policy_by_arn(call.identities, call["PolicyArn"])
-    return {"Policy": responses.policy(call.identities, found)}
+    return {"Policy": responses.render_policy(call.identities, found)}
 
 
-async def list_policies(call: Call) -> Element:
+async def list_policies(call: IamRequest) -> Element:
     directory, scope = call.identities, call.get("Scope", "All")
     listed = [
         policy
@@ -51,28 +51,28 @@ async def list_policies(call: Call) -> Element:
     ]
     usage = call.get("PolicyUsageFilter")
     if usage or call.get("OnlyAttached", False):
-        used = {name for each in directory.holders for name in _used(each, usage)}
+        used = {name for each in directory.holders for name in _filter_by_usage(each, usage)}
         listed = [policy for policy in listed if policy.name in used]
     found, rest = call.paginate_by_path(listed)
-    return {"Policies": [responses.policy(directory, policy) for policy in found], **rest}
+    return {"Policies": [responses.render_policy(directory, policy) for policy in found], **rest}
 
 
-async def delete(call: Call) -> None:
+async def delete_policy(call: IamRequest) -> None:
     def remove(directory: Directory) -> Directory:
         policy = policy_by_arn(directory, call["PolicyArn"])
         if policy.others:
-            raise Refused(
+            raise IamApiError(
                 "DeleteConflict", "This policy has more than one version: delete the others first."
             )
         return policies.remove_policy(directory, policy.name)
 
-    await call.change(remove)
+    await call.update_directory(remove)
 
 
 # ---- versions ---------------------------------------------------------------------------------------
 
 
-def _versions(policy: Policy) -> dict[int, PolicyVersion]:
+def _index_versions(policy: Policy) -> dict[int, PolicyVersion]:
     now = PolicyVersion(
         number=policy.number,
         document=policy.document,
@@ -81,24 +81,24 @@ def _versions(policy: Policy) -> dict[int, PolicyVersion]:
     return {version.number: version for version in (now, *policy.others)}
 
 
-def _version(policy: Policy, text: str) -> PolicyVersion:
-    found = _versions(policy).get(int(text[1:]))
+def _require_version(policy: Policy, text: str) -> PolicyVersion:
+    found = _index_versions(policy).get(int(text[1:]))
     if found is None:
-        raise Refused("NoSuchEntity", f"Policy {policy.name} version {text} does not exist.")
+        raise IamApiError("NoSuchEntity", f"Policy {policy.name} version {text} does not exist.")
     return found
 
 
-def _element(policy: Policy, version: PolicyVersion, *, with_document: bool) -> Element:
+def _render_version(policy: Policy, version: PolicyVersion, *, with_document: bool) -> Element:
     return {
-        "Document": responses.policy_text(version.document) if with_document else None,
+        "Document": responses.encode_policy(version.document) if with_document else None,
         "VersionId": f"v{version.number}",
         "IsDefaultVersion": version.number == policy.number,
         "CreateDate": responses.format_timestamp(version.created_s),
     }
 
 
-async def _change(call: Call, change: Callable[[Policy], Policy]) -> Policy:
-    made = await call.change(
+async def _update_policy(call: IamRequest, change: Callable[[Policy], Policy]) -> Policy:
+    made = await call.update_directory(
         lambda directory: policies.replace_policy(
             directory, change(policy_by_arn(directory, call["PolicyArn"]))
         )
@@ -106,10 +106,10 @@ async def _change(call: Call, change: Callable[[Policy], Policy]) -> Policy:
     return policy_by_arn(made, call["PolicyArn"])
 
 
-async def create_version(call: Call) -> Element:
+async def create_version(call: IamRequest) -> Element:
     def add(policy: Policy) -> Policy:
         if len(policy.others) + 1 >= policies.MAX_VERSIONS:
-            raise Refused(
+            raise IamApiError(
                 "LimitExceeded",
                 f"A policy can have at most {policies.MAX_VERSIONS} versions: delete one first.",
             )
@@ -117,15 +117,15 @@ async def create_version(call: Call) -> Element:
             number=policy.newest + 1, document=call["PolicyDocument"], created_s=call.now_s
         )
         policy = msgspec.structs.replace(policy, newest=new.number, others=(*policy.others, new))
-        return _in_force(policy, new) if call.get("SetAsDefault", False) else policy
+        return _make_default(policy, new) if call.get("SetAsDefault", False) else policy
 
-    policy = await _change(call, add)
-    newest = _versions(policy)[policy.newest]
-    return {"PolicyVersion": _element(policy, newest, with_document=False)}
+    policy = await _update_policy(call, add)
+    newest = _index_versions(policy)[policy.newest]
+    return {"PolicyVersion": _render_version(policy, newest, with_document=False)}
 
 
-def _in_force(policy: Policy, version: PolicyVersion) -> Policy:
-    others = {**_versions(policy)}
+def _make_default(policy: Policy, version: PolicyVersion) -> Policy:
+    others = {**_index_versions(policy)}
     del others[version.number]
     return msgspec.structs.replace(
         policy,
@@ -136,54 +136,61 @@ def _in_force(policy: Policy, version: PolicyVersion) -> Policy:
     )
 
 
-async def set_default(call: Call) -> None:
-    await _change(call, lambda policy: _in_force(policy, _version(policy, call["VersionId"])))
+async def set_default_version(call: IamRequest) -> None:
+    await _update_policy(
+        call, lambda policy: _make_default(policy, _require_version(policy, call["VersionId"]))
+    )
 
 
-async def delete_version(call: Call) -> None:
+async def delete_version(call: IamRequest) -> None:
     def drop(policy: Policy) -> Policy:
-        version = _version(policy, call["VersionId"])
+        version = _require_version(policy, call["VersionId"])
         if version.number == policy.number:
-            raise Refused("DeleteConflict", "Cannot delete the default version of a policy.")
+            raise IamApiError("DeleteConflict", "Cannot delete the default version of a policy.")
         others = tuple(each for each in policy.others if each.number != version.number)
         return msgspec.structs.replace(policy, others=others)
 
-    await _change(call, drop)
+    await _update_policy(call, drop)
 
 
-async def get_version(call: Call) -> Element:
+async def get_version(call: IamRequest) -> Element:
     policy = policy_by_arn(call.identities, call["PolicyArn"])
-    version = _version(policy, call["VersionId"])
-    return {"PolicyVersion": _element(policy, version, with_document=True)}
+    version = _require_version(policy, call["VersionId"])
+    return {"PolicyVersion": _render_version(policy, version, with_document=True)}
 
 
-async def list_versions(call: Call) -> Element:
+async def list_versions(call: IamRequest) -> Element:
     policy = policy_by_arn(call.identities, call["PolicyArn"])
-    found, rest = call.page(_versions(policy).values(), lambda version: f"{version.number:09}")
-    return {"Versions": [_element(policy, each, with_document=False) for each in found], **rest}
+    found, rest = call.paginate(
+        _index_versions(policy).values(), lambda version: f"{version.number:09}"
+    )
+    return {
+        "Versions": [_render_version(policy, each, with_document=False) for each in found],
+        **rest,
+    }
 
 
 # ---- attachments ---------------------------------------------------------------------------------
 
 
-async def attach(call: Call) -> None:
+async def attach_policy(call: IamRequest) -> None:
     await _change_attachment(call, policies.attach)
 
 
-async def detach(call: Call) -> None:
+async def detach_policy(call: IamRequest) -> None:
     await _change_attachment(call, policies.detach)
 
 
-async def _change_attachment(call: Call, operation: Callable[..., Directory]) -> None:
-    arn, holder = call["PolicyArn"], identity_lookup_kwargs(call)
-    await call.change(
+async def _change_attachment(call: IamRequest, operation: Callable[..., Directory]) -> None:
+    arn, holder = call["PolicyArn"], holder_lookup_kwargs(call)
+    await call.update_directory(
         lambda directory: operation(directory, policy_by_arn(directory, arn).name, **holder)
     )
 
 
-async def list_attached(call: Call) -> Element:
+async def list_attached_policies(call: IamRequest) -> Element:
     directory = call.identities
-    held = [directory.policy_index[name] for name in find_identity(call, directory).policies]
+    held = [directory.policy_index[name] for name in get_target_holder(call, directory).policies]
     found, rest = call.paginate_by_path(held)
     listed = [
         {"PolicyName": policy.name, "PolicyArn": responses.policy_arn(directory, policy)}
@@ -192,7 +199,7 @@ async def list_attached(call: Call) -> Element:
     return {"AttachedPolicies": listed, **rest}
 
 
-def _used(by: Holder, usage: str) -> tuple[str, ...]:
+def _filter_by_usage(by: Holder, usage: str) -> tuple[str, ...]:
     """Returns the names of an identity's managed policies that match a PolicyUsageFilter ("" matches all)."""
     boundary = (by.boundary,) if not isinstance(by, Group) and by.boundary else ()
     if usage == "PermissionsBoundary":
@@ -200,7 +207,7 @@ def _used(by: Holder, usage: str) -> tuple[str, ...]:
     return by.policies if usage == "PermissionsPolicy" else (*by.policies, *boundary)
 
 
-async def list_entities(call: Call) -> Element:
+async def list_entities(call: IamRequest) -> Element:
     """Lists the users, then the groups, then the roles that use a policy, with pagination across all three."""
     directory = call.identities
     policy, prefix = policy_by_arn(directory, call["PolicyArn"]), call.get("PathPrefix")
@@ -214,11 +221,11 @@ async def list_entities(call: Call) -> Element:
         (f"{order}{each.name}", kind, each)
         for order, (kind, holders) in enumerate(kinds)
         for each in holders
-        if policy.name in _used(each, call.get("PolicyUsageFilter"))
+        if policy.name in _filter_by_usage(each, call.get("PolicyUsageFilter"))
         and wanted in ("", kind)
         and each.path.startswith(prefix)
     ]
-    found, rest = call.page(listed, lambda row: row[0])
+    found, rest = call.paginate(listed, lambda row: row[0])
     listed_by_kind = {
         f"Policy{kind}s": [
             {f"{kind}Name": each.name, f"{kind}Id": principal_id(directory.account, each)}

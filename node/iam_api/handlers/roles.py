@@ -7,13 +7,13 @@ import msgspec
 from iam import directory as ops
 from iam.model import Directory, Role
 from node.iam_api import responses
-from node.iam_api.errors import Refused
+from node.iam_api.errors import IamApiError
 from node.iam_api.handlers.boundaries import requested_boundary
 from node.iam_api.responses import Element
-from node.iam_api.types import Call
+from node.iam_api.types import IamRequest
 
 
-async def create(call: Call) -> Element:
+async def create_role(call: IamRequest) -> Element:
     role = Role(
         name=call["RoleName"],
         trust=call["AssumeRolePolicyDocument"],
@@ -23,67 +23,67 @@ async def create(call: Call) -> Element:
         max_session_s=call.get("MaxSessionDuration", 3600),
         tags=call.tags,
     )
-    made = await call.change(
+    made = await call.update_directory(
         lambda directory: ops.add_role(
             directory, msgspec.structs.replace(role, boundary=requested_boundary(call, directory))
         )
     )
-    return _element(call, made, role.name)
+    return _render_result(call, made, role.name)
 
 
-def _element(call: Call, directory: Directory, name: str) -> Element:
-    return {"Role": responses.role(directory, ops.get_role(directory, name), call.directory)}
+def _render_result(call: IamRequest, directory: Directory, name: str) -> Element:
+    return {"Role": responses.render_role(directory, ops.get_role(directory, name), call.directory)}
 
 
-async def get(call: Call) -> Element:
-    return _element(call, call.identities, call["RoleName"])
+async def get_role(call: IamRequest) -> Element:
+    return _render_result(call, call.identities, call["RoleName"])
 
 
-async def list_roles(call: Call) -> Element:
+async def list_roles(call: IamRequest) -> Element:
     found, rest = call.paginate_by_path(call.identities.roles)
-    roles = [responses.role(call.identities, role, call.directory) for role in found]
+    roles = [responses.render_role(call.identities, role, call.directory) for role in found]
     return {"Roles": roles, **rest}
 
 
-async def update(call: Call) -> Element:
+async def update_role(call: IamRequest) -> Element:
     """Updates a role. As on AWS, an omitted MaxSessionDuration is reset and an omitted Description is kept."""
-    given = {"description": call["Description"]} if "Description" in call.given else {}
-    await _change(call, max_session_s=call.get("MaxSessionDuration", 3600), **given)
+    given = {"description": call["Description"]} if "Description" in call.params else {}
+    await _update_fields(call, max_session_s=call.get("MaxSessionDuration", 3600), **given)
     return {}
 
 
-async def update_description(call: Call) -> Element:
-    made = await _change(call, description=call["Description"])
-    return _element(call, made, call["RoleName"])
+async def update_description(call: IamRequest) -> Element:
+    made = await _update_fields(call, description=call["Description"])
+    return _render_result(call, made, call["RoleName"])
 
 
-async def update_trust(call: Call) -> None:
+async def update_trust_policy(call: IamRequest) -> None:
     """Replaces the trust policy and resolves its principal names again, even if the text is unchanged."""
-    await _change(call, trust=call["PolicyDocument"], principals=None)
+    await _update_fields(call, trust=call["PolicyDocument"], principals=None)
 
 
-async def _change(call: Call, **fields: object) -> Directory:
+async def _update_fields(call: IamRequest, **fields: object) -> Directory:
     def change(directory: Directory) -> Directory:
         role = ops.get_role(directory, call["RoleName"])
         return ops.change_role(directory, msgspec.structs.replace(role, **fields))
 
-    return await call.change(change)
+    return await call.update_directory(change)
 
 
-async def delete(call: Call) -> None:
+async def delete_role(call: IamRequest) -> None:
     name = call["RoleName"]
 
     def remove(directory: Directory) -> Directory:
         role = ops.get_role(directory, name)
         if role.policies or role.inline:
-            raise Refused(
+            raise IamApiError(
                 "DeleteConflict", f"Cannot delete entity, must remove its policies first: {name}"
             )
         return ops.remove_role(directory, name)
 
-    await call.change(remove)
+    await call.update_directory(remove)
 
 
-async def instance_profiles(call: Call) -> Element:
+async def list_instance_profiles(call: IamRequest) -> Element:
     ops.get_role(call.identities, call["RoleName"])
     return {"InstanceProfiles": [], "IsTruncated": False}

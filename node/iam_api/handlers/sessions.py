@@ -8,15 +8,15 @@ from iam import decide
 from iam.document import PolicyKind
 from iam.evaluate import Decision, Request, evaluate, load_policy
 from iam.model import Directory, PrincipalKind, Role, iam_arn, principal_id
-from iam.new_policies import parse_new
 from iam.session import MAX_TOKEN_BYTES, Session
+from iam.strict_validation import parse_new
 from node.iam_api import responses
-from node.iam_api.errors import Refused
+from node.iam_api.errors import IamApiError
 from node.iam_api.handlers import mfa
+from node.iam_api.handlers.oidc_providers import provider_arn
 from node.iam_api.handlers.policies import policy_by_arn
-from node.iam_api.handlers.providers import provider_arn
 from node.iam_api.responses import Element
-from node.iam_api.types import Call, request_tags, resource_tags
+from node.iam_api.types import IamRequest, request_tag_keys, resource_tag_keys
 from node.identity.openid import Claims
 from node.identity.sessions import assumed_role_arn
 
@@ -25,56 +25,58 @@ _TAG = "aws:PrincipalTag/"
 _DEFAULT_TOKEN_S = 12 * _HOUR_S
 
 
-async def caller_identity(call: Call) -> Element:
+async def get_caller_identity(call: IamRequest) -> Element:
     principal = call.caller.principal
     identities, user_id = call.identities, principal.account
     if principal.kind is PrincipalKind.USER:
         user_id = principal_id(identities.account, identities.user_index[principal.name])
     elif principal.kind is PrincipalKind.ROLE and principal.session is not None:
         role = identities.role_index[principal.session.role]
-        user_id = _role_id(identities, role, principal.session.name)
+        user_id = _assumed_role_id(identities, role, principal.session.name)
     return {"UserId": user_id, "Account": principal.account, "Arn": principal.arn}
 
 
-async def session_token(call: Call) -> Element:
+async def get_session_token(call: IamRequest) -> Element:
     principal = call.caller.principal
     if principal.session is not None:
-        raise Refused("AccessDenied", "Cannot call GetSessionToken with session credentials")
+        raise IamApiError("AccessDenied", "Cannot call GetSessionToken with session credentials")
     duration_s = call.get("DurationSeconds", _DEFAULT_TOKEN_S)
     if principal.kind is not PrincipalKind.USER:
         duration_s = min(duration_s, _HOUR_S)
-    session, token = await call.identity.sessions.of_caller(
+    session, token = await call.identity.sessions.issue_for_caller(
         call.caller, duration_s, mfa_s=await mfa.verify_code(call), deadline=call.deadline
     )
-    return {"Credentials": _credentials(session, token)}
+    return {"Credentials": _render_credentials(session, token)}
 
 
-async def assume_role(call: Call) -> Element:
-    account, role = _role(call)
+async def assume_role(call: IamRequest) -> Element:
+    account, role = _find_role(call)
     context = {**call.context, "sts:RoleSessionName": call["RoleSessionName"]}
     if call.get("ExternalId"):
         context["sts:ExternalId"] = call["ExternalId"]
-    tags, transitive = _session_tags(call)
+    tags, transitive = _merge_session_tags(call)
     context |= _tag_condition_keys(role, tags, transitive)
     principal, mfa_s = call.caller.principal, await mfa.verify_code(call)
     if mfa_s:
         principal = msgspec.structs.replace(principal, mfa_s=mfa_s)
     if role is None or not all(
         decide.may_assume(call.directory, principal, account, role, context, action)
-        for action in _needed("sts:AssumeRole", tags)
+        for action in _required_actions("sts:AssumeRole", tags)
     ):
         # The error does not reveal whether the role exists, since it may belong to another account.
-        raise Refused(
+        raise IamApiError(
             "AccessDenied",
             f"User: {principal.arn} is not authorized to perform: sts:AssumeRole on resource: "
             f"{call['RoleArn']}",
         )
     longest_s = _HOUR_S if principal.session else role.max_session_s
-    return _assumed(call, account, role, longest_s, _principal_tags(tags), mfa_s, transitive)
+    return _issue_role_session(
+        call, account, role, longest_s, _principal_tag_keys(tags), mfa_s, transitive
+    )
 
 
-async def assume_role_with_web_identity(call: Call) -> Element:
-    account, role = _role(call)
+async def assume_role_with_web_identity(call: IamRequest) -> Element:
+    account, role = _find_role(call)
     identities = call.directory.identities.get(account)
     token = await call.issuers.verify(
         call["WebIdentityToken"],
@@ -83,7 +85,7 @@ async def assume_role_with_web_identity(call: Call) -> Element:
     )
     provider = provider_arn(account, token.provider)
     claims = {**token.conditions, "aws:FederatedProvider": provider}
-    context = {**call.context, **claims, "sts:RoleSessionName": _session_name(call)}
+    context = {**call.context, **claims, "sts:RoleSessionName": _get_session_name(call)}
     context |= _tag_condition_keys(role, token.tags, token.transitive)
     if role is None or not all(
         evaluate(
@@ -91,12 +93,14 @@ async def assume_role_with_web_identity(call: Call) -> Element:
             Request(action, call["RoleArn"], context, provider, "Federated"),
         )
         is Decision.ALLOW
-        for action in _needed("sts:AssumeRoleWithWebIdentity", token.tags)
+        for action in _required_actions("sts:AssumeRoleWithWebIdentity", token.tags)
     ):
-        raise Refused("AccessDenied", "Not authorized to perform sts:AssumeRoleWithWebIdentity")
-    claims |= _principal_tags(token.tags)
+        raise IamApiError("AccessDenied", "Not authorized to perform sts:AssumeRoleWithWebIdentity")
+    claims |= _principal_tag_keys(token.tags)
     return {
-        **_assumed(call, account, role, role.max_session_s, claims, transitive=token.transitive),
+        **_issue_role_session(
+            call, account, role, role.max_session_s, claims, transitive=token.transitive
+        ),
         "SubjectFromWebIdentityToken": token.subject,
         "Audience": token.audience,
         "Provider": token.provider.name,
@@ -106,7 +110,7 @@ async def assume_role_with_web_identity(call: Call) -> Element:
 # ---- helpers -------------------------------------------------------------------------------------
 
 
-def _role(call: Call) -> tuple[str, Role | None]:
+def _find_role(call: IamRequest) -> tuple[str, Role | None]:
     """Returns the account and the role that RoleArn names."""
     arn: str = call["RoleArn"]
     account = arn.split(":")[4] if arn.count(":") >= 5 else ""
@@ -118,15 +122,15 @@ def _role(call: Call) -> tuple[str, Role | None]:
 
 
 def _tag_condition_keys(role: Role | None, tags: Claims, transitive: tuple[str, ...]) -> Claims:
-    keys = {**request_tags(tags), **resource_tags(() if role is None else role.tags)}
+    keys = {**request_tag_keys(tags), **resource_tag_keys(() if role is None else role.tags)}
     return {**keys, "sts:TransitiveTagKeys": transitive} if transitive else keys
 
 
-def _needed(action: str, tags: Claims) -> tuple[str, ...]:
+def _required_actions(action: str, tags: Claims) -> tuple[str, ...]:
     return (action, "sts:TagSession") if tags else (action,)
 
 
-def _session_tags(call: Call) -> tuple[Claims, tuple[str, ...]]:
+def _merge_session_tags(call: IamRequest) -> tuple[Claims, tuple[str, ...]]:
     """Returns the new session's tags and its transitive tag keys, including those inherited from the caller."""
     session = call.caller.principal.session
     inherited_keys = () if session is None else session.transitive
@@ -135,34 +139,34 @@ def _session_tags(call: Call) -> tuple[Claims, tuple[str, ...]]:
     if taken := sorted(
         {name.lower() for name in given} & {name.lower() for name in inherited_keys}
     ):
-        raise Refused(
+        raise IamApiError(
             "InvalidParameterValue",
             f"Inherited transitive tags cannot be overridden: {', '.join(taken)}",
         )
     wanted: tuple[str, ...] = call.get("TransitiveTagKeys") or ()
     if missing := sorted({*wanted} - {*given, *inherited_keys}):
-        raise Refused(
+        raise IamApiError(
             "ValidationError",
             f"TransitiveTagKeys names tags that are not set: {', '.join(missing)}",
         )
     return {**given, **inherited}, tuple(dict.fromkeys((*inherited_keys, *wanted)))
 
 
-def _principal_tags(tags: Claims) -> Claims:
+def _principal_tag_keys(tags: Claims) -> Claims:
     """Returns session tags as condition keys. They override role tags of the same name."""
     return {_TAG + name: value for name, value in tags.items()}
 
 
-def _session_name(call: Call) -> str:
+def _get_session_name(call: IamRequest) -> str:
     return str(call.get("RoleSessionName", "web-identity"))
 
 
-def _role_id(identities: Directory, role: Role, session_name: str) -> str:
+def _assumed_role_id(identities: Directory, role: Role, session_name: str) -> str:
     return f"{principal_id(identities.account, role)}:{session_name}"
 
 
-def _assumed(
-    call: Call,
+def _issue_role_session(
+    call: IamRequest,
     account: str,
     role: Role,
     longest_s: int,
@@ -170,9 +174,9 @@ def _assumed(
     mfa_s: float = 0.0,
     transitive: tuple[str, ...] = (),
 ) -> Element:
-    duration_s, name = call.get("DurationSeconds", _HOUR_S), _session_name(call)
+    duration_s, name = call.get("DurationSeconds", _HOUR_S), _get_session_name(call)
     if duration_s > longest_s:
-        raise Refused(
+        raise IamApiError(
             "ValidationError",
             "The requested DurationSeconds exceeds the MaxSessionDuration set for this role.",
         )
@@ -182,7 +186,7 @@ def _assumed(
     named = tuple(
         policy_by_arn(identities, each.get("arn", "")).name for each in call.get("PolicyArns") or ()
     )
-    session, token = call.identity.sessions.of_role(
+    session, token = call.identity.sessions.issue_for_role(
         account,
         role,
         name,
@@ -194,21 +198,21 @@ def _assumed(
         transitive=transitive,
     )
     if len(token) > MAX_TOKEN_BYTES:
-        raise Refused(
+        raise IamApiError(
             "PackedPolicyTooLarge",
             f"The session's policies, tags and claims (such as groups) need a session token of "
             f"{len(token)} bytes, and the limit is {MAX_TOKEN_BYTES}.",
         )
     return {
-        "Credentials": _credentials(session, token),
+        "Credentials": _render_credentials(session, token),
         "AssumedRoleUser": {
-            "AssumedRoleId": _role_id(identities, role, name),
+            "AssumedRoleId": _assumed_role_id(identities, role, name),
             "Arn": assumed_role_arn(account, role.name, name),
         },
     }
 
 
-def _credentials(session: Session, token: str) -> Element:
+def _render_credentials(session: Session, token: str) -> Element:
     return {
         "AccessKeyId": session.access_key_id,
         "SecretAccessKey": session.secret,

@@ -7,25 +7,25 @@ from collections.abc import Mapping, Sequence
 from iam.document import PolicyKind
 from iam.evaluate import CompiledPolicy, Decision, Request, evaluate, load_policy
 from iam.model import Directory, Group, Holder, iam_arn, principal_id
-from node.iam_api.errors import Refused
+from node.iam_api.errors import IamApiError
 from node.iam_api.responses import Element
-from node.iam_api.types import Call, find_holder
+from node.iam_api.types import IamRequest, find_holder
 
 MAX_SIMULATED_REQUESTS = 500  # combinations of action and resource per call
 
 
-async def simulate_custom_policy(call: Call) -> Element:
-    return _simulated(call, [], {}, "")
+async def simulate_custom_policy(call: IamRequest) -> Element:
+    return _run_simulation(call, [], {}, "")
 
 
-async def simulate_principal_policy(call: Call) -> Element:
+async def simulate_principal_policy(call: IamRequest) -> Element:
     """Simulates the policies of a user (including their groups), group or role in the caller's account."""
     arn, directory = call["PolicySourceArn"], call.identities
-    holder = _by_arn(directory, arn)
+    holder = _get_holder_by_arn(directory, arn)
     if isinstance(holder, Group):
         policies = [load_policy(directory.policy_index[name].document) for name in holder.policies]
         policies += [load_policy(policy.document) for policy in holder.inline]
-        return _simulated(call, policies, {}, "")
+        return _run_simulation(call, policies, {}, "")
     own = {"aws:PrincipalArn": arn, "aws:PrincipalAccount": directory.account}
     if holder.name in directory.user_index and ":user/" in arn:
         own |= {
@@ -35,20 +35,20 @@ async def simulate_principal_policy(call: Call) -> Element:
     boundary = (
         [load_policy(directory.policy_index[holder.boundary].document)] if holder.boundary else []
     )
-    return _simulated(call, directory.compiled_policies(holder), own, arn, boundary)
+    return _run_simulation(call, directory.compiled_policies(holder), own, arn, boundary)
 
 
-def _by_arn(directory: Directory, arn: str) -> Holder:
+def _get_holder_by_arn(directory: Directory, arn: str) -> Holder:
     name = arn.rpartition("/")[2]
     for kind in ("user", "group", "role"):
         holder = find_holder(directory, kind, name)
         if holder is not None and iam_arn(directory.account, kind, name, holder.path) == arn:
             return holder
-    raise Refused("NoSuchEntity", f"{arn} does not exist in this account.")
+    raise IamApiError("NoSuchEntity", f"{arn} does not exist in this account.")
 
 
-def _simulated(
-    call: Call,
+def _run_simulation(
+    call: IamRequest,
     policies: Sequence[CompiledPolicy],
     own: Mapping[str, str],
     arn: str,
@@ -57,7 +57,7 @@ def _simulated(
     actions: Sequence[str] = call["ActionNames"]
     resources: Sequence[str] = call.get("ResourceArns") or ("*",)
     if len(actions) * len(resources) > MAX_SIMULATED_REQUESTS:
-        raise Refused(
+        raise IamApiError(
             "InvalidInput",
             f"A simulation can evaluate at most {MAX_SIMULATED_REQUESTS} combinations of action and resource.",
         )
@@ -74,7 +74,7 @@ def _simulated(
         {
             "EvalActionName": action,
             "EvalResourceName": resource,
-            **_decided(every, boundary, Request(action, resource, context, arn)),
+            **_evaluate_request(every, boundary, Request(action, resource, context, arn)),
             "MatchedStatements": [],
             "MissingContextValues": [],
         }
@@ -82,11 +82,11 @@ def _simulated(
         for resource in resources
     ]
     numbered = [(f"{number:06}", result) for number, result in enumerate(results)]
-    found, rest = call.page(numbered, lambda row: row[0])
+    found, rest = call.paginate(numbered, lambda row: row[0])
     return {"EvaluationResults": [result for _, result in found], **rest}
 
 
-def _decided(
+def _evaluate_request(
     policies: Sequence[CompiledPolicy], boundary: Sequence[CompiledPolicy], request: Request
 ) -> Element:
     found = evaluate(policies, request)

@@ -9,33 +9,33 @@ from node.iam_api import responses
 from node.iam_api.handlers.boundaries import get_user_or_role
 from node.iam_api.handlers.policies import policy_by_arn
 from node.iam_api.responses import Element
-from node.iam_api.types import Call
+from node.iam_api.types import IamRequest
 
 
-def _tagged(call: Call, directory: Directory) -> User | Role | Policy:
-    if "PolicyArn" in call.given:
+def _get_tag_target(call: IamRequest, directory: Directory) -> User | Role | Policy:
+    if "PolicyArn" in call.params:
         policy = policy_by_arn(directory, call["PolicyArn"])
         return policies.get_custom_policy(directory, policy.name)
     return get_user_or_role(call, directory)
 
 
-async def tag(call: Call) -> None:
+async def add_tags(call: IamRequest) -> None:
     def change(directory: Directory) -> Directory:
-        entity = _tagged(call, directory)
+        entity = _get_tag_target(call, directory)
         return ops.set_tags(directory, entity, tuple((dict(entity.tags) | dict(call.tags)).items()))
 
-    await call.change(change)
+    await call.update_directory(change)
 
 
-async def untag(call: Call) -> None:
+async def remove_tags(call: IamRequest) -> None:
     def change(directory: Directory) -> Directory:
-        entity = _tagged(call, directory)
+        entity = _get_tag_target(call, directory)
         left = tuple(pair for pair in entity.tags if pair[0] not in call["TagKeys"])
         return ops.set_tags(directory, entity, left)
 
-    await call.change(change)
+    await call.update_directory(change)
 
 
-async def list_tags(call: Call) -> Element:
-    found, rest = call.page(_tagged(call, call.identities).tags, lambda pair: pair[0])
-    return {"Tags": responses.tags(tuple(found)), **rest}
+async def list_tags(call: IamRequest) -> Element:
+    found, rest = call.paginate(_get_tag_target(call, call.identities).tags, lambda pair: pair[0])
+    return {"Tags": responses.render_tags(tuple(found)), **rest}

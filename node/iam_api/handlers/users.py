@@ -6,13 +6,13 @@ from iam import directory as ops
 from iam import policies
 from iam.model import Directory, PrincipalKind
 from node.iam_api import responses
-from node.iam_api.errors import Refused
+from node.iam_api.errors import IamApiError
 from node.iam_api.handlers.boundaries import requested_boundary
 from node.iam_api.responses import Element, MapEntries
-from node.iam_api.types import Call, Handler
+from node.iam_api.types import Handler, IamRequest
 
 
-async def create(call: Call) -> Element:
+async def create_user(call: IamRequest) -> Element:
     name = call["UserName"]
 
     def add(directory: Directory) -> Directory:
@@ -22,13 +22,16 @@ async def create(call: Call) -> Element:
             directory, name, now_s=call.now_s, path=path, tags=tags, boundary=boundary
         )
 
-    made = await call.change(add)
-    return {"User": responses.user(made, made.user_index[name])}
+    made = await call.update_directory(add)
+    return {"User": responses.render_user(made, made.user_index[name])}
 
 
-async def get(call: Call) -> Element:
+async def get_user(call: IamRequest) -> Element:
     principal = call.caller.principal
-    if "UserName" not in call.given and principal.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER):
+    if "UserName" not in call.params and principal.kind in (
+        PrincipalKind.ROOT,
+        PrincipalKind.OWNER,
+    ):
         return {
             "User": {
                 "Path": "/",
@@ -39,15 +42,15 @@ async def get(call: Call) -> Element:
             }
         }
     found = ops.get_user(call.identities, call.user_name)
-    return {"User": responses.user(call.identities, found)}
+    return {"User": responses.render_user(call.identities, found)}
 
 
-async def list_users(call: Call) -> Element:
+async def list_users(call: IamRequest) -> Element:
     found, rest = call.paginate_by_path(call.identities.users)
-    return {"Users": [responses.user(call.identities, user) for user in found], **rest}
+    return {"Users": [responses.render_user(call.identities, user) for user in found], **rest}
 
 
-async def update(call: Call) -> None:
+async def update_user(call: IamRequest) -> None:
     """Changes the user's name or path. Policies that contain the user's ARN are not updated."""
     name = call["UserName"]
 
@@ -56,10 +59,10 @@ async def update(call: Call) -> None:
         directory = ops.move_user(directory, name, call.get("NewPath") or path)
         return ops.rename_user(directory, name, call.get("NewUserName") or name)
 
-    await call.change(change)
+    await call.update_directory(change)
 
 
-async def delete(call: Call) -> None:
+async def delete_user(call: IamRequest) -> None:
     name = call["UserName"]
 
     def remove(directory: Directory) -> Directory:
@@ -72,16 +75,16 @@ async def delete(call: Call) -> None:
                 ("MFA devices", any(device.user == name for device in directory.mfa_devices)),
             ):
                 if there:
-                    raise Refused(
+                    raise IamApiError(
                         "DeleteConflict",
                         f"Cannot delete entity, must remove its {what} first: {name}",
                     )
         return ops.remove_user(directory, name)
 
-    await call.change(remove)
+    await call.update_directory(remove)
 
 
-async def summary(call: Call) -> Element:
+async def get_account_summary(call: IamRequest) -> Element:
     found = call.identities
     return {
         "SummaryMap": MapEntries(
@@ -107,35 +110,35 @@ async def summary(call: Call) -> Element:
     }
 
 
-async def create_alias(call: Call) -> None:
+async def create_alias(call: IamRequest) -> None:
     """Sets the account's alias, replacing any previous one."""
     await call.identity.changes.set_account_alias(
         call.account, call["AccountAlias"], deadline=call.deadline
     )
 
 
-async def delete_alias(call: Call) -> None:
+async def delete_alias(call: IamRequest) -> None:
     if call.identities.alias != call["AccountAlias"]:
-        raise Refused("NoSuchEntity", f"The account has no alias {call['AccountAlias']}.")
+        raise IamApiError("NoSuchEntity", f"The account has no alias {call['AccountAlias']}.")
     await call.identity.changes.set_account_alias(call.account, "", deadline=call.deadline)
 
 
-def empty_listing(element: str) -> Handler:
+def empty_list_handler(element: str) -> Handler:
     """Returns a handler that lists no credentials of an unsupported type. Clients call it before deleting a user."""
 
-    async def none(call: Call) -> Element:
+    async def none(call: IamRequest) -> Element:
         ops.get_user(call.identities, call.user_name)
         return {element: [], "IsTruncated": False}
 
     return none
 
 
-async def login_profile(call: Call) -> None:
+async def reject_login_profile(call: IamRequest) -> None:
     """Raises NoSuchEntity: users have no passwords, because the console signs in with access keys."""
-    raise Refused("NoSuchEntity", f"Login Profile for User {call.user_name} cannot be found.")
+    raise IamApiError("NoSuchEntity", f"Login Profile for User {call.user_name} cannot be found.")
 
 
-async def aliases(call: Call) -> Element:
+async def list_aliases(call: IamRequest) -> Element:
     """Returns the account's alias, or else its name. The default account has no name."""
     name = call.identities.alias or call.identities.owner
     return {"AccountAliases": [name] if name else [], "IsTruncated": False}

@@ -19,7 +19,7 @@ from node.limits import KIB, MAX_TRANSIT_REDIRECTS, TRANSIT_BACKOFF_S
 from node.model.encryption import VAULT_PREFIX
 from node.observe.metrics.identity import VaultMetrics
 from node.runtime.http_client import HttpResponse
-from node.runtime.interfaces import Clock, Cpu
+from node.runtime.interfaces import Clock, CpuExecutor
 
 TRANSIT_TIMEOUT_S = 3.0
 MAX_TRANSIT_RESPONSE_BYTES = 64 * KIB
@@ -31,11 +31,11 @@ _NAME = re.compile(r"\w([\w.-]*\w)?", re.ASCII)
 _CIPHERTEXT = re.compile(r"vault:v(\d{1,9}):[A-Za-z0-9+/=]+", re.ASCII)
 
 
-class Denied(VaultUnavailable):
+class VaultAccessDenied(VaultUnavailable):
     """Vault returned 403. This is retryable, because a new token may be written to the file at any time."""
 
 
-class TokenRejected(Denied):
+class TokenRejected(VaultAccessDenied):
     """Vault reports that the token is invalid. Older Vault versions do not distinguish this from a policy denial."""
 
 
@@ -45,7 +45,7 @@ class DataKey:
     ciphertext: str
 
 
-class Lease(msgspec.Struct, frozen=True):
+class TokenLease(msgspec.Struct, frozen=True):
     """The lifetime of a token in seconds. `expire_time` is None if the token never expires."""
 
     ttl: int
@@ -54,7 +54,7 @@ class Lease(msgspec.Struct, frozen=True):
     expire_time: str | None = None
 
 
-class _Key(msgspec.Struct):
+class _KeyResponse(msgspec.Struct):
     plaintext: bytes
     ciphertext: str = ""
 
@@ -63,23 +63,23 @@ class _KeyNames(msgspec.Struct):
     keys: tuple[str, ...]
 
 
-class _Document(msgspec.Struct):
+class _ResponseBody(msgspec.Struct):
     data: object = None
     errors: list[str] = []
 
 
 @dataclass(frozen=True, slots=True)
-class _Response:
+class _VaultResponse:
     status: int
     data: object
     reason: str
 
-    def result(self, kind: type[T]) -> T:
+    def parse_data(self, kind: type[T]) -> T:
         """Returns the data of a successful response. Raises VaultUnavailable for any other."""
         if self.status == 403 and "invalid token" in self.reason:
             raise TokenRejected("Vault rejects the node's token, which has expired or was revoked")
         if self.status == 403:
-            raise Denied("Vault denies the request")
+            raise VaultAccessDenied("Vault denies the request")
         if self.status == 503 and "sealed" in self.reason:
             raise VaultUnavailable("Vault is sealed")
         if self.status != 200:
@@ -100,7 +100,7 @@ def transit_key_version(ciphertext: str) -> int:
     return int(match[1])
 
 
-class TransitClient:
+class VaultTransitClient:
     """Client for a transit engine at an address such as https://vault.example.com:8200/v1/transit."""
 
     def __init__(
@@ -108,7 +108,7 @@ class TransitClient:
         address: str,
         token_file: str,
         request: Callable[..., Awaitable[HttpResponse]],
-        cpu: Cpu,
+        cpu: CpuExecutor,
         clock: Clock,
         observer: VaultMetrics,
     ) -> None:
@@ -122,36 +122,40 @@ class TransitClient:
         self._slots = asyncio.Semaphore(TRANSIT_CONCURRENCY)
         self._backoff_until = float("-inf")
 
-    async def generate(self, name: str) -> DataKey:
+    async def generate_data_key(self, name: str) -> DataKey:
         """Returns a new data key under the newest version of the transit key."""
-        key = await self._use_key("datakey/plaintext", name, {"bits": "256"})
+        key = await self._call_key_endpoint("datakey/plaintext", name, {"bits": "256"})
         if not _CIPHERTEXT.fullmatch(key.ciphertext):
             raise VaultUnavailable("Vault returned a data key in an unknown format")
         return DataKey(key.plaintext, key.ciphertext)
 
     async def decrypt(self, name: str, ciphertext: str) -> bytes:
-        return (await self._use_key("decrypt", name, {"ciphertext": ciphertext})).plaintext
+        return (
+            await self._call_key_endpoint("decrypt", name, {"ciphertext": ciphertext})
+        ).plaintext
 
-    async def key_names(self) -> tuple[str, ...]:
+    async def list_key_names(self) -> tuple[str, ...]:
         response = await self._send("GET", f"{self._engine}/keys?list=true")
         if response.status == 404 and not response.reason:  # Vault's form of an empty list
             return ()
-        return response.result(_KeyNames).keys
+        return response.parse_data(_KeyNames).keys
 
-    async def _use_key(self, operation: str, name: str, body: dict[str, str]) -> _Key:
+    async def _call_key_endpoint(
+        self, operation: str, name: str, body: dict[str, str]
+    ) -> _KeyResponse:
         if not _NAME.fullmatch(name):
-            raise _not_found(name)
+            raise _key_not_found_error(name)
         try:
             response = await self._send("POST", f"{self._engine}/{operation}/{name}", body)
             if response.status == 400:
-                raise self._refusal(name, body.get("ciphertext", ""), response.reason)
-            key = response.result(_Key)
+                raise self._translate_error(name, body.get("ciphertext", ""), response.reason)
+            key = response.parse_data(_KeyResponse)
         except VaultUnavailable as error:
-            if type(error) is not Denied:
-                self._observer.vault_failed("unavailable")
+            if type(error) is not VaultAccessDenied:
+                self._observer.count_vault_failure("unavailable")
                 raise
-            self._observer.vault_failed("denied")
-            raise Denied(
+            self._observer.count_vault_failure("denied")
+            raise VaultAccessDenied(
                 f"Vault denies {operation}/{name} to the node's token: its policy lacks that path, "
                 "or it has expired"
             ) from None
@@ -159,15 +163,15 @@ class TransitClient:
             raise VaultUnavailable("Vault returned a data key of the wrong length")
         return key
 
-    def _refusal(self, name: str, ciphertext: str, reason: str) -> HoldfastError:
+    def _translate_error(self, name: str, ciphertext: str, reason: str) -> HoldfastError:
         """Returns the error for a 400, which concerns this key alone and which a retry cannot change."""
         key_id = VAULT_PREFIX + name
         if "not found" in reason:
             if ciphertext:  # without stored data it is only a mistyped name
-                self._observer.vault_failed("withdrawn")
-            return _not_found(name)
+                self._observer.count_vault_failure("withdrawn")
+            return _key_not_found_error(name)
         if ciphertext and ("too old" in reason or "too new" in reason):
-            self._observer.vault_failed("withdrawn")
+            self._observer.count_vault_failure("withdrawn")
             why = (
                 "it is below the key's min_decryption_version"
                 if "too old" in reason
@@ -186,7 +190,7 @@ class TransitClient:
             "KMS.InvalidKeyUsageException", f"Vault cannot use the key '{key_id}': {reason}"
         )
 
-    async def token(self) -> str:
+    async def read_token(self) -> str:
         """Reads the file every time, because Vault Agent or an operator may replace the token."""
         try:
             token = (await self._cpu.run(text_files.read, self._token_file)).strip()
@@ -197,15 +201,17 @@ class TransitClient:
             raise VaultUnavailable("HOLDFAST_VAULT_TOKEN_FILE does not contain a token")
         return token
 
-    async def lease(self) -> Lease:
-        return (await self._send("GET", f"{self._tokens}/lookup-self")).result(Lease)
+    async def lookup_token(self) -> TokenLease:
+        return (await self._send("GET", f"{self._tokens}/lookup-self")).parse_data(TokenLease)
 
     async def renew_token(self, seconds: int) -> None:
         """Asks for `seconds` explicitly, because Vault would otherwise repeat the length of the last renewal."""
         body = {"increment": f"{seconds}s"}
-        (await self._send("POST", f"{self._tokens}/renew-self", body)).result(object)
+        (await self._send("POST", f"{self._tokens}/renew-self", body)).parse_data(object)
 
-    async def _send(self, method: str, url: str, body: dict[str, str] | None = None) -> _Response:
+    async def _send(
+        self, method: str, url: str, body: dict[str, str] | None = None
+    ) -> _VaultResponse:
         """Sends a request. After a timeout, requests fail immediately for TRANSIT_BACKOFF_S so that they do not
         pile up.
         """
@@ -215,36 +221,40 @@ class TransitClient:
                 raise timed_out
             try:
                 async with asyncio.timeout(TRANSIT_TIMEOUT_S):
-                    answer = await self._follow(method, url, body)
+                    response = await self._follow_redirects(method, url, body)
             except TimeoutError:
                 self._backoff_until = self._clock.monotonic() + TRANSIT_BACKOFF_S
                 raise timed_out from None
         try:
-            document = msgspec.json.decode(answer.body or b"{}", type=_Document)
+            document = msgspec.json.decode(response.body or b"{}", type=_ResponseBody)
         except msgspec.MsgspecError:
             raise VaultUnavailable(
-                f"Vault returned status {answer.status} without a JSON body"
+                f"Vault returned status {response.status} without a JSON body"
             ) from None
-        return _Response(answer.status, document.data, " ".join("; ".join(document.errors).split()))
+        return _VaultResponse(
+            response.status, document.data, " ".join("; ".join(document.errors).split())
+        )
 
-    async def _follow(self, method: str, url: str, body: dict[str, str] | None) -> HttpResponse:
+    async def _follow_redirects(
+        self, method: str, url: str, body: dict[str, str] | None
+    ) -> HttpResponse:
         """Follows the redirects with which a standby points to the active server."""
-        headers = {"x-vault-token": await self.token(), "x-vault-request": "true"}
+        headers = {"x-vault-token": await self.read_token(), "x-vault-request": "true"}
         data = b"" if body is None else msgspec.json.encode(body)
         for _ in range(1 + MAX_TRANSIT_REDIRECTS):
             try:
-                answer = await self._request(
+                response = await self._request(
                     method, url, headers, data, max_bytes=MAX_TRANSIT_RESPONSE_BYTES
                 )
             except Unavailable as error:
                 raise VaultUnavailable(f"Vault {error}") from None
-            if answer.status not in (307, 308):
-                return answer
-            url = _redirected(url, answer.headers.get("location", ""))
+            if response.status not in (307, 308):
+                return response
+            url = _resolve_redirect(url, response.headers.get("location", ""))
         raise VaultUnavailable(f"Vault redirected more than {MAX_TRANSIT_REDIRECTS} times")
 
 
-def _redirected(url: str, location: str) -> str:
+def _resolve_redirect(url: str, location: str) -> str:
     try:
         target = urljoin(url, location)
     except ValueError:
@@ -254,5 +264,5 @@ def _redirected(url: str, location: str) -> str:
     return target
 
 
-def _not_found(name: str) -> CodedError:
+def _key_not_found_error(name: str) -> CodedError:
     return CodedError("KMS.NotFoundException", f"Key '{VAULT_PREFIX}{name[:100]}' does not exist")

@@ -22,7 +22,7 @@ from iam.errors import SealBroken, WrongSecret
 from iam.secrets import NONCE_BYTES, unwrap_key, wrap_key
 from node.buckets.encryption import KeyRing, require_vault_feature_level
 from node.errors import ClientError, DataCorrupt, HoldfastError, VaultUnavailable
-from node.identity.kms.client import DataKey, TransitClient, transit_key_version
+from node.identity.kms.client import DataKey, VaultTransitClient, transit_key_version
 from node.limits import TRANSIT_KEY_CACHE_SIZE, TRANSIT_KEY_LIFETIME_S
 from node.model.encryption import VAULT_PREFIX
 from node.runtime.interfaces import Clock, Rng
@@ -38,7 +38,7 @@ class _ActiveDataKey:
 
 
 @dataclass(eq=False)
-class _Confirmations:
+class _SharedKeyCheck:
     """Lets concurrent writes share one check of a Vault key. `outcome` is the result of check number `finished`."""
 
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -47,13 +47,13 @@ class _Confirmations:
     outcome: DataKey | HoldfastError | None = None
 
 
-class VaultKeys:
+class VaultKeyRing:
     """Wraps object keys with Vault's keys. Key ids that do not begin with VAULT_PREFIX are passed to `others`."""
 
     def __init__(
         self,
         others: KeyRing,
-        client: TransitClient,
+        client: VaultTransitClient,
         supports: Callable[[int], bool],
         clock: Clock,
         rng: Rng,
@@ -66,7 +66,7 @@ class VaultKeys:
         # by name and ciphertext
         self._plaintexts: OrderedDict[tuple[str, str], bytes] = OrderedDict()
         self._in_use: OrderedDict[str, _ActiveDataKey] = OrderedDict()
-        self._confirmations: WeakValueDictionary[str, _Confirmations] = WeakValueDictionary()
+        self._confirmations: WeakValueDictionary[str, _SharedKeyCheck] = WeakValueDictionary()
         self._decryptions: WeakValueDictionary[tuple[str, str], asyncio.Lock] = (
             WeakValueDictionary()
         )
@@ -77,66 +77,68 @@ class VaultKeys:
         require_vault_feature_level(self._supports)
         name = key_id.removeprefix(VAULT_PREFIX)
         in_use = self._in_use.get(name)
-        data_key = await self._confirmed(name) if in_use is None else in_use.key
-        return key_id, self._wrapped(name, data_key, key, context)
+        data_key = await self._get_confirmed_key(name) if in_use is None else in_use.key
+        return key_id, self._wrap_with_data_key(name, data_key, key, context)
 
     async def unwrap(self, key_id: str, wrapped: bytes, context: str) -> bytes:
         if not key_id.startswith(VAULT_PREFIX):
             return await self._others.unwrap(key_id, wrapped, context)
-        ciphertext, inner = _split(wrapped)
-        plaintext = await self._decrypted(key_id.removeprefix(VAULT_PREFIX), ciphertext)
+        ciphertext, inner = _split_wrapped_key(wrapped)
+        plaintext = await self._decrypt_data_key(key_id.removeprefix(VAULT_PREFIX), ciphertext)
         try:
             return unwrap_key(plaintext, inner, cluster_id=context.encode())
         except (SealBroken, WrongSecret) as error:
             raise DataCorrupt("The stored encryption key of the object is corrupt.") from error
 
-    async def renew(self, key_id: str, wrapped: bytes, context: str) -> bytes:
+    async def rewrap(self, key_id: str, wrapped: bytes, context: str) -> bytes:
         if not key_id.startswith(VAULT_PREFIX):
-            return await self._others.renew(key_id, wrapped, context)
+            return await self._others.rewrap(key_id, wrapped, context)
         require_vault_feature_level(self._supports)
         name = key_id.removeprefix(VAULT_PREFIX)
         key = await self.unwrap(key_id, wrapped, context)
-        return self._wrapped(name, await self._confirmed(name), key, context)
+        return self._wrap_with_data_key(name, await self._get_confirmed_key(name), key, context)
 
-    async def verify(self, key_id: str, wrapped: bytes) -> None:
+    async def check_can_unwrap(self, key_id: str, wrapped: bytes) -> None:
         if key_id.startswith(VAULT_PREFIX):
-            await self._client.decrypt(key_id.removeprefix(VAULT_PREFIX), _split(wrapped)[0])
+            await self._client.decrypt(
+                key_id.removeprefix(VAULT_PREFIX), _split_wrapped_key(wrapped)[0]
+            )
         else:
-            await self._others.verify(key_id, wrapped)
+            await self._others.check_can_unwrap(key_id, wrapped)
 
     async def key_ids(self) -> tuple[str, ...]:
-        return tuple(VAULT_PREFIX + name for name in await self._client.key_names())
+        return tuple(VAULT_PREFIX + name for name in await self._client.list_key_names())
 
     async def newest_version(self, key_id: str) -> int:
         return transit_key_version(
-            (await self._confirmed(key_id.removeprefix(VAULT_PREFIX))).ciphertext
+            (await self._get_confirmed_key(key_id.removeprefix(VAULT_PREFIX))).ciphertext
         )
 
     def version(self, wrapped: bytes) -> int:
-        return transit_key_version(_split(wrapped)[0])
+        return transit_key_version(_split_wrapped_key(wrapped)[0])
 
-    def _wrapped(self, name: str, data_key: DataKey, key: bytes, context: str) -> bytes:
-        _cache(self._plaintexts, (name, data_key.ciphertext), data_key.plaintext)
+    def _wrap_with_data_key(self, name: str, data_key: DataKey, key: bytes, context: str) -> bytes:
+        _cache_put(self._plaintexts, (name, data_key.ciphertext), data_key.plaintext)
         nonce, ciphertext = self._rng.bytes(NONCE_BYTES), data_key.ciphertext.encode()
         inner = wrap_key(data_key.plaintext, key, nonce, cluster_id=context.encode())
         return len(ciphertext).to_bytes(2, "big") + ciphertext + inner
 
-    async def _decrypted(self, name: str, ciphertext: str) -> bytes:
+    async def _decrypt_data_key(self, name: str, ciphertext: str) -> bytes:
         entry = (name, ciphertext)
         async with self._decryptions.setdefault(entry, asyncio.Lock()):
             plaintext = self._plaintexts.get(entry) or await self._client.decrypt(name, ciphertext)
-            _cache(self._plaintexts, entry, plaintext)
+            _cache_put(self._plaintexts, entry, plaintext)
             return plaintext
 
-    async def _confirmed(self, name: str) -> DataKey:
+    async def _get_confirmed_key(self, name: str) -> DataKey:
         """Returns the outcome of a confirmation that began after this call."""
-        shared = self._confirmations.setdefault(name, _Confirmations())
+        shared = self._confirmations.setdefault(name, _SharedKeyCheck())
         needed = shared.begun + 1
         async with shared.lock:
             if shared.finished < needed:
                 shared.begun += 1
                 try:
-                    shared.outcome = await self._confirm(name)
+                    shared.outcome = await self._confirm_data_key(name)
                 except HoldfastError as error:
                     # The next write then asks Vault, and fails, before its body is received.
                     self._in_use.pop(name, None)
@@ -147,9 +149,9 @@ class VaultKeys:
             assert shared.outcome is not None
             return shared.outcome
 
-    async def _confirm(self, name: str) -> DataKey:
+    async def _confirm_data_key(self, name: str) -> DataKey:
         # Generating a key is the only way to learn the newest version that needs no further permission.
-        chosen = _ActiveDataKey(await self._client.generate(name), self._clock.monotonic())
+        chosen = _ActiveDataKey(await self._client.generate_data_key(name), self._clock.monotonic())
         in_use = self._in_use.get(name)
         if (
             in_use is not None
@@ -159,20 +161,22 @@ class VaultKeys:
         ):
             chosen = in_use
         try:
-            await self._check(name, chosen.key)
+            await self._check_decryptable(name, chosen.key)
         except ClientError:
             # The transit key was created again, or its version was withdrawn between the two requests.
-            chosen = _ActiveDataKey(await self._client.generate(name), self._clock.monotonic())
-            await self._check(name, chosen.key)
-        _cache(self._in_use, name, chosen)
+            chosen = _ActiveDataKey(
+                await self._client.generate_data_key(name), self._clock.monotonic()
+            )
+            await self._check_decryptable(name, chosen.key)
+        _cache_put(self._in_use, name, chosen)
         return chosen.key
 
-    async def _check(self, name: str, key: DataKey) -> None:
+    async def _check_decryptable(self, name: str, key: DataKey) -> None:
         if await self._client.decrypt(name, key.ciphertext) != key.plaintext:
             raise VaultUnavailable("Vault decrypts a data key to other bytes than it generated")
 
 
-def _split(wrapped: bytes) -> tuple[str, bytes]:
+def _split_wrapped_key(wrapped: bytes) -> tuple[str, bytes]:
     """Returns Vault's ciphertext of the data key, and the object's key as the data key wrapped it."""
     end = 2 + int.from_bytes(wrapped[:2], "big")
     ciphertext = wrapped[2:end].decode("latin-1")
@@ -180,7 +184,7 @@ def _split(wrapped: bytes) -> tuple[str, bytes]:
     return ciphertext, wrapped[end:]
 
 
-def _cache(entries: OrderedDict[K, V], name: K, value: V) -> None:
+def _cache_put(entries: OrderedDict[K, V], name: K, value: V) -> None:
     """Evicts the least recently used entry above TRANSIT_KEY_CACHE_SIZE."""
     entries[name] = value
     entries.move_to_end(name)

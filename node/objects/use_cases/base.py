@@ -4,55 +4,55 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from node.buckets.encryption import Encrypter
-from node.buckets.event_outbox import Outbox
-from node.buckets.listing import Lister
-from node.buckets.quota import Quotas
+from node.buckets.encryption import DataKeyManager
+from node.buckets.event_outbox import EventOutbox
+from node.buckets.listing import KeyLister
+from node.buckets.quota import QuotaEnforcer
 from node.buckets.registry import BucketRegistry
-from node.buckets.replication_scans import ReplicationScans
+from node.buckets.resync_progress import ResyncScanStore
 from node.buckets.usage import UsageReader
 from node.buckets.version_listing import VersionLister
 from node.model.objects import Conditions
 from node.objects.batch_delete import BatchDeleter
-from node.objects.commits import ObjectCommitter
-from node.objects.metadata_commits import MetadataCommitter
-from node.objects.multipart import Multipart
+from node.objects.metadata_committer import MetadataCommitter
+from node.objects.multipart import MultipartUploader
+from node.objects.object_committer import ObjectCommitter
 from node.objects.object_lock import ObjectLock
-from node.objects.reader import Reader
 from node.objects.upload_records import UploadRecords
 from node.objects.use_cases.replication import ReplicationQueue
-from node.objects.versions import Versions
-from node.quorum.coordinator import Coordinator
+from node.objects.version_reader import VersionReader
+from node.objects.versions import VersionStore
+from node.quorum.coordinator import WriteCoordinator
 from node.quorum.erasure_sets import Cluster
-from node.quorum.lookup import Lookup, LookupResult
-from node.repair.relocate import Relocator
+from node.quorum.lookup import LookupResult, QuorumLookup
+from node.repair.relocate import KeyRelocator
 from node.shards.body_writer import BodyWriter
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoreDependencies:
     cluster: Cluster
-    lookup: Lookup
-    writer: Coordinator
+    lookup: QuorumLookup
+    writer: WriteCoordinator
     body_writer: BodyWriter
-    relocator: Relocator
+    relocator: KeyRelocator
     buckets: BucketRegistry
-    lister: Lister
+    lister: KeyLister
     version_lister: VersionLister
-    usages: UsageReader
-    quotas: Quotas
-    encrypter: Encrypter
-    reader: Reader
-    versions: Versions
+    usage_reader: UsageReader
+    quotas: QuotaEnforcer
+    encrypter: DataKeyManager
+    reader: VersionReader
+    versions: VersionStore
     commits: ObjectCommitter
-    shared_data: MetadataCommitter
+    metadata_committer: MetadataCommitter
     batch_deleter: BatchDeleter
     object_lock: ObjectLock
-    multipart: Multipart
+    multipart: MultipartUploader
     uploads: UploadRecords
-    outbox: Outbox  # for notifications
+    outbox: EventOutbox  # for notifications
     replication: ReplicationQueue
-    scans: ReplicationScans
+    resync_scans: ResyncScanStore
 
 
 class StoreOperations:

@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 
-from node.buckets.encryption import defaults_to_vault, require_vault_feature_level
+from node.buckets.encryption import require_vault_feature_level, uses_vault_by_default
 from node.buckets.listing import Slots
 from node.errors import HoldfastError, NoSuchBucket
 from node.model.buckets import NO_SETTINGS, BucketInfo, BucketUsage
 from node.model.encryption import DEFAULT_ENCRYPTION
-from node.model.listings import Listing, VersionListing
+from node.model.listings import ObjectListing, VersionListing
 from node.objects.use_cases.base import StoreOperations
 
 
 class BucketOperations(StoreOperations):
-    def known_bucket(self, bucket: str, *, deadline: float) -> Awaitable[BucketInfo]:
+    def get_cached_bucket(self, bucket: str, *, deadline: float) -> Awaitable[BucketInfo]:
         """Returns the bucket from this node's cache, at most BUCKET_CACHE_S old."""
         return self.deps.buckets.get(bucket, deadline=deadline)
 
@@ -27,9 +27,9 @@ class BucketOperations(StoreOperations):
     ) -> BucketInfo:
         return await self.deps.buckets.create(bucket, owner, settings, deadline=deadline)
 
-    async def usage(self, buckets: Sequence[str], *, deadline: float) -> dict[str, BucketUsage]:
+    async def get_usage(self, buckets: Sequence[str], *, deadline: float) -> dict[str, BucketUsage]:
         """Returns the usage of the named buckets, existing or not. Raises QuorumLost if too few drives report it."""
-        return await self.deps.usages.of(buckets, deadline=deadline)
+        return await self.deps.usage_reader.read_buckets(buckets, deadline=deadline)
 
     async def list_buckets(self, *, deadline: float) -> tuple[BucketInfo, ...]:
         entries = self.deps.lister.scan_system_bucket("buckets/", lambda: deadline)
@@ -58,8 +58,8 @@ class BucketOperations(StoreOperations):
         def checked(settings: dict[str, str]) -> None:
             before = settings.get(DEFAULT_ENCRYPTION)
             change(settings)
-            if settings.get(DEFAULT_ENCRYPTION) != before and defaults_to_vault(settings):
-                require_vault_feature_level(self.deps.cluster.supports)
+            if settings.get(DEFAULT_ENCRYPTION) != before and uses_vault_by_default(settings):
+                require_vault_feature_level(self.deps.cluster.supports_level)
 
         return await self.deps.buckets.configure(
             bucket, checked, at_once=at_once, deadline=deadline
@@ -67,13 +67,13 @@ class BucketOperations(StoreOperations):
 
     async def delete_bucket(self, bucket: str, *, deadline: float) -> None:
         async def is_empty(only: Slots | None) -> bool:
-            return not await self.deps.lister.any_key(
+            return not await self.deps.lister.has_keys(
                 bucket, markers=True, only=only, deadline=deadline
             )
 
         generation = await self.deps.buckets.delete(bucket, is_empty, deadline=deadline)
-        with suppress(HoldfastError):  # node.objects.upload_sweep cleans up the rest
-            await self.deps.uploads.sweep_bucket(bucket, generation)
+        with suppress(HoldfastError):  # node.objects.upload_cleanup cleans up the rest
+            await self.deps.uploads.abort_bucket_uploads(bucket, generation)
 
     async def list_objects(
         self,
@@ -84,9 +84,9 @@ class BucketOperations(StoreOperations):
         after: str = "",
         limit: int = 1000,
         deadline: float,
-    ) -> Listing:
+    ) -> ObjectListing:
         await self.deps.buckets.get(bucket, deadline=deadline)
-        return await self.deps.lister.page(
+        return await self.deps.lister.list_page(
             bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit, deadline=deadline
         )
 
@@ -102,7 +102,7 @@ class BucketOperations(StoreOperations):
         deadline: float,
     ) -> VersionListing:
         await self.deps.buckets.get(bucket, deadline=deadline)
-        return await self.deps.version_lister.page(
+        return await self.deps.version_lister.list_page(
             bucket,
             prefix=prefix,
             delimiter=delimiter,

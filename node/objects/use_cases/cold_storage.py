@@ -18,7 +18,7 @@ from node.errors import (
 from node.limits import SYNC_BUDGET_S
 from node.model import cold_storage
 from node.model.objects import ObjectReader
-from node.objects.use_cases.metadata import MetadataUpdates
+from node.objects.use_cases.metadata import MetadataOperations
 from node.objects.versions import PlacedKey
 from node.protocol import record as records
 from node.protocol.record import Part, Record
@@ -28,21 +28,25 @@ from node.shards.body_writer import StoredBody
 from node.shards.upload_bodies import CopySourceBody
 
 
-class ColdStorageOperations(MetadataUpdates):
+class ColdStorageOperations(MetadataOperations):
     """Cold storage operations on one version. `version` is a version id or "null"."""
 
-    async def _find(self, bucket: str, key: str, version: str, deadline: float) -> LookupResult:
-        placed = PlacedKey(self.deps.cluster.view(bucket, key), bucket, key)
+    async def _find_version(
+        self, bucket: str, key: str, version: str, deadline: float
+    ) -> LookupResult:
+        placed = PlacedKey(self.deps.cluster.set_for_key(bucket, key), bucket, key)
         found = await self.deps.versions.find(placed, version, inline=True, deadline=deadline)
         if found is None or found.record is None:
             raise NoSuchVersion(key=key, VersionId=version)
         return found
 
-    async def stored(self, bucket: str, key: str, version: str, *, deadline: float) -> ObjectReader:
+    async def open_raw(
+        self, bucket: str, key: str, version: str, *, deadline: float
+    ) -> ObjectReader:
         """Opens the version's data without decrypting it, so that encrypted data leaves the cluster encrypted."""
-        found = await self._find(bucket, key, version, deadline)
+        found = await self._find_version(bucket, key, version, deadline)
         assert found.record is not None
-        return await self.deps.reader.stored(found, 0, found.record.size, deadline=deadline)
+        return await self.deps.reader.open_raw(found, 0, found.record.size, deadline=deadline)
 
     async def rewrite_record(
         self,
@@ -55,22 +59,22 @@ class ColdStorageOperations(MetadataUpdates):
         staged: frozenset[int] | None = None,
     ) -> Record:
         """Replaces the version's record with `change(record)`. Errors of `change` reach the caller."""
-        return await self.revise_found(
+        return await self.update_record(
             bucket,
             key,
-            lambda: self._find(bucket, key, version, deadline),
+            lambda: self._find_version(bucket, key, version, deadline),
             change,
             staged=staged,
             deadline=deadline,
         )
 
-    async def restore(
+    async def request_restore(
         self, bucket: str, key: str, version: str, until_s: float, *, deadline: float
     ) -> bool:
         """Requests a local copy until `until_s` and returns whether it exists. Raises CodedError for local data."""
-        found = await self._find(bucket, key, version, deadline)
+        found = await self._find_version(bucket, key, version, deadline)
         assert found.record is not None
-        if cold_storage.location_of(found.record) is None:
+        if cold_storage.cold_location_of(found.record) is None:
             raise CodedError(
                 "InvalidObjectState",
                 "Restore is not allowed for the object's current storage class",
@@ -84,7 +88,7 @@ class ColdStorageOperations(MetadataUpdates):
         )
         # If this node fails, node.object_jobs.cold_storage finishes the restore.
         if cold_storage.is_remote_only(record):
-            self.deps.cluster.spawn(self._restore_in_background(bucket, key, version))
+            self.deps.cluster.spawn_task(self._restore_in_background(bucket, key, version))
         return not cold_storage.is_remote_only(record)
 
     async def _restore_in_background(self, bucket: str, key: str, version: str) -> None:
@@ -95,15 +99,18 @@ class ColdStorageOperations(MetadataUpdates):
 
     async def restore_data(self, bucket: str, key: str, version: str, *, deadline: float) -> None:
         """Copies the data from cold storage. Raises PreconditionFailed unless a restore is pending."""
-        found = await self._find(bucket, key, version, deadline)
+        found = await self._find_version(bucket, key, version, deadline)
         assert found.record is not None
         remote = found.record
-        location, until_s = cold_storage.location_of(remote), cold_storage.restore_expiry(remote)
+        location, until_s = (
+            cold_storage.cold_location_of(remote),
+            cold_storage.restore_expiry(remote),
+        )
         if location is None or until_s is None or not cold_storage.is_remote_only(remote):
             raise PreconditionFailed()
-        view = self.deps.cluster.view(bucket, key)
+        view = self.deps.cluster.set_for_key(bucket, key)
         geometry = view.geometry_for(bucket)
-        rotation = self.deps.cluster.rotation(view, bucket, key)
+        rotation = self.deps.cluster.shard_rotation(view, bucket, key)
         stored: list[StoredBody] = []
         parts: list[Part] = []
         begin = 0
@@ -112,7 +119,7 @@ class ColdStorageOperations(MetadataUpdates):
                 if not part.size:
                     parts.append(part)
                     continue
-                reading = await self.deps.reader.stored(
+                reading = await self.deps.reader.open_raw(
                     found, begin, begin + part.size, deadline=deadline
                 )
                 one = await self.deps.body_writer.store(
@@ -128,7 +135,7 @@ class ColdStorageOperations(MetadataUpdates):
                 parts.append(records.replace(one.part, etag=part.etag, checksums=part.checksums))
                 begin += part.size
         except HoldfastError:
-            self._abandon(view, stored)
+            self._discard_shards(view, stored)
             raise
 
         def here(now: Record) -> Record:
@@ -136,7 +143,7 @@ class ColdStorageOperations(MetadataUpdates):
             if (
                 until_s is None
                 or not cold_storage.is_remote_only(now)
-                or cold_storage.location_of(now) != location
+                or cold_storage.cold_location_of(now) != location
             ):
                 raise PreconditionFailed()
             here = records.replace(
@@ -155,9 +162,9 @@ class ColdStorageOperations(MetadataUpdates):
                 deadline=self.deps.cluster.clock.monotonic() + SYNC_BUDGET_S,
             )
         except (ClientError, LockContended, QuorumLost, Undecided):  # no record references them
-            self._abandon(view, stored)
+            self._discard_shards(view, stored)
             raise
 
-    def _abandon(self, view: SetView, stored: Sequence[StoredBody]) -> None:
+    def _discard_shards(self, view: SetView, stored: Sequence[StoredBody]) -> None:
         for one in stored:
-            self.deps.body_writer.abandon(view, one)
+            self.deps.body_writer.discard_staged(view, one)

@@ -9,15 +9,15 @@ from node.buckets.registry import retry_if_bucket_stale
 from node.errors import HoldfastError, PreconditionFailed
 from node.model.buckets import NO_SETTINGS, BucketInfo
 from node.model.conditions import check_write, write_condition
-from node.model.objects import NO_CONDITIONS, Conditions, DeleteResult, Deletion
-from node.model.protection import OBJECT_LOCK
+from node.model.object_lock_rules import OBJECT_LOCK
+from node.model.objects import NO_CONDITIONS, Conditions, DeleteRequest, DeleteResult
 from node.model.replication import LOCAL_ONLY
 from node.model.versions import NULL, VERSIONING
-from node.objects.batch_delete_entry import BatchEntry
+from node.objects.batch_delete_entry import BatchDeleteEntry
 from node.objects.use_cases.base import StoreOperations
 from node.objects.versions import PlacedKey
 from node.protocol import record as records
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 
 
 class ExpiringVersion(Protocol):
@@ -30,7 +30,7 @@ class ExpiringVersion(Protocol):
     def version(self) -> str: ...
 
     @property
-    def still(self) -> Callable[[Record, bool], bool]: ...
+    def is_still_due(self) -> Callable[[Record, bool], bool]: ...
 
 
 class DeleteOperations(StoreOperations):
@@ -52,16 +52,16 @@ class DeleteOperations(StoreOperations):
         `system` annotates the marker. Deleting a missing key succeeds. A locked version raises Protected.
         """
         info = await self.deps.buckets.get(bucket, deadline=deadline)
-        view = self.deps.cluster.view(bucket, key)
+        view = self.deps.cluster.set_for_key(bucket, key)
         if version and (VERSIONING in info.settings or version != NULL):
             placed = PlacedKey(view, bucket, key)
 
-            def still(record: Record, current: bool) -> bool:
+            def is_still_due(record: Record, current: bool) -> bool:
                 check_write(record, conditions)
                 return True
 
             gone = await self._delete_version(
-                placed, info, version, bypass_governance, deadline, still
+                placed, info, version, bypass_governance, deadline, is_still_due
             )
             if gone is None:
                 check_write(None, conditions)
@@ -69,7 +69,7 @@ class DeleteOperations(StoreOperations):
         now_ns = int(self.deps.cluster.clock.now() * 1e9)
 
         def make(epoch: bytes, base: bytes) -> Record:
-            gone = records.tombstone(epoch, base, now_ns, info.generation)
+            gone = records.new_tombstone(epoch, base, now_ns, info.generation)
             return records.replace(gone, system=dict(system)) if system else gone
 
         return await self.deps.commits.commit(
@@ -87,21 +87,21 @@ class DeleteOperations(StoreOperations):
         bucket: str,
         key: str,
         version: str,
-        still: Callable[[Record, bool], bool],
+        is_still_due: Callable[[Record, bool], bool],
         *,
         deadline: float,
     ) -> bool:
-        """Deletes a version if `still(record, is_current)` is true. Otherwise raises PreconditionFailed."""
+        """Deletes a version if `is_still_due(record, is_current)` is true. Otherwise raises PreconditionFailed."""
         info = await self.deps.buckets.get(bucket, deadline=deadline)
-        view = self.deps.cluster.view(bucket, key)
+        view = self.deps.cluster.set_for_key(bucket, key)
         if version:
             placed = PlacedKey(view, bucket, key)
-            gone = await self._delete_version(placed, info, version, False, deadline, still)
+            gone = await self._delete_version(placed, info, version, False, deadline, is_still_due)
             return gone is not None
         now_ns = int(self.deps.cluster.clock.now() * 1e9)
 
         def condition(existing: Record | None) -> None:
-            if existing is None or not still(existing, True):
+            if existing is None or not is_still_due(existing, True):
                 raise PreconditionFailed()
 
         await self.deps.commits.commit(
@@ -109,30 +109,30 @@ class DeleteOperations(StoreOperations):
             info,
             key,
             lambda epoch, base: records.replace(
-                records.tombstone(epoch, base, now_ns, info.generation), system=LOCAL_ONLY
+                records.new_tombstone(epoch, base, now_ns, info.generation), system=LOCAL_ONLY
             ),
             condition=condition,
             deadline=deadline,
         )
         return True
 
-    async def delete_all(
-        self, bucket: str, deletions: Sequence[Deletion], *, deadline: float
+    async def delete_batch(
+        self, bucket: str, deletions: Sequence[DeleteRequest], *, deadline: float
     ) -> list[DeleteResult]:
         """Runs the deletions in order, with batched commits."""
         info = await self.deps.buckets.get(bucket, deadline=deadline)
 
-        def removal(one: Deletion) -> BatchEntry:
+        def removal(one: DeleteRequest) -> BatchDeleteEntry:
             def check(existing: Record | None, _current: bool) -> None:
-                if existing is not None and existing.kind != Kind.OBJECT and not one.version:
+                if existing is not None and existing.kind != RecordKind.OBJECT and not one.version:
                     existing = None  # a delete marker counts as no object
                 check_write(existing, one.conditions)
 
-            return BatchEntry(
+            return BatchDeleteEntry(
                 key=one.key,
                 version=one.version,
                 check=check,
-                alone=lambda: self.delete(
+                delete_singly=lambda: self.delete(
                     bucket,
                     one.key,
                     version=one.version,
@@ -143,33 +143,37 @@ class DeleteOperations(StoreOperations):
                 bypass_governance=one.bypass_governance,
             )
 
-        return await self.deps.batch_deleter.all(
+        return await self.deps.batch_deleter.delete_all(
             info, [removal(one) for one in deletions], deadline=deadline
         )
 
-    async def expire_all(
+    async def expire_batch(
         self, bucket: str, expiries: Sequence[ExpiringVersion], *, deadline: float
     ) -> list[HoldfastError | None]:
         """Expires each version. Returns None or the error for each."""
         info = await self.deps.buckets.get(bucket, deadline=deadline)
 
-        def removal(one: ExpiringVersion) -> BatchEntry:
+        def removal(one: ExpiringVersion) -> BatchDeleteEntry:
             def check(existing: Record | None, current: bool) -> None:
-                if existing is None or not one.still(existing, current):
+                if existing is None or not one.is_still_due(existing, current):
                     raise PreconditionFailed()
 
             async def alone() -> Record | None:
                 if not await self.expire(
-                    bucket, one.key, one.version, one.still, deadline=deadline
+                    bucket, one.key, one.version, one.is_still_due, deadline=deadline
                 ):
                     raise PreconditionFailed()
                 return None
 
-            return BatchEntry(
-                key=one.key, version=one.version, check=check, alone=alone, system=LOCAL_ONLY
+            return BatchDeleteEntry(
+                key=one.key,
+                version=one.version,
+                check=check,
+                delete_singly=alone,
+                system=LOCAL_ONLY,
             )
 
-        outcomes = await self.deps.batch_deleter.all(
+        outcomes = await self.deps.batch_deleter.delete_all(
             info, [removal(one) for one in expiries], deadline=deadline
         )
         return [one if isinstance(one, HoldfastError) else None for one in outcomes]
@@ -181,12 +185,12 @@ class DeleteOperations(StoreOperations):
         version: str,
         bypass: bool,
         deadline: float,
-        still: Callable[[Record, bool], bool] = lambda record, current: True,
+        is_still_due: Callable[[Record, bool], bool] = lambda record, current: True,
     ) -> Record | None:
         lock = self.deps.object_lock
 
         async def check(record: Record, current: bool) -> None:
-            if not still(record, current):
+            if not is_still_due(record, current):
                 raise PreconditionFailed()
             await lock.check_delete(
                 placed.bucket, placed.key, record, bypass=bypass, deadline=deadline
@@ -201,5 +205,7 @@ class DeleteOperations(StoreOperations):
             deadline=deadline,
         )
         if gone is not None and OBJECT_LOCK in info.settings:
-            self.deps.cluster.spawn(lock.forget(placed.bucket, placed.key, gone, deadline=deadline))
+            self.deps.cluster.spawn_task(
+                lock.delete_protection(placed.bucket, placed.key, gone, deadline=deadline)
+            )
         return gone

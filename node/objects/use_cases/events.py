@@ -9,18 +9,18 @@ from contextlib import suppress
 from node.errors import HoldfastError, NoSuchBucket, NoSuchVersion
 from node.limits import EVENTS_WRITE_S
 from node.model.buckets import BucketInfo
-from node.model.notifications import NOTIFICATION, RequestOrigin, events_of, is_removed_version
+from node.model.notifications import NOTIFICATION, RequestOrigin, build_events, is_removed_version
 from node.model.replication import REPLICATION, ResyncScan
-from node.objects.use_cases.metadata import MetadataUpdates
+from node.objects.use_cases.metadata import MetadataOperations
 from node.objects.versions import PlacedKey
 from node.protocol.record import Record
 from node.quorum.lookup import LookupResult
 
 
-class EventQueue(MetadataUpdates):
+class EventOperations(MetadataOperations):
     """Queues notifications and replication after a write. node.object_jobs.event_delivery sends them."""
 
-    async def announce(
+    async def publish_event(
         self,
         bucket: str,
         key: str,
@@ -33,7 +33,7 @@ class EventQueue(MetadataUpdates):
         """Durably queues the notifications and replication that the bucket requests, or raises Unavailable."""
         is_old = is_removed_version(event, record)  # written long ago, so its generation is old
         if not is_old and REPLICATION in record.system:
-            await self.deps.replication.enqueue(bucket, key, record)
+            await self.deps.replication.add_best_effort(bucket, key, record)
         info = known
         if info is None or is_old or info.generation != record.bucket_generation:
             deadline = self.deps.cluster.clock.monotonic() + EVENTS_WRITE_S
@@ -44,10 +44,10 @@ class EventQueue(MetadataUpdates):
             except NoSuchBucket:
                 return  # the bucket and its notification settings were deleted after the write
         if NOTIFICATION in info.settings:
-            events = events_of(info, key, event, record, origin, self.deps.cluster.clock.now())
+            events = build_events(info, key, event, record, origin, self.deps.cluster.clock.now())
             await self.deps.outbox.add(tuple(events))
 
-    async def announce_all(
+    async def publish_events(
         self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: RequestOrigin
     ) -> dict[int, HoldfastError]:
         """Queues many (key, event, record) entries. Returns the errors, keyed like `written`."""
@@ -56,7 +56,7 @@ class EventQueue(MetadataUpdates):
         deadline = self.deps.cluster.clock.monotonic() + EVENTS_WRITE_S
         await asyncio.gather(
             *(
-                self.deps.replication.enqueue(bucket, key, record)
+                self.deps.replication.add_best_effort(bucket, key, record)
                 for key, event, record in written.values()
                 if not is_removed_version(event, record)
             )
@@ -72,7 +72,7 @@ class EventQueue(MetadataUpdates):
         now_s = self.deps.cluster.clock.now()
         kept = await asyncio.gather(
             *(
-                self.deps.outbox.add(tuple(events_of(info, *what, origin, now_s)))
+                self.deps.outbox.add(tuple(build_events(info, *what, origin, now_s)))
                 for what in written.values()
             ),
             return_exceptions=True,
@@ -80,28 +80,28 @@ class EventQueue(MetadataUpdates):
         failed = {number: error for number, error in zip(written, kept, strict=True) if error}
         return {n: error for n, error in failed.items() if isinstance(error, HoldfastError)}
 
-    async def replicated(
+    async def update_sync_status(
         self,
         bucket: str,
         key: str,
         version: str,
-        note: Callable[[Record], Record],
+        change: Callable[[Record], Record],
         *,
         deadline: float,
     ) -> None:
         """Stores the replication status in the record of a version or delete marker."""
 
         async def find() -> LookupResult:
-            placed = PlacedKey(self.deps.cluster.view(bucket, key), bucket, key)
+            placed = PlacedKey(self.deps.cluster.set_for_key(bucket, key), bucket, key)
             found = await self.deps.versions.find(placed, version, inline=True, deadline=deadline)
             if found is None:
                 raise NoSuchVersion(key=key, VersionId=version)
             return found
 
         with suppress(NoSuchVersion):  # deleted meanwhile
-            await self.revise_found(bucket, key, find, note, deadline=deadline)
+            await self.update_record(bucket, key, find, change, deadline=deadline)
 
     async def resync(self, bucket: str, *, deadline: float) -> ResyncScan:
         """Starts replicating all versions that match the bucket's rules and are missing at their destinations."""
         await self.deps.buckets.get(bucket, fresh=True, deadline=deadline)
-        return await self.deps.scans.begin(bucket, everything=True, deadline=deadline)
+        return await self.deps.resync_scans.start_scan(bucket, everything=True, deadline=deadline)

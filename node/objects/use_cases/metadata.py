@@ -9,12 +9,12 @@ from node.errors import LockContended
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
 from node.model.cold_storage import with_original_parts
-from node.model.conditions import ConcurrentWrite, if_unchanged
+from node.model.conditions import ConcurrentWrite, unchanged_condition
+from node.model.object_lock_rules import ObjectLockState
 from node.model.objects import Subresource
-from node.model.protection import Protection
-from node.model.replication_changes import differences, mark_changed
+from node.model.replication_changes import changed_subresources, mark_changed
 from node.model.versions import public_id
-from node.objects.metadata_commits import Shards
+from node.objects.metadata_committer import Shards
 from node.objects.use_cases.base import StoreOperations
 from node.objects.versions import PlacedKey, split_noncurrent_name
 from node.protocol import record as records
@@ -22,8 +22,8 @@ from node.protocol.record import Record
 from node.quorum.lookup import LookupResult
 
 
-class MetadataUpdates(StoreOperations):
-    async def revise(
+class MetadataOperations(StoreOperations):
+    async def update_metadata(
         self,
         bucket: str,
         key: str,
@@ -36,9 +36,9 @@ class MetadataUpdates(StoreOperations):
 
         `change` runs again after a concurrent write. If it raises, nothing is written.
         """
-        return await self._apply(bucket, key, change, set(), version, deadline)
+        return await self._update_and_replicate(bucket, key, change, set(), version, deadline)
 
-    async def _apply(
+    async def _update_and_replicate(
         self,
         bucket: str,
         key: str,
@@ -55,13 +55,15 @@ class MetadataUpdates(StoreOperations):
 
         def replicated(existing: Record) -> Record:
             new = change(existing)
-            return mark_changed(new, differences(existing, new) | set(aspects), info.settings)
+            return mark_changed(
+                new, changed_subresources(existing, new) | set(aspects), info.settings
+            )
 
-        record = await self.revise_found(bucket, key, find, replicated, deadline=deadline)
-        await self.deps.replication.enqueue(bucket, key, record)
+        record = await self.update_record(bucket, key, find, replicated, deadline=deadline)
+        await self.deps.replication.add_best_effort(bucket, key, record)
         return record
 
-    async def revise_found(
+    async def update_record(
         self,
         bucket: str,
         key: str,
@@ -76,22 +78,22 @@ class MetadataUpdates(StoreOperations):
         If the new record references new shard files, `staged` lists the slots that hold them.
         """
         info = await self.deps.buckets.get(bucket, deadline=deadline)
-        view = self.deps.cluster.view(bucket, key)
+        view = self.deps.cluster.set_for_key(bucket, key)
         for _attempt in range(COMMIT_ATTEMPTS):
             found = await find()
             name = records.split_catalog_key(found.key)
             if found.view.index != view.index:  # relocate the data first
-                await self.deps.relocator.migrate(
+                await self.deps.relocator.relocate(
                     name, view, found.view, (bucket, key), deadline=deadline
                 )
                 continue
             try:
-                return await self._revised(info, name, found, change, staged, deadline)
+                return await self._commit_update(info, name, found, change, staged, deadline)
             except ConcurrentWrite:
                 continue
         raise LockContended("too many concurrent writes to the key")
 
-    async def _revised(
+    async def _commit_update(
         self,
         info: BucketInfo,
         name: tuple[str, str],
@@ -106,7 +108,7 @@ class MetadataUpdates(StoreOperations):
         revised = change(read)
         if name[0] != info.name:
             bucket, key, _place = split_noncurrent_name(name[1])
-            placed = PlacedKey(self.deps.cluster.view(bucket, key), bucket, key)
+            placed = PlacedKey(self.deps.cluster.set_for_key(bucket, key), bucket, key)
             await self.deps.versions.cancel_promotion(placed, read, deadline=deadline)
             info = await self.deps.buckets.get(name[0], deadline=deadline)
 
@@ -120,30 +122,32 @@ class MetadataUpdates(StoreOperations):
                 lambda epoch, base: records.replace(revised, epoch=epoch, base=base),
                 shards=shards,
                 staged=staged,
-                condition=if_unchanged(read),
+                condition=unchanged_condition(read),
                 deadline=deadline,
             )
             assert written is not None
             return written
 
-        return await self.deps.shared_data.commit(found, found.key, commit, deadline=deadline)
+        return await self.deps.metadata_committer.commit(
+            found, found.key, commit, deadline=deadline
+        )
 
-    async def protection(
+    async def get_protection(
         self, bucket: str, key: str, record: Record, *, deadline: float
-    ) -> Protection:
+    ) -> ObjectLockState:
         """Returns the version's retention and legal hold."""
-        return await self.deps.object_lock.read(bucket, key, record, deadline=deadline)
+        return await self.deps.object_lock.read_protection(bucket, key, record, deadline=deadline)
 
-    async def protect(
+    async def update_protection(
         self,
         bucket: str,
         key: str,
-        change: Callable[[Protection], Protection],
+        change: Callable[[ObjectLockState], ObjectLockState],
         *,
         aspect: Subresource,
         version: str = "",
         deadline: float,
-    ) -> Protection:
+    ) -> ObjectLockState:
         """Changes retention or legal hold. After it returns, no unfinished delete finds the version unprotected."""
 
         async def find() -> Record:
@@ -155,8 +159,10 @@ class MetadataUpdates(StoreOperations):
 
         async def touch(record: Record) -> None:
             known = public_id(record)
-            await self._apply(bucket, key, lambda existing: existing, {aspect}, known, deadline)
+            await self._update_and_replicate(
+                bucket, key, lambda existing: existing, {aspect}, known, deadline
+            )
 
-        return await self.deps.object_lock.change(
+        return await self.deps.object_lock.update_protection(
             bucket, key, find, touch, change, deadline=deadline
         )

@@ -10,8 +10,8 @@ from node.model.conditions import check_copy_source, write_condition
 from node.model.listings import CompletedPart, PartInfo, PartListing, UploadInfo, UploadListing
 from node.model.objects import NO_CONDITIONS, Body, ByteRange, Conditions, NewObject
 from node.model.versions import VERSIONING, client_visible_id
-from node.objects.reader import resolve_range
 from node.objects.use_cases.base import StoreOperations
+from node.objects.version_reader import resolve_range
 from node.protocol import epoch as ep
 from node.protocol.record import Record
 from node.quorum.erasure_sets import SetView
@@ -37,7 +37,7 @@ class MultipartOperations(StoreOperations):
         deadline: float,
     ) -> PartInfo:
         info = await self.deps.buckets.get(bucket, deadline=deadline)
-        await self.deps.quotas.admit(info, body.size, objects=0, deadline=deadline)
+        await self.deps.quotas.admit_write(info, body.size, objects=0, deadline=deadline)
         return await self.deps.multipart.upload_part(
             bucket, key, upload_id, number, body, customer_key, deadline=deadline
         )
@@ -115,7 +115,7 @@ class MultipartOperations(StoreOperations):
             view: SetView, make: Callable[[bytes, bytes], Record], deadline: float
         ) -> Record:
             counts = make(ep.ZERO, ep.ZERO).size  # parts count towards the quota from now on
-            await self.deps.quotas.admit(info, counts, deadline=deadline)
+            await self.deps.quotas.admit_write(info, counts, deadline=deadline)
             written = await self.deps.commits.commit(
                 view,
                 info,

@@ -6,8 +6,8 @@ from node.model.cold_storage import with_original_parts
 from node.model.conditions import check_read
 from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, ObjectReader
 from node.model.versions import is_version
-from node.objects.reader import resolve_range
 from node.objects.use_cases.base import StoreOperations
+from node.objects.version_reader import resolve_range
 from node.objects.versions import PlacedKey
 from node.protocol.record import Record
 
@@ -49,14 +49,14 @@ class ReadOperations(StoreOperations):
             start, end = resolve_range(with_original_parts(record), byte_range, part_number)
         return await self.deps.reader.open(found, start, end, customer_key, deadline=deadline)
 
-    async def version(
+    async def find_version(
         self, bucket: str, key: str, version: str, *, deadline: float
     ) -> Record | None:
         """Returns a version or delete marker by its id ("" for the current one), or None if it does not exist."""
-        placed = PlacedKey(self.deps.cluster.view(bucket, key), bucket, key)
+        placed = PlacedKey(self.deps.cluster.set_for_key(bucket, key), bucket, key)
         if not version:
-            located = await self.deps.lookup.locate(
-                placed.view, placed.catalog_key, placed.former, deadline=deadline
+            located = await self.deps.lookup.find_in_either_set(
+                placed.view, placed.catalog_key, placed.previous_set, deadline=deadline
             )
             return with_original_parts(located.record) if is_version(located.record) else None
         found = await self.deps.versions.find(placed, version, inline=False, deadline=deadline)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from node.buckets.event_outbox import Outbox
+from node.buckets.event_outbox import EventOutbox
 from node.errors import Unavailable
-from node.model.notifications import Event
-from node.model.replication import LATE, State, destination_states
+from node.model.notifications import NotificationEvent
+from node.model.replication import LATE, ReplicationState, destination_states
 from node.model.replication_changes import pending_changes
 from node.model.versions import oldest_first_key, public_id
 from node.protocol.record import Record
@@ -19,27 +19,27 @@ class ReplicationQueue:
     """Queues versions for replication. A lost entry is harmless: the record lists its pending destinations."""
 
     cluster: Cluster
-    replication: Outbox
-    not_enqueued: set[str] = field(default_factory=set)  # buckets with a failed outbox write
+    replication: EventOutbox
+    buckets_to_rescan: set[str] = field(default_factory=set)  # buckets with a failed outbox write
 
-    async def replicate(self, bucket: str, key: str, record: Record, *, late: bool = False) -> None:
+    async def add(self, bucket: str, key: str, record: Record, *, late: bool = False) -> None:
         """Durably queues a version, or raises Unavailable. `late` means that newer versions may have been sent."""
-        if State.PENDING not in destination_states(record).values():
+        if ReplicationState.PENDING not in destination_states(record).values():
             return
         now_s, count = self.cluster.clock.now(), pending_changes(record).count
         order = oldest_first_key(record) + (f"+{count:08}" if count else "")
         version = public_id(record) + (LATE if late else "")
         await self.replication.add(
             tuple(
-                Event(destination, bucket, key, order, now_s, version)
+                NotificationEvent(destination, bucket, key, order, now_s, version)
                 for destination, state in destination_states(record).items()
-                if state is State.PENDING
+                if state is ReplicationState.PENDING
             )
         )
 
-    async def enqueue(self, bucket: str, key: str, record: Record) -> None:
+    async def add_best_effort(self, bucket: str, key: str, record: Record) -> None:
         """Queues a version without failing the client's finished write. A later scan finds what was not queued."""
         try:
-            await self.replicate(bucket, key, record)
+            await self.add(bucket, key, record)
         except Unavailable:
-            self.not_enqueued.add(bucket)
+            self.buckets_to_rescan.add(bucket)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from node.buckets.encryption import ObjectKey
+from node.buckets.encryption import ObjectEncryptionKey
 from node.buckets.quota import QUOTA
 from node.errors import (
     ClientError,
@@ -20,11 +20,11 @@ from node.model.buckets import BucketInfo
 from node.model.checksums import ALGORITHMS, DEFAULT
 from node.model.cold_storage import headers_without_storage_state
 from node.model.conditions import check_copy_source, write_condition
-from node.model.encryption import DEFAULT_ENCRYPTION, SEALS, Encryption, Method
+from node.model.encryption import DEFAULT_ENCRYPTION, SEALS, EncryptionSettings, SseMethod
 from node.model.objects import NO_CONDITIONS, Body, Conditions, NewObject
 from node.objects.use_cases.base import StoreOperations
 from node.protocol import record as records
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 from node.shards.upload_bodies import BytesBody, CopySourceBody
 
 PLAIN_TEXT = NewObject(headers={"content-type": "text/plain"})
@@ -46,14 +46,16 @@ class WriteOperations(StoreOperations):
         if conditions is not NO_CONDITIONS:
             await self._fetch_for_conditions(bucket, key, conditions, deadline)
         budget_s = deadline - self.deps.cluster.clock.monotonic()
-        body.want(self._supported_checksum(body.checksum))
+        body.add_checksum(self._choose_checksum(body.checksum))
         info = known or await self.deps.buckets.get(bucket, deadline=deadline)
         if QUOTA in info.settings:
-            await self.deps.quotas.admit(info, body.size, deadline=deadline)
-        object_key = None
+            await self.deps.quotas.admit_write(info, body.size, deadline=deadline)
+        data_key = None
         if new.encryption or DEFAULT_ENCRYPTION in info.settings:
-            object_key = await self.deps.encrypter.new_key(info, new.encryption, provisional=True)
-        return await self._write(info, key, body, new, object_key, conditions, budget_s)
+            data_key = await self.deps.encrypter.create_data_key(
+                info, new.encryption, provisional=True
+            )
+        return await self._store_and_commit(info, key, body, new, data_key, conditions, budget_s)
 
     async def copy(
         self,
@@ -63,7 +65,7 @@ class WriteOperations(StoreOperations):
         key: str,
         describe: Callable[[Record], Awaitable[NewObject]] | None = None,
         *,
-        encryption: Encryption | None = None,
+        encryption: EncryptionSettings | None = None,
         source_version: str = "",
         source_customer_key: bytes = b"",
         source_conditions: Conditions = NO_CONDITIONS,
@@ -88,21 +90,23 @@ class WriteOperations(StoreOperations):
                 "The specified copy source is larger than the maximum allowable size for a copy source: "
                 f"{MAX_PUT_BYTES}",
             )
-        await self.deps.quotas.admit(info, source.size, deadline=deadline)
+        await self.deps.quotas.admit_write(info, source.size, deadline=deadline)
         reading = await self.deps.reader.open(
             found, 0, source.size, source_customer_key, deadline=deadline
         )
         try:
-            object_key = await self.deps.encrypter.new_key(info, encryption, provisional=True)
+            data_key = await self.deps.encrypter.create_data_key(info, encryption, provisional=True)
             body = CopySourceBody(reading)
             requested = new.checksum_algorithm
             for algorithm in (requested,) if requested else tuple(source.checksums) or ("",):
-                body.want(self._supported_checksum(algorithm))
-            return await self._write(info, key, body, new, object_key, conditions, budget_s)
+                body.add_checksum(self._choose_checksum(algorithm))
+            return await self._store_and_commit(
+                info, key, body, new, data_key, conditions, budget_s
+            )
         finally:
             await reading.close()
 
-    async def deliver(
+    async def put_generated_object(
         self,
         owner: str,
         bucket: str,
@@ -119,55 +123,55 @@ class WriteOperations(StoreOperations):
 
     async def check_master_key(self, info: BucketInfo, key_id: str) -> None:
         """Raises the error that an upload to the bucket under this master key would get."""
-        await self.deps.encrypter.new_key(info, Encryption(method=Method.KMS, key_id=key_id))
+        await self.deps.encrypter.create_data_key(
+            info, EncryptionSettings(method=SseMethod.KMS, key_id=key_id)
+        )
 
-    def _supported_checksum(self, algorithm: str) -> str:
+    def _choose_checksum(self, algorithm: str) -> str:
         """Returns the requested checksum algorithm, or the default if none was requested or not every node has it."""
-        known = bool(algorithm) and self.deps.cluster.supports(ALGORITHMS[algorithm].level)
+        known = bool(algorithm) and self.deps.cluster.supports_level(ALGORITHMS[algorithm].level)
         return algorithm if known else DEFAULT
 
-    async def _write(
+    async def _store_and_commit(
         self,
         info: BucketInfo,
         key: str,
         body: Body,
         new: NewObject,
-        object_key: ObjectKey | None,
+        data_key: ObjectEncryptionKey | None,
         conditions: Conditions,
         budget_s: float,
     ) -> Record:
         """Stores the body, then commits its record."""
         body_writer = self.deps.body_writer
-        view = self.deps.cluster.view(info.name, key)
-        sealing = None if object_key is None else self.deps.encrypter.sealing(body, object_key)
+        view = self.deps.cluster.set_for_key(info.name, key)
+        encrypting = None if data_key is None else self.deps.encrypter.encrypt_body(body, data_key)
         stored = await body_writer.store(
             view,
             view.geometry_for(info.name),
-            self.deps.cluster.rotation(view, info.name, key),
-            sealing or body,
+            self.deps.cluster.shard_rotation(view, info.name, key),
+            encrypting or body,
             budget_s=budget_s,
         )
         system = new.system
-        if sealing is not None and object_key is not None:
+        if encrypting is not None and data_key is not None:
             try:
-                wrapped = await self.deps.encrypter.with_current_master_key(object_key.system)
+                wrapped = await self.deps.encrypter.rewrap_data_key(data_key.system)
             except HoldfastError:
-                body_writer.abandon(view, stored)
+                body_writer.discard_staged(view, stored)
                 raise
-            system = {**system, **wrapped, SEALS: sealing.seal()}
+            system = {**system, **wrapped, SEALS: encrypting.finish_encryption()}
         checksums = stored.result.checksums
         if new.checksums or checksums.keys() != _DEFAULT_ONLY:
             found = {**new.checksums, **checksums}
-            checksums = {
-                name: found[name] for name in found if self._supported_checksum(name) == name
-            }
+            checksums = {name: found[name] for name in found if self._choose_checksum(name) == name}
         mtime_ns = int(self.deps.cluster.clock.now() * 1e9)
 
         def make(epoch: bytes, base: bytes) -> Record:
             return Record(
                 epoch=epoch,
                 base=base,
-                kind=Kind.OBJECT,
+                kind=RecordKind.OBJECT,
                 mtime_ns=mtime_ns,
                 bucket_generation=info.generation,
                 k=stored.geometry.k,
@@ -199,9 +203,9 @@ class WriteOperations(StoreOperations):
             )
         except (ClientError, LockContended, QuorumLost, Undecided):
             # No attempt can still commit. After OutcomeUnknown one can, so the shards must be kept.
-            body_writer.abandon(view, stored)
+            body_writer.discard_staged(view, stored)
             raise
         assert written is not None
         if stored.part not in written.parts:  # the replica already existed
-            body_writer.abandon(view, stored)
+            body_writer.discard_staged(view, stored)
         return written

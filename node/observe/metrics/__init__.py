@@ -14,11 +14,11 @@ from typing import Any
 
 from prometheus_client import CollectorRegistry, generate_latest
 
-from node.observe.metric_types import Family
+from node.observe.metric_types import MetricFamily
 from node.observe.metrics.buckets import BucketMetrics, DeliveryMetrics
+from node.observe.metrics.calls_and_peers import CallMetrics
 from node.observe.metrics.drives import DriveMetrics
-from node.observe.metrics.failures import CascadeMetrics, ConditionMetrics
-from node.observe.metrics.guard import GuardMetrics
+from node.observe.metrics.failures import CascadeMetrics, HealthScoreMetrics
 from node.observe.metrics.identity import IdentityMetrics, VaultMetrics
 from node.observe.metrics.integrity import IntegrityMetrics
 from node.observe.metrics.locks import LockMetrics
@@ -37,9 +37,9 @@ class Metrics:
     ) -> None:
         self.registry = r = registry if registry is not None else CollectorRegistry()
         self.cascades = CascadeMetrics(r, clock)
-        self.condition = ConditionMetrics(r)
+        self.condition = HealthScoreMetrics(r)
         self.requests = RequestMetrics(r, self.cascades)
-        self.guard = GuardMetrics(r, clock, self.cascades, self.condition.peers)
+        self.guard = CallMetrics(r, clock, self.cascades, self.condition.peers)
         self.integrity = IntegrityMetrics(r, self.condition.drives)
         self.drives = DriveMetrics(r, clock, self.cascades, self.condition.drives, self.integrity)
         self.locks = LockMetrics(r, self.cascades)
@@ -57,14 +57,19 @@ class Metrics:
         """Returns all metrics in the Prometheus text format."""
         return generate_latest(self.registry)
 
-    def families(self) -> list[Family[Any]]:
+    def list_families(self) -> list[MetricFamily[Any]]:
         """Returns the counters, gauges and histograms of all subsystems."""
         members = (each for subsystem in vars(self).values() for each in vars(subsystem).values())
-        return [each for each in members if isinstance(each, Family)]
+        return [each for each in members if isinstance(each, MetricFamily)]
 
-    def notices(self) -> list[str]:
+    def list_warnings(self) -> list[str]:
         """Returns warnings about degraded drives and peers and about cascading failures, for the console."""
         cascades = (
-            f"cascading failure: {name.replace('_', ' ')}" for name in self.cascades.active()
+            f"cascading failure: {name.replace('_', ' ')}"
+            for name in self.cascades.active_patterns()
         )
-        return [*self.condition.drives.notices(), *self.condition.peers.notices(), *cascades]
+        return [
+            *self.condition.drives.list_warnings(),
+            *self.condition.peers.list_warnings(),
+            *cascades,
+        ]

@@ -5,8 +5,14 @@ from __future__ import annotations
 from prometheus_client import CollectorRegistry
 
 from node.observe.cascading_failures import FailureEvent
-from node.observe.failure_prediction import ConditionGroup
-from node.observe.metric_types import CALL_BOUNDS_S, Counters, Gauges, HistogramCell, Histograms
+from node.observe.failure_prediction import FailurePredictor
+from node.observe.metric_types import (
+    CALL_BOUNDS_S,
+    CounterFamily,
+    GaugeFamily,
+    HistogramCell,
+    HistogramFamily,
+)
 from node.observe.metrics.failures import CascadeMetrics
 from node.observe.metrics.integrity import IntegrityMetrics
 from node.runtime.interfaces import Clock
@@ -22,7 +28,7 @@ class DriveMetrics:
         r: CollectorRegistry,
         clock: Clock | None,
         cascades: CascadeMetrics,
-        condition: ConditionGroup,
+        condition: FailurePredictor,
         integrity: IntegrityMetrics,
     ) -> None:
         self._clock = clock
@@ -30,56 +36,58 @@ class DriveMetrics:
         self._condition = condition
         self._integrity = integrity
         self._cells: dict[tuple[str, str], HistogramCell] = {}
-        self.checks = Histograms(
+        self.checks = HistogramFamily(
             r, "rustfs_disk_state_check_duration_seconds",
             "Duration of drive state checks. A check that times out counts as 3 s.", _CHECK_BOUNDS_S,
         )  # fmt: skip
-        self._check_timeouts = Counters(
+        self._check_timeouts = CounterFamily(
             r, "rustfs_disk_state_check_timeouts", "Drive state checks that timed out or were rejected.", ["set"],
         )  # fmt: skip
-        self._states = Gauges(
+        self._states = GaugeFamily(
             r, "holdfast_drive_state",
             "0 online, 1 starting, 2 unformatted, 3 foreign, 4 wrong, 5 corrupt, 6 condemned, 7 hung, 8 offline.",
             ["drive"],
         )  # fmt: skip
-        self._seconds = Histograms(
+        self._seconds = HistogramFamily(
             r, "holdfast_drive_operation_duration_seconds",
             "Duration of drive operations. Small operations are sampled.", CALL_BOUNDS_S, ["drive", "operation"],
         )  # fmt: skip
-        self._total = Gauges(r, "holdfast_drive_total_bytes", "File system size.", ["drive"])
-        self._free = Gauges(r, "holdfast_drive_free_bytes", "File system free space.", ["drive"])
-        self._reserve = Gauges(
+        self._total = GaugeFamily(r, "holdfast_drive_total_bytes", "File system size.", ["drive"])
+        self._free = GaugeFamily(
+            r, "holdfast_drive_free_bytes", "File system free space.", ["drive"]
+        )
+        self._reserve = GaugeFamily(
             r, "holdfast_drive_reserve_bytes", "Space reserved for deletes and repair.", ["drive"]
         )
-        self.sync_seconds = Histograms(
+        self.sync_seconds = HistogramFamily(
             r, "holdfast_drive_sync_duration_seconds", "Duration of catalog syncs, sampled by drive state checks.",
             CALL_BOUNDS_S, ["drive"],
         )  # fmt: skip
 
-    def disk_check(self, seconds: float) -> None:
+    def record_check(self, seconds: float) -> None:
         self.checks.cell().observe(seconds)
 
-    def disk_check_timeout(self, set_drive: str) -> None:
+    def count_check_timeout(self, set_drive: str) -> None:
         self._check_timeouts.cell(set_drive).value += 1.0
-        self._cascades.note(FailureEvent.DRIVE_CHECK_TIMEOUT)
+        self._cascades.record_event(FailureEvent.DRIVE_CHECK_TIMEOUT)
 
-    def drive_state(self, drive: str, state: int) -> None:
+    def set_drive_state(self, drive: str, state: int) -> None:
         self._states.cell(drive).value = float(state)
         self._integrity.corrupt_blocks.cell(drive)
         self._condition.set_out_of_service(drive, state != 0)
 
-    def drive_operation(self, drive: str, operation: str, seconds: float) -> None:
+    def record_operation(self, drive: str, operation: str, seconds: float) -> None:
         cell = self._cells.get((drive, operation))
         if cell is None:
             cell = self._cells[drive, operation] = self._seconds.cell(drive, operation)
         cell.observe(seconds)
 
-    def drive_usage(self, drive: str, total: int, free: int, reserve: int) -> None:
+    def set_drive_usage(self, drive: str, total: int, free: int, reserve: int) -> None:
         self._total.cell(drive).value = float(total)
         self._free.cell(drive).value = float(free)
         self._reserve.cell(drive).value = float(reserve)
 
-    def drive_sync(self, drive: str, s: float) -> None:
+    def record_sync(self, drive: str, s: float) -> None:
         self.sync_seconds.cell(drive).observe(s)
         if self._clock is not None:
-            self._condition.took(drive, s, self._clock.monotonic())
+            self._condition.record_latency(drive, s, self._clock.monotonic())

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable
 from prometheus_client import CollectorRegistry
 
 from node.observe.cascading_failures import PATTERNS, CascadeDetector, FailureEvent
-from node.observe.failure_prediction import AvoidanceLevel, ConditionGroup, MemberCondition
-from node.observe.metric_types import ComputedGauge, Counters
+from node.observe.failure_prediction import AvoidanceLevel, FailurePredictor, HealthStats
+from node.observe.metric_types import ComputedGauge, CounterFamily
 from node.runtime.interfaces import Clock
 
 
@@ -18,51 +18,53 @@ class CascadeMetrics:
     def __init__(self, r: CollectorRegistry, clock: Clock | None) -> None:
         self._clock = clock
         self._correlator = CascadeDetector()
-        self._count = Counters(
+        self._count = CounterFamily(
             r, "holdfast_cascades", "Detected cascading failures.", ["pattern"],
             known=[pattern.name for pattern in PATTERNS],
         )  # fmt: skip
         text = "1 while a cascading failure is in progress."
-        ComputedGauge(r, "holdfast_cascade_active", text, ["pattern"], self._active_values)
+        ComputedGauge(r, "holdfast_cascade_active", text, ["pattern"], self._read_active_gauge)
 
-    def note(self, event: FailureEvent) -> None:
+    def record_event(self, event: FailureEvent) -> None:
         if self._clock is not None:
-            for pattern in self._correlator.note(event, self._clock.monotonic()):
+            for pattern in self._correlator.record_event(event, self._clock.monotonic()):
                 self._count.cell(pattern).value += 1.0
 
-    def active(self) -> tuple[str, ...]:
-        return () if self._clock is None else self._correlator.active(self._clock.monotonic())
+    def active_patterns(self) -> tuple[str, ...]:
+        return (
+            () if self._clock is None else self._correlator.active_patterns(self._clock.monotonic())
+        )
 
-    def _active_values(self) -> Iterable[tuple[tuple[str, ...], float]]:
+    def _read_active_gauge(self) -> Iterable[tuple[tuple[str, ...], float]]:
         if self._clock is not None:
-            active = self.active()
+            active = self.active_patterns()
             for pattern in PATTERNS:
                 yield (pattern.name,), float(pattern.name in active)
 
 
-class ConditionMetrics:
+class HealthScoreMetrics:
     """Tracks and exports the health scores and failure predictions of this node's drives and peers."""
 
     def __init__(self, r: CollectorRegistry) -> None:
-        self.drives, self.peers = ConditionGroup(), ConditionGroup()
-        self._export(r, "score", "Health from 0 (worst) to 1 (normal).", lambda m: m.score)
+        self.drives, self.peers = FailurePredictor(), FailurePredictor()
+        self._register_gauge(r, "score", "Health from 0 (worst) to 1 (normal).", lambda m: m.score)
         steps = "0 preferred, 1 avoided for reads, 2 avoided for writes, 3 out of service."
-        self._export(r, "step", steps, lambda m: m.step)
-        self._export(
+        self._register_gauge(r, "step", steps, lambda m: m.step)
+        self._register_gauge(
             r, "failing", "1 if latencies or errors predict a failure.", lambda m: m.failing
         )
 
-    def peers_from(self, step: AvoidanceLevel) -> list[str]:
+    def peers_avoided_at(self, step: AvoidanceLevel) -> list[str]:
         """Returns the peers whose condition is `step` or worse."""
         return [name for name, peer in self.peers.members.items() if peer.step >= step]
 
-    def drive_step(self, drive: str) -> AvoidanceLevel:
+    def drive_avoidance(self, drive: str) -> AvoidanceLevel:
         """Returns the condition of the local drive with the path `drive`."""
         member = self.drives.members.get(drive)
         return AvoidanceLevel.PREFERRED if member is None else member.step
 
-    def _export(
-        self, r: CollectorRegistry, name: str, text: str, read: Callable[[MemberCondition], float]
+    def _register_gauge(
+        self, r: CollectorRegistry, name: str, text: str, read: Callable[[HealthStats], float]
     ) -> None:
         def values() -> Iterable[tuple[tuple[str, ...], float]]:
             for kind, group in (("drive", self.drives), ("peer", self.peers)):

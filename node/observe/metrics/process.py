@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.metric_types import ComputedGauge, Counters, Gauges
+from node.observe.metric_types import ComputedGauge, CounterFamily, GaugeFamily
 from node.runtime.interfaces import Clock
 
 
@@ -23,34 +23,36 @@ class ProcessMetrics:
             r, "holdfast_clock_timestamp_seconds", "This node's wall clock at the time of the scrape.", [],
             lambda: [] if clock is None else [((), clock.now())],
         )  # fmt: skip
-        self._memory_limit = Gauges(r, "holdfast_memory_limit_bytes", "HOLDFAST_MEMORY_LIMIT.")
-        self._certificate = Gauges(
+        self._memory_limit = GaugeFamily(r, "holdfast_memory_limit_bytes", "HOLDFAST_MEMORY_LIMIT.")
+        self._certificate = GaugeFamily(
             r, "holdfast_certificate_not_after_timestamp_seconds",
             "When this node's TLS certificate expires; 0 without TLS.",
         )  # fmt: skip
-        self._workers = Gauges(r, "holdfast_workers", "Processes of this node that serve clients.")
-        self._worker_exits = Counters(
+        self._workers = GaugeFamily(
+            r, "holdfast_workers", "Processes of this node that serve clients."
+        )
+        self._worker_exits = CounterFamily(
             r, "holdfast_workers_ended", "Workers that exited unexpectedly and were replaced."
         )
-        self._build = Gauges(
+        self._build = GaugeFamily(
             r, "holdfast_build_info", "Version and erasure codec.", ["version", "codec"]
         )
 
-    def memory(self, used: Callable[[], int], limit_bytes: int) -> None:
+    def track_memory(self, used: Callable[[], int], limit_bytes: int) -> None:
         """Sets the memory limit, and the function that each scrape calls for the memory in use."""
         self._used = used
         self._memory_limit.cell().value = float(limit_bytes)
 
-    def certificate(self, ends_s: float) -> None:
+    def set_certificate_expiry(self, ends_s: float) -> None:
         self._certificate.cell().value = ends_s
 
-    def workers_serving(self, n: int) -> None:
+    def set_worker_count(self, n: int) -> None:
         self._workers.cell().value = float(n)
 
-    def worker_ended(self) -> None:
+    def count_worker_exit(self) -> None:
         self._worker_exits.cell().value += 1.0
 
-    def build_info(self, version: str, codec: str) -> None:
+    def set_build_info(self, version: str, codec: str) -> None:
         self._build.cell(version, codec).value = 1.0
 
 
@@ -58,15 +60,15 @@ class AuditMetrics:
     """Records how many audit log lines were dropped or await delivery."""
 
     def __init__(self, r: CollectorRegistry) -> None:
-        self._dropped = Counters(
+        self._dropped = CounterFamily(
             r, "holdfast_audit_lines_dropped", "Audit records dropped because the buffer was full."
         )
-        self._waiting = Gauges(
+        self._waiting = GaugeFamily(
             r, "holdfast_audit_waiting_bytes", "Audit records pending for syslog or the webhook."
         )
 
-    def audit_dropped(self, n: int) -> None:
+    def count_dropped_lines(self, n: int) -> None:
         self._dropped.cell().value += n
 
-    def audit_waiting(self, size_bytes: int) -> None:
+    def set_backlog_bytes(self, size_bytes: int) -> None:
         self._waiting.cell().value = float(size_bytes)

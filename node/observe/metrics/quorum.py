@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.metric_types import Counters, Gauges, Histograms
+from node.observe.metric_types import CounterFamily, GaugeFamily, HistogramFamily
 
 _MARGIN_BOUNDS = (0.0, 1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 7.0, 8.0, 12.0, 16.0)
 
@@ -16,39 +16,41 @@ class QuorumMetrics:
 
     def __init__(self, r: CollectorRegistry) -> None:
         self._margin_wanted: dict[int, int] = {}
-        self._online = Gauges(r, "holdfast_set_drives_online", "Online drives.", ["set"])
-        self._read_tolerance = Gauges(
+        self._online = GaugeFamily(r, "holdfast_set_drives_online", "Online drives.", ["set"])
+        self._read_tolerance = GaugeFamily(
             r, "holdfast_set_read_tolerance", "Further drive failures that reads tolerate. Reads fail below 0.",
             ["set"],
         )  # fmt: skip
-        self._write_tolerance = Gauges(
+        self._write_tolerance = GaugeFamily(
             r, "holdfast_set_write_tolerance", "Further drive failures that writes tolerate. Writes fail below 0.",
             ["set"],
         )  # fmt: skip
-        self._margins = Histograms(
+        self._margins = HistogramFamily(
             r, "holdfast_stripe_margin", "Spare shards of acknowledged writes, beyond the number needed to read.",
             _MARGIN_BOUNDS, ["set"],
         )  # fmt: skip
-        self._thin_writes = Counters(
+        self._thin_writes = CounterFamily(
             r, "holdfast_thin_writes",
             "Writes acknowledged with too few spare shards to lose a node (on a single node: a drive).", ["set"],
         )  # fmt: skip
-        self._response_times = Gauges(
+        self._response_times = GaugeFamily(
             r, "holdfast_answer_seconds", "Recent median response time.", ["peer", "class"]
         )
-        self._late_after = Gauges(
+        self._late_after = GaugeFamily(
             r, "holdfast_late_after_seconds", "Time after which a request is hedged or no longer waited for.",
             ["class"],
         )  # fmt: skip
-        self._slow = Gauges(r, "holdfast_peer_slow", "1 if the peer is avoided as slow.", ["peer"])
-        self._hedges = Counters(
+        self._slow = GaugeFamily(
+            r, "holdfast_peer_slow", "1 if the peer is avoided as slow.", ["peer"]
+        )
+        self._hedges = CounterFamily(
             r, "holdfast_hedges", "Hedged requests.", ["class"], known=["lookup"]
         )
-        self._stragglers = Counters(
+        self._stragglers = CounterFamily(
             r, "holdfast_stragglers", "Requests that a quorum call did not wait for.", ["class"]
         )
 
-    def set_health(
+    def record_set_health(
         self, set_index: int, online: int, read_tolerance: int, write_tolerance: int
     ) -> None:
         name = str(set_index)
@@ -56,30 +58,30 @@ class QuorumMetrics:
         self._read_tolerance.cell(name).value = float(read_tolerance)
         self._write_tolerance.cell(name).value = float(write_tolerance)
 
-    def margin_wanted(self, wanted: Mapping[int, int]) -> None:
+    def set_required_spares(self, wanted: Mapping[int, int]) -> None:
         """Sets, per erasure set, the number of spare shards below which a write counts as thin."""
         self._margin_wanted = dict(wanted)
         for set_index in wanted:
             self._thin_writes.cell(str(set_index))
 
-    def stripe_margin(self, set_index: int, margin: int) -> None:
+    def record_spare_shards(self, set_index: int, margin: int) -> None:
         name = str(set_index)
         self._margins.cell(name).observe(float(margin))
         thin = self._thin_writes.cell(name)
         if margin < self._margin_wanted.get(set_index, 1):
             thin.value += 1.0
 
-    def hedge(self, cls: str) -> None:
+    def count_hedged_request(self, cls: str) -> None:
         self._hedges.cell(cls).value += 1.0
 
-    def straggler(self, cls: str) -> None:
+    def count_straggler(self, cls: str) -> None:
         self._stragglers.cell(cls).value += 1.0
 
-    def answer_time(self, peer: str, cls: str, seconds: float) -> None:
+    def set_response_time(self, peer: str, cls: str, seconds: float) -> None:
         self._response_times.cell(peer, cls).value = seconds
 
-    def late_after(self, cls: str, seconds: float) -> None:
+    def set_hedge_delay(self, cls: str, seconds: float) -> None:
         self._late_after.cell(cls).value = seconds
 
-    def peer_slow(self, peer: str, is_slow: bool) -> None:
+    def set_peer_slow(self, peer: str, is_slow: bool) -> None:
         self._slow.cell(peer).value = float(is_slow)

@@ -7,10 +7,10 @@ from prometheus_client import CollectorRegistry, generate_latest
 from node.observe.cascading_failures import FailureEvent
 from node.observe.metric_types import (
     REQUEST_BOUNDS_S,
-    Counters,
-    Gauges,
+    CounterFamily,
+    GaugeFamily,
     HistogramCell,
-    Histograms,
+    HistogramFamily,
     ValueCell,
 )
 from node.observe.metrics.failures import CascadeMetrics
@@ -29,34 +29,36 @@ class RequestMetrics:
         self._registry = r
         self._cascades = cascades
         self._cells: dict[tuple[str, int], tuple[ValueCell, HistogramCell, HistogramCell]] = {}
-        self.completed = Counters(
+        self.completed = CounterFamily(
             r, "holdfast_requests", "Completed S3 requests.", ["operation", "status"]
         )
-        self._seconds = Histograms(
+        self._seconds = HistogramFamily(
             r, "holdfast_request_duration_seconds", "Time from the request header to the last byte of the response.",
             REQUEST_BOUNDS_S, ["operation"],
         )  # fmt: skip
-        self.first_byte_seconds = Histograms(
+        self.first_byte_seconds = HistogramFamily(
             r, "holdfast_request_first_byte_seconds", "Time from the request header to the first byte of the response.",
             REQUEST_BOUNDS_S, ["operation"],
         )  # fmt: skip
-        self.received_bytes = Counters(r, "holdfast_received_bytes", "Bytes of S3 request bodies.")
-        self.sent_bytes = Counters(r, "holdfast_sent_bytes", "Bytes of S3 response bodies.")
-        self._in_flight = Gauges(
+        self.received_bytes = CounterFamily(
+            r, "holdfast_received_bytes", "Bytes of S3 request bodies."
+        )
+        self.sent_bytes = CounterFamily(r, "holdfast_sent_bytes", "Bytes of S3 response bodies.")
+        self._in_flight = GaugeFamily(
             r, "holdfast_requests_in_flight", "S3 requests in progress.", ["operation"]
         )
-        self._admitted = Gauges(
+        self._admitted = GaugeFamily(
             r, "holdfast_admission_requests",
             "S3 requests that hold a permit (running) or are queued for one (waiting).", ["class", "state"],
         )  # fmt: skip
         for traffic in S3_CLASSES:
             for state in ("running", "waiting"):
                 self._admitted.cell(traffic, state)
-        self._refused = Counters(
+        self._refused = CounterFamily(
             r, "holdfast_admission_refused",
             "S3 requests rejected with 503 SlowDown because their class was at its limit.", ["class"], known=S3_CLASSES,
         )  # fmt: skip
-        self._shed = Counters(
+        self._shed = CounterFamily(
             r, "holdfast_shed", "Work rejected because of a limit.", ["what"], known=["s3"]
         )
 
@@ -64,7 +66,7 @@ class RequestMetrics:
         """Returns the metrics of all subsystems, for the S3 port's /metrics route."""
         return generate_latest(self._registry)
 
-    def request(
+    def record_request(
         self, operation: str, status: int, seconds: float, first_byte_s: float | None = None
     ) -> None:
         """Records a completed request. `first_byte_s` is None if the whole response was sent at the end."""
@@ -80,30 +82,30 @@ class RequestMetrics:
         duration.observe(seconds)
         first_byte.observe(seconds if first_byte_s is None else first_byte_s)
         if status >= _SERVER_ERROR and operation in _UPLOADS:
-            self._cascades.note(FailureEvent.UPLOAD_FAILED)
+            self._cascades.record_event(FailureEvent.UPLOAD_FAILED)
 
-    def completed_by_worker(self, operation: str, status: str, n: int) -> None:
+    def record_worker_requests(self, operation: str, status: str, n: int) -> None:
         """Passes a worker's failed uploads to cascade detection. The requests are already counted."""
         if status.isdecimal() and int(status) >= _SERVER_ERROR and operation in _UPLOADS:
             for _ in range(n):
-                self._cascades.note(FailureEvent.UPLOAD_FAILED)
+                self._cascades.record_event(FailureEvent.UPLOAD_FAILED)
 
-    def received(self, size_bytes: int) -> int:
+    def count_received(self, size_bytes: int) -> int:
         self.received_bytes.cell().value += size_bytes
         return size_bytes
 
-    def sent(self, size_bytes: int) -> int:
+    def count_sent(self, size_bytes: int) -> int:
         self.sent_bytes.cell().value += size_bytes
         return size_bytes
 
-    def in_flight(self, operation: str, delta: int) -> None:
+    def adjust_in_flight(self, operation: str, delta: int) -> None:
         self._in_flight.cell(operation).value += delta
 
-    def admission(self, traffic: str, state: str, delta: int) -> None:
+    def adjust_admitted(self, traffic: str, state: str, delta: int) -> None:
         self._admitted.cell(traffic, state).value += delta
 
-    def refused(self, traffic: str) -> None:
+    def count_rejected(self, traffic: str) -> None:
         self._refused.cell(traffic).value += 1.0
 
-    def shed(self, what: str) -> None:
+    def count_shed(self, what: str) -> None:
         self._shed.cell(what).value += 1.0

@@ -12,7 +12,7 @@ from xml.etree.ElementTree import Element
 
 from node.errors import CodedError
 from node.model.grants import Grant, parse_grants, serialize_grants
-from node.s3.messages import grammar, xml_bodies
+from node.s3.messages import xml_bodies, xml_schema
 
 _GROUPS = "http://acs.amazonaws.com/groups/"
 ALL_USERS = f"{_GROUPS}global/AllUsers"
@@ -43,7 +43,7 @@ _GRANT_HEADERS = {
 _HEADER_GRANTEE = re.compile(r'\s*(id|uri|emailAddress)\s*=\s*"?([^",]*)"?\s*')
 
 
-def allows(text: str, owner_id: str, permission: str, callers: frozenset[str]) -> bool:
+def grants_permission(text: str, owner_id: str, permission: str, callers: frozenset[str]) -> bool:
     """Returns whether the ACL grants `permission` to one of `callers`. The owner may always read and write the ACL."""
     if owner_id in callers and permission.endswith("_ACP"):
         return True
@@ -70,7 +70,9 @@ def closest_canned_acl(text: str) -> str:
     return "authenticated-read" if AUTHENTICATED_USERS in readers else "private"
 
 
-def from_headers(headers: Mapping[str, str], owner_id: str, bucket_owner_id: str) -> str | None:
+def parse_acl_headers(
+    headers: Mapping[str, str], owner_id: str, bucket_owner_id: str
+) -> str | None:
     """Returns the ACL that the request headers specify, or None."""
     canned = headers.get("x-amz-acl")
     granted = [name for name in _GRANT_HEADERS if name in headers]
@@ -79,18 +81,18 @@ def from_headers(headers: Mapping[str, str], owner_id: str, bucket_owner_id: str
             "InvalidRequest", "Specifying both Canned ACLs and Header Grants is not allowed"
         )
     if canned is not None:
-        return serialize_grants(_canned(canned, owner_id, bucket_owner_id), owner_id)
+        return serialize_grants(_expand_canned_acl(canned, owner_id, bucket_owner_id), owner_id)
     if not granted:
         return None
     grants = [
-        Grant(_GRANT_HEADERS[name], _header_grantee(item))
+        Grant(_GRANT_HEADERS[name], _parse_header_grantee(item))
         for name in granted
         for item in headers[name].split(",")
     ]
-    return _checked(grants, owner_id)
+    return _validate_and_serialize(grants, owner_id)
 
 
-def _canned(name: str, owner_id: str, bucket_owner_id: str) -> tuple[Grant, ...]:
+def _expand_canned_acl(name: str, owner_id: str, bucket_owner_id: str) -> tuple[Grant, ...]:
     mine = Grant("FULL_CONTROL", owner_id)
     if name in ("bucket-owner-read", "bucket-owner-full-control"):
         permission = "READ" if name == "bucket-owner-read" else "FULL_CONTROL"
@@ -102,14 +104,14 @@ def _canned(name: str, owner_id: str, bucket_owner_id: str) -> tuple[Grant, ...]
     return (mine, *(Grant(*grant) for grant in _CANNED[name]))
 
 
-def _header_grantee(item: str) -> str:
+def _parse_header_grantee(item: str) -> str:
     found = _HEADER_GRANTEE.fullmatch(item)
     if found is None:
         raise CodedError("InvalidArgument", "Argument format not recognized")
-    return _grantee(found[1], found[2])
+    return _validate_grantee(found[1], found[2])
 
 
-def _grantee(kind: str, name: str) -> str:
+def _validate_grantee(kind: str, name: str) -> str:
     """Validates the syntax of a grantee and returns it. `kind` is id, uri or emailAddress."""
     if kind == "emailAddress":
         raise CodedError(
@@ -125,34 +127,34 @@ def _grantee(kind: str, name: str) -> str:
 
 def parse_acl_document(data: bytes, owner_id: str) -> str:
     """Parses an AccessControlPolicy document. Raises MalformedXML, MalformedACLError or InvalidArgument."""
-    document = grammar.parse_document(data, "AccessControlPolicy", GRAMMAR)
-    lists = list(xml_bodies.children(document, "AccessControlList"))
-    owners = list(xml_bodies.children(document, "Owner"))
+    document = xml_schema.parse_document(data, "AccessControlPolicy", GRAMMAR)
+    lists = list(xml_bodies.find_children(document, "AccessControlList"))
+    owners = list(xml_bodies.find_children(document, "Owner"))
     if not lists or not owners:
-        raise _malformed()
-    if grammar.child_text(owners[0], "ID") != owner_id:
+        raise _malformed_acl_error()
+    if xml_schema.child_text(owners[0], "ID") != owner_id:
         raise CodedError("AccessDenied", "Access Denied: the owner cannot be changed")
-    return _checked([_grant(element) for element in lists[0]], owner_id)
+    return _validate_and_serialize([_parse_grant(element) for element in lists[0]], owner_id)
 
 
-def _grant(element: Element) -> Grant:
-    permission = grammar.child_text(element, "Permission")
-    grantee = next(xml_bodies.children(element, "Grantee"), None)
+def _parse_grant(element: Element) -> Grant:
+    permission = xml_schema.child_text(element, "Permission")
+    grantee = next(xml_bodies.find_children(element, "Grantee"), None)
     if grantee is None or permission not in PERMISSIONS:
-        raise _malformed()
+        raise _malformed_acl_error()
     for kind, element_name in (("id", "ID"), ("uri", "URI"), ("emailAddress", "EmailAddress")):
-        if name := grammar.child_text(grantee, element_name):
-            return Grant(permission, _grantee(kind, name))
-    raise _malformed()
+        if name := xml_schema.child_text(grantee, element_name):
+            return Grant(permission, _validate_grantee(kind, name))
+    raise _malformed_acl_error()
 
 
-def _checked(grants: list[Grant], owner_id: str) -> str:
+def _validate_and_serialize(grants: list[Grant], owner_id: str) -> str:
     if len(grants) > MAX_GRANTS:
-        raise _malformed()
+        raise _malformed_acl_error()
     return serialize_grants(grants, owner_id)
 
 
-def _malformed() -> CodedError:
+def _malformed_acl_error() -> CodedError:
     return CodedError(
         "MalformedACLError",
         "The XML you provided was not well-formed or did not validate against our published schema",

@@ -6,55 +6,55 @@ from collections.abc import Mapping
 from typing import Any
 
 from iam.evaluate import Decision
-from node.identity.service import Identity
+from node.identity.service import IdentityService
 from node.model.replication import REPLICATION
 from node.objects.store import ObjectStore
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 from node.runtime.interfaces import Clock
-from node.s3.authorization.access import Access
-from node.s3.authorization.principals import document_digest
+from node.s3.authorization.authorizer import S3Authorizer
+from node.s3.authorization.principal_ids import document_digest
 from node.s3.messages import codec
 
 ROLE = f"{REPLICATION}-role"  # name of the bucket setting
 _READING = ("s3:GetObjectVersionForReplication", "s3:GetObjectVersion")
 
 
-def role_setting(document: str, identifier: str) -> str:
+def encode_role_setting(document: str, identifier: str) -> str:
     """Returns the role id with a digest of its configuration, which older versions replace without updating it."""
     return f"{document_digest(document)} {identifier}"
 
 
-def role_of(settings: Mapping[str, str]) -> str:
+def get_role_id(settings: Mapping[str, str]) -> str:
     """Returns the role's id, or "" if the configuration has no existing role and therefore replicates everything."""
     digest, _, identifier = settings.get(ROLE, "").partition(" ")
     return identifier if digest == document_digest(settings.get(REPLICATION, "")) else ""
 
 
-class ReplicationRole:
+class ReplicationRoleAuthorizer:
     """Decides whether a bucket's replication role is allowed to replicate an object version."""
 
-    def __init__(self, store: ObjectStore, identity: Identity, clock: Clock) -> None:
+    def __init__(self, store: ObjectStore, identity: IdentityService, clock: Clock) -> None:
         self._store = store
-        self._access = Access(store, identity)
+        self._access = S3Authorizer(store, identity)
         self._identity = identity
         self._clock = clock
 
-    async def may_copy(
+    async def may_replicate(
         self, bucket: str, key: str, record: Record, destination: str, *, deadline: float
     ) -> bool:
         """Implements `node.object_jobs.replicator.ReplicationAuthorizer`."""
-        info = await self._store.known_bucket(bucket, deadline=deadline)
-        identifier = role_of(info.settings)
+        info = await self._store.get_cached_bucket(bucket, deadline=deadline)
+        identifier = get_role_id(info.settings)
         if not identifier:
             return True
-        caller = await self._identity.service_roles.assume(identifier, deadline=deadline)
+        caller = await self._identity.service_roles.assume_role(identifier, deadline=deadline)
         if caller is None:
             return False
-        rules = await self._access.rules(bucket, deadline=deadline)
+        rules = await self._access.load_rules(bucket, deadline=deadline)
         now_s = self._clock.now()
         context: dict[str, Any] = {
             "aws:EpochTime": str(int(now_s)),
-            "aws:CurrentTime": codec.iso_date(int(now_s) * 1_000_000_000),
+            "aws:CurrentTime": codec.format_iso_date(int(now_s) * 1_000_000_000),
             "aws:SecureTransport": "true",
             **{f"s3:ExistingObjectTag/{name}": value for name, value in record.tags.items()},
         }
@@ -63,7 +63,7 @@ class ReplicationRole:
             arn = f"arn:aws:s3:::{where}/{key}"
             return self._identity.decide(caller, action, arn, context, **more) is Decision.ALLOW
 
-        if record.kind == Kind.MARKER:
+        if record.kind == RecordKind.MARKER:
             return may("s3:ReplicateDelete", destination)
         here = {"resource_policy": rules.policy, "owner": info.owner}
         reads = any(may(action, bucket, **here) for action in _READING)

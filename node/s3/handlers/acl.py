@@ -9,25 +9,27 @@ from node.model.grants import ACL, parse_grants
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.s3.authorization import acl
-from node.s3.authorization.access import OWNERSHIP
-from node.s3.bucket_rules import ENFORCED, PREFERRED, BucketRules
-from node.s3.handlers import configuration
-from node.s3.handlers.steps.object_records import head_record, update_record
-from node.s3.messages.grammar import XSI
-from node.s3.response_fields import owner_element
+from node.s3.authorization.authorizer import OWNERSHIP
+from node.s3.bucket_access_rules import ENFORCED, PREFERRED, BucketRules
+from node.s3.handlers import bucket_configuration
+from node.s3.handlers.steps.object_records import read_object_record, update_record
+from node.s3.messages.xml_schema import XSI
+from node.s3.response_fields import render_owner
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import Xml, element, fields
 
 
-async def get_bucket(request: Request) -> Reply:
+async def get_bucket_acl(request: Request) -> Reply:
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
-    return await _reply(request, info.settings.get(ACL, ""), info.owner)
+    return await _build_acl_reply(request, info.settings.get(ACL, ""), info.owner)
 
 
-async def put_bucket(request: Request) -> Reply:
+async def put_bucket_acl(request: Request) -> Reply:
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
-    rules = await request.services.access.rules(request.bucket, deadline=request.deadline)
-    await _store_bucket_acl(request, await _requested_acl(request, rules, info.owner, info.owner))
+    rules = await request.services.authorizer.load_rules(request.bucket, deadline=request.deadline)
+    await _store_bucket_acl(
+        request, await _parse_requested_acl(request, rules, info.owner, info.owner)
+    )
     return Reply()
 
 
@@ -38,29 +40,31 @@ async def _store_bucket_acl(request: Request, text: str) -> None:
     if text:
         await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
     else:
-        await configuration.remove_setting(request, ACL)
+        await bucket_configuration.remove_setting(request, ACL)
 
 
 async def reset_bucket_acl(request: Request, text: str) -> None:
     """Replaces the ACL when the owner creates an existing bucket again, as S3 does in us-east-1."""
     if text:
-        rules = await request.services.access.rules(request.bucket, deadline=request.deadline)
-        await _check(request, rules, text, request.owner)
-        await request.allow("s3:PutBucketAcl", request.bucket)
+        rules = await request.services.authorizer.load_rules(
+            request.bucket, deadline=request.deadline
+        )
+        await _validate_acl(request, rules, text, request.owner)
+        await request.authorize("s3:PutBucketAcl", request.bucket)
     await _store_bucket_acl(request, text)
 
 
-async def get_object(request: Request) -> Reply:
-    record = await head_record(request)
-    info = await request.info()
-    return await _reply(request, record.system.get(ACL, ""), record.owner or info.owner)
+async def get_object_acl(request: Request) -> Reply:
+    record = await read_object_record(request)
+    info = await request.bucket_info()
+    return await _build_acl_reply(request, record.system.get(ACL, ""), record.owner or info.owner)
 
 
-async def put_object(request: Request) -> Reply:
-    record = await head_record(request)
-    info = await request.info()
-    rules = await request.services.access.rules(request.bucket, deadline=request.deadline)
-    text = await _requested_acl(request, rules, record.owner or info.owner, info.owner)
+async def put_object_acl(request: Request) -> Reply:
+    record = await read_object_record(request)
+    info = await request.bucket_info()
+    rules = await request.services.authorizer.load_rules(request.bucket, deadline=request.deadline)
+    text = await _parse_requested_acl(request, rules, record.owner or info.owner, info.owner)
 
     def change(record: Record) -> Record:
         kept = {name: value for name, value in record.system.items() if name != ACL}
@@ -70,41 +74,43 @@ async def put_object(request: Request) -> Reply:
     return Reply()
 
 
-async def _reply(request: Request, text: str, owner: str) -> Reply:
+async def _build_acl_reply(request: Request, text: str, owner: str) -> Reply:
     grants = [
         element(
-            "Grant", await _grantee(request, grant.grantee), fields(Permission=grant.permission)
+            "Grant",
+            await _render_grantee(request, grant.grantee),
+            fields(Permission=grant.permission),
         )
         for grant in parse_grants(text, canonical_id(owner))
     ]
-    return xml_reply("AccessControlPolicy", owner_element(owner), fields(AccessControlList=grants))
+    return xml_reply("AccessControlPolicy", render_owner(owner), fields(AccessControlList=grants))
 
 
-async def _grantee(request: Request, grantee: str) -> Xml:
+async def _render_grantee(request: Request, grantee: str) -> Xml:
     if "/" in grantee:
         kind, content = "Group", fields(URI=grantee)
     else:
-        name = await request.services.identity.name_of(grantee, deadline=request.deadline)
+        name = await request.services.identity.get_owner_name(grantee, deadline=request.deadline)
         kind, content = "CanonicalUser", fields(ID=grantee, DisplayName=name or None)
     return element("Grantee", content, attributes={"xmlns:xsi": XSI, "xsi:type": kind})
 
 
-async def _requested_acl(
+async def _parse_requested_acl(
     request: Request, rules: BucketRules, owner: str, bucket_owner: str
 ) -> str:
     owner_id = canonical_id(owner)
-    text = acl.from_headers(request.headers, owner_id, canonical_id(bucket_owner))
+    text = acl.parse_acl_headers(request.headers, owner_id, canonical_id(bucket_owner))
     if text is not None and request.document:
         raise CodedError("UnexpectedContent", "This request does not support content")
     if text is None:
         text = acl.parse_acl_document(request.document, owner_id)
-    await _check(request, rules, text, owner)
+    await _validate_acl(request, rules, text, owner)
     return text
 
 
-async def _check(request: Request, rules: BucketRules, text: str, owner: str) -> None:
+async def _validate_acl(request: Request, rules: BucketRules, text: str, owner: str) -> None:
     """Validates an ACL for a resource of `owner`. Grantees must exist, except for the resource and bucket owners."""
-    if rules.ownership == ENFORCED or (text and not rules.acls_in_force):
+    if rules.ownership == ENFORCED or (text and not rules.acls_enabled):
         raise CodedError("AccessControlListNotSupported", "The bucket does not allow ACLs")
     if "BlockPublicAcls" in rules.blocked and acl.is_public(text):
         raise AuthError("AccessDenied", "Public ACLs are blocked by the BlockPublicAcls setting")
@@ -113,44 +119,44 @@ async def _check(request: Request, rules: BucketRules, text: str, owner: str) ->
         grantee = grant.grantee
         if "/" in grantee or grantee in owners:
             continue
-        if not await request.services.identity.name_of(grantee, deadline=request.deadline):
+        if not await request.services.identity.get_owner_name(grantee, deadline=request.deadline):
             raise CodedError("InvalidArgument", "Invalid id", ArgumentValue=grantee)
 
 
-async def new_object_ownership(request: Request) -> tuple[str, dict[str, str]]:
+async def resolve_owner_and_acl(request: Request) -> tuple[str, dict[str, str]]:
     """Returns the owner and system metadata of a new object.
 
     The bucket owner owns it if ACLs are disabled or the writer is anonymous.
     """
-    info = await request.info()
+    info = await request.bucket_info()
     owner = request.owner or info.owner
-    rules = await request.services.access.rules_of(info, deadline=request.deadline)
+    rules = await request.services.authorizer.load_rules_for(info, deadline=request.deadline)
     canned = request.headers.get("x-amz-acl")
     harmless = (None, "bucket-owner-full-control", "" if rules.ownership == ENFORCED else "private")
     owners_alone = canned in harmless and not any(
         name.startswith("x-amz-grant-") for name in request.headers
     )
-    if owners_alone and not rules.acls_in_force:
+    if owners_alone and not rules.acls_enabled:
         return info.owner, {}
-    text = acl.from_headers(request.headers, canonical_id(owner), canonical_id(info.owner))
+    text = acl.parse_acl_headers(request.headers, canonical_id(owner), canonical_id(info.owner))
     if text is None:
         return owner, {}
-    await _check(request, rules, text, owner)
-    await request.allow("s3:PutObjectAcl", request.bucket, request.key)
+    await _validate_acl(request, rules, text, owner)
+    await request.authorize("s3:PutObjectAcl", request.bucket, request.key)
     if rules.ownership == PREFERRED and canned == "bucket-owner-full-control":
         return info.owner, {}
     return owner, {ACL: text} if text else {}
 
 
-def new_bucket_acl_settings(request: Request) -> dict[str, str]:
+def parse_bucket_acl_headers(request: Request) -> dict[str, str]:
     headers, owner_id = request.headers, canonical_id(request.owner)
     ownership = headers.get("x-amz-object-ownership", "")
-    if ownership and ownership not in configuration.OWNERSHIPS:
+    if ownership and ownership not in bucket_configuration.OWNERSHIPS:
         raise CodedError(
             "InvalidArgument", f"Invalid x-amz-object-ownership header: {ownership[:100]}"
         )
-    text = acl.from_headers(headers, owner_id, owner_id)
+    text = acl.parse_acl_headers(headers, owner_id, owner_id)
     if text and ownership in ("", ENFORCED):
-        raise configuration.acls_disabled()
-    settings = {OWNERSHIP: configuration.ownership_document(ownership)} if ownership else {}
+        raise bucket_configuration.acls_disabled_error()
+    settings = {OWNERSHIP: bucket_configuration.render_ownership(ownership)} if ownership else {}
     return settings | ({ACL: text} if text else {})

@@ -10,18 +10,18 @@ from node import limits
 from node.errors import BucketAlreadyExists, CodedError
 from node.model.buckets import BucketInfo
 from node.model.grants import ACL
-from node.model.protection import OBJECT_LOCK
+from node.model.object_lock_rules import OBJECT_LOCK
 from node.model.replication import REPLICATION
 from node.model.versions import ENABLED, SUSPENDED, VERSIONING
-from node.s3.authorization.access import OWNERSHIP
+from node.s3.authorization.authorizer import OWNERSHIP
 from node.s3.handlers import object_lock
-from node.s3.handlers.acl import new_bucket_acl_settings, reset_bucket_acl
-from node.s3.handlers.configuration import TAGGING, tagging_document, tags_of
-from node.s3.messages import codec, grammar, xml_bodies
+from node.s3.handlers.acl import parse_bucket_acl_headers, reset_bucket_acl
+from node.s3.handlers.bucket_configuration import TAGGING, parse_tags, render_tagging
+from node.s3.messages import codec, xml_bodies, xml_schema
 from node.s3.messages import headers as wire
-from node.s3.response_fields import owner_element
+from node.s3.response_fields import render_owner
 from node.s3.types import Reply, Request, xml_reply
-from node.xml_writer import fields, rows
+from node.xml_writer import fields, render_rows
 
 _DEFAULT_REGION = "us-east-1"
 _SETTING_NEEDS = {
@@ -33,7 +33,7 @@ _SETTING_NEEDS = {
 
 
 async def list_buckets(request: Request) -> Reply:
-    visible = await _visible_buckets(request)
+    visible = await _list_visible_buckets(request)
     query = request.query
     prefix = query.get("prefix", "")
     limit = limits.MAX_BUCKETS_LISTED
@@ -50,28 +50,28 @@ async def list_buckets(request: Request) -> Reply:
     if region and region != request.services.region:
         found = []
     page, more = found[:limit], len(found) > limit
-    buckets = rows(
+    buckets = render_rows(
         "<Bucket><Name>%s</Name><CreationDate>%s</CreationDate><BucketRegion>%s</BucketRegion></Bucket>",
         [bucket.name for bucket in page],
-        [codec.iso_date(round(bucket.created_s * 1e9)) for bucket in page],
+        [codec.format_iso_date(round(bucket.created_s * 1e9)) for bucket in page],
         [request.services.region] * len(page),
     )
-    token = codec.list_token(page[-1].name) if more else None
+    token = codec.encode_list_token(page[-1].name) if more else None
     content = fields(Buckets=buckets, ContinuationToken=token, Prefix=prefix or None)
-    return xml_reply("ListAllMyBucketsResult", owner_element(request.owner), content)
+    return xml_reply("ListAllMyBucketsResult", render_owner(request.owner), content)
 
 
-async def _visible_buckets(request: Request) -> list[BucketInfo]:
+async def _list_visible_buckets(request: Request) -> list[BucketInfo]:
     """Returns the buckets of the caller's account. Raises AuthError if the caller may see none."""
     assert request.caller is not None
     refusal = None
     try:
-        await request.allow("s3:ListAllMyBuckets", "")
+        await request.authorize("s3:ListAllMyBuckets", "")
     except AuthError as error:
         if not request.services.identity.has_minio_policy(request.caller):
             raise
         refusal = error
-    mine = owner_visibility_filter(request)
+    mine = make_account_filter(request)
     buckets = await request.store.list_buckets(deadline=request.deadline)
     found = [bucket for bucket in buckets if mine(bucket.owner)]
     if refusal is None:
@@ -81,16 +81,16 @@ async def _visible_buckets(request: Request) -> list[BucketInfo]:
     visible = []
     for bucket in found:
         await asyncio.sleep(0)  # there may be thousands, and a decision does not yield
-        if await request.services.access.is_bucket_visible(request, bucket):
+        if await request.services.authorizer.is_bucket_visible(request, bucket):
             visible.append(bucket)
     if not visible:
         raise refusal
     return visible
 
 
-def owner_visibility_filter(request: Request) -> Callable[[str], bool]:
+def make_account_filter(request: Request) -> Callable[[str], bool]:
     """Returns a test for whether a bucket owner belongs to the caller's account. Root sees all accounts."""
-    caller, account_of = request.caller, request.services.identity.account_of
+    caller, account_of = request.caller, request.services.identity.get_account_id
     assert caller is not None
     if caller.is_root or caller.anonymous:
         return lambda owner: True
@@ -98,16 +98,16 @@ def owner_visibility_filter(request: Request) -> Callable[[str], bool]:
     return lambda owner: account_of(owner) == account
 
 
-async def create(request: Request) -> Reply:
-    wire.refuse_unsupported(request.headers)
-    _check_location(xml_bodies.location_constraint(request.document), request.services.region)
+async def create_bucket(request: Request) -> Reply:
+    wire.check_storage_class(request.headers)
+    _check_location(xml_bodies.parse_location_constraint(request.document), request.services.region)
     store, bucket, owner = request.store, request.bucket, request.owner
-    settings = new_bucket_acl_settings(request)
-    settings |= object_lock.new_bucket_lock_settings(request.headers)
-    settings |= await _tags_of_new_bucket(request)
+    settings = parse_bucket_acl_headers(request)
+    settings |= object_lock.parse_bucket_lock_header(request.headers)
+    settings |= await _parse_bucket_tags(request)
     for name, action in _SETTING_NEEDS.items():
         if name in settings:
-            await request.services.access.check_new(request, action)
+            await request.services.authorizer.authorize_on_new_bucket(request, action)
     try:
         await store.create_bucket(bucket, owner, settings=settings, deadline=request.deadline)
     except BucketAlreadyExists:
@@ -132,16 +132,16 @@ async def create(request: Request) -> Reply:
     return Reply(headers=[(b"Location", f"/{bucket}".encode("ascii"))])
 
 
-async def _tags_of_new_bucket(request: Request) -> dict[str, str]:
+async def _parse_bucket_tags(request: Request) -> dict[str, str]:
     """Authorizes the tags in a CreateBucket request and returns them as a bucket setting."""
     if not request.document.strip():
         return {}
-    document = xml_bodies.parse(request.document, "CreateBucketConfiguration")
-    tags = tags_of(document, limits.MAX_BUCKET_TAGS, "Tags")
+    document = xml_bodies.parse_xml(request.document, "CreateBucketConfiguration")
+    tags = parse_tags(document, limits.MAX_BUCKET_TAGS, "Tags")
     if not tags:
         return {}
-    await request.allow("s3:TagResource", request.bucket)
-    return {TAGGING.setting: tagging_document(tags)}
+    await request.authorize("s3:TagResource", request.bucket)
+    return {TAGGING.setting: render_tagging(tags)}
 
 
 def _check_location(wanted: str, region: str) -> None:
@@ -160,17 +160,17 @@ def _check_location(wanted: str, region: str) -> None:
     )
 
 
-async def head(request: Request) -> Reply:
+async def head_bucket(request: Request) -> Reply:
     await request.store.head_bucket(request.bucket, deadline=request.deadline)
     return Reply(headers=[(b"x-amz-bucket-region", request.services.region.encode("latin-1"))])
 
 
-async def delete(request: Request) -> Reply:
+async def delete_bucket(request: Request) -> Reply:
     await request.store.delete_bucket(request.bucket, deadline=request.deadline)
     return Reply(status=204)
 
 
-async def location(request: Request) -> Reply:
+async def get_location(request: Request) -> Reply:
     await request.store.head_bucket(request.bucket, deadline=request.deadline)
     region = request.services.region
     return xml_reply("LocationConstraint", "" if region == _DEFAULT_REGION else region)
@@ -184,12 +184,14 @@ async def get_versioning(request: Request) -> Reply:
 
 
 async def put_versioning(request: Request) -> Reply:
-    document = grammar.parse_document(
+    document = xml_schema.parse_document(
         request.document,
         "VersioningConfiguration",
         {"VersioningConfiguration": "Status? MfaDelete?"},
     )
-    values = {xml_bodies.local_name(child.tag): (child.text or "").strip() for child in document}
+    values = {
+        xml_bodies.strip_namespace(child.tag): (child.text or "").strip() for child in document
+    }
     state = values.get("Status", "")
     if state not in (ENABLED, SUSPENDED):
         raise CodedError(

@@ -11,15 +11,15 @@ from node.model import names
 from node.model.objects import NewObject
 from node.model.versions import client_visible_id
 from node.protocol.record import Record
-from node.s3.handlers.objects import new_object
-from node.s3.handlers.status_headers import status_headers
+from node.s3.handlers.object_status_headers import build_status_headers
+from node.s3.handlers.objects import parse_new_object
 from node.s3.handlers.steps.events import queue_event
-from node.s3.handlers.steps.object_records import authorize_not_found
+from node.s3.handlers.steps.object_records import require_list_permission
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.response_fields import (
-    checksum_elements,
-    requested_version,
+    parse_version_id,
+    render_checksums,
     version_and_encryption_headers,
 )
 from node.s3.types import Reply, Request, xml_reply
@@ -37,31 +37,31 @@ _STORAGE_HEADERS = frozenset(
 )
 
 
-async def _source(request: Request) -> tuple[str, str, str]:
+async def _authorize_source(request: Request) -> tuple[str, str, str]:
     """Authorizes reading the copy source, and returns its bucket, key and version ("" for the current one)."""
-    bucket, key, version = wire.copy_source(request.headers["x-amz-copy-source"])
+    bucket, key, version = wire.parse_copy_source(request.headers["x-amz-copy-source"])
     names.check_bucket_name(bucket)
-    names.check_key(key)
-    version = requested_version(version or None)
+    names.check_object_key(key)
+    version = parse_version_id(version or None)
     action = "s3:GetObjectVersion" if version else "s3:GetObject"
-    await request.allow(action, bucket, key, version)
+    await request.authorize(action, bucket, key, version)
     if expected := request.headers.get("x-amz-source-expected-bucket-owner"):
-        await request.services.access.check_expected(request, bucket, expected)
+        await request.services.authorizer.check_expected_owner(request, bucket, expected)
     return bucket, key, version
 
 
-def _no_source() -> CodedError:
+def _delete_marker_error() -> CodedError:
     return CodedError(
         "InvalidRequest",
         "The source of a copy request may not specifically refer to a delete marker by version id.",
     )
 
 
-def _source_header(version: str) -> Headers:
+def _source_version_header(version: str) -> Headers:
     return [(b"x-amz-copy-source-version-id", version.encode())] if version else []
 
 
-def _directive(request: Request, header: str) -> bool:
+def _is_replace_directive(request: Request, header: str) -> bool:
     value = request.headers.get(header, "COPY").upper()
     if value not in ("COPY", "REPLACE"):
         raise CodedError(
@@ -71,10 +71,10 @@ def _directive(request: Request, header: str) -> bool:
 
 
 async def copy_object(request: Request) -> Reply:
-    bucket, key, asked_version = await _source(request)
+    bucket, key, asked_version = await _authorize_source(request)
     version = asked_version
-    replace_metadata = _directive(request, "x-amz-metadata-directive")
-    replace_tags = _directive(request, "x-amz-tagging-directive")
+    replace_metadata = _is_replace_directive(request, "x-amz-metadata-directive")
+    replace_tags = _is_replace_directive(request, "x-amz-tagging-directive")
     same = (bucket, key) == (request.bucket, request.key)
     changed = replace_metadata or replace_tags or not _STORAGE_HEADERS.isdisjoint(request.headers)
     if same and not asked_version and not changed:
@@ -84,8 +84,8 @@ async def copy_object(request: Request) -> Reply:
             "changing the object's metadata, storage class, website redirect location or encryption "
             "attributes.",
         )
-    algorithm = wire.checksum_algorithm(request.headers, "x-amz-checksum-algorithm")
-    given = replace(await new_object(request), checksum_algorithm=algorithm)
+    algorithm = wire.parse_checksum_algorithm(request.headers, "x-amz-checksum-algorithm")
+    given = replace(await parse_new_object(request), checksum_algorithm=algorithm)
 
     async def describe(source: Record) -> NewObject:
         """Returns the copy's attributes: those that the request replaces, and the source's otherwise."""
@@ -101,8 +101,8 @@ async def copy_object(request: Request) -> Reply:
         if not replace_tags:
             if source.tags:
                 action = "s3:GetObjectVersionTagging" if asked_version else "s3:GetObjectTagging"
-                await request.allow(action, bucket, key, asked_version)
-                await request.allow("s3:PutObjectTagging", request.bucket, request.key)
+                await request.authorize(action, bucket, key, asked_version)
+                await request.authorize("s3:PutObjectTagging", request.bucket, request.key)
             new = replace(new, tags=dict(source.tags))
         return new
 
@@ -113,56 +113,56 @@ async def copy_object(request: Request) -> Reply:
             request.bucket,
             request.key,
             describe,
-            encryption=encryption.requested_encryption(request.headers),
+            encryption=encryption.parse_encryption(request.headers),
             source_version=asked_version,
-            source_customer_key=encryption.source_customer_key(request.headers),
-            source_conditions=wire.conditions(request.headers, _SOURCE),
-            conditions=wire.write_conditions(request.headers),
+            source_customer_key=encryption.parse_source_customer_key(request.headers),
+            source_conditions=wire.parse_conditions(request.headers, _SOURCE),
+            conditions=wire.parse_write_conditions(request.headers),
             deadline=request.deadline,
         )
     except (NoSuchKey, NoSuchVersion):
-        await authorize_not_found(request, bucket, key)
+        await require_list_permission(request, bucket, key)
         raise
     except IsDeleteMarker as error:
-        raise _no_source() from error
+        raise _delete_marker_error() from error
     await queue_event(request, "ObjectCreated:Copy", record)
-    content = fields(LastModified=codec.iso_date(record.mtime_ns), ETag=f'"{record.etag}"')
-    reply = xml_reply("CopyObjectResult", content, checksum_elements(record.checksums))
-    reply.headers += [*version_and_encryption_headers(record), *_source_header(version)]
-    reply.headers += await status_headers(request, record)
+    content = fields(LastModified=codec.format_iso_date(record.mtime_ns), ETag=f'"{record.etag}"')
+    reply = xml_reply("CopyObjectResult", content, render_checksums(record.checksums))
+    reply.headers += [*version_and_encryption_headers(record), *_source_version_header(version)]
+    reply.headers += await build_status_headers(request, record)
     return reply
 
 
 async def copy_part(request: Request) -> Reply:
     query = request.query
     number = codec.parse_integer(query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
-    bucket, key, version = await _source(request)
+    bucket, key, version = await _authorize_source(request)
     text = request.headers.get("x-amz-copy-source-range")
-    conditions = wire.conditions(request.headers, _SOURCE)
+    conditions = wire.parse_conditions(request.headers, _SOURCE)
     try:
         part = await request.store.copy_part(
             bucket,
             key,
-            wire.copy_range(text) if text else None,
+            wire.parse_copy_range(text) if text else None,
             request.bucket,
             request.key,
             query["uploadId"],
             number,
-            customer_key=encryption.customer_key(request.headers),
+            customer_key=encryption.parse_customer_key(request.headers),
             source_version=version,
-            source_customer_key=encryption.source_customer_key(request.headers),
+            source_customer_key=encryption.parse_source_customer_key(request.headers),
             source_conditions=conditions,
             deadline=request.deadline,
         )
     except (NoSuchKey, NoSuchVersion):
-        await authorize_not_found(request, bucket, key)
+        await require_list_permission(request, bucket, key)
         raise
     except IsDeleteMarker as error:
-        raise _no_source() from error
-    content = fields(LastModified=codec.iso_date(part.mtime_ns), ETag=f'"{part.etag}"')
-    reply = xml_reply("CopyPartResult", content, checksum_elements(part.checksums, with_type=False))
+        raise _delete_marker_error() from error
+    content = fields(LastModified=codec.format_iso_date(part.mtime_ns), ETag=f'"{part.etag}"')
+    reply = xml_reply("CopyPartResult", content, render_checksums(part.checksums, with_type=False))
     reply.headers += [
         *encryption.encryption_headers(part.encryption),
-        *_source_header(part.source_version or version),
+        *_source_version_header(part.source_version or version),
     ]
     return reply

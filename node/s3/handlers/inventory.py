@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from node import limits
 from node.errors import CodedError
-from node.model.inventory_manifest import data_key
+from node.model.inventory_manifest import data_file_key
 from node.model.inventory_rules import (
-    Inventory,
+    InventoryConfig,
     parse_configuration,
-    store_documents,
+    store_configurations,
     stored_configurations,
 )
-from node.s3.handlers.configuration import find_bucket_owner
-from node.s3.messages import codec, grammar
+from node.s3.handlers.bucket_configuration import find_bucket_owner
+from node.s3.messages import codec, xml_schema
 from node.s3.types import Reply, Request, document_reply, xml_reply
 from node.xml_writer import Xml, fields
 
@@ -30,26 +30,26 @@ GRAMMAR = {
 }
 
 
-async def get(request: Request) -> Reply:
+async def get_inventory(request: Request) -> Reply:
     """Returns one configuration. As on AWS, an empty id lists all of them."""
     if not request.query["id"]:
-        return await list_all(request)
+        return await list_inventories(request)
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     text = stored_configurations(info.settings).get(request.query["id"])
     if text is None:
-        raise _missing()
+        raise _not_found_error()
     return document_reply(Xml(text))
 
 
-async def list_all(request: Request) -> Reply:
+async def list_inventories(request: Request) -> Reply:
     token = request.query.get("continuation-token", "")
-    after = _after(token) if token else ""
+    after = _parse_token(token) if token else ""
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     documents = stored_configurations(info.settings)
     left = [name for name in documents if name > after]
     page = left[: limits.INVENTORIES_LISTED]
     more = len(left) > len(page)
-    following = codec.list_token(page[-1]) if more else None
+    following = codec.encode_list_token(page[-1]) if more else None
     return xml_reply(
         "ListInventoryConfigurationsResult",
         [Xml(documents[name]) for name in page],
@@ -57,7 +57,7 @@ async def list_all(request: Request) -> Reply:
     )
 
 
-def _after(token: str) -> str:
+def _parse_token(token: str) -> str:
     try:
         return codec.parse_list_token(token)
     except CodedError:
@@ -66,45 +66,49 @@ def _after(token: str) -> str:
         ) from None
 
 
-async def put(request: Request) -> Reply:
+async def put_inventory(request: Request) -> Reply:
     """Stores a configuration. The destination bucket must have the same owner and be writable by the caller."""
-    document = grammar.parse_document(request.document, ROOT, GRAMMAR)
+    document = xml_schema.parse_document(request.document, ROOT, GRAMMAR)
     inventory = parse_configuration(document)
     if inventory.inventory_id != request.query.get("id"):
         raise CodedError("IdMismatch", "Document ID does not match the specified configuration ID.")
     await _check_destination(request, inventory)
-    text = grammar.serialize(document)
+    text = xml_schema.serialize_document(document)
 
     def change(settings: dict[str, str]) -> None:
-        store_documents(settings, stored_configurations(settings) | {inventory.inventory_id: text})
+        store_configurations(
+            settings, stored_configurations(settings) | {inventory.inventory_id: text}
+        )
 
     await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
     return Reply()
 
 
-async def _check_destination(request: Request, inventory: Inventory) -> None:
+async def _check_destination(request: Request, inventory: InventoryConfig) -> None:
     source = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     owner = await find_bucket_owner(request, inventory.bucket)
-    account = request.services.identity.account_of(source.owner)
+    account = request.services.identity.get_account_id(source.owner)
     if owner != source.owner or inventory.account not in ("", account):
         raise CodedError(
             "InvalidS3DestinationBucket",
             "The destination bucket does not exist or has another owner.",
             DestinationBucket=inventory.bucket,
         )
-    await request.allow("s3:PutObject", inventory.bucket, data_key(source.name, inventory, "x"))
+    await request.authorize(
+        "s3:PutObject", inventory.bucket, data_file_key(source.name, inventory, "x")
+    )
 
 
-async def delete(request: Request) -> Reply:
+async def delete_inventory(request: Request) -> Reply:
     def change(settings: dict[str, str]) -> None:
         documents = stored_configurations(settings)
         if documents.pop(request.query.get("id", ""), None) is None:
-            raise _missing()
-        store_documents(settings, documents)
+            raise _not_found_error()
+        store_configurations(settings, documents)
 
     await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
     return Reply(status=204)
 
 
-def _missing() -> CodedError:
+def _not_found_error() -> CodedError:
     return CodedError("NoSuchConfiguration", "The specified configuration does not exist.")

@@ -11,12 +11,12 @@ import msgspec
 from node import limits
 from node.errors import CodedError
 from node.model.cold_storage import storage_class
-from node.model.listings import ListedObject, ListedVersion, Listing
+from node.model.listings import ListedObject, ListedVersion, ObjectListing
 from node.model.versions import client_visible_id
 from node.s3.messages import codec
-from node.s3.response_fields import checksum_kinds, owner_element, requested_version
+from node.s3.response_fields import parse_version_id, render_checksum_info, render_owner
 from node.s3.types import Reply, Request, xml_reply
-from node.xml_writer import Xml, fields, rows
+from node.xml_writer import Xml, fields, render_rows
 
 _VERSION_IDENTITY = (
     "<Key>%s</Key><VersionId>%s</VersionId><IsLatest>%s</IsLatest><LastModified>%s</LastModified>"
@@ -32,12 +32,12 @@ class ListQuery(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     encoding_type: str | None
     encode: Callable[[str], str]  # applies the encoding type to a key
 
-    def common_prefixes(self, prefixes: tuple[str, ...]) -> list[Xml]:
+    def render_prefixes(self, prefixes: tuple[str, ...]) -> list[Xml]:
         template = "<CommonPrefixes><Prefix>%s</Prefix></CommonPrefixes>"
-        return rows(template, [*map(self.encode, prefixes)]) if prefixes else []
+        return render_rows(template, [*map(self.encode, prefixes)]) if prefixes else []
 
 
-def list_query(request: Request, limit_name: str = "max-keys") -> ListQuery:
+def parse_list_query(request: Request, limit_name: str = "max-keys") -> ListQuery:
     query = request.query
     encoding = query.get("encoding-type", "")
     if encoding and encoding.lower() != "url":
@@ -58,10 +58,10 @@ def list_query(request: Request, limit_name: str = "max-keys") -> ListQuery:
     )
 
 
-async def _page(request: Request, params: ListQuery, after: str) -> Listing:
+async def _fetch_page(request: Request, params: ListQuery, after: str) -> ObjectListing:
     if params.limit == 0:
         await request.store.head_bucket(request.bucket, deadline=request.deadline)
-        return Listing(objects=(), common_prefixes=(), next_after=None)
+        return ObjectListing(objects=(), common_prefixes=(), next_after=None)
     return await request.store.list_objects(
         request.bucket,
         prefix=params.prefix,
@@ -72,24 +72,26 @@ async def _page(request: Request, params: ListQuery, after: str) -> Listing:
     )
 
 
-def _contents(objects: tuple[ListedObject, ...], params: ListQuery, owner: bool) -> list[Xml]:
-    return rows(
+def _render_contents(
+    objects: tuple[ListedObject, ...], params: ListQuery, owner: bool
+) -> list[Xml]:
+    return render_rows(
         "<Contents><Key>%s</Key><LastModified>%s</LastModified><ETag>&quot;%s&quot;</ETag>%s"
         "<Size>%s</Size>%s<StorageClass>%s</StorageClass></Contents>",
         [*map(params.encode, [one.key for one in objects])],
-        [codec.iso_date(one.mtime_ns) for one in objects],
+        [codec.format_iso_date(one.mtime_ns) for one in objects],
         [one.etag for one in objects],
-        [checksum_kinds(one.checksums) for one in objects],
+        [render_checksum_info(one.checksums) for one in objects],
         [f"{one.size}" for one in objects],
-        [owner_element(one.owner) for one in objects] if owner else [""] * len(objects),
+        [render_owner(one.owner) for one in objects] if owner else [""] * len(objects),
         [one.storage_class or "STANDARD" for one in objects],
     )
 
 
 async def list_objects(request: Request) -> Reply:
-    params = list_query(request)
+    params = parse_list_query(request)
     marker = request.query.get("marker", "")
-    page = await _page(request, params, marker)
+    page = await _fetch_page(request, params, marker)
     after = page.next_after
     next_marker = params.encode(after) if after is not None and params.delimiter else None
     summary = fields(
@@ -102,20 +104,20 @@ async def list_objects(request: Request) -> Reply:
         MaxKeys=params.limit,
         IsTruncated=after is not None,
     )
-    contents = _contents(page.objects, params, owner=True)
+    contents = _render_contents(page.objects, params, owner=True)
     return xml_reply(
-        "ListBucketResult", summary, contents, params.common_prefixes(page.common_prefixes)
+        "ListBucketResult", summary, contents, params.render_prefixes(page.common_prefixes)
     )
 
 
 async def list_objects_v2(request: Request) -> Reply:
-    params = list_query(request)
+    params = parse_list_query(request)
     query = request.query
     start_after = query.get("start-after", "")
     token = query.get("continuation-token")
     after = codec.parse_list_token(token) if token is not None else start_after
-    page = await _page(request, params, after)
-    next_token = None if page.next_after is None else codec.list_token(page.next_after)
+    page = await _fetch_page(request, params, after)
+    next_token = None if page.next_after is None else codec.encode_list_token(page.next_after)
     summary = fields(
         Name=request.bucket,
         Prefix=params.encode(params.prefix),
@@ -128,14 +130,16 @@ async def list_objects_v2(request: Request) -> Reply:
         MaxKeys=params.limit,
         IsTruncated=next_token is not None,
     )
-    contents = _contents(page.objects, params, owner=query.get("fetch-owner", "").lower() == "true")
+    contents = _render_contents(
+        page.objects, params, owner=query.get("fetch-owner", "").lower() == "true"
+    )
     return xml_reply(
-        "ListBucketResult", summary, contents, params.common_prefixes(page.common_prefixes)
+        "ListBucketResult", summary, contents, params.render_prefixes(page.common_prefixes)
     )
 
 
 async def list_versions(request: Request) -> Reply:
-    params = list_query(request)
+    params = parse_list_query(request)
     marker = request.query.get("key-marker", "")
     version_marker = request.query.get("version-id-marker", "")
     if version_marker and not marker:
@@ -147,11 +151,11 @@ async def list_versions(request: Request) -> Reply:
         prefix=params.prefix,
         delimiter=params.delimiter,
         after=marker,
-        after_version=requested_version(version_marker or None),
+        after_version=parse_version_id(version_marker or None),
         limit=params.limit,
         deadline=request.deadline,
     )
-    info = await request.info()
+    info = await request.bucket_info()
     next_key = params.encode(page.next_key) if page.next_key else None
     summary = fields(
         Name=request.bucket,
@@ -165,37 +169,39 @@ async def list_versions(request: Request) -> Reply:
         MaxKeys=params.limit,
         IsTruncated=next_key is not None,
     )
-    versions = _versions(page.versions, params, info.owner)
+    versions = _render_versions(page.versions, params, info.owner)
     return xml_reply(
-        "ListVersionsResult", summary, versions, params.common_prefixes(page.common_prefixes)
+        "ListVersionsResult", summary, versions, params.render_prefixes(page.common_prefixes)
     )
 
 
-def _versions(listed: tuple[ListedVersion, ...], params: ListQuery, bucket_owner: str) -> list[Xml]:
+def _render_versions(
+    listed: tuple[ListedVersion, ...], params: ListQuery, bucket_owner: str
+) -> list[Xml]:
     def identity(entries: list[ListedVersion]) -> tuple[list[str], ...]:
         return (
             [*map(params.encode, [one.key for one in entries])],
             [client_visible_id(one.record) for one in entries],
             ["true" if one.is_latest else "false" for one in entries],
-            [codec.iso_date(one.record.mtime_ns) for one in entries],
+            [codec.format_iso_date(one.record.mtime_ns) for one in entries],
         )
 
     is_marker = [one.is_marker for one in listed]
     markers = [*compress(listed, is_marker)]
     versions = [*compress(listed, map(not_, is_marker))]
-    marker_rows = rows(
+    marker_rows = render_rows(
         f"<DeleteMarker>{_VERSION_IDENTITY}%s</DeleteMarker>",
         *identity(markers),
-        [owner_element(one.owner or bucket_owner) for one in markers],
+        [render_owner(one.owner or bucket_owner) for one in markers],
     )
-    version_rows = rows(
+    version_rows = render_rows(
         f"<Version>{_VERSION_IDENTITY}<ETag>&quot;%s&quot;</ETag>%s<Size>%s</Size>%s"
         "<StorageClass>%s</StorageClass></Version>",
         *identity(versions),
         [one.record.etag for one in versions],
-        [checksum_kinds(one.record.checksums) for one in versions],
+        [render_checksum_info(one.record.checksums) for one in versions],
         [f"{one.record.size}" for one in versions],
-        [owner_element(one.owner) for one in versions],
+        [render_owner(one.owner) for one in versions],
         [storage_class(one.record) for one in versions],
     )
     next_marker, next_version = iter(marker_rows), iter(version_rows)

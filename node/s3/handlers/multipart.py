@@ -8,28 +8,28 @@ from functools import lru_cache
 from node import limits
 from node.errors import CodedError
 from node.model.listings import UploadListing
-from node.s3.handlers.listing import list_query
-from node.s3.handlers.objects import new_object
-from node.s3.handlers.status_headers import status_headers
+from node.s3.handlers.listing import parse_list_query
+from node.s3.handlers.object_status_headers import build_status_headers
+from node.s3.handlers.objects import parse_new_object
 from node.s3.handlers.steps.events import queue_event
 from node.s3.messages import codec, encryption, xml_bodies
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body
 from node.s3.response_fields import (
-    checksum_elements,
     checksum_headers,
     etag_header,
     object_url,
-    owner_element,
+    render_checksums,
+    render_owner,
     version_and_encryption_headers,
 )
 from node.s3.types import Reply, Request, xml_reply
-from node.xml_writer import EMPTY, Xml, fields, join, rows
+from node.xml_writer import EMPTY, Xml, fields, join, render_rows
 
 
-async def create(request: Request) -> Reply:
-    algorithm, kind = wire.upload_checksum(request.headers)
-    given = await new_object(request)
+async def create_upload(request: Request) -> Reply:
+    algorithm, kind = wire.parse_multipart_checksum(request.headers)
+    given = await parse_new_object(request)
     new = replace(given, checksum_algorithm=algorithm, checksum_type=kind)
     upload = await request.store.create_upload(
         request.bucket, request.key, new, deadline=request.deadline
@@ -47,8 +47,8 @@ async def upload_part(request: Request) -> Reply:
     assert request.auth is not None
     headers, query = request.headers, request.query
     number = codec.parse_integer(query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
-    wire.refuse_unsupported(headers)
-    wanted = wire.checksum_algorithm(headers, "x-amz-sdk-checksum-algorithm")
+    wire.check_storage_class(headers)
+    wanted = wire.parse_checksum_algorithm(headers, "x-amz-sdk-checksum-algorithm")
     body = open_body(
         request.receive,
         headers,
@@ -64,7 +64,7 @@ async def upload_part(request: Request) -> Reply:
         query["uploadId"],
         number,
         body,
-        customer_key=encryption.customer_key(headers),
+        customer_key=encryption.parse_customer_key(headers),
         deadline=request.deadline,
     )
     found = [header for header in checksum_headers(part.checksums) if header[0][-5:] != b"-type"]
@@ -72,19 +72,19 @@ async def upload_part(request: Request) -> Reply:
     return Reply(headers=[etag_header(part.etag), *found])
 
 
-async def complete(request: Request) -> Reply:
-    parts = xml_bodies.completed_parts(request.document)
+async def complete_upload(request: Request) -> Reply:
+    parts = xml_bodies.parse_completed_parts(request.document)
     headers = request.headers
     record = await request.store.complete_upload(
         request.bucket,
         request.key,
         request.query["uploadId"],
         parts,
-        checksums=_object_checksums(headers),
-        kind=wire.checksum_kind(headers),
-        size=_object_size(headers),
-        customer_key=encryption.customer_key(headers),
-        conditions=wire.write_conditions(headers),
+        checksums=_parse_object_checksums(headers),
+        kind=wire.parse_checksum_type(headers),
+        size=_parse_object_size(headers),
+        customer_key=encryption.parse_customer_key(headers),
+        conditions=wire.parse_write_conditions(headers),
         deadline=request.deadline,
     )
     await queue_event(request, "ObjectCreated:CompleteMultipartUpload", record)
@@ -92,16 +92,16 @@ async def complete(request: Request) -> Reply:
         "CompleteMultipartUploadResult",
         fields(Location=object_url(request), Bucket=request.bucket, Key=request.key),
         fields(ETag=f'"{record.etag}"'),
-        checksum_elements(record.checksums),
+        render_checksums(record.checksums),
     )
     reply.headers += [
         *version_and_encryption_headers(record),
-        *await status_headers(request, record),
+        *await build_status_headers(request, record),
     ]
     return reply
 
 
-def _object_checksums(headers: dict[str, str]) -> dict[str, str]:
+def _parse_object_checksums(headers: dict[str, str]) -> dict[str, str]:
     """Returns the object checksums that the client expects. A composite one may end with the part count."""
     found: dict[str, str] = {}
     for header, algorithm in wire.CHECKSUM_HEADERS.items():
@@ -109,20 +109,20 @@ def _object_checksums(headers: dict[str, str]) -> dict[str, str]:
         if value is None:
             continue
         digest, dash, count = value.partition("-")
-        if not wire.valid_checksum(algorithm, digest) or (dash and not count.isdigit()):
+        if not wire.is_valid_checksum(algorithm, digest) or (dash and not count.isdigit()):
             raise CodedError("InvalidRequest", f"Value for {header} header is invalid.")
         found[algorithm] = value
     return found
 
 
-def _object_size(headers: dict[str, str]) -> int | None:
+def _parse_object_size(headers: dict[str, str]) -> int | None:
     """Returns the total size that the client expects, if it gave one."""
     name = "x-amz-mp-object-size"
     text = headers.get(name)
     return None if text is None else codec.parse_integer(text, name, 0, limits.MAX_OBJECT_BYTES)
 
 
-async def abort(request: Request) -> Reply:
+async def abort_upload(request: Request) -> Reply:
     await request.store.abort_upload(
         request.bucket, request.key, request.query["uploadId"], deadline=request.deadline
     )
@@ -150,33 +150,33 @@ async def list_parts(request: Request) -> Reply:
         fields(Bucket=request.bucket, Key=request.key, UploadId=upload.upload_id),
         fields(PartNumberMarker=after, NextPartNumberMarker=parts[-1].number if parts else after),
         fields(MaxParts=limit, IsTruncated=more),
-        rows(
+        render_rows(
             "<Part><PartNumber>%s</PartNumber><LastModified>%s</LastModified>"
             "<ETag>&quot;%s&quot;</ETag><Size>%s</Size>%s</Part>",
             [f"{part.number}" for part in parts],
-            [codec.iso_date(part.mtime_ns) for part in parts],
+            [codec.format_iso_date(part.mtime_ns) for part in parts],
             [part.etag for part in parts],
             [f"{part.size}" for part in parts],
-            [checksum_elements(part.checksums, with_type=False) for part in parts],
+            [render_checksums(part.checksums, with_type=False) for part in parts],
         ),
-        _ownership(upload.owner),
-        _checksum(upload.checksum_algorithm, upload.checksum_type),
+        _render_owner(upload.owner),
+        _render_checksum_type(upload.checksum_algorithm, upload.checksum_type),
     )
 
 
 @lru_cache(maxsize=1024)
-def _ownership(owner: str) -> Xml:
-    initiator = owner_element(owner, "Initiator")
-    return join(initiator, owner_element(owner), fields(StorageClass="STANDARD"))
+def _render_owner(owner: str) -> Xml:
+    initiator = render_owner(owner, "Initiator")
+    return join(initiator, render_owner(owner), fields(StorageClass="STANDARD"))
 
 
 @lru_cache(maxsize=64)
-def _checksum(algorithm: str, kind: str) -> Xml:
+def _render_checksum_type(algorithm: str, kind: str) -> Xml:
     return fields(ChecksumAlgorithm=algorithm, ChecksumType=kind) if algorithm else EMPTY
 
 
 async def list_uploads(request: Request) -> Reply:
-    params = list_query(request, "max-uploads")
+    params = parse_list_query(request, "max-uploads")
     query = request.query
     key_marker = query.get("key-marker", "")
     upload_marker = query.get("upload-id-marker", "") if key_marker else ""
@@ -209,13 +209,16 @@ async def list_uploads(request: Request) -> Reply:
     return xml_reply(
         "ListMultipartUploadsResult",
         summary,
-        rows(
+        render_rows(
             "<Upload><Key>%s</Key><UploadId>%s</UploadId>%s<Initiated>%s</Initiated>%s</Upload>",
             [*map(params.encode, [one.key for one in page.uploads])],
             [one.upload_id for one in page.uploads],
-            [_ownership(one.owner) for one in page.uploads],
-            [codec.iso_date(round(one.initiated_s * 1e9)) for one in page.uploads],
-            [_checksum(one.checksum_algorithm, one.checksum_type) for one in page.uploads],
+            [_render_owner(one.owner) for one in page.uploads],
+            [codec.format_iso_date(round(one.initiated_s * 1e9)) for one in page.uploads],
+            [
+                _render_checksum_type(one.checksum_algorithm, one.checksum_type)
+                for one in page.uploads
+            ],
         ),
-        params.common_prefixes(page.common_prefixes),
+        params.render_prefixes(page.common_prefixes),
     )

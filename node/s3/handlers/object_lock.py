@@ -7,21 +7,21 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from node.errors import CodedError
-from node.model.objects import Subresource
-from node.model.protection import (
+from node.model.object_lock_rules import (
     OBJECT_LOCK,
     UNPROTECTED,
     DefaultRetention,
-    Mode,
-    Protection,
+    ObjectLockState,
+    RetentionMode,
     default_retention,
     protection_annotations,
 )
+from node.model.objects import Subresource
 from node.model.versions import ENABLED, VERSIONING
-from node.s3.handlers.steps.object_records import head_record
-from node.s3.messages import codec, grammar
-from node.s3.messages.xml_bodies import malformed
-from node.s3.response_fields import requested_version
+from node.s3.handlers.steps.object_records import read_object_record
+from node.s3.messages import codec, xml_schema
+from node.s3.messages.xml_bodies import malformed_xml_error
+from node.s3.response_fields import parse_version_id
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import element, fields
 
@@ -30,12 +30,12 @@ CONFIGURATION_GRAMMAR = {
     "ObjectLockConfiguration": "ObjectLockEnabled? Rule?",
     "Rule": "DefaultRetention?",
     "DefaultRetention": "Mode? Days? Years? DefaultEventHold?",
-    "DefaultEventHold": grammar.REFUSED,
+    "DefaultEventHold": xml_schema.REFUSED,
 }
 RETENTION_GRAMMAR = {
     "Retention": "Mode? RetainUntilDate? EventHold? EventHoldDuration?",
-    "EventHold": grammar.REFUSED,
-    "EventHoldDuration": grammar.REFUSED,
+    "EventHold": xml_schema.REFUSED,
+    "EventHoldDuration": xml_schema.REFUSED,
 }
 LEGAL_HOLD_GRAMMAR = {"LegalHold": "Status?"}
 _MODE, _UNTIL, _HOLD = (
@@ -62,20 +62,20 @@ async def get_configuration(request: Request) -> Reply:
 
 async def put_configuration(request: Request) -> Reply:
     """Enables Object Lock permanently. A document without a rule removes the default retention."""
-    document = grammar.parse_document(
+    document = xml_schema.parse_document(
         request.document, "ObjectLockConfiguration", CONFIGURATION_GRAMMAR
     )
-    if grammar.child_text(document, "ObjectLockEnabled") != "Enabled":
-        raise malformed("ObjectLockEnabled must be Enabled")
+    if xml_schema.child_text(document, "ObjectLockEnabled") != "Enabled":
+        raise malformed_xml_error("ObjectLockEnabled must be Enabled")
     default = ""
     if (retention := document.find("{*}Rule/{*}DefaultRetention")) is not None:
         periods = [
-            (unit, t) for unit in ("Days", "Years") for t in grammar.child_texts(retention, unit)
+            (unit, t) for unit in ("Days", "Years") for t in xml_schema.child_texts(retention, unit)
         ]
         if len(periods) != 1:
-            raise malformed("DefaultRetention needs either Days or Years")
-        mode, (unit, text) = _mode(grammar.child_text(retention, "Mode")), periods[0]
-        default = str(DefaultRetention(mode=mode, count=_period(unit, text), unit=unit))
+            raise malformed_xml_error("DefaultRetention needs either Days or Years")
+        mode, (unit, text) = _parse_mode(xml_schema.child_text(retention, "Mode")), periods[0]
+        default = str(DefaultRetention(mode=mode, count=_parse_period(unit, text), unit=unit))
 
     def change(settings: dict[str, str]) -> None:
         if settings.get(VERSIONING) != ENABLED:
@@ -91,7 +91,7 @@ async def put_configuration(request: Request) -> Reply:
     return Reply()
 
 
-def _period(unit: str, text: str) -> int:
+def _parse_period(unit: str, text: str) -> int:
     most = MAX_RETENTION_YEARS * (365 if unit == "Days" else 1)
     try:
         return codec.parse_integer(text.strip(), unit, 1, most)
@@ -99,7 +99,7 @@ def _period(unit: str, text: str) -> int:
         raise CodedError("InvalidRetentionPeriod", str(error)) from error
 
 
-def new_bucket_lock_settings(headers: Mapping[str, str]) -> dict[str, str]:
+def parse_bucket_lock_header(headers: Mapping[str, str]) -> dict[str, str]:
     asked = headers.get("x-amz-bucket-object-lock-enabled", "false").lower()
     if asked not in ("true", "false"):
         raise CodedError(
@@ -108,8 +108,8 @@ def new_bucket_lock_settings(headers: Mapping[str, str]) -> dict[str, str]:
     return {VERSIONING: ENABLED, OBJECT_LOCK: ""} if asked == "true" else {}
 
 
-async def _check_bucket(request: Request) -> None:
-    info = await request.info()
+async def _require_object_lock(request: Request) -> None:
+    info = await request.bucket_info()
     if OBJECT_LOCK not in info.settings:
         info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if OBJECT_LOCK not in info.settings:
@@ -118,63 +118,63 @@ async def _check_bucket(request: Request) -> None:
 
 # ---- versions ----------------------------------------------------------------------------------------
 async def get_retention(request: Request) -> Reply:
-    found = await _read(request)
+    found = await _read_lock_state(request)
     if found.mode is None:
-        raise _not_set()
-    until = codec.iso_date(found.until_ns)
+        raise _no_lock_error()
+    until = codec.format_iso_date(found.until_ns)
     return xml_reply("Retention", fields(Mode=found.mode, RetainUntilDate=until))
 
 
 async def put_retention(request: Request) -> Reply:
     """Sets a version's retention. An empty document removes it, if that is allowed."""
-    document = grammar.parse_document(request.document, "Retention", RETENTION_GRAMMAR)
-    await _check_bucket(request)
+    document = xml_schema.parse_document(request.document, "Retention", RETENTION_GRAMMAR)
+    await _require_object_lock(request)
     now_ns = int(request.services.clock.now() * 1e9)
     mode, until_ns = None, 0
     if len(document):
-        mode = _mode(grammar.child_text(document, "Mode"))
-        until_ns = _until(grammar.child_text(document, "RetainUntilDate"), now_ns)
+        mode = _parse_mode(xml_schema.child_text(document, "Mode"))
+        until_ns = _parse_retain_until(xml_schema.child_text(document, "RetainUntilDate"), now_ns)
     bypass = await bypasses_governance(request, request.key)
-    await _protect(
+    await _update_lock_state(
         request,
-        lambda current: current.retained(mode, until_ns, now_ns, bypass=bypass),
+        lambda current: current.with_retention(mode, until_ns, now_ns, bypass=bypass),
         Subresource.RETENTION,
     )
     return Reply()
 
 
 async def get_legal_hold(request: Request) -> Reply:
-    found = await _read(request)
+    found = await _read_lock_state(request)
     if found.legal_hold is None:
-        raise _not_set()
+        raise _no_lock_error()
     return xml_reply("LegalHold", fields(Status="ON" if found.legal_hold else "OFF"))
 
 
 async def put_legal_hold(request: Request) -> Reply:
-    document = grammar.parse_document(request.document, "LegalHold", LEGAL_HOLD_GRAMMAR)
-    status = grammar.child_text(document, "Status")
+    document = xml_schema.parse_document(request.document, "LegalHold", LEGAL_HOLD_GRAMMAR)
+    status = xml_schema.child_text(document, "Status")
     if status not in ("ON", "OFF"):
-        raise malformed("The legal hold Status must be ON or OFF")
-    await _check_bucket(request)
-    await _protect(
+        raise malformed_xml_error("The legal hold Status must be ON or OFF")
+    await _require_object_lock(request)
+    await _update_lock_state(
         request, lambda current: replace(current, legal_hold=status == "ON"), Subresource.LEGAL_HOLD
     )
     return Reply()
 
 
-async def _read(request: Request) -> Protection:
-    await _check_bucket(request)
-    record = await head_record(request)
-    return await request.store.protection(
+async def _read_lock_state(request: Request) -> ObjectLockState:
+    await _require_object_lock(request)
+    record = await read_object_record(request)
+    return await request.store.get_protection(
         request.bucket, request.key, record, deadline=request.deadline
     )
 
 
-async def _protect(
-    request: Request, change: Callable[[Protection], Protection], aspect: Subresource
+async def _update_lock_state(
+    request: Request, change: Callable[[ObjectLockState], ObjectLockState], aspect: Subresource
 ) -> None:
-    version = requested_version(request.query.get("versionId"))
-    await request.store.protect(
+    version = parse_version_id(request.query.get("versionId"))
+    await request.store.update_protection(
         request.bucket,
         request.key,
         change,
@@ -184,7 +184,7 @@ async def _protect(
     )
 
 
-def _not_set() -> CodedError:
+def _no_lock_error() -> CodedError:
     return CodedError(
         "NoSuchObjectLockConfiguration",
         "The specified object does not have a ObjectLock configuration",
@@ -195,66 +195,68 @@ async def bypasses_governance(request: Request, key: str) -> bool:
     """Returns whether the request bypasses GOVERNANCE retention. Raises AuthError if it may not."""
     if request.headers.get("x-amz-bypass-governance-retention", "").lower() != "true":
         return False
-    await request.allow("s3:BypassGovernanceRetention", request.bucket, key)
+    await request.authorize("s3:BypassGovernanceRetention", request.bucket, key)
     return True
 
 
 # ---- headers -----------------------------------------------------------------------------------------
-async def new_object_lock_metadata(request: Request) -> dict[str, str]:
+async def parse_lock_headers(request: Request) -> dict[str, str]:
     """Returns the system metadata for the Object Lock headers of a write."""
     headers = request.headers
     if not any(map(headers.get, (_MODE, _UNTIL, _HOLD))):
         return {}
-    await _check_bucket(request)
+    await _require_object_lock(request)
     protection = UNPROTECTED
     if headers.get(_MODE) or headers.get(_UNTIL):
         if not (headers.get(_MODE) and headers.get(_UNTIL)):
             raise CodedError("InvalidArgument", f"{_UNTIL} and {_MODE} must both be supplied")
-        await request.allow("s3:PutObjectRetention", request.bucket, request.key)
+        await request.authorize("s3:PutObjectRetention", request.bucket, request.key)
         try:
-            mode = _mode(headers[_MODE])
+            mode = _parse_mode(headers[_MODE])
         except CodedError as error:
             raise CodedError("InvalidArgument", "Unknown wormMode directive.") from error
         now_ns = int(request.services.clock.now() * 1e9)
         try:
-            until_ns = _until(headers[_UNTIL], now_ns)
+            until_ns = _parse_retain_until(headers[_UNTIL], now_ns)
         except CodedError as error:
             raise CodedError("InvalidArgument", str(error), ArgumentName=_UNTIL) from error
-        protection = Protection(mode=mode, until_ns=until_ns)
+        protection = ObjectLockState(mode=mode, until_ns=until_ns)
     if hold := headers.get(_HOLD):
         if hold not in ("ON", "OFF"):
             raise CodedError("InvalidArgument", "Legal Hold must be either of 'ON' or 'OFF'")
-        await request.allow("s3:PutObjectLegalHold", request.bucket, request.key)
+        await request.authorize("s3:PutObjectLegalHold", request.bucket, request.key)
         protection = replace(protection, legal_hold=hold == "ON")
     return protection_annotations(protection)
 
 
-def _mode(text: str) -> Mode:
+def _parse_mode(text: str) -> RetentionMode:
     try:
-        return Mode(text)
+        return RetentionMode(text)
     except ValueError:
-        raise malformed("The retention Mode must be GOVERNANCE or COMPLIANCE") from None
+        raise malformed_xml_error("The retention Mode must be GOVERNANCE or COMPLIANCE") from None
 
 
-def _until(text: str, now_ns: int) -> int:
+def _parse_retain_until(text: str, now_ns: int) -> int:
     try:
         when = datetime.fromisoformat(text.strip())
         seconds = (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
     except (ValueError, OverflowError):
-        raise malformed("The retain until date must be provided in ISO 8601 format") from None
+        raise malformed_xml_error(
+            "The retain until date must be provided in ISO 8601 format"
+        ) from None
     until_ns = round(seconds * 1000) * 1_000_000
     if until_ns <= now_ns:
         raise CodedError("InvalidArgument", "The retain until date must be in the future!")
     return until_ns
 
 
-def headers_of(protection: Protection) -> dict[str, list[tuple[bytes, bytes]]]:
+def build_lock_headers(protection: ObjectLockState) -> dict[str, list[tuple[bytes, bytes]]]:
     """Returns the Object Lock response headers, grouped by the permission needed to read them."""
     found: dict[str, list[tuple[bytes, bytes]]] = {}
     if protection.mode is not None:
         found["s3:GetObjectRetention"] = [
             (_MODE.encode(), protection.mode.encode()),
-            (_UNTIL.encode(), codec.iso_date(protection.until_ns).encode()),
+            (_UNTIL.encode(), codec.format_iso_date(protection.until_ns).encode()),
         ]
     if protection.legal_hold is not None:
         hold = b"ON" if protection.legal_hold else b"OFF"

@@ -6,60 +6,60 @@ from node import limits
 from node.buckets.encryption import check_customer_key
 from node.errors import CodedError, InvalidPartNumber
 from node.http.asgi import Headers
-from node.model.notifications import removal_event
+from node.model.notifications import removal_event_name
 from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, NewObject
 from node.model.replication import REPLICA_HEADER
 from node.model.versions import client_visible_id
-from node.protocol.record import Kind, Record
+from node.protocol.record import Record, RecordKind
 from node.s3.handlers import acl, object_lock
-from node.s3.handlers.status_headers import status_headers
+from node.s3.handlers.object_status_headers import build_status_headers
 from node.s3.handlers.steps.events import queue_event
-from node.s3.handlers.steps.incoming_replicas import accept_replica
+from node.s3.handlers.steps.incoming_replicas import authorize_replica
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body
-from node.s3.messages.header_support import are_routine
+from node.s3.messages.header_support import are_all_basic
 from node.s3.response_fields import (
+    build_object_headers,
     checksum_headers,
-    checksum_type,
+    detect_checksum_type,
     etag_header,
-    object_headers,
-    requested_version,
+    parse_version_id,
     version_and_encryption_headers,
 )
 from node.s3.types import Reply, Request
 
 
-async def new_object(request: Request) -> NewObject:
+async def parse_new_object(request: Request) -> NewObject:
     """Returns the attributes of a new object from the request headers, and authorizes those that need it."""
     headers = request.headers
-    if are_routine(headers) and not (info := await request.info()).settings:
-        return NewObject(headers=wire.stored_headers(headers), owner=info.owner)
-    wire.refuse_unsupported(headers)
-    tags = wire.tagging(headers["x-amz-tagging"]) if headers.get("x-amz-tagging") else {}
+    if are_all_basic(headers) and not (info := await request.bucket_info()).settings:
+        return NewObject(headers=wire.select_stored_headers(headers), owner=info.owner)
+    wire.check_storage_class(headers)
+    tags = wire.parse_tagging(headers["x-amz-tagging"]) if headers.get("x-amz-tagging") else {}
     if tags:
-        await request.allow("s3:PutObjectTagging", request.bucket, request.key)
-    protection = await object_lock.new_object_lock_metadata(request)
-    owner, system = await acl.new_object_ownership(request)
+        await request.authorize("s3:PutObjectTagging", request.bucket, request.key)
+    protection = await object_lock.parse_lock_headers(request)
+    owner, system = await acl.resolve_owner_and_acl(request)
     system |= protection
     if REPLICA_HEADER in headers:
-        system |= await accept_replica(request, "s3:ReplicateObject")
+        system |= await authorize_replica(request, "s3:ReplicateObject")
     return NewObject(
-        headers=wire.stored_headers(headers),
-        metadata=wire.metadata(headers),
+        headers=wire.select_stored_headers(headers),
+        metadata=wire.parse_user_metadata(headers),
         tags=tags,
         owner=owner,
         system=system,
-        encryption=encryption.requested_encryption(headers),
+        encryption=encryption.parse_encryption(headers),
     )
 
 
-async def put(request: Request) -> Reply:
+async def put_object(request: Request) -> Reply:
     assert request.auth is not None
     headers = request.headers
-    new = await new_object(request)
-    conditions = wire.write_conditions(headers)
-    wanted = wire.checksum_algorithm(headers, "x-amz-sdk-checksum-algorithm")
+    new = await parse_new_object(request)
+    conditions = wire.parse_write_conditions(headers)
+    wanted = wire.parse_checksum_algorithm(headers, "x-amz-sdk-checksum-algorithm")
     body = open_body(
         request.receive,
         headers,
@@ -78,12 +78,12 @@ async def put(request: Request) -> Reply:
         request.key,
         body,
         new,
-        known=request.known,
+        known=request.cached_bucket,
         conditions=conditions,
         deadline=request.deadline,
     )
     reply = Reply(headers=[etag_header(record.etag), *checksum_headers(record.checksums)])
-    info = request.known
+    info = request.cached_bucket
     # Events, replication, versions and expiration all depend on the bucket's settings at the time of the write.
     if (
         info is None
@@ -94,23 +94,23 @@ async def put(request: Request) -> Reply:
         await queue_event(request, "ObjectCreated:Put", record)
         reply.headers += [
             *version_and_encryption_headers(record),
-            *await status_headers(request, record),
+            *await build_status_headers(request, record),
         ]
     return reply
 
 
-async def get(request: Request) -> Reply:
+async def get_object(request: Request) -> Reply:
     version, byte_range, part_number, conditions, customer_key = "", None, None, NO_CONDITIONS, b""
-    if not are_routine(request.headers):
+    if not are_all_basic(request.headers):
         encryption.reject_encryption_header(request.headers)
-        conditions = wire.conditions(request.headers)
-        customer_key = encryption.customer_key(request.headers)
+        conditions = wire.parse_conditions(request.headers)
+        customer_key = encryption.parse_customer_key(request.headers)
     if "versionId" in request.query:
-        version = requested_version(request.query["versionId"])
+        version = parse_version_id(request.query["versionId"])
     if "range" in request.headers or "partNumber" in request.query:
-        byte_range, part_number = _range_and_part(request)
+        byte_range, part_number = _parse_range_or_part(request)
     if byte_range is not None and "if-range" in request.headers:
-        byte_range = await _if_range(request, byte_range)
+        byte_range = await _apply_if_range(request, byte_range)
     reading = await request.store.get(
         request.bucket,
         request.key,
@@ -125,21 +125,23 @@ async def get(request: Request) -> Reply:
         record = reading.record
         length = reading.end - reading.start
         partial = part_number is not None or byte_range is not None
-        headers = object_headers(request, record)
-        headers += await status_headers(request, record, read=True)
+        headers = build_object_headers(request, record)
+        headers += await build_status_headers(request, record, read=True)
         headers.append((b"Content-Length", str(length).encode()))
         if partial and length:
-            headers.append(_content_range(reading.start, reading.end, record.size))
-        headers.extend(_part_headers(request, record, part_number, partial and length > 0))
+            headers.append(_content_range_header(reading.start, reading.end, record.size))
+        headers.extend(
+            _part_and_checksum_headers(request, record, part_number, partial and length > 0)
+        )
     except BaseException:
         await reading.close()
         raise
     return Reply(status=206 if partial and length else 200, headers=headers, reading=reading)
 
 
-def _range_and_part(request: Request) -> tuple[ByteRange | None, int | None]:
+def _parse_range_or_part(request: Request) -> tuple[ByteRange | None, int | None]:
     text = request.headers.get("range")
-    byte_range = wire.byte_range(text) if text else None
+    byte_range = wire.parse_range(text) if text else None
     if "partNumber" not in request.query:
         return byte_range, None
     if text:
@@ -149,13 +151,13 @@ def _range_and_part(request: Request) -> tuple[ByteRange | None, int | None]:
     return None, codec.parse_integer(request.query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
 
 
-async def _if_range(request: Request, byte_range: ByteRange) -> ByteRange | None:
+async def _apply_if_range(request: Request, byte_range: ByteRange) -> ByteRange | None:
     """Returns the range if If-Range matches, or else None for the whole object (RFC 9110, 13.1.5)."""
     text = request.headers["if-range"]
     record = await request.store.head(
         request.bucket,
         request.key,
-        version=requested_version(request.query.get("versionId")),
+        version=parse_version_id(request.query.get("versionId")),
         deadline=request.deadline,
     )
     if '"' in text:
@@ -165,11 +167,11 @@ async def _if_range(request: Request, byte_range: ByteRange) -> ByteRange | None
     return byte_range if same else None
 
 
-def _content_range(start: int, end: int, size: int) -> tuple[bytes, bytes]:
+def _content_range_header(start: int, end: int, size: int) -> tuple[bytes, bytes]:
     return b"Content-Range", f"bytes {start}-{end - 1}/{size}".encode()
 
 
-def _part_headers(
+def _part_and_checksum_headers(
     request: Request, record: Record, part_number: int | None, partial: bool
 ) -> Headers:
     found: Headers = []
@@ -179,41 +181,41 @@ def _part_headers(
     if request.headers.get("x-amz-checksum-mode", "").upper() == "ENABLED":
         if part_number is not None and multipart:
             part = next((part for part in record.parts if part.number == part_number), None)
-            kind = checksum_type(record.checksums)
+            kind = detect_checksum_type(record.checksums)
             found.extend(checksum_headers(part.checksums if part is not None else {}, kind))
         elif part_number is not None or not partial:
             found.extend(checksum_headers(record.checksums))
     return found
 
 
-async def head(request: Request) -> Reply:
+async def head_object(request: Request) -> Reply:
     encryption.reject_encryption_header(request.headers)
-    version = requested_version(request.query.get("versionId"))
-    byte_range, part_number = _range_and_part(request)
+    version = parse_version_id(request.query.get("versionId"))
+    byte_range, part_number = _parse_range_or_part(request)
     record = await request.store.head(
         request.bucket,
         request.key,
         version=version,
-        conditions=wire.conditions(request.headers),
+        conditions=wire.parse_conditions(request.headers),
         deadline=request.deadline,
     )
-    check_customer_key(record, encryption.customer_key(request.headers))
+    check_customer_key(record, encryption.parse_customer_key(request.headers))
     start, end = 0, record.size
     if part_number is not None:
-        start, end = part_bounds(record, part_number)
+        start, end = part_byte_range(record, part_number)
     elif byte_range is not None:
         start, end = wire.resolve_range(byte_range, record.size)
     partial = (part_number is not None or byte_range is not None) and end > start
-    headers = object_headers(request, record)
-    headers += await status_headers(request, record, read=True)
+    headers = build_object_headers(request, record)
+    headers += await build_status_headers(request, record, read=True)
     headers.append((b"Content-Length", str(end - start).encode()))
     if partial:
-        headers.append(_content_range(start, end, record.size))
-    headers.extend(_part_headers(request, record, part_number, partial))
+        headers.append(_content_range_header(start, end, record.size))
+    headers.extend(_part_and_checksum_headers(request, record, part_number, partial))
     return Reply(status=206 if partial else 200, headers=headers)
 
 
-def part_bounds(record: Record, part_number: int) -> tuple[int, int]:
+def part_byte_range(record: Record, part_number: int) -> tuple[int, int]:
     """Returns a part's start and exclusive end. An object that is not multipart has one part."""
     if "-" not in record.etag:
         if part_number == 1:
@@ -227,25 +229,25 @@ def part_bounds(record: Record, part_number: int) -> tuple[int, int]:
     raise InvalidPartNumber(ActualPartCount=str(max(1, len(record.parts))))
 
 
-async def delete(request: Request) -> Reply:
-    version = requested_version(request.query.get("versionId"))
-    found = wire.conditions(request.headers)
-    gone = await request.store.delete(
+async def delete_object(request: Request) -> Reply:
+    version = parse_version_id(request.query.get("versionId"))
+    found = wire.parse_conditions(request.headers)
+    deleted = await request.store.delete(
         request.bucket,
         request.key,
         version=version,
         conditions=Conditions(if_match=found.if_match),
         bypass_governance=await object_lock.bypasses_governance(request, request.key),
-        system=await accept_replica(request, "s3:ReplicateDelete"),
+        system=await authorize_replica(request, "s3:ReplicateDelete"),
         deadline=request.deadline,
     )
-    if gone is not None:
-        await queue_event(request, removal_event(gone, version), gone)
+    if deleted is not None:
+        await queue_event(request, removal_event_name(deleted, version), deleted)
     headers: Headers = []
-    if gone is not None and gone.kind == Kind.MARKER:
+    if deleted is not None and deleted.kind == RecordKind.MARKER:
         headers.append((b"x-amz-delete-marker", b"true"))
-    if gone is not None and gone.kind != Kind.TOMBSTONE:
-        headers.append((b"x-amz-version-id", client_visible_id(gone).encode()))
+    if deleted is not None and deleted.kind != RecordKind.TOMBSTONE:
+        headers.append((b"x-amz-version-id", client_visible_id(deleted).encode()))
     elif version:
         headers.append((b"x-amz-version-id", version.encode()))
     return Reply(status=204, headers=headers)

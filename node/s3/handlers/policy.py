@@ -6,37 +6,39 @@ from iam.actions import policy_warnings
 from iam.document import PolicyKind
 from iam.errors import AuthError, MalformedPolicy, NodesTooOld
 from iam.ids import invalid_principal
-from iam.new_policies import parse_new
 from iam.public import is_public
+from iam.strict_validation import parse_new
 from node.errors import CodedError
 from node.observe.log import get_logger
-from node.s3.authorization import acl, principals
-from node.s3.authorization.access import PUBLIC_ACCESS_BLOCK, public_access_block_flags
-from node.s3.authorization.principals import POLICY
-from node.s3.handlers.configuration import remove_setting
+from node.s3.authorization import acl, principal_ids
+from node.s3.authorization.authorizer import PUBLIC_ACCESS_BLOCK, parse_public_access_block
+from node.s3.authorization.principal_ids import POLICY
+from node.s3.handlers.bucket_configuration import remove_setting
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import fields
 
 _log = get_logger("holdfast.policies")
 
 
-async def get(request: Request) -> Reply:
+async def get_policy(request: Request) -> Reply:
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if POLICY not in info.settings:
         raise CodedError(
             "NoSuchBucketPolicy", "The bucket policy does not exist", BucketName=request.bucket
         )
-    identity, ids = request.services.identity, principals.stored_ids(info) or ()
-    text = identity.policy_shown(info.settings[POLICY], ids)
+    identity, ids = request.services.identity, principal_ids.load_principal_ids(info) or ()
+    text = identity.render_policy(info.settings[POLICY], ids)
     return Reply(headers=[(b"Content-Type", b"application/json")], body=text.encode())
 
 
-async def put(request: Request) -> Reply:
+async def put_policy(request: Request) -> Reply:
     try:
         document = parse_new(request.document, PolicyKind.RESOURCE, bucket=request.bucket)
         if document.minio:
-            request.services.identity.check_dialect_level()
-        named = await request.services.identity.principals_of(document, deadline=request.deadline)
+            request.services.identity.require_minio_policy_support()
+        named = await request.services.identity.resolve_principals(
+            document, deadline=request.deadline
+        )
         if named.missing:
             raise invalid_principal(named.missing[0])
     except MalformedPolicy as error:
@@ -46,12 +48,12 @@ async def put(request: Request) -> Reply:
     public = is_public(document)
 
     def change(settings: dict[str, str]) -> None:
-        blocked = public_access_block_flags(settings.get(PUBLIC_ACCESS_BLOCK, ""))
+        blocked = parse_public_access_block(settings.get(PUBLIC_ACCESS_BLOCK, ""))
         if public and "BlockPublicPolicy" in blocked:
             raise AuthError(
                 "AccessDenied", "Public policies are blocked by the BlockPublicPolicy setting"
             )
-        principals.store_policy(settings, document, named.ids)
+        principal_ids.store_policy(settings, document, named.ids)
 
     await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
     if warnings := policy_warnings(document):
@@ -59,13 +61,13 @@ async def put(request: Request) -> Reply:
     return Reply(status=204)
 
 
-async def delete(request: Request) -> Reply:
+async def delete_policy(request: Request) -> Reply:
     await remove_setting(request, POLICY)
     return Reply(status=204)
 
 
-async def status(request: Request) -> Reply:
+async def get_policy_status(request: Request) -> Reply:
     await request.store.head_bucket(request.bucket, deadline=request.deadline)
-    rules = await request.services.access.rules(request.bucket, deadline=request.deadline)
-    by_list = rules.acls_in_force and acl.is_public(rules.acl)
+    rules = await request.services.authorizer.load_rules(request.bucket, deadline=request.deadline)
+    by_list = rules.acls_enabled and acl.is_public(rules.acl)
     return xml_reply("PolicyStatus", fields(IsPublic=rules.policy_is_public or by_list))

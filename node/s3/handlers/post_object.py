@@ -21,15 +21,15 @@ from node.model.checksums import Digest, base64_digest, new_digest
 from node.model.listings import CompletedPart
 from node.model.objects import Body, NewObject
 from node.protocol.record import Record
-from node.s3.authorization.context import condition_context
-from node.s3.handlers.configuration import TAGGING_GRAMMAR, tags_of
-from node.s3.handlers.objects import new_object
+from node.s3.authorization.condition_keys import build_condition_keys
+from node.s3.handlers.bucket_configuration import TAGGING_GRAMMAR, parse_tags
+from node.s3.handlers.objects import parse_new_object
 from node.s3.handlers.steps.events import queue_event
-from node.s3.messages import encryption, grammar, header_support
+from node.s3.messages import encryption, header_support, xml_schema
 from node.s3.messages import headers as wire
 from node.s3.messages.body import RequestBody, open_body, verify_checksums
-from node.s3.messages.codec import text_header
-from node.s3.messages.forms import Form
+from node.s3.messages.codec import encode_header
+from node.s3.messages.forms import FormParser
 from node.s3.response_fields import (
     checksum_headers,
     etag_header,
@@ -44,7 +44,7 @@ _HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9a-z-]+")
 _PART_BYTES = limits.MIN_PART_BYTES
 
 
-async def post(request: Request) -> Reply:
+async def post_object(request: Request) -> Reply:
     assert request.auth is not None
     length = {name: value for name, value in request.headers.items() if name == "content-length"}
     body = open_body(
@@ -55,16 +55,18 @@ async def post(request: Request) -> Reply:
         max_bytes=limits.MAX_PART_BYTES,
         into=request.receive_into,
     )
-    form = Form(body, request.headers.get("content-type", ""))
-    fields = await form.fields()
-    policy = await _admit(request, form, fields)
-    new = await new_object(request)
+    form = FormParser(body, request.headers.get("content-type", ""))
+    fields = await form.read_fields()
+    policy = await _authorize_form(request, form, fields)
+    new = await parse_new_object(request)
     record = await _store_file(request, form, policy, new)
     await queue_event(request, "ObjectCreated:Post", record)
-    return _reply(request, fields, record)
+    return _build_reply(request, fields, record)
 
 
-async def _admit(request: Request, form: Form, fields: dict[str, str]) -> PostPolicy | None:
+async def _authorize_form(
+    request: Request, form: FormParser, fields: dict[str, str]
+) -> PostPolicy | None:
     """Authenticates and authorizes the form, and turns its fields into request headers. Returns its policy, if any."""
     if not fields.get("key"):
         raise CodedError(
@@ -76,21 +78,23 @@ async def _admit(request: Request, form: Form, fields: dict[str, str]) -> PostPo
     filename = form.filename.replace("\\", "/").rpartition("/")[2]
     fields["key"] = fields["key"].replace("${filename}", filename)
     request.key = fields["key"]
-    names.check_key(request.key)
+    names.check_object_key(request.key)
     request.auth, policy = await request.services.identity.authenticate_form(
         {**fields, "bucket": request.bucket}, deadline=request.deadline
     )
     request.caller = request.auth.caller
     kept = ("content-length", "referer", "user-agent")
-    request.headers = {n: v for n, v in request.headers.items() if n in kept} | _headers(fields)
-    header_support.check(request.headers)
+    request.headers = {n: v for n, v in request.headers.items() if n in kept} | _fields_to_headers(
+        fields
+    )
+    header_support.reject_unsupported(request.headers)
     if not request.caller.is_root:
-        request.context = condition_context(request)
-    await request.allow("s3:PutObject", request.bucket, request.key)
+        request.context = build_condition_keys(request)
+    await request.authorize("s3:PutObject", request.bucket, request.key)
     return policy
 
 
-def _headers(fields: dict[str, str]) -> dict[str, str]:
+def _fields_to_headers(fields: dict[str, str]) -> dict[str, str]:
     """Returns the headers of the equivalent PutObject request."""
     headers = {
         name: value
@@ -107,38 +111,42 @@ def _headers(fields: dict[str, str]) -> dict[str, str]:
     if fields.get("acl"):
         headers["x-amz-acl"] = fields["acl"]
     if fields.get("tagging"):
-        document = grammar.parse_document(fields["tagging"].encode(), "Tagging", TAGGING_GRAMMAR)
-        headers["x-amz-tagging"] = urlencode(tags_of(document, limits.MAX_TAGS))
+        document = xml_schema.parse_document(fields["tagging"].encode(), "Tagging", TAGGING_GRAMMAR)
+        headers["x-amz-tagging"] = urlencode(parse_tags(document, limits.MAX_TAGS))
     return headers
 
 
 async def _store_file(
-    request: Request, form: Form, policy: PostPolicy | None, new: NewObject
+    request: Request, form: FormParser, policy: PostPolicy | None, new: NewObject
 ) -> Record:
     """Reads and stores the file while holding a permit, which limits the number of form buffers."""
     permits = request.services.forms
     try:
         async with asyncio.timeout(limits.ADMISSION_WAIT_S):
-            await permits.enter()
+            await permits.acquire()
     except TimeoutError:
         raise Shed("timed out waiting for a form upload permit") from None
     try:
-        chunk = await form.take(_PART_BYTES)
+        chunk = await form.read_file(_PART_BYTES)
         if len(chunk) < _PART_BYTES:
-            return await _put(request, form, policy, new, chunk)
+            return await _put_single_part(request, form, policy, new, chunk)
         return await _put_in_parts(request, form, policy, new, chunk)
     finally:
-        permits.leave()
+        permits.release()
 
 
-async def _put(
-    request: Request, form: Form, policy: PostPolicy | None, new: NewObject, data: bytes
+async def _put_single_part(
+    request: Request, form: FormParser, policy: PostPolicy | None, new: NewObject, data: bytes
 ) -> Record:
     await form.finish()
     if policy is not None:
         policy.check_size(len(data))
     return await request.store.put(
-        request.bucket, request.key, _checked(request, data), new, deadline=request.deadline
+        request.bucket,
+        request.key,
+        _make_verified_body(request, data),
+        new,
+        deadline=request.deadline,
     )
 
 
@@ -149,16 +157,16 @@ class _PartBody(BytesBody):
         super().__init__(data)
         self._whole = whole.values()
 
-    def digest(self, view: memoryview) -> None:
-        super().digest(view)
+    def update_digests(self, view: memoryview) -> None:
+        super().update_digests(view)
         for digest in self._whole:
             digest.update(view)
 
 
-def _claimed(request: Request) -> dict[str, str]:
+def _parse_form_checksums(request: Request) -> dict[str, str]:
     """Returns the checksum that the form gives for its file. An algorithm without a value is an error."""
-    algorithm = wire.checksum_algorithm(request.headers, "x-amz-checksum-algorithm")
-    found = wire.claimed_checksums(request.headers)
+    algorithm = wire.parse_checksum_algorithm(request.headers, "x-amz-checksum-algorithm")
+    found = wire.parse_checksums(request.headers)
     if algorithm and algorithm not in found:
         raise CodedError(
             "InvalidRequest",
@@ -167,9 +175,9 @@ def _claimed(request: Request) -> dict[str, str]:
     return found
 
 
-def _checked(request: Request, data: bytes) -> Body:
+def _make_verified_body(request: Request, data: bytes) -> Body:
     """Returns the file as a body that verifies the form's checksum."""
-    claimed = _claimed(request)
+    claimed = _parse_form_checksums(request)
     if not claimed:
         return BytesBody(data)
 
@@ -180,10 +188,10 @@ def _checked(request: Request, data: bytes) -> Body:
 
 
 async def _put_in_parts(
-    request: Request, form: Form, policy: PostPolicy | None, new: NewObject, chunk: bytes
+    request: Request, form: FormParser, policy: PostPolicy | None, new: NewObject, chunk: bytes
 ) -> Record:
     store, bucket, key, deadline = request.store, request.bucket, request.key, request.deadline
-    claimed = _claimed(request)
+    claimed = _parse_form_checksums(request)
     whole = {algorithm: new_digest(algorithm) for algorithm in claimed}
     upload = await store.create_upload(
         bucket, key, replace(new, checksums=claimed), deadline=deadline
@@ -202,11 +210,11 @@ async def _put_in_parts(
                 upload.upload_id,
                 number,
                 _PartBody(chunk, whole),
-                customer_key=encryption.customer_key(request.headers),
+                customer_key=encryption.parse_customer_key(request.headers),
                 deadline=deadline,
             )
             parts.append(CompletedPart(number=number, etag=part.etag))
-            chunk = await form.take(_PART_BYTES)
+            chunk = await form.read_file(_PART_BYTES)
         await form.finish()
         if policy is not None:
             policy.check_size(size)
@@ -220,7 +228,7 @@ async def _put_in_parts(
     )
 
 
-def _reply(request: Request, fields: dict[str, str], record: Record) -> Reply:
+def _build_reply(request: Request, fields: dict[str, str], record: Record) -> Reply:
     etag = f'"{record.etag}"'
     location = object_url(request)
     headers = [
@@ -235,9 +243,9 @@ def _reply(request: Request, fields: dict[str, str], record: Record) -> Reply:
         query = urlencode(
             [*parse_qsl(parts.query, keep_blank_values=True), *result], quote_via=quote
         )
-        headers.append(text_header(b"Location", parts._replace(query=query).geturl()))
+        headers.append(encode_header(b"Location", parts._replace(query=query).geturl()))
         return Reply(status=303, headers=headers)
-    headers.append(text_header(b"Location", location))
+    headers.append(encode_header(b"Location", location))
     status = fields.get("success_action_status", "")
     if status != "201":
         return Reply(status=200 if status == "200" else 204, headers=headers)

@@ -8,18 +8,18 @@ from iam.errors import AuthError
 from iam.evaluate import Decision
 from node.errors import CodedError
 from node.model import replication
-from node.s3.authorization.replication_role import ROLE, role_setting
-from node.s3.handlers.configuration import REPLICATION
-from node.s3.messages import grammar
+from node.s3.authorization.replication_role import ROLE, encode_role_setting
+from node.s3.handlers.bucket_configuration import REPLICATION
+from node.s3.messages import xml_schema
 from node.s3.types import Reply, Request
 
 _S3 = "s3.amazonaws.com"
 _MAKING = ("iam:CreateRole", "iam:PutRolePolicy")
 
 
-async def put(request: Request) -> Reply:
+async def put_replication(request: Request) -> Reply:
     """Stores the configuration. Every destination must be at a configured remote target."""
-    document = grammar.parse_document(request.document, REPLICATION.root, REPLICATION.grammar)
+    document = xml_schema.parse_document(request.document, REPLICATION.root, REPLICATION.grammar)
     rules = replication.parse_rules(document)
     for rule in rules:
         target = rule.destination.partition("/")[0]
@@ -29,8 +29,8 @@ async def put(request: Request) -> Reply:
                 f"There is no replication target {target} in HOLDFAST_REPLICATION_TARGETS: write the "
                 "destination as arn:aws:s3:TARGET::BUCKET",
             )
-    role = await _authorize_pass_role(request, grammar.child_text(document, "Role"))
-    setting = {ROLE: role_setting(grammar.serialize(document), role)}
+    role = await _authorize_pass_role(request, xml_schema.child_text(document, "Role"))
+    setting = {ROLE: encode_role_setting(xml_schema.serialize_document(document), role)}
     reply = await replace(REPLICATION, derived=lambda _: setting).put(request)
     if any(rule.existing for rule in rules):
         await request.store.resync(request.bucket, deadline=request.deadline)
@@ -55,7 +55,7 @@ async def _authorize_pass_role(request: Request, arn: str) -> str:
             "AccessDenied",
             f"You are not authorized to perform: iam:PassRole on resource: {arn[:2048]}",
         )
-    role = await identity.service_roles.find(arn, deadline=request.deadline)
+    role = await identity.service_roles.find_role_id(arn, deadline=request.deadline)
     if not role and not all(map(may, _MAKING)):
         raise CodedError("InvalidRequest", f"There is no role {arn[:2048]}")
     return role

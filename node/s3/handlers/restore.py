@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from node.errors import CodedError
 from node.model.versions import public_id
-from node.s3.handlers.steps.object_records import head_record
-from node.s3.messages import grammar
+from node.s3.handlers.steps.object_records import read_object_record
+from node.s3.messages import xml_schema
 from node.s3.messages.codec import parse_integer
 from node.s3.response_fields import version_header
 from node.s3.types import Reply, Request
@@ -13,21 +13,21 @@ from node.s3.types import Reply, Request
 _GRAMMAR = {
     "RestoreRequest": "Days? GlacierJobParameters? Type? Tier? Description? SelectParameters? OutputLocation?",
     "GlacierJobParameters": "Tier",
-    "SelectParameters": grammar.REFUSED,
-    "OutputLocation": grammar.REFUSED,
+    "SelectParameters": xml_schema.REFUSED,
+    "OutputLocation": xml_schema.REFUSED,
 }
 _MAX_DAYS = 36_500
 
 
-async def restore(request: Request) -> Reply:
+async def restore_object(request: Request) -> Reply:
     """Returns 202 if a restore was started, or 200 if an existing copy got a new expiry. `Tier` is ignored."""
-    document = grammar.parse_document(request.document, "RestoreRequest", _GRAMMAR)
+    document = xml_schema.parse_document(request.document, "RestoreRequest", _GRAMMAR)
     if document.find("{*}Days") is None:
         raise CodedError("MalformedXML", "RestoreRequest must specify Days")
-    days = parse_integer(grammar.child_text(document, "Days"), "Days", 1, _MAX_DAYS)
-    record = await head_record(request)
+    days = parse_integer(xml_schema.child_text(document, "Days"), "Days", 1, _MAX_DAYS)
+    record = await read_object_record(request)
     services = request.services
-    is_here = await request.store.restore(
+    is_here = await request.store.request_restore(
         request.bucket,
         request.key,
         public_id(record),

@@ -6,7 +6,7 @@ from node.errors import CodedError
 from node.s3.types import Reply, Request
 
 
-async def not_implemented(request: Request) -> Reply:
+async def raise_not_implemented(request: Request) -> Reply:
     assert request.operation is not None
     raise CodedError(
         "NotImplemented",

@@ -10,18 +10,18 @@ from http import HTTPStatus
 from iam.errors import AuthError
 from node.errors import ClientError, CodedError, HoldfastError
 from node.http.asgi import Headers
-from node.model.names import check_key
+from node.model.names import check_object_key
 from node.s3 import errors, website
 from node.s3.errors import ErrorResponse
 from node.s3.handlers import objects
-from node.s3.handlers.configuration import Configuration
-from node.s3.handlers.steps.execution import perform
+from node.s3.handlers.bucket_configuration import BucketSubresource
+from node.s3.handlers.steps.run_handler import run_handler
 from node.s3.messages import headers as wire
 from node.s3.types import Reply, Request
 from node.s3.website import WebsiteConfig
 from node.xml_writer import element, fields, replace_illegal_characters
 
-CONFIGURATION = Configuration(
+CONFIGURATION = BucketSubresource(
     setting=website.WEBSITE,
     root="WebsiteConfiguration",
     grammar=website.GRAMMAR,
@@ -33,7 +33,7 @@ CONFIGURATION = Configuration(
 )
 
 
-async def put(request: Request) -> Reply:
+async def put_website(request: Request) -> Reply:
     if not request.services.website_domain:
         raise CodedError(
             "NotImplemented",
@@ -42,53 +42,55 @@ async def put(request: Request) -> Reply:
     return await CONFIGURATION.put(request)
 
 
-async def page(request: Request) -> Reply:
+async def serve_page(request: Request) -> Reply:
     """Serves a website request with an object, a redirect or an error page."""
     asked, site = request.key, WebsiteConfig()
     try:
-        site = await _site(request)
-        return await _document(request, site)
+        site = await _load_config(request)
+        return await _serve_path(request, site)
     except (AuthError, HoldfastError) as error:
-        fault = errors.translate(error)
-        rule = site.rule(asked, fault.status)
+        fault = errors.to_error_response(error)
+        rule = site.find_rule(asked, fault.status)
         if rule is not None:
-            return _moved(request, rule.redirect, asked, rule.prefix)
+            return _apply_redirect(request, rule.redirect, asked, rule.prefix)
         if fault.status in (304, 412, 416) or fault.status >= 500:
             raise
-    return await _error_document(request, site, fault) or _error_page(request, fault)
+    return await _serve_error_document(request, site, fault) or _render_error_page(request, fault)
 
 
-async def _site(request: Request) -> WebsiteConfig:
-    info = await request.info()
+async def _load_config(request: Request) -> WebsiteConfig:
+    info = await request.bucket_info()
     text = info.settings.get(website.WEBSITE)
     if text is None:
         raise CodedError(*CONFIGURATION.missing)
     return website.parse_website(text)
 
 
-async def _document(request: Request, site: WebsiteConfig) -> Reply:
+async def _serve_path(request: Request, site: WebsiteConfig) -> Reply:
     key = request.key
-    if site.everything is not None:
-        return _moved(request, site.everything, key)
-    rule = site.rule(key, 0)
+    if site.redirect_all is not None:
+        return _apply_redirect(request, site.redirect_all, key)
+    rule = site.find_rule(key, 0)
     if rule is not None:
-        return _moved(request, rule.redirect, key, rule.prefix)
+        return _apply_redirect(request, rule.redirect, key, rule.prefix)
     folder = not key or key.endswith("/")
     try:
-        return await _object(request, key + site.index if folder else key)
+        return await _serve_object(request, key + site.index if folder else key)
     except (AuthError, ClientError) as error:
-        missing = errors.translate(error).status in (403, 404)
+        missing = errors.to_error_response(error).status in (403, 404)
         if folder or not missing or not await _is_readable(request, f"{key}/{site.index}"):
             raise
-    return _redirect_reply(website.url_path(f"{key}/"), 302)
+    return _redirect_reply(website.key_to_url_path(f"{key}/"), 302)
 
 
-async def _object(request: Request, key: str) -> Reply:
+async def _serve_object(request: Request, key: str) -> Reply:
     """Serves an object, or the redirect that is stored with it."""
-    check_key(key)  # the index suffix may make the key too long
+    check_object_key(key)  # the index suffix may make the key too long
     request.key = key
-    await request.allow("s3:GetObject", request.bucket, key)
-    reply = await perform(request, objects.head if request.method == "HEAD" else objects.get)
+    await request.authorize("s3:GetObject", request.bucket, key)
+    reply = await run_handler(
+        request, objects.head_object if request.method == "HEAD" else objects.get_object
+    )
     location = dict(reply.headers).get(wire.REDIRECT_LOCATION.encode())
     if location is None:
         return reply
@@ -100,15 +102,15 @@ async def _object(request: Request, key: str) -> Reply:
 async def _is_readable(request: Request, key: str) -> bool:
     """Returns whether the object exists and the caller may read it."""
     try:
-        check_key(key)
-        await request.allow("s3:GetObject", request.bucket, key)
+        check_object_key(key)
+        await request.authorize("s3:GetObject", request.bucket, key)
         await request.store.head(request.bucket, key, deadline=request.deadline)
     except (AuthError, ClientError):
         return False
     return True
 
 
-async def _error_document(
+async def _serve_error_document(
     request: Request, site: WebsiteConfig, fault: ErrorResponse
 ) -> Reply | None:
     """Serves the site's error document, if it has one that the caller may read."""
@@ -116,7 +118,7 @@ async def _error_document(
         return None
     request.headers = {}  # ranges and conditions applied to the original object
     try:
-        reply = await _object(request, site.error_key)
+        reply = await _serve_object(request, site.error_key)
     except (AuthError, ClientError):
         return None
     if reply.status == 200:  # a redirect keeps its status
@@ -124,7 +126,7 @@ async def _error_document(
     return reply
 
 
-def _error_page(request: Request, fault: ErrorResponse) -> Reply:
+def _render_error_page(request: Request, fault: ErrorResponse) -> Reply:
     title = f"{fault.status} {HTTPStatus(fault.status).phrase}"
     details = (
         f"Code: {fault.code}",
@@ -139,8 +141,10 @@ def _error_page(request: Request, fault: ErrorResponse) -> Reply:
     )
 
 
-def _moved(request: Request, redirect: website.Redirect, key: str, matched: str = "") -> Reply:
-    return _redirect_reply(redirect.location(key, matched, request.host), redirect.status)
+def _apply_redirect(
+    request: Request, redirect: website.Redirect, key: str, matched: str = ""
+) -> Reply:
+    return _redirect_reply(redirect.build_location(key, matched, request.host), redirect.status)
 
 
 def _redirect_reply(location: str, status: int) -> Reply:

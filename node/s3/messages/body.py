@@ -75,14 +75,14 @@ class RequestBody:
         self._digests: dict[str, Digest] = {}
         self._kept: set[str] = set()
         if self.checksum:
-            self.want(self.checksum)
+            self.add_checksum(self.checksum)
         if sha256_claim and "SHA256" not in self._digests:
             self._digests["SHA256"] = hashlib.sha256()
         self._chunks: deque[memoryview] = deque()
         self._received = 0
         self._ended = False
 
-    def want(self, algorithm: str) -> None:
+    def add_checksum(self, algorithm: str) -> None:
         """Also computes `algorithm`, such as that of a multipart upload. Must be called before reading."""
         if not algorithm:
             return
@@ -92,14 +92,14 @@ class RequestBody:
 
     async def readinto(self, view: memoryview) -> int:
         if self._into is not None:
-            return await self._take_into(self._into, view)
+            return await self._read_direct(self._into, view)
         filled = 0
         size = len(view)
         while filled < size:
             if not self._chunks:
                 if self._received >= self.size or self._ended:
                     break
-                await self._pull()
+                await self._receive_message()
                 continue
             chunk = self._chunks[0]
             take = min(len(chunk), size - filled)
@@ -110,40 +110,40 @@ class RequestBody:
             else:
                 self._chunks[0] = chunk[take:]
         if filled < size and self._received < self.size:
-            raise _incomplete(self._received, self.size)
+            raise _incomplete_error(self._received, self.size)
         return filled
 
-    async def _take_into(self, into: ReceiveInto, view: memoryview) -> int:
+    async def _read_direct(self, into: ReceiveInto, view: memoryview) -> int:
         wanted = min(len(view), self.size - self._received)
         if not wanted:
             return 0
         try:
             filled = await into(view[:wanted])
         except TimeoutError:
-            raise _stalled() from None
+            raise _timeout_error() from None
         self._received += filled
         if filled < wanted:
-            raise _incomplete(self._received, self.size)
+            raise _incomplete_error(self._received, self.size)
         return filled
 
-    def digest(self, view: memoryview) -> None:
+    def update_digests(self, view: memoryview) -> None:
         self._md5.update(view)
         for digest in self._digests.values():
             digest.update(view)
 
     async def finish(self) -> BodyResult:
         while not self._ended:
-            await self._pull()
+            await self._receive_message()
         if self._received != self.size:
-            raise _incomplete(self._received, self.size)
-        trailers = self._finish_framing()
+            raise _incomplete_error(self._received, self.size)
+        trailers = self._read_trailers()
         found = {name: base64_digest(digest) for name, digest in self._digests.items()}
-        self._compare(found, trailers)
+        self._verify_digests(found, trailers)
         # A SHA-256 that only the signature required is not stored as an object checksum.
         kept = {name: value for name, value in found.items() if name in self._kept}
         return BodyResult(md5_hex=self._md5.hexdigest(), checksums=kept)
 
-    def _finish_framing(self) -> dict[str, str]:
+    def _read_trailers(self) -> dict[str, str]:
         if self._decoder is None:
             return {}
         try:
@@ -151,7 +151,7 @@ class RequestBody:
         except AuthError as error:
             raise _as_client_error(error) from None
 
-    def _compare(self, found: Mapping[str, str], trailers: Mapping[str, str]) -> None:
+    def _verify_digests(self, found: Mapping[str, str], trailers: Mapping[str, str]) -> None:
         if self._sha256_claim:
             computed = base64.b64decode(found["SHA256"]).hex()
             if not hmac.compare_digest(computed, self._sha256_claim):
@@ -172,20 +172,20 @@ class RequestBody:
         if self._trailer_algorithm:
             header = f"x-amz-checksum-{self._trailer_algorithm.lower()}"
             value = trailers.get(header, "")
-            if not wire.valid_checksum(self._trailer_algorithm, value):
+            if not wire.is_valid_checksum(self._trailer_algorithm, value):
                 raise CodedError(
                     "InvalidRequest", f"Value for {header} trailing header is invalid."
                 )
             claimed[self._trailer_algorithm] = value
         verify_checksums(claimed, found)
 
-    async def _pull(self) -> None:
+    async def _receive_message(self) -> None:
         """Reads one ASGI message. `receive` returns STALLED if the client times out."""
         message = await self._receive()
         if message["type"] != "http.request":
             if message["type"] == STALLED:
-                raise _stalled()
-            raise _incomplete(self._received, self.size)
+                raise _timeout_error()
+            raise _incomplete_error(self._received, self.size)
         data = message.get("body", b"")
         self._ended = not message.get("more_body", False)
         if not data:
@@ -193,7 +193,7 @@ class RequestBody:
         if self._decoder is None:
             self._received += len(data)
             if self._received > self.size:
-                raise _too_long(self.size)
+                raise _too_long_error(self.size)
             self._chunks.append(memoryview(data))
             return
         try:
@@ -218,7 +218,7 @@ def _as_client_error(error: AuthError) -> CodedError:
     return CodedError(error.code, error.message, **dict(error.details))
 
 
-def _stalled() -> CodedError:
+def _timeout_error() -> CodedError:
     return CodedError(
         "RequestTimeout",
         "Your socket connection to the server was not read from or written to within the "
@@ -226,7 +226,7 @@ def _stalled() -> CodedError:
     )
 
 
-def _incomplete(received: int, size: int) -> CodedError:
+def _incomplete_error(received: int, size: int) -> CodedError:
     return CodedError(
         "IncompleteBody",
         "You did not provide the number of bytes specified by the Content-Length HTTP header",
@@ -235,7 +235,7 @@ def _incomplete(received: int, size: int) -> CodedError:
     )
 
 
-def _too_long(size: int) -> CodedError:
+def _too_long_error(size: int) -> CodedError:
     return CodedError(
         "IncompleteBody",
         "You provided more bytes than the Content-Length HTTP header announced",
@@ -255,7 +255,7 @@ def open_body(
 ) -> RequestBody:
     """Returns the body that `headers` describe, without reading it. Raises ClientError for invalid headers."""
     streaming = auth.payload.streaming
-    size = _announced_size(headers, streaming)
+    size = _parse_declared_size(headers, streaming)
     if size > max_bytes:
         raise CodedError(
             "EntityTooLarge",
@@ -263,11 +263,11 @@ def open_body(
             ProposedSize=str(size),
             MaxSizeAllowed=str(max_bytes),
         )
-    claimed = wire.claimed_checksums(headers)
+    claimed = wire.parse_checksums(headers)
     trailer_names = tuple(
         filter(None, map(str.strip, headers.get("x-amz-trailer", "").lower().split(",")))
     )
-    trailer_algorithm = _trailer_algorithm(trailer_names) if streaming else ""
+    trailer_algorithm = _parse_trailer_algorithm(trailer_names) if streaming else ""
     if trailer_algorithm and claimed:
         raise CodedError(
             "InvalidRequest", "Expecting a single x-amz-checksum- header. Multiple were provided."
@@ -288,7 +288,7 @@ def open_body(
         receive,
         size=size,
         decoder=decoder,
-        md5_claim=_content_md5(headers.get("content-md5")),
+        md5_claim=_parse_content_md5(headers.get("content-md5")),
         sha256_claim=signed,
         claimed=claimed,
         trailer_algorithm=trailer_algorithm,
@@ -298,7 +298,7 @@ def open_body(
     )
 
 
-def _announced_size(headers: Mapping[str, str], streaming: bool) -> int:
+def _parse_declared_size(headers: Mapping[str, str], streaming: bool) -> int:
     name = "x-amz-decoded-content-length" if streaming else "content-length"
     text = headers.get(name)
     if text is None:
@@ -309,7 +309,7 @@ def _announced_size(headers: Mapping[str, str], streaming: bool) -> int:
     return int(text)
 
 
-def _trailer_algorithm(names: tuple[str, ...]) -> str:
+def _parse_trailer_algorithm(names: tuple[str, ...]) -> str:
     found = [wire.CHECKSUM_HEADERS[name] for name in names if name in wire.CHECKSUM_HEADERS]
     unknown = [name for name in names if name not in wire.CHECKSUM_HEADERS]
     if unknown or len(found) > 1:
@@ -319,7 +319,7 @@ def _trailer_algorithm(names: tuple[str, ...]) -> str:
     return found[0] if found else ""
 
 
-def _content_md5(text: str | None) -> bytes | None:
+def _parse_content_md5(text: str | None) -> bytes | None:
     if text is None:
         return None
     try:

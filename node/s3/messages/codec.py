@@ -40,17 +40,17 @@ def percent_decode(raw: bytes) -> str:
 
 
 @lru_cache(maxsize=4096)
-def _iso_second(second: int) -> str:
+def _format_iso_second(second: int) -> str:
     return datetime.fromtimestamp(second, UTC).strftime("%Y-%m-%dT%H:%M:%S")
 
 
-def iso_date(time_ns: int) -> str:
+def format_iso_date(time_ns: int) -> str:
     """Formats a time like 2009-10-12T17:50:30.000Z."""
-    return _iso_second(time_ns // 1_000_000_000) + _MILLISECONDS[time_ns // 1_000_000 % 1000]
+    return _format_iso_second(time_ns // 1_000_000_000) + _MILLISECONDS[time_ns // 1_000_000 % 1000]
 
 
 @lru_cache(maxsize=4096)
-def http_date(second: int) -> str:
+def format_http_date(second: int) -> str:
     """Formats a time like Wed, 12 Oct 2009 17:50:00 GMT."""
     return format_datetime(datetime.fromtimestamp(second, UTC), usegmt=True)
 
@@ -72,12 +72,12 @@ def parse_http_date(text: str) -> float | None:
         return None
 
 
-def strip_etag(text: str) -> str:
+def unquote_etag(text: str) -> str:
     """Removes the W/ prefix and quotes from an ETag."""
     return text.strip().removeprefix("W/").strip('"')
 
 
-def list_token(after: str) -> str:
+def encode_list_token(after: str) -> str:
     """Returns an opaque continuation token. It contains only the cursor, so any node can continue from it."""
     return base64.urlsafe_b64encode(b"1" + after.encode()).decode()
 
@@ -117,7 +117,7 @@ def parse_part_paging(max_parts: str, marker: str) -> tuple[int, int]:
     return limit, parse_integer(marker, "part-number-marker", 0, 2**31 - 1)
 
 
-def text_header(name: bytes, value: str) -> tuple[bytes, bytes]:
+def encode_header(name: bytes, value: str) -> tuple[bytes, bytes]:
     """Builds a header from stored or client-supplied text, dropping control characters."""
     clean = value if value.isprintable() else "".join(c for c in value if c >= " " and c != "\x7f")
     try:

@@ -16,7 +16,7 @@ _BLOCK_BYTES = 64 * limits.KIB
 _MAX_PARTS = 256
 
 
-class Form:
+class FormParser:
     """Parses a multipart/form-data body. Read the fields, then the file until it ends, then call `finish`."""
 
     def __init__(self, body: Body, content_type: str) -> None:
@@ -47,46 +47,46 @@ class Form:
             self._parser = MultipartParser(
                 options[b"boundary"],
                 {
-                    "on_part_begin": self._part_begins,
-                    "on_header_field": self._header_field,
-                    "on_header_value": self._header_value,
-                    "on_header_end": self._header_ends,
-                    "on_headers_finished": self._headers_end,
-                    "on_part_data": self._data,
-                    "on_part_end": self._part_ends,
-                    "on_end": self._end,
+                    "on_part_begin": self._on_part_begin,
+                    "on_header_field": self._on_header_field,
+                    "on_header_value": self._on_header_value,
+                    "on_header_end": self._on_header_end,
+                    "on_headers_finished": self._on_headers_finished,
+                    "on_part_data": self._on_part_data,
+                    "on_part_end": self._on_part_end,
+                    "on_end": self._on_end,
                 },
             )
         except FormParserError:
-            raise _malformed() from None
+            raise _malformed_form_error() from None
 
-    async def fields(self) -> dict[str, str]:
+    async def read_fields(self) -> dict[str, str]:
         """Returns the fields that precede the file, with lower-case names."""
         while not self._file_begun:
-            if not await self._pull():
+            if not await self._parse_next_block():
                 raise CodedError(
                     "InvalidArgument", "POST requires exactly one file upload per request."
                 )
         return self._fields
 
-    async def take(self, most: int) -> bytes:
+    async def read_file(self, most: int) -> bytes:
         """Returns the next `most` bytes of the file, or fewer at its end."""
         while len(self._file) < most and not self._file_ended:
-            if not await self._pull():
-                raise _malformed()
+            if not await self._parse_next_block():
+                raise _malformed_form_error()
         chunk = bytes(self._file[:most])
         del self._file[:most]
         return chunk
 
     async def finish(self) -> None:
         """Reads the rest of the body. Raises if the form is truncated, so that it is not stored."""
-        while await self._pull():
+        while await self._parse_next_block():
             pass
         if not self._ended:
-            raise _malformed()
+            raise _malformed_form_error()
         await self._body.finish()
 
-    async def _pull(self) -> bool:
+    async def _parse_next_block(self) -> bool:
         """Parses one more block. Returns False at the end of the body."""
         if not self._left:
             return False
@@ -96,36 +96,36 @@ class Form:
         try:
             self._parser.write(bytes(view))
         except FormParserError:
-            raise _malformed() from None
+            raise _malformed_form_error() from None
         return True
 
     # ---- parser callbacks ------------------------------------------------------------------------
-    def _part_begins(self) -> None:
+    def _on_part_begin(self) -> None:
         self._parts += 1
         if self._parts > _MAX_PARTS:
-            raise _malformed()
+            raise _malformed_form_error()
         self._disposition = self._header = self._value = b""
         self._text.clear()
 
-    def _header_field(self, data: bytes, start: int, end: int) -> None:
+    def _on_header_field(self, data: bytes, start: int, end: int) -> None:
         self._header += data[start:end]
 
-    def _header_value(self, data: bytes, start: int, end: int) -> None:
+    def _on_header_value(self, data: bytes, start: int, end: int) -> None:
         self._value += data[start:end]
 
-    def _header_ends(self) -> None:
+    def _on_header_end(self) -> None:
         if self._header.lower() == b"content-disposition":
             self._disposition = self._value
         self._header = self._value = b""
 
-    def _headers_end(self) -> None:
+    def _on_headers_finished(self) -> None:
         _, options = parse_options_header(self._disposition)
-        self._name = _text(options.get(b"name", b"")).lower()
+        self._name = _decode_text(options.get(b"name", b"")).lower()
         if self._name == "file" and not self._file_begun:
             self._in_file = self._file_begun = True
-            self.filename = _text(options.get(b"filename", b""))
+            self.filename = _decode_text(options.get(b"filename", b""))
 
-    def _data(self, data: bytes, start: int, end: int) -> None:
+    def _on_part_data(self, data: bytes, start: int, end: int) -> None:
         if self._in_file:
             self._file += data[start:end]
         elif not self._file_begun:
@@ -137,26 +137,26 @@ class Form:
                 )
             self._text += data[start:end]
 
-    def _part_ends(self) -> None:
+    def _on_part_end(self) -> None:
         if self._in_file:
             self._in_file, self._file_ended = False, True
         elif not self._file_begun:
             if not self._name or self._name in self._fields:
-                raise _malformed()
-            self._fields[self._name] = _text(bytes(self._text))
+                raise _malformed_form_error()
+            self._fields[self._name] = _decode_text(bytes(self._text))
 
-    def _end(self) -> None:
+    def _on_end(self) -> None:
         self._ended = True
 
 
-def _text(data: bytes) -> str:
+def _decode_text(data: bytes) -> str:
     try:
         return data.decode("utf-8")
     except UnicodeDecodeError:
-        raise _malformed() from None
+        raise _malformed_form_error() from None
 
 
-def _malformed() -> CodedError:
+def _malformed_form_error() -> CodedError:
     return CodedError(
         "MalformedPOSTRequest",
         "The body of your POST request is not well-formed multipart/form-data.",

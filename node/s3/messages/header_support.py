@@ -86,10 +86,10 @@ _ROUTINE = frozenset(
     | CHECKSUM_HEADERS.keys()
 )
 # True if the headers request no feature (condition, metadata, tag, grant, lock, key) and none is unknown.
-are_routine = _ROUTINE.issuperset
+are_all_basic = _ROUTINE.issuperset
 
 
-def check(headers: Mapping[str, str]) -> None:
+def reject_unsupported(headers: Mapping[str, str]) -> None:
     """Raises NotImplemented for a header that requests an unsupported feature."""
     if _PASSED.issuperset(headers):
         return

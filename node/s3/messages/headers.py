@@ -36,45 +36,45 @@ _CONDITION_NAMES = {
 }
 
 
-def conditions(headers: Mapping[str, str], prefix: str = "") -> Conditions:
+def parse_conditions(headers: Mapping[str, str], prefix: str = "") -> Conditions:
     """Parses the four If-* headers. `prefix` is "x-amz-copy-source-" for conditions on a copy source."""
     match, none_match, modified, unmodified = _CONDITION_NAMES[prefix]
     since, until = headers.get(modified), headers.get(unmodified)
     if since is None and until is None and match not in headers and none_match not in headers:
         return NO_CONDITIONS
     return Conditions(
-        if_match=_etags(headers.get(match, "")),
-        if_none_match=_etags(headers.get(none_match, "")),
+        if_match=_parse_etags(headers.get(match, "")),
+        if_none_match=_parse_etags(headers.get(none_match, "")),
         if_modified_since_s=None if since is None else codec.parse_http_date(since),
         if_unmodified_since_s=None if until is None else codec.parse_http_date(until),
     )
 
 
-def _etags(text: str) -> tuple[str, ...]:
+def _parse_etags(text: str) -> tuple[str, ...]:
     if not text:
         return ()
-    return tuple(tag for item in text.split(",") if (tag := codec.strip_etag(item)))
+    return tuple(tag for item in text.split(",") if (tag := codec.unquote_etag(item)))
 
 
-def write_conditions(headers: Mapping[str, str]) -> Conditions:
+def parse_write_conditions(headers: Mapping[str, str]) -> Conditions:
     """Parses the conditions of a write: If-Match with one ETag, and If-None-Match."""
     if "if-match" not in headers and "if-none-match" not in headers:
         return NO_CONDITIONS
-    found = conditions(headers)
+    found = parse_conditions(headers)
     if len(found.if_match) > 1:
         message = "If-Match must contain a single ETag on a write"
         raise CodedError("NotImplemented", message, Header="If-Match")
     return Conditions(if_match=found.if_match, if_none_match=found.if_none_match)
 
 
-def byte_range(text: str) -> ByteRange | None:
+def parse_range(text: str) -> ByteRange | None:
     """Parses a Range header. Returns None if it must be ignored because it is malformed or has several ranges."""
     unit, equals, spec = text.partition("=")
     if not equals or unit.strip().lower() != "bytes" or "," in spec:
         return None
     first, dash, last = spec.strip().partition("-")
     first, last = first.strip(), last.strip()
-    if not dash or not _digits(first) or not _digits(last) or not (first or last):
+    if not dash or not _is_valid_offset(first) or not _is_valid_offset(last) or not (first or last):
         return None
     if not first:
         return ByteRange(first=None, last=int(last))
@@ -83,13 +83,13 @@ def byte_range(text: str) -> ByteRange | None:
     return ByteRange(first=int(first), last=int(last) if last else None)
 
 
-def _digits(text: str) -> bool:
+def _is_valid_offset(text: str) -> bool:
     return not text or (text.isascii() and text.isdigit() and len(text) <= _MAX_DIGITS)
 
 
-def copy_range(text: str) -> ByteRange:
+def parse_copy_range(text: str) -> ByteRange:
     """Parses x-amz-copy-source-range, which must have the form bytes=first-last."""
-    found = byte_range(text)
+    found = parse_range(text)
     if found is None or found.first is None or found.last is None:
         raise CodedError(
             "InvalidArgument",
@@ -120,7 +120,7 @@ def resolve_range(wanted: ByteRange, size: int) -> tuple[int, int]:
     return start, end
 
 
-def stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
+def select_stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
     """Returns the headers that are stored with an object. The aws-chunked encoding is never stored."""
     found = {name: headers[name] for name in STORED_HEADERS if headers.get(name)}
     if not found.get(REDIRECT_LOCATION, "/").startswith(("/", "http://", "https://")):
@@ -136,7 +136,7 @@ def stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
     return found
 
 
-def metadata(headers: Mapping[str, str]) -> dict[str, str]:
+def parse_user_metadata(headers: Mapping[str, str]) -> dict[str, str]:
     """Returns the user metadata without its prefix. Non-ASCII bytes round-trip as Latin-1."""
     found = {name[len(_META) :]: value for name, value in headers.items() if name.startswith(_META)}
     size = sum(len(name) + len(value) for name, value in found.items())
@@ -160,7 +160,7 @@ def check_tags(tags: Mapping[str, str], most: int = limits.MAX_TAGS) -> None:
             raise CodedError("InvalidTag", "The TagValue you have provided is invalid")
 
 
-def tagging(text: str) -> dict[str, str]:
+def parse_tagging(text: str) -> dict[str, str]:
     """Parses the URL-encoded x-amz-tagging header, and returns the tags sorted by key."""
     found: dict[str, str] = {}
     for pair in text.split("&"):
@@ -175,14 +175,14 @@ def tagging(text: str) -> dict[str, str]:
     return dict(sorted(found.items()))
 
 
-def claimed_checksums(headers: Mapping[str, str]) -> dict[str, str]:
+def parse_checksums(headers: Mapping[str, str]) -> dict[str, str]:
     """Returns the base64 value of the x-amz-checksum-* header by algorithm, after validating its syntax."""
     found: dict[str, str] = {}
     for header, algorithm in CHECKSUM_HEADERS.items():
         value = headers.get(header)
         if value is None:
             continue
-        if not valid_checksum(algorithm, value):
+        if not is_valid_checksum(algorithm, value):
             raise CodedError("InvalidRequest", f"Value for {header} header is invalid.")
         found[algorithm] = value
     if len(found) > 1:
@@ -192,14 +192,14 @@ def claimed_checksums(headers: Mapping[str, str]) -> dict[str, str]:
     return found
 
 
-def valid_checksum(algorithm: str, value: str) -> bool:
+def is_valid_checksum(algorithm: str, value: str) -> bool:
     try:
         return len(base64.b64decode(value, validate=True)) == ALGORITHMS[algorithm].digest_bytes
     except (binascii.Error, ValueError):
         return False
 
 
-def checksum_algorithm(headers: Mapping[str, str], header: str) -> str:
+def parse_checksum_algorithm(headers: Mapping[str, str], header: str) -> str:
     """Returns the canonical name of the algorithm in `header`, or "" for none."""
     name = headers.get(header, "").upper()
     if name and name not in ALGORITHMS:
@@ -211,7 +211,7 @@ def checksum_algorithm(headers: Mapping[str, str], header: str) -> str:
     return name
 
 
-def checksum_kind(headers: Mapping[str, str]) -> str:
+def parse_checksum_type(headers: Mapping[str, str]) -> str:
     """Returns x-amz-checksum-type, or "" if it is absent."""
     kind = headers.get("x-amz-checksum-type", "").upper()
     if kind not in ("", COMPOSITE, FULL_OBJECT):
@@ -219,10 +219,10 @@ def checksum_kind(headers: Mapping[str, str]) -> str:
     return kind
 
 
-def upload_checksum(headers: Mapping[str, str]) -> tuple[str, str]:
+def parse_multipart_checksum(headers: Mapping[str, str]) -> tuple[str, str]:
     """Returns the checksum algorithm and type of a multipart upload, or ("", "") for none."""
-    algorithm = checksum_algorithm(headers, "x-amz-checksum-algorithm")
-    kind = checksum_kind(headers)
+    algorithm = parse_checksum_algorithm(headers, "x-amz-checksum-algorithm")
+    kind = parse_checksum_type(headers)
     if not algorithm:
         if kind:
             raise CodedError(
@@ -241,13 +241,13 @@ def upload_checksum(headers: Mapping[str, str]) -> tuple[str, str]:
     return algorithm, kind
 
 
-def refuse_unsupported(headers: Mapping[str, str]) -> None:
+def check_storage_class(headers: Mapping[str, str]) -> None:
     """Rejects any storage class except STANDARD. node.s3.messages.header_support rejects unsupported headers."""
     if headers.get("x-amz-storage-class", "STANDARD") != "STANDARD":
         raise CodedError("InvalidStorageClass", "The storage class you specified is not valid")
 
 
-def copy_source(text: str) -> tuple[str, str, str]:
+def parse_copy_source(text: str) -> tuple[str, str, str]:
     """Returns the bucket, key and version id (or "") in x-amz-copy-source. '+' is not decoded."""
     path, question, query = text.partition("?")
     version = ""

@@ -27,7 +27,7 @@ _OF_BUCKET = frozenset({"LocationConstraint", "Tags"})
 _OF_PART = frozenset({f"Checksum{name}" for name in ALGORITHMS})
 
 
-class _CappedBuilder(TreeBuilder):
+class _LimitedTreeBuilder(TreeBuilder):
     def __init__(self) -> None:
         super().__init__()
         self._count = 0
@@ -45,7 +45,7 @@ class _CappedBuilder(TreeBuilder):
         return super().end(tag)
 
 
-def malformed(message: str = "") -> CodedError:
+def malformed_xml_error(message: str = "") -> CodedError:
     return CodedError(
         "MalformedXML",
         message
@@ -53,7 +53,7 @@ def malformed(message: str = "") -> CodedError:
     )
 
 
-def parse(data: bytes, root: str) -> Element:
+def parse_xml(data: bytes, root: str) -> Element:
     """Returns the document's root element, which must be named `root`. Raises MalformedXML.
 
     A byte order mark overrides the declared encoding, because editors re-encode files without updating the
@@ -62,7 +62,7 @@ def parse(data: bytes, root: str) -> Element:
     mark = text_files.encoding_from_bom(data)
     misspelt = _UTF_8.match(data) is not None
     parser = DefusedXMLParser(
-        target=_CappedBuilder(),
+        target=_LimitedTreeBuilder(),
         encoding="utf-8" if mark or misspelt else None,
         forbid_dtd=True,
         forbid_entities=True,
@@ -74,84 +74,86 @@ def parse(data: bytes, root: str) -> Element:
         parser.feed(data.lstrip(_BLANKS))  # tolerate blank lines before the declaration
         element: Element = parser.close()
     except (ParseError, DefusedXmlException, ValueError, LookupError):
-        raise malformed() from None
-    if local_name(element.tag) != root:
-        raise malformed()
+        raise malformed_xml_error() from None
+    if strip_namespace(element.tag) != root:
+        raise malformed_xml_error()
     return element
 
 
-def local_name(tag: str) -> str:
+def strip_namespace(tag: str) -> str:
     return tag.rpartition("}")[2]
 
 
-def children(element: Element, name: str) -> Iterator[Element]:
-    return (child for child in element if local_name(child.tag) == name)
+def find_children(element: Element, name: str) -> Iterator[Element]:
+    return (child for child in element if strip_namespace(child.tag) == name)
 
 
-def _fields(element: Element) -> dict[str, str]:
+def _parse_fields(element: Element) -> dict[str, str]:
     """Returns the text of each child by name. Raises MalformedXML for a repeated name."""
     found: dict[str, str] = {}
     for child in element:
-        name = local_name(child.tag)
+        name = strip_namespace(child.tag)
         if name in found:
-            raise malformed()
+            raise malformed_xml_error()
         found[name] = child.text or ""
     return found
 
 
-def _refuse_rest(asked: Set[str], known: Set[str]) -> None:
+def _reject_unknown(asked: Set[str], known: Set[str]) -> None:
     """Rejects unknown elements, because ignoring one could drop a condition that the client relies on."""
     for name in sorted(asked - known):
         raise CodedError("NotImplemented", f"{name[:100]} is not implemented")
 
 
-def location_constraint(data: bytes) -> str:
+def parse_location_constraint(data: bytes) -> str:
     """Returns the LocationConstraint of a CreateBucketConfiguration, or ""."""
     if not data.strip():
         return ""
-    fields = _fields(parse(data, "CreateBucketConfiguration"))
+    fields = _parse_fields(parse_xml(data, "CreateBucketConfiguration"))
     for name in ("Location", "Bucket"):
         if name in fields:
             raise CodedError("NotImplemented", "Directory buckets are not implemented")
-    _refuse_rest(fields.keys(), _OF_BUCKET)
+    _reject_unknown(fields.keys(), _OF_BUCKET)
     return fields.get("LocationConstraint", "").strip()
 
 
 @dataclass(slots=True)
-class DeleteEntry:
+class DeleteObjectsEntry:
     key: str
     version_id: str
     etag: str
 
 
-def delete_entries(data: bytes) -> tuple[bool, list[DeleteEntry]]:
+def parse_delete_entries(data: bytes) -> tuple[bool, list[DeleteObjectsEntry]]:
     """Returns the Quiet flag and the 1 to 1,000 entries of a Delete document."""
-    root = parse(data, "Delete")
-    quiet = any((child.text or "").strip().lower() == "true" for child in children(root, "Quiet"))
+    root = parse_xml(data, "Delete")
+    quiet = any(
+        (child.text or "").strip().lower() == "true" for child in find_children(root, "Quiet")
+    )
     entries = []
-    for child in children(root, "Object"):
-        fields = _fields(child)
-        _refuse_rest(fields.keys(), _OF_DELETED)
+    for child in find_children(root, "Object"):
+        fields = _parse_fields(child)
+        _reject_unknown(fields.keys(), _OF_DELETED)
         key = fields.get("Key", "")
         if not key:
-            raise malformed()
+            raise malformed_xml_error()
         entries.append(
-            DeleteEntry(
-                key, fields.get("VersionId", "").strip(), codec.strip_etag(fields.get("ETag", ""))
+            DeleteObjectsEntry(
+                key, fields.get("VersionId", "").strip(), codec.unquote_etag(fields.get("ETag", ""))
             )
         )
     if not 1 <= len(entries) <= limits.MAX_DELETE_KEYS:
-        raise malformed()
+        raise malformed_xml_error()
     return quiet, entries
 
 
-def completed_parts(data: bytes) -> tuple[CompletedPart, ...]:
+def parse_completed_parts(data: bytes) -> tuple[CompletedPart, ...]:
     """Returns the parts of a CompleteMultipartUpload document, which must be in ascending order."""
-    root = parse(data, "CompleteMultipartUpload")
+    root = parse_xml(data, "CompleteMultipartUpload")
     parts: list[CompletedPart] = []
-    for child in children(root, "Part"):
-        fields = _fields(child)
-        _refuse_rest({name for name in fields if name.startswith("Checksum")}, _OF_PART)
+    for child in find_children(root, "Part"):
+        fields = _parse_fields(child)
+        _reject_unknown({name for name in fields if name.startswith("Checksum")}, _OF_PART)
         number = codec.parse_integer(
             fields.get("PartNumber", "").strip(), "PartNumber", 1, limits.MAX_PARTS
         )
@@ -160,9 +162,9 @@ def completed_parts(data: bytes) -> tuple[CompletedPart, ...]:
                 "InvalidPartOrder",
                 "The list of parts was not in ascending order. Parts must be ordered by part number.",
             )
-        etag = codec.strip_etag(fields.get("ETag", ""))
+        etag = codec.unquote_etag(fields.get("ETag", ""))
         if not etag:
-            raise malformed()
+            raise malformed_xml_error()
         checksums = {
             algorithm: text.strip()
             for algorithm in ALGORITHMS
@@ -170,5 +172,5 @@ def completed_parts(data: bytes) -> tuple[CompletedPart, ...]:
         }
         parts.append(CompletedPart(number=number, etag=etag, checksums=checksums))
     if not parts or len(parts) > limits.MAX_PARTS:
-        raise malformed()
+        raise malformed_xml_error()
     return tuple(parts)

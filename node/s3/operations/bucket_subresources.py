@@ -4,145 +4,149 @@ from __future__ import annotations
 
 from node.s3.handlers import (
     acl,
-    configuration,
+    bucket_configuration,
     inventory,
     object_lock,
     policy,
     replication,
     website,
 )
-from node.s3.operations.entry_builders import ACL_NOTE, configuration_entries, subresource_entry
+from node.s3.operations.entry_builders import ACL_NOTE, define_get_put_delete, define_subresource
 from node.s3.types import Operation
 
 BUCKET_SUBRESOURCES: tuple[Operation, ...] = (
-    *configuration_entries(
-        "BucketTagging", "tagging", "s3:%sBucketTagging", *configuration.TAGGING.handlers
+    *define_get_put_delete(
+        "BucketTagging", "tagging", "s3:%sBucketTagging", *bucket_configuration.TAGGING.handlers
     ),
-    subresource_entry("GetBucketPolicy", "GET /bucket?policy", policy.get),
-    subresource_entry("PutBucketPolicy", "PUT /bucket?policy", policy.put),
-    subresource_entry("DeleteBucketPolicy", "DELETE /bucket?policy", policy.delete),
-    subresource_entry("GetBucketPolicyStatus", "GET /bucket?policyStatus", policy.status),
-    *configuration_entries(
+    define_subresource("GetBucketPolicy", "GET /bucket?policy", policy.get_policy),
+    define_subresource("PutBucketPolicy", "PUT /bucket?policy", policy.put_policy),
+    define_subresource("DeleteBucketPolicy", "DELETE /bucket?policy", policy.delete_policy),
+    define_subresource(
+        "GetBucketPolicyStatus", "GET /bucket?policyStatus", policy.get_policy_status
+    ),
+    *define_get_put_delete(
         "PublicAccessBlock",
         "publicAccessBlock",
         "s3:%sBucketPublicAccessBlock",
-        *configuration.PUBLIC_ACCESS_BLOCK.handlers,
+        *bucket_configuration.PUBLIC_ACCESS_BLOCK.handlers,
     ),
-    *configuration_entries(
+    *define_get_put_delete(
         "BucketOwnershipControls",
         "ownershipControls",
         "s3:%sBucketOwnershipControls",
-        *configuration.OWNERSHIP.handlers,
+        *bucket_configuration.OWNERSHIP.handlers,
         note="the default is `BucketOwnerEnforced`; until a value is set, writes may also specify "
         "the ACL `private`",
     ),
-    subresource_entry("GetBucketAcl", "GET /bucket?acl", acl.get_bucket),
-    subresource_entry("PutBucketAcl", "PUT /bucket?acl", acl.put_bucket, note=ACL_NOTE),
-    *configuration_entries("BucketCors", "cors", "s3:%sBucketCORS", *configuration.CORS.handlers),
-    *configuration_entries(
+    define_subresource("GetBucketAcl", "GET /bucket?acl", acl.get_bucket_acl),
+    define_subresource("PutBucketAcl", "PUT /bucket?acl", acl.put_bucket_acl, note=ACL_NOTE),
+    *define_get_put_delete(
+        "BucketCors", "cors", "s3:%sBucketCORS", *bucket_configuration.CORS.handlers
+    ),
+    *define_get_put_delete(
         "BucketRequestPayment",
         "requestPayment",
         "s3:%sBucketRequestPayment",
-        configuration.REQUEST_PAYMENT.get,
-        configuration.put_request_payment,
+        bucket_configuration.REQUEST_PAYMENT.get,
+        bucket_configuration.put_request_payment,
         note="owner's account only. With `Requester`, other accounts must send "
         "`x-amz-request-payer`. There is no billing; the access logs record each requester's usage",
     ),
-    *configuration_entries(
+    *define_get_put_delete(
         "BucketLogging",
         "logging",
         "s3:%sBucketLogging",
-        configuration.LOGGING.get,
-        configuration.put_logging,
+        bucket_configuration.LOGGING.get,
+        bucket_configuration.put_logging,
         note="the target bucket must have the same owner and be writable by the caller; `TargetGrants` returns 501",
     ),
-    *configuration_entries(
+    *define_get_put_delete(
         "BucketAccelerateConfiguration",
         "accelerate",
         "s3:%sAccelerateConfiguration",
-        configuration.ACCELERATE.get,
-        configuration.ACCELERATE.put,
+        bucket_configuration.ACCELERATE.get,
+        bucket_configuration.ACCELERATE.put,
         note="always suspended; `Enabled` returns 501",
     ),
-    *configuration_entries(
+    *define_get_put_delete(
         "BucketNotificationConfiguration",
         "notification",
         "s3:%sBucketNotification",
-        configuration.NOTIFICATION.get,
-        configuration.put_notification,
+        bucket_configuration.NOTIFICATION.get,
+        bucket_configuration.put_notification,
         note="destinations are the configured webhooks; events report created and removed objects",
     ),
-    subresource_entry("GetBucketWebsite", "GET /bucket?website", website.CONFIGURATION.get),
-    subresource_entry(
+    define_subresource("GetBucketWebsite", "GET /bucket?website", website.CONFIGURATION.get),
+    define_subresource(
         "PutBucketWebsite",
         "PUT /bucket?website",
-        website.put,
+        website.put_website,
         note="requires `HOLDFAST_WEBSITE_DOMAIN`; pages are served at `BUCKET.<website domain>`",
     ),
-    subresource_entry(
+    define_subresource(
         "DeleteBucketWebsite", "DELETE /bucket?website", website.CONFIGURATION.delete
     ),
-    *configuration_entries(
+    *define_get_put_delete(
         "BucketEncryption",
         "encryption",
         "s3:%sEncryptionConfiguration",
-        *configuration.ENCRYPTION.handlers,
+        *bucket_configuration.ENCRYPTION.handlers,
     ),
-    *configuration_entries(
+    *define_get_put_delete(
         "BucketReplication",
         "replication",
         "s3:%sReplicationConfiguration",
-        configuration.REPLICATION.get,
-        replication.put,
-        configuration.REPLICATION.delete,
+        bucket_configuration.REPLICATION.get,
+        replication.put_replication,
+        bucket_configuration.REPLICATION.delete,
         note="destinations are `arn:aws:s3:TARGET::BUCKET` with a configured remote target; "
         "requires `iam:PassRole`; `ReplicaModifications`, `ReplicationTime` and `Metrics` return 501",
     ),
-    *configuration_entries(
+    *define_get_put_delete(
         "BucketLifecycleConfiguration",
         "lifecycle",
         "s3:%sLifecycleConfiguration",
-        configuration.get_lifecycle,
-        configuration.put_lifecycle,
+        bucket_configuration.get_lifecycle,
+        bucket_configuration.put_lifecycle,
         note="transitions use the storage classes in `HOLDFAST_STORAGE_CLASSES`",
     ),
-    subresource_entry(
+    define_subresource(
         "DeleteBucketLifecycle",
         "DELETE /bucket?lifecycle",
-        configuration.LIFECYCLE.delete,
+        bucket_configuration.LIFECYCLE.delete,
         "s3:PutLifecycleConfiguration",
     ),
-    subresource_entry(
+    define_subresource(
         "GetBucketInventoryConfiguration",
         "GET /bucket?inventory&id",
-        inventory.get,
+        inventory.get_inventory,
         "s3:GetInventoryConfiguration",
         optional="continuation-token",
     ),
-    subresource_entry(
+    define_subresource(
         "PutBucketInventoryConfiguration",
         "PUT /bucket?inventory",
-        inventory.put,
+        inventory.put_inventory,
         "s3:PutInventoryConfiguration",
         optional="id",
         note="CSV only (`ORC` and `Parquet` return 501); the destination bucket must have the "
         "same owner and be writable by the caller",
     ),
-    subresource_entry(
+    define_subresource(
         "ListBucketInventoryConfigurations",
         "GET /bucket?inventory",
-        inventory.list_all,
+        inventory.list_inventories,
         "s3:GetInventoryConfiguration",
         optional="continuation-token",
     ),
-    subresource_entry(
+    define_subresource(
         "DeleteBucketInventoryConfiguration",
         "DELETE /bucket?inventory",
-        inventory.delete,
+        inventory.delete_inventory,
         "s3:PutInventoryConfiguration",
         optional="id",
     ),
-    *configuration_entries(
+    *define_get_put_delete(
         "ObjectLockConfiguration",
         "object-lock",
         "s3:%sBucketObjectLockConfiguration",

@@ -19,7 +19,7 @@ PATHS = {
 _LEVELS = {path: level for level, path in PATHS.items()}
 
 
-def operation_entry(
+def define_operation(
     name: str,
     request_line: str,
     handler: Handler,
@@ -57,7 +57,7 @@ def operation_entry(
     )
 
 
-def subresource_entry(
+def define_subresource(
     name: str,
     request_line: str,
     handler: Handler,
@@ -70,7 +70,7 @@ def subresource_entry(
     conditions: Callable[[Request], Mapping[str, Any]] | None = None,
 ) -> Operation:
     """Returns an entry with the default timeout. A PUT or POST has a document, and an object may have a versionId."""
-    return operation_entry(
+    return define_operation(
         name,
         request_line,
         handler,
@@ -85,7 +85,7 @@ def subresource_entry(
     )
 
 
-def configuration_entries(
+def define_get_put_delete(
     name: str,
     query: str,
     action: str,
@@ -98,12 +98,12 @@ def configuration_entries(
     """Returns the Get, Put and Delete entries of a bucket configuration. Delete requires the Put permission."""
     target = f"/bucket?{query}"
     entries = (
-        subresource_entry(f"Get{name}", f"GET {target}", get, action % "Get"),
-        subresource_entry(f"Put{name}", f"PUT {target}", put, action % "Put", note=note),
+        define_subresource(f"Get{name}", f"GET {target}", get, action % "Get"),
+        define_subresource(f"Put{name}", f"PUT {target}", put, action % "Put", note=note),
     )
     if delete is None:
         return entries
     return (
         *entries,
-        subresource_entry(f"Delete{name}", f"DELETE {target}", delete, action % "Put"),
+        define_subresource(f"Delete{name}", f"DELETE {target}", delete, action % "Put"),
     )

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from node.s3.handlers import (
     acl,
-    attributes,
     copying,
     multipart,
+    object_attributes,
     object_lock,
     objects,
     restore,
     tagging,
 )
 from node.s3.operations import condition_keys
-from node.s3.operations.entry_builders import ACL_NOTE, operation_entry, subresource_entry
+from node.s3.operations.entry_builders import ACL_NOTE, define_operation, define_subresource
 from node.s3.types import BodyKind, Operation
 
 _READ_PARAMETERS = (
@@ -22,14 +22,14 @@ _READ_PARAMETERS = (
 )
 
 OBJECTS: tuple[Operation, ...] = (
-    operation_entry(
+    define_operation(
         "PutObject",
         "PUT /bucket/key",
-        objects.put,
+        objects.put_object,
         body=BodyKind.PAYLOAD,
         note="up to 5 TiB; multipart uploads up to 48.8 TiB",
     ),
-    operation_entry(
+    define_operation(
         "CopyObject",
         "PUT /bucket/key",
         copying.copy_object,
@@ -37,101 +37,103 @@ OBJECTS: tuple[Operation, ...] = (
         headers="x-amz-copy-source",
         slow=True,
     ),
-    operation_entry(
+    define_operation(
         "GetObject",
         "GET /bucket/key",
-        objects.get,
+        objects.get_object,
         body=BodyKind.STREAM,
         optional=_READ_PARAMETERS,
         version_action="s3:GetObjectVersion",
     ),
-    operation_entry(
+    define_operation(
         "HeadObject",
         "HEAD /bucket/key",
-        objects.head,
+        objects.head_object,
         "s3:GetObject",
         optional=_READ_PARAMETERS,
         version_action="s3:GetObjectVersion",
     ),
-    operation_entry(
+    define_operation(
         "DeleteObject",
         "DELETE /bucket/key",
-        objects.delete,
+        objects.delete_object,
         optional="versionId",
         version_action="s3:DeleteObjectVersion",
     ),
-    operation_entry(
+    define_operation(
         "GetObjectAttributes",
         "GET /bucket/key?attributes",
-        attributes.get_attributes,
+        object_attributes.get_attributes,
         optional="versionId",
         version_action="s3:GetObjectVersionAttributes",
     ),
-    subresource_entry(
+    define_subresource(
         "GetObjectTagging",
         "GET /bucket/key?tagging",
-        tagging.get,
+        tagging.get_tagging,
         version_action="s3:GetObjectVersionTagging",
     ),
-    subresource_entry(
+    define_subresource(
         "PutObjectTagging",
         "PUT /bucket/key?tagging",
-        tagging.put,
+        tagging.put_tagging,
         version_action="s3:PutObjectVersionTagging",
         authorizes_itself=True,
     ),
-    subresource_entry(
+    define_subresource(
         "DeleteObjectTagging",
         "DELETE /bucket/key?tagging",
-        tagging.delete,
+        tagging.delete_tagging,
         version_action="s3:DeleteObjectVersionTagging",
     ),
-    subresource_entry(
+    define_subresource(
         "RestoreObject",
         "POST /bucket/key?restore",
-        restore.restore,
+        restore.restore_object,
         note="for objects that a lifecycle rule has transitioned to cold storage",
     ),
-    subresource_entry(
+    define_subresource(
         "GetObjectAcl",
         "GET /bucket/key?acl",
-        acl.get_object,
+        acl.get_object_acl,
         version_action="s3:GetObjectVersionAcl",
     ),
-    subresource_entry(
+    define_subresource(
         "PutObjectAcl",
         "PUT /bucket/key?acl",
-        acl.put_object,
+        acl.put_object_acl,
         version_action="s3:PutObjectVersionAcl",
         note=ACL_NOTE,
     ),
-    subresource_entry("GetObjectRetention", "GET /bucket/key?retention", object_lock.get_retention),
-    subresource_entry(
+    define_subresource(
+        "GetObjectRetention", "GET /bucket/key?retention", object_lock.get_retention
+    ),
+    define_subresource(
         "PutObjectRetention",
         "PUT /bucket/key?retention",
         object_lock.put_retention,
-        conditions=condition_keys.retention,
+        conditions=condition_keys.parse_retention_keys,
     ),
-    subresource_entry(
+    define_subresource(
         "GetObjectLegalHold", "GET /bucket/key?legal-hold", object_lock.get_legal_hold
     ),
-    subresource_entry(
+    define_subresource(
         "PutObjectLegalHold",
         "PUT /bucket/key?legal-hold",
         object_lock.put_legal_hold,
-        conditions=condition_keys.legal_hold,
+        conditions=condition_keys.parse_legal_hold_keys,
     ),
-    operation_entry(
-        "CreateMultipartUpload", "POST /bucket/key?uploads", multipart.create, "s3:PutObject"
+    define_operation(
+        "CreateMultipartUpload", "POST /bucket/key?uploads", multipart.create_upload, "s3:PutObject"
     ),
-    operation_entry(
+    define_operation(
         "UploadPart",
         "PUT /bucket/key?partNumber&uploadId",
         multipart.upload_part,
         "s3:PutObject",
         body=BodyKind.PAYLOAD,
     ),
-    operation_entry(
+    define_operation(
         "UploadPartCopy",
         "PUT /bucket/key?partNumber&uploadId",
         copying.copy_part,
@@ -139,16 +141,16 @@ OBJECTS: tuple[Operation, ...] = (
         headers="x-amz-copy-source",
         slow=True,
     ),
-    operation_entry(
+    define_operation(
         "CompleteMultipartUpload",
         "POST /bucket/key?uploadId",
-        multipart.complete,
+        multipart.complete_upload,
         "s3:PutObject",
         body=BodyKind.XML,
         slow=True,
     ),
-    operation_entry("AbortMultipartUpload", "DELETE /bucket/key?uploadId", multipart.abort),
-    operation_entry(
+    define_operation("AbortMultipartUpload", "DELETE /bucket/key?uploadId", multipart.abort_upload),
+    define_operation(
         "ListParts",
         "GET /bucket/key?uploadId",
         multipart.list_parts,

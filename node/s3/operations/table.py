@@ -6,13 +6,13 @@ botocore's model.
 
 from __future__ import annotations
 
-from node.s3.handlers import control_tagging, website
-from node.s3.handlers.preflight import preflight
-from node.s3.handlers.unimplemented import not_implemented
+from node.s3.handlers import s3_control_tags, website
+from node.s3.handlers.cors_preflight import handle_preflight
+from node.s3.handlers.unimplemented import raise_not_implemented
 from node.s3.operations import unsupported
 from node.s3.operations.bucket_subresources import BUCKET_SUBRESOURCES
 from node.s3.operations.buckets import BUCKETS
-from node.s3.operations.entry_builders import DEFAULT_POLICY, operation_entry, subresource_entry
+from node.s3.operations.entry_builders import DEFAULT_POLICY, define_operation, define_subresource
 from node.s3.operations.objects import OBJECTS
 from node.s3.types import BodyKind, Operation, ResourceLevel
 
@@ -21,13 +21,18 @@ _PREFLIGHT = "CORS preflight; needs no credentials"
 IMPLEMENTED: tuple[Operation, ...] = (
     *BUCKETS,
     *BUCKET_SUBRESOURCES,
-    operation_entry(
-        "OptionsBucket", "OPTIONS /bucket", preflight, "", policy=DEFAULT_POLICY, note=_PREFLIGHT
+    define_operation(
+        "OptionsBucket",
+        "OPTIONS /bucket",
+        handle_preflight,
+        "",
+        policy=DEFAULT_POLICY,
+        note=_PREFLIGHT,
     ),
-    operation_entry(
+    define_operation(
         "OptionsObject",
         "OPTIONS /bucket/key",
-        preflight,
+        handle_preflight,
         "",
         policy=DEFAULT_POLICY,
         note=_PREFLIGHT,
@@ -36,14 +41,14 @@ IMPLEMENTED: tuple[Operation, ...] = (
 )
 
 
-def _refused(text: str, level: ResourceLevel) -> tuple[Operation, ...]:
+def _define_unsupported(text: str, level: ResourceLevel) -> tuple[Operation, ...]:
     return tuple(
         Operation(
             name=name,
             method=method,
             level=level,
             action="",
-            handler=not_implemented,
+            handler=raise_not_implemented,
             policy=DEFAULT_POLICY,
             query=tuple(query),
             optional=unsupported.OPTIONAL_KEYS,
@@ -55,45 +60,45 @@ def _refused(text: str, level: ResourceLevel) -> tuple[Operation, ...]:
 
 
 UNSUPPORTED: tuple[Operation, ...] = (
-    *_refused(unsupported.BUCKET_OPERATIONS, ResourceLevel.BUCKET),
-    *_refused(unsupported.OBJECT_OPERATIONS, ResourceLevel.OBJECT),
+    *_define_unsupported(unsupported.BUCKET_OPERATIONS, ResourceLevel.BUCKET),
+    *_define_unsupported(unsupported.OBJECT_OPERATIONS, ResourceLevel.OBJECT),
 )
 
 OPERATIONS: tuple[Operation, ...] = (*IMPLEMENTED, *UNSUPPORTED)
 
 # Static website requests. They are not S3 operations, but have the same limits and timeouts.
 PAGES: tuple[Operation, ...] = (
-    operation_entry(
+    define_operation(
         "GetPage",
         "GET /page",
-        website.page,
+        website.serve_page,
         "s3:GetObject",
         body=BodyKind.STREAM,
         policy="GetObject",
         authorizes_itself=True,  # the handler determines the key
     ),
-    operation_entry(
+    define_operation(
         "HeadPage",
         "HEAD /page",
-        website.page,
+        website.serve_page,
         "s3:GetObject",
         policy="HeadObject",
         authorizes_itself=True,
     ),
-    operation_entry("PreflightPage", "OPTIONS /page", preflight, "", policy=DEFAULT_POLICY),
+    define_operation("PreflightPage", "OPTIONS /page", handle_preflight, "", policy=DEFAULT_POLICY),
 )
 
 # S3 Control, the account-level API, which Terraform uses for bucket tags.
 CONTROL: tuple[Operation, ...] = tuple(
-    subresource_entry(name, f"{method} /v20180820/tags/ARN", handler, action)
+    define_subresource(name, f"{method} /v20180820/tags/ARN", handler, action)
     for name, method, handler, action in (
-        ("ListTagsForResource", "GET", control_tagging.list_tags, "s3:GetBucketTagging"),
-        ("TagResource", "POST", control_tagging.tag, "s3:PutBucketTagging"),
-        ("UntagResource", "DELETE", control_tagging.untag, "s3:PutBucketTagging"),
+        ("ListTagsForResource", "GET", s3_control_tags.list_tags, "s3:GetBucketTagging"),
+        ("TagResource", "POST", s3_control_tags.tag_resource, "s3:PutBucketTagging"),
+        ("UntagResource", "DELETE", s3_control_tags.untag_resource, "s3:PutBucketTagging"),
     )
 )
 
 
-def policy_names() -> frozenset[str]:
+def timeout_policy_names() -> frozenset[str]:
     """Returns exactly the names that node.guard.policy.S3_OPERATIONS must contain."""
     return frozenset(row.policy for row in OPERATIONS)

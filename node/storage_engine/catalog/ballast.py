@@ -24,7 +24,7 @@ PARTS = 4
 NO_SPACE = os.strerror(errno.ENOSPC)
 
 
-class Ballast:
+class BallastFile:
     def __init__(self, catalog: str, space: FreeSpace) -> None:
         """`catalog` is the catalog's directory. The file takes at most half of the drive reserve."""
         self._path = os.path.join(catalog, NAME)
@@ -38,18 +38,21 @@ class Ballast:
             return 0
 
     @property
-    def _whole(self) -> int:
+    def _target_bytes(self) -> int:
         return min(DRIVE_BALLAST_BYTES, self._space.reserve_bytes // 2)
 
-    def balance(self) -> None:
+    def adjust_size(self) -> None:
         """Shrinks the ballast if less than one step is free, and restores it when there is enough space."""
         _, free = self._space.refresh()
-        if free < self._whole // PARTS:
+        if free < self._target_bytes // PARTS:
             self.shrink()
-        elif free > self._space.reserve_bytes + self._whole and self.size_bytes < self._whole:
-            self._take()
+        elif (
+            free > self._space.reserve_bytes + self._target_bytes
+            and self.size_bytes < self._target_bytes
+        ):
+            self._allocate()
 
-    def opened(self, open_catalog: Callable[[], T]) -> T:
+    def open_with_space(self, open_catalog: Callable[[], T]) -> T:
         """Opens the catalog, shrinking the ballast for as long as opening fails for lack of space."""
         while True:
             try:
@@ -63,7 +66,9 @@ class Ballast:
         held = self.size_bytes
         if not held:
             return False
-        left = held - max(self._whole // PARTS, MIB)  # the reserve may have been lowered since
+        left = held - max(
+            self._target_bytes // PARTS, MIB
+        )  # the reserve may have been lowered since
         try:
             if left > 0:
                 os.truncate(self._path, left)
@@ -73,11 +78,11 @@ class Ballast:
             return False
         return True
 
-    def _take(self) -> None:
+    def _allocate(self) -> None:
         try:
             descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
             try:
-                os.posix_fallocate(descriptor, 0, self._whole)
+                os.posix_fallocate(descriptor, 0, self._target_bytes)
             finally:
                 os.close(descriptor)
         except OSError:  # out of space, or fallocate is unsupported

@@ -18,20 +18,20 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol.drive_ops import DriveFault
-from node.protocol.register import Entry, Register
+from node.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.catalog import row_format
-from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.catalog.usage_counters import UsageCounters
 from node.storage_engine.errors import DriveError
 
 DRIVE_REGISTERS_KEPT = 1024  # decoded registers cached for the next operation
 
 # Reference changes of shard files: (data id, new row, whether a staged file is consumed).
-References = list[tuple[bytes, row_format.DataRow | None, bool]]
+References = list[tuple[bytes, row_format.ShardFileRow | None, bool]]
 MAX_KEY_BYTES = 4096
 _UNSYNCED = 1024  # minimum number of marked rows before pruning
 _payload = attrgetter("payload")
-_NOTHING = Register()  # the register of an unknown key
+_NOTHING = KeyRegister()  # the register of an unknown key
 
 
 class Catalog:
@@ -39,7 +39,7 @@ class Catalog:
 
     def __init__(
         self,
-        engine: Engine,
+        engine: RocksDatabase,
         drive_id: bytes,
         wall: Callable[[], float],
         *,
@@ -54,12 +54,12 @@ class Catalog:
         self.wall = wall
         self.in_doubt: dict[bytes, dict[bytes, float]] = {}
         # Keys whose in-doubt epoch is their only entry, so that committing it drops nothing.
-        self.alone: dict[bytes, tuple[bytes, rec.Counted]] = {}
+        self.alone: dict[bytes, tuple[bytes, rec.UsageDelta]] = {}
         self.queue_depth = 0
         self.tombstones = 0
         self.scrub = drive_ops.ScrubState()
         self.generations: dict[bytes, int] = {}
-        self.staged: dict[bytes, row_format.StagedRow] = {}
+        self.staged: dict[bytes, row_format.StagedFileRow] = {}
         self.floor = ep.ZERO
         self.view = 0
         self.unlinks: list[bytes] = []  # files to delete once the batch is durable
@@ -67,17 +67,17 @@ class Catalog:
         self.written = 0
         self._rows: dict[bytes, bytes | None] = {}
         self._shards: dict[bytes, bytes | None] = {}
-        self.cached_registers: dict[bytes, Register] = {}
+        self.cached_registers: dict[bytes, KeyRegister] = {}
         self._unsynced: dict[bytes, int] = {}
         self._unsynced_most = _UNSYNCED  # prune durable rows at this size
         self.marked = 0  # the last batch with a marked row
-        self.tallies = UsageCounters(self)
-        self.was_clean = self._open(drive_id, new_cluster, fresh=fresh)
+        self.usage = UsageCounters(self)
+        self.was_clean = self._validate_or_init(drive_id, new_cluster, fresh=fresh)
         self.rebuilding = self.get(row_format.ROW_REBUILDING) is not None
-        self._load()
+        self._load_indexes()
 
     # ---- opening and closing ---------------------------------------------------------------------
-    def _open(self, drive_id: bytes, new_cluster: bool, *, fresh: bool) -> bool:
+    def _validate_or_init(self, drive_id: bytes, new_cluster: bool, *, fresh: bool) -> bool:
         known = self.get(row_format.ROW_DRIVE)
         if known is None:
             if self.get(row_format.ROW_FORMAT) is not None or not fresh:
@@ -90,38 +90,38 @@ class Catalog:
             self.put_number(row_format.ROW_FORMAT, row_format.CATALOG_FORMAT)
             if not new_cluster:
                 self.put_checksummed(row_format.ROW_REBUILDING, b"")
-            self.tallies.complete()
+            self.usage.mark_accurate()
             clean = True
         else:
-            if row_format.verified_payload(row_format.ROW_DRIVE, known) != drive_id:
+            if row_format.verify_checksum(row_format.ROW_DRIVE, known) != drive_id:
                 raise DriveError(DriveFault.CORRUPT, "the catalog belongs to another drive")
             stored = self._get_number(row_format.ROW_FORMAT)
             if not 1 <= stored <= row_format.CATALOG_FORMAT:
                 raise DriveError(
                     DriveFault.CORRUPT, "the catalog's format is not supported by this release"
                 )
-            self._migrate(stored)
+            self._upgrade_format(stored)
             clean = self.get(row_format.ROW_CLEAN) is not None
         self.delete(row_format.ROW_CLEAN)
         self.write_pending_batch()
-        self.engine.flush()
+        self.engine.sync_wal()
         return clean
 
-    def _migrate(self, stored: int) -> None:
+    def _upgrade_format(self, stored: int) -> None:
         for version in range(stored, row_format.CATALOG_FORMAT):
             STEPS[version](self)
             # The version is written in the same batch, so a power failure cannot leave a step half done.
             self.put_number(row_format.ROW_FORMAT, version + 1)
             self.write_pending_batch()
-            self.engine.flush()
+            self.engine.sync_wal()
 
-    def _load(self) -> None:
+    def _load_indexes(self) -> None:
         floor = self.get(row_format.ROW_FLOOR)
         if floor is not None:
-            self.floor = row_format.verified_payload(row_format.ROW_FLOOR, floor)
+            self.floor = row_format.verify_checksum(row_format.ROW_FLOOR, floor)
         self.view = self._get_number(row_format.ROW_VIEW)
         for row, value in self.scan_rows(row_format.IN_DOUBT):
-            key, epoch = row_format.split_in_doubt(row)
+            key, epoch = row_format.parse_in_doubt_row(row)
             self.in_doubt.setdefault(key, {})[epoch] = row_format.decode_timestamp(row, value)
         for row, value in self.scan_rows(row_format.BUCKET):
             self.generations[row[1:]] = row_format.decode_generation(row, value)
@@ -129,10 +129,10 @@ class Catalog:
             self.staged[row[1:]] = row_format.decode_staged(row, value)
         self.queue_depth = sum(1 for _ in self.scan_rows(row_format.QUEUE))
         self.tombstones = sum(1 for _ in self.scan_rows(row_format.TOMBSTONE))
-        self.tallies.load(self.scan_rows(row_format.USAGE))
-        self.scrub = self._load_scrub()
+        self.usage.load(self.scan_rows(row_format.USAGE))
+        self.scrub = self._load_scrub_state()
 
-    def _load_scrub(self) -> drive_ops.ScrubState:
+    def _load_scrub_state(self) -> drive_ops.ScrubState:
         row = self.get(row_format.ROW_SCRUB)
         try:
             return (
@@ -159,7 +159,7 @@ class Catalog:
             self.put_checksummed(row_format.ROW_CLEAN, b"")
         try:
             self.write_pending_batch()
-            self.engine.flush()
+            self.engine.sync_wal()
         finally:
             self.engine.close()
 
@@ -189,7 +189,7 @@ class Catalog:
         """Returns an inline shard stored in its own row, or b"" if it is missing or corrupt."""
         try:
             value = self._shards[row] if row in self._shards else self.engine.get_shard(row)
-            return b"" if value is None else row_format.verified_payload(row, memoryview(value))
+            return b"" if value is None else row_format.verify_checksum(row, memoryview(value))
         except DriveError:
             return b""  # the reader uses another drive and reports this one
 
@@ -201,8 +201,8 @@ class Catalog:
 
     def write_pending_batch(self) -> bool:
         """Writes the pending batch and returns False if it was empty. A DriveError condemns the drive."""
-        if self.tallies.changed:
-            self.tallies.write()
+        if self.usage.changed:
+            self.usage.write_changes()
         if not self._rows and not self._shards:
             return False
         batch, shards = self._rows, self._shards
@@ -212,7 +212,7 @@ class Catalog:
         return True
 
     # ---- durability tracking ----
-    def mark(self, row: bytes) -> None:
+    def mark_unsynced(self, row: bytes) -> None:
         """Records that a synced operation changes this row in the pending batch."""
         if self.marked <= self.durable:
             self._unsynced.clear()
@@ -222,15 +222,15 @@ class Catalog:
             self._unsynced = {name: at for name, at in self._unsynced.items() if at > durable}
             self._unsynced_most = max(_UNSYNCED, 2 * len(self._unsynced))
 
-    def unsynced(self, row: bytes) -> bool:
+    def is_unsynced(self, row: bytes) -> bool:
         """Returns whether a power failure could still undo a synced operation's change to this row."""
         return self._unsynced.get(row, 0) > self.durable
 
-    def anything_unsynced(self) -> bool:
+    def has_unsynced_rows(self) -> bool:
         return self.marked > self.durable
 
     # ---- registers -------------------------------------------------------------------------------
-    def load(self, key: bytes) -> Register:
+    def load_register(self, key: bytes) -> KeyRegister:
         if not 0 < len(key) <= MAX_KEY_BYTES:
             raise invalid_key_error(key)
         row = row_format.REGISTER + key
@@ -239,19 +239,19 @@ class Catalog:
             return _NOTHING
         data = row_format.decode_register(row, value)
         in_doubt = self.in_doubt.get(key, ())
-        entries = [Entry(e.epoch, e.epoch not in in_doubt, e) for e in data.entries]
-        return Register(data.highest, tuple(entries))
+        entries = [RegisterEntry(e.epoch, e.epoch not in in_doubt, e) for e in data.entries]
+        return KeyRegister(data.highest, tuple(entries))
 
-    def committed(self, key: bytes, register: Register, epoch: bytes) -> None:
+    def store_accepted(self, key: bytes, register: KeyRegister, epoch: bytes) -> None:
         """Stores a register that has accepted `epoch`, and records the epoch as in doubt."""
-        self.store(key, register)
-        self.mark(row_format.REGISTER + key)
+        self.store_register(key, register)
+        self.mark_unsynced(row_format.REGISTER + key)
         since_s = self.wall()
         row = row_format.in_doubt_row(key, epoch)
         self._rows[row] = row_format.encode_timestamp(row, since_s)
         self.in_doubt.setdefault(key, {})[epoch] = since_s
 
-    def cache_register(self, key: bytes, register: Register) -> None:
+    def cache_register(self, key: bytes, register: KeyRegister) -> None:
         """Caches a register until the key changes, to save the next operation a read."""
         if len(self.cached_registers) >= DRIVE_REGISTERS_KEPT:
             self.cached_registers.clear()
@@ -261,9 +261,9 @@ class Catalog:
         if floor > self.floor:
             self.floor = floor
             self.put_checksummed(row_format.ROW_FLOOR, floor)
-            self.mark(row_format.ROW_FLOOR)
+            self.mark_unsynced(row_format.ROW_FLOOR)
 
-    def store(self, key: bytes, register: Register) -> None:
+    def store_register(self, key: bytes, register: KeyRegister) -> None:
         self.cached_registers.pop(key, None)
         row = row_format.REGISTER + key
         if not register.entries and register.highest <= self.floor:
@@ -272,13 +272,13 @@ class Catalog:
         entries = tuple(map(_payload, register.entries))
         self._rows[row] = row_format.encode(row, row_format.RegisterRow(register.highest, entries))
 
-    def shard_of(self, key: bytes, entry: Entry) -> drive_ops.Shard:
+    def read_inline_shard(self, key: bytes, entry: RegisterEntry) -> drive_ops.Shard:
         field = entry.payload.shard
         if field == row_format.SHARD_NONE:
             return b""
         if field == row_format.SHARD_APART:
             return self.get_shard(key + entry.epoch)
-        return row_format.embedded_shard(field)
+        return row_format.decode_shard_field(field)
 
     def drop_in_doubt(self, key: bytes, epoch: bytes) -> None:
         epochs = self.in_doubt.get(key)
@@ -291,7 +291,7 @@ class Catalog:
         self._rows[row_format.in_doubt_row(key, epoch)] = None
 
     # ---- tombstones ------------------------------------------------------------------------------
-    def note_tombstone(self, key: bytes, *, known: bool) -> None:
+    def index_tombstone(self, key: bytes, *, known: bool) -> None:
         """Writes or refreshes the row by which the collector finds a tombstone.
 
         `known` means that the row exists. Looking up an absent row would double the cost of a delete.
@@ -301,24 +301,24 @@ class Catalog:
         row = row_format.TOMBSTONE + key
         self.put(row, row_format.encode_timestamp(row, self.wall()))
 
-    def hint_tombstone(self, key: bytes) -> None:
+    def ensure_tombstone_indexed(self, key: bytes) -> None:
         """Restores a tombstone's row if it is missing. The scrub calls this."""
         if self.get(row_format.TOMBSTONE + key) is None:
-            self.note_tombstone(key, known=False)
+            self.index_tombstone(key, known=False)
 
-    def drop_tombstone(self, key: bytes) -> None:
+    def unindex_tombstone(self, key: bytes) -> None:
         row = row_format.TOMBSTONE + key
         if self.get(row) is not None:
             self.tombstones -= 1
             self.delete(row)
 
     # ---- the repair queue ------------------------------------------------------------------------
-    def queued(self, key: bytes) -> row_format.QueueRow | None:
+    def get_repair_entry(self, key: bytes) -> row_format.RepairQueueRow | None:
         row = row_format.QUEUE + key
         value = self.get(row)
-        return None if value is None else self.queue_entry(row, value)
+        return None if value is None else self.decode_repair_entry(row, value)
 
-    def queue_entry(self, row: bytes, value: bytes) -> row_format.QueueRow | None:
+    def decode_repair_entry(self, row: bytes, value: bytes) -> row_format.RepairQueueRow | None:
         """Decodes a repair entry. A corrupt one is dropped; the redundancy scan will find the key again."""
         try:
             return row_format.decode_queue(row, value)
@@ -327,9 +327,9 @@ class Catalog:
             self.delete(row)
             return None
 
-    def enqueue(self, key: bytes, epoch: bytes, missed: tuple[int, ...]) -> None:
+    def enqueue_repair(self, key: bytes, epoch: bytes, missed: tuple[int, ...]) -> None:
         """Adds or extends a key's repair entry. An epoch older than the queued one is ignored."""
-        old = self.queued(key)
+        old = self.get_repair_entry(key)
         since_s = self.wall()
         if old is None:
             self.queue_depth += 1
@@ -340,48 +340,50 @@ class Catalog:
             if old.epoch == epoch:
                 missed = tuple(sorted({*old.missed, *missed}))
         row = row_format.QUEUE + key
-        self.put(row, row_format.encode(row, row_format.QueueRow(epoch, since_s, missed)))
+        self.put(row, row_format.encode(row, row_format.RepairQueueRow(epoch, since_s, missed)))
 
-    def dequeue(self, key: bytes, epoch: bytes, slots: tuple[int, ...] = ()) -> None:
+    def dequeue_repair(self, key: bytes, epoch: bytes, slots: tuple[int, ...] = ()) -> None:
         """Removes `slots`, or all slots if it is empty, from a key's repair entry."""
-        old = self.queued(key)
+        old = self.get_repair_entry(key)
         if old is None or old.epoch > epoch:
             return
         row = row_format.QUEUE + key
         left = tuple(slot for slot in old.missed if slots and slot not in slots)
         if left:
-            self.put(row, row_format.encode(row, row_format.QueueRow(old.epoch, old.since_s, left)))
+            self.put(
+                row, row_format.encode(row, row_format.RepairQueueRow(old.epoch, old.since_s, left))
+            )
         else:
             self.queue_depth -= 1
             self.delete(row)
 
     # ---- shard file references ----
-    def data(self, data_id: bytes) -> row_format.DataRow | None:
+    def get_file_row(self, data_id: bytes) -> row_format.ShardFileRow | None:
         row = row_format.DATA + data_id
         value = self.get(row)
         return None if value is None else row_format.decode_data(row, value)
 
-    def size_of(self, data_id: bytes) -> int:
+    def shard_file_size(self, data_id: bytes) -> int:
         """Returns the size of a referenced shard file, or 0 if it is unknown."""
         try:
-            known = self.data(data_id)
+            known = self.get_file_row(data_id)
         except DriveError:
             return 0
         return 0 if known is None else known.size
 
-    def add_staged(self, data_id: bytes, size: int) -> None:
+    def add_staged_file(self, data_id: bytes, size: int) -> None:
         """Records a complete, synced file. File threads call this, so it writes its own batch."""
-        staged = row_format.StagedRow(size, self.wall())
+        staged = row_format.StagedFileRow(size, self.wall())
         row = row_format.STAGED + data_id
         self.engine.write({row: row_format.encode(row, staged)}, {})
         self.staged[data_id] = staged
 
-    def drop_staged(self, data_id: bytes) -> None:
+    def drop_staged_file(self, data_id: bytes) -> None:
         if self.staged.pop(data_id, None) is not None:
             self.delete(row_format.STAGED + data_id)
 
-    def plan_references(
-        self, added: rec.Record | None, gone: Collection[Entry], *, bare: bool = False
+    def plan_refcounts(
+        self, added: rec.Record | None, gone: Collection[RegisterEntry], *, bare: bool = False
     ) -> References:
         """Computes the changes to shard file reference counts when a record is added and entries are dropped.
 
@@ -389,18 +391,20 @@ class Catalog:
         """
         if not gone and (added is None or added.inline or not added.parts):
             return []
-        delta: dict[bytes, int] = dict.fromkeys(data_ids(added), 1) if added is not None else {}
+        delta: dict[bytes, int] = (
+            dict.fromkeys(shard_file_ids(added), 1) if added is not None else {}
+        )
         for entry in gone:
             if entry.payload.shard or not rec.has_shard_files(entry.payload.record):
                 continue
-            for data_id in data_ids(rec.decode(entry.payload.record)):
+            for data_id in shard_file_ids(rec.decode(entry.payload.record)):
                 delta[data_id] = delta.get(data_id, 0) - 1
         if not delta:
             return []
-        wanted = data_ids(added) if added is not None else frozenset()
+        wanted = shard_file_ids(added) if added is not None else frozenset()
         plan: References = []
         for data_id, change in delta.items():
-            known = self.data(data_id)
+            known = self.get_file_row(data_id)
             staged = self.staged.get(data_id) if data_id in wanted else None
             if known is None and staged is None:
                 if data_id not in wanted:
@@ -409,14 +413,14 @@ class Catalog:
                     raise DriveError(DriveFault.NOT_FOUND, f"shard file {data_id.hex()}")
             size = staged.size if staged is not None else known.size if known is not None else 0
             references = (known.references if known is not None else 0) + change
-            row = row_format.DataRow(size, references) if references > 0 else None
+            row = row_format.ShardFileRow(size, references) if references > 0 else None
             plan.append((data_id, row, staged is not None))
         return plan
 
-    def apply_references(self, plan: References) -> None:
+    def apply_refcounts(self, plan: References) -> None:
         for data_id, data, staged in plan:
             if staged:
-                self.drop_staged(data_id)
+                self.drop_staged_file(data_id)
             row = row_format.DATA + data_id
             if data is not None:
                 self.put(row, row_format.encode(row, data))
@@ -430,7 +434,7 @@ def invalid_key_error(key: bytes) -> DriveError:
     return DriveError(DriveFault.BAD_REQUEST, f"invalid key length: {len(key)} bytes")
 
 
-def data_ids(record: rec.Record) -> frozenset[bytes]:
+def shard_file_ids(record: rec.Record) -> frozenset[bytes]:
     """Returns the ids of the shard files that a record refers to."""
     if record.inline:
         return frozenset()

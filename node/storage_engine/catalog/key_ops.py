@@ -14,20 +14,22 @@ from node.protocol import drive_ops
 from node.protocol import record as rec
 from node.protocol import register as reg
 from node.protocol.drive_ops import DriveFault
-from node.protocol.register import Entry, Register
+from node.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import MAX_KEY_BYTES, Catalog, invalid_key_error
 from node.storage_engine.catalog.superseded_commits import SupersededEpochs
-from node.storage_engine.catalog.usage_counters import usage_of
+from node.storage_engine.catalog.usage_counters import register_usage
 from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
 
-Answer = tuple[drive_ops.Reply, bool]
+OpResult = tuple[drive_ops.Reply, bool]
 
-_TOMBSTONE = int(rec.Kind.TOMBSTONE)  # enum lookups are slow
+_TOMBSTONE = int(rec.RecordKind.TOMBSTONE)  # enum lookups are slow
 _ROW_BYTES = 1088  # approximate size of an inline record's rows, excluding the shard
 
-_KEPT = rec.catalog_key(rec.SYSTEM_BUCKET, rec.VERSION_PREFIX)  # prefix of noncurrent versions
+_NONCURRENT_PREFIX = rec.catalog_key(
+    rec.SYSTEM_BUCKET, rec.VERSION_PREFIX
+)  # prefix of noncurrent versions
 
 
 class KeyOps:
@@ -41,98 +43,98 @@ class KeyOps:
         self._superseded = SupersededEpochs(monotonic)
 
     # ---- reading ---------------------------------------------------------------------------------
-    def read(self, op: drive_ops.Read) -> Answer:
+    def read(self, op: drive_ops.Read) -> OpResult:
         catalog, key = self._catalog, op.key
-        register = catalog.load(key)
+        register = catalog.load_register(key)
         if catalog.rebuilding and not register.entries:
             raise _rebuilding_error()
         entries = []
         for entry in register.entries:
             row = entry.payload
-            shard = catalog.shard_of(key, entry) if op.inline else b""
+            shard = catalog.read_inline_shard(key, entry) if op.inline else b""
             bare = row.shard == row_format.SHARD_LOST
             entries.append(
                 drive_ops.StoredEntry(entry.epoch, row.base, entry.decided, row.record, shard, bare)
             )
         highest = reg.reported_epoch(register, catalog.floor)
-        waits = catalog.marked > catalog.durable and self._waits(key, register)
+        waits = catalog.marked > catalog.durable and self._needs_flush(key, register)
         return drive_ops.KeyState(highest, catalog.floor, tuple(entries)), waits
 
-    def fence(self, op: drive_ops.Fence) -> Answer:
+    def fence(self, op: drive_ops.Fence) -> OpResult:
         catalog = self._catalog
-        register = self._known(op.key)
-        fenced = reg.fence(register, op.epoch)
+        register = self._require_register(op.key)
+        fenced = reg.apply_fence(register, op.epoch)
         if fenced is not register:
-            catalog.store(op.key, fenced)
-            catalog.mark(row_format.REGISTER + op.key)
+            catalog.store_register(op.key, fenced)
+            catalog.mark_unsynced(row_format.REGISTER + op.key)
         return self.read(drive_ops.Read(op.key))
 
-    def _known(self, key: bytes) -> Register:
+    def _require_register(self, key: bytes) -> KeyRegister:
         """Returns a key's register. Raises REBUILDING if a replacement drive has not recovered it.
 
         Such a drive must not report the key as absent or vote on it, because its earlier promises are lost.
         """
-        register = self._catalog.load(key)
+        register = self._catalog.load_register(key)
         if self._catalog.rebuilding and not register.entries:
             raise _rebuilding_error()
         return register
 
-    def filled(self, op: drive_ops.FinishRebuild) -> Answer:
+    def finish_rebuild(self, op: drive_ops.FinishRebuild) -> OpResult:
         catalog = self._catalog
         if catalog.rebuilding:
             catalog.raise_floor(op.floor)
             catalog.delete(row_format.ROW_REBUILDING)
             catalog.rebuilding = False
             return drive_ops.Done(), True
-        return drive_ops.Done(), catalog.anything_unsynced()
+        return drive_ops.Done(), catalog.has_unsynced_rows()
 
-    def adopt(self, op: drive_ops.AdoptView) -> Answer:
+    def adopt_view(self, op: drive_ops.AdoptView) -> OpResult:
         catalog = self._catalog
         if op.view > catalog.view:
             catalog.view = op.view
             catalog.put_number(row_format.ROW_VIEW, op.view)
-            catalog.mark(row_format.ROW_VIEW)
+            catalog.mark_unsynced(row_format.ROW_VIEW)
         found = ((name.decode(), number) for name, number in catalog.generations.items())
-        return drive_ops.FenceState(catalog.floor, tuple(found)), catalog.anything_unsynced()
+        return drive_ops.FenceState(catalog.floor, tuple(found)), catalog.has_unsynced_rows()
 
-    def promise(self, op: drive_ops.RestoreFence) -> Answer:
+    def restore_fence(self, op: drive_ops.RestoreFence) -> OpResult:
         """Restores a promise, but only for a register that this drive has lost."""
-        catalog, key = self._catalog, _key(op.key)
-        register, lost = self._perhaps_lost(key)
+        catalog, key = self._catalog, _validate_key(op.key)
+        register, lost = self._load_or_detect_loss(key)
         if lost and op.highest > register.highest:
-            self._forget_lost(key)
-            catalog.store(key, Register(op.highest))
-            catalog.mark(row_format.REGISTER + key)
-        return drive_ops.Done(), catalog.unsynced(row_format.REGISTER + key)
+            self._clear_lost_register(key)
+            catalog.store_register(key, KeyRegister(op.highest))
+            catalog.mark_unsynced(row_format.REGISTER + key)
+        return drive_ops.Done(), catalog.is_unsynced(row_format.REGISTER + key)
 
-    def _perhaps_lost(self, key: bytes) -> tuple[Register, bool]:
+    def _load_or_detect_loss(self, key: bytes) -> tuple[KeyRegister, bool]:
         """Returns a key's register and whether the drive may have lost an earlier one."""
         try:
-            register = self._catalog.load(key)
+            register = self._catalog.load_register(key)
         except DriveError as error:
             if error.fault is not DriveFault.CORRUPT:
                 raise
-            return Register(), True
+            return KeyRegister(), True
         return register, self._catalog.rebuilding and not register.entries
 
-    def _forget_lost(self, key: bytes) -> None:
+    def _clear_lost_register(self, key: bytes) -> None:
         """Drops the in-doubt entries of a corrupt row and invalidates the usage counters."""
         if self._catalog.get(row_format.REGISTER + key) is not None:
-            self._catalog.tallies.doubt()
+            self._catalog.usage.invalidate()
         for epoch in tuple(self._catalog.in_doubt.get(key, ())):
             self._catalog.drop_in_doubt(key, epoch)
 
-    def _waits(self, key: bytes, register: Register) -> bool:
+    def _needs_flush(self, key: bytes, register: KeyRegister) -> bool:
         """Returns whether a reply about this register, or about the floor if it is empty, must wait for a flush."""
         catalog = self._catalog
-        return catalog.unsynced(row_format.REGISTER + key) or (
-            not register.entries and catalog.unsynced(row_format.ROW_FLOOR)
+        return catalog.is_unsynced(row_format.REGISTER + key) or (
+            not register.entries and catalog.is_unsynced(row_format.ROW_FLOOR)
         )
 
     # ---- writing ---------------------------------------------------------------------------------
-    def commit(self, op: drive_ops.Commit | drive_ops.CommitCopy) -> Answer:
+    def commit(self, op: drive_ops.Commit | drive_ops.CommitCopy) -> OpResult:
         catalog, key = self._catalog, op.key
-        register = catalog.cached_registers.get(key) or catalog.load(key)
+        register = catalog.cached_registers.get(key) or catalog.load_register(key)
         try:
             record = rec.decode_for_drive(op.record)
         except rec.RecordError as error:
@@ -145,99 +147,107 @@ class KeyOps:
                 DriveFault.OLD_VIEW,
                 "a drive of the erasure set was replaced after this commit was sent",
             )
-        if epoch in self._superseded.since or (register.entries and register.find(epoch)):
+        if epoch in self._superseded.since or (register.entries and register.find_entry(epoch)):
             highest = reg.reported_epoch(register, catalog.floor)
-            return drive_ops.CommitVote(True, highest), self._waits(key, register)
+            return drive_ops.CommitVote(True, highest), self._needs_flush(key, register)
         bucket = key.partition(b"\0")[0]
         if record.bucket_generation <= catalog.generations.get(bucket, -1):
             highest = reg.reported_epoch(register, catalog.floor)
-            waits = self._waits(key, register) or catalog.unsynced(row_format.BUCKET + bucket)
+            waits = self._needs_flush(key, register) or catalog.is_unsynced(
+                row_format.BUCKET + bucket
+            )
             return drive_ops.CommitVote(False, highest, bucket_gone=True), waits
         if isinstance(op, drive_ops.Commit):
             shard = op.shard
         else:
-            shard = self._own_shard(*op.source) if record.inline and record.size else b""
-        row = row_format.EntryRow(epoch, record.base, op.record, row_format.shard_field(shard))
-        after, accepted = reg.commit(register, catalog.floor, record.base, Entry(epoch, False, row))
+            shard = self._read_source_shard(*op.source) if record.inline and record.size else b""
+        row = row_format.EntryRow(
+            epoch, record.base, op.record, row_format.encode_shard_field(shard)
+        )
+        after, accepted = reg.apply_commit(
+            register, catalog.floor, record.base, RegisterEntry(epoch, False, row)
+        )
         if not accepted:
             highest = reg.reported_epoch(register, catalog.floor)
-            recalls_ms = 0 if _never_had(register, epoch) else self._superseded.recalls_ms
+            recalls_ms = 0 if _was_never_accepted(register, epoch) else self._superseded.history_ms
             vote = drive_ops.CommitVote(False, highest, recalls_ms=recalls_ms)
-            return vote, self._waits(key, register)
+            return vote, self._needs_flush(key, register)
         if record.inline:
             # A delete in a versioned bucket preserves the previous version. That write may use the reserve, like
             # records without data; otherwise users could not free space on a full drive.
-            if not key.startswith(_KEPT):
-                self._space.need(len(shard) + _ROW_BYTES)
+            if not key.startswith(_NONCURRENT_PREFIX):
+                self._space.reserve_space(len(shard) + _ROW_BYTES)
         elif isinstance(record, rec.Record):
-            catalog.apply_references(catalog.plan_references(record, ()))
-        catalog.committed(key, after, epoch)
+            catalog.apply_refcounts(catalog.plan_refcounts(record, ()))
+        catalog.store_accepted(key, after, epoch)
         if row.shard == row_format.SHARD_APART:
             catalog.put_shard(key + epoch, shard)
         if record.kind == _TOMBSTONE:
-            catalog.note_tombstone(key, known=_has_tombstone(register.entries))
+            catalog.index_tombstone(key, known=_has_tombstone(register.entries))
         if register.entries:
             catalog.cache_register(key, after)  # needed to drop older entries once committed
         else:
             catalog.alone[key] = (epoch, rec.usage_contribution(record))
         return drive_ops.CommitVote(True, after.highest), True
 
-    def _own_shard(self, key: bytes, epoch: bytes) -> drive_ops.Shard:
-        register = self._catalog.load(key)
-        entry = register.find(epoch)
-        shard = b"" if entry is None else self._catalog.shard_of(key, entry)
+    def _read_source_shard(self, key: bytes, epoch: bytes) -> drive_ops.Shard:
+        register = self._catalog.load_register(key)
+        entry = register.find_entry(epoch)
+        shard = b"" if entry is None else self._catalog.read_inline_shard(key, entry)
         if not shard:
             raise DriveError(DriveFault.NOT_FOUND, "the inline shard to copy is missing")
         self._catalog.cache_register(key, register)  # the source is usually overwritten next
         return shard
 
-    def repair(self, op: drive_ops.Repair) -> Answer:
-        catalog, key = self._catalog, _key(op.key)
-        record = _decoded(op.record)
+    def repair(self, op: drive_ops.Repair) -> OpResult:
+        catalog, key = self._catalog, _validate_key(op.key)
+        record = _decode_record(op.record)
         # Repair restores a corrupt row in the same way as a key on a replacement drive.
-        register, lost = self._perhaps_lost(key)
+        register, lost = self._load_or_detect_loss(key)
         if lost:
             if not op.highest or (catalog.rebuilding and not op.refill):
-                self._known(key)  # raises the specific error
-            register = reg.fence(register, op.highest)
-        known = register.find(record.epoch)
+                self._require_register(key)  # raises the specific error
+            register = reg.apply_fence(register, op.highest)
+        known = register.find_entry(record.epoch)
         field = (
-            row_format.SHARD_LOST if op.bare and record.inline else row_format.shard_field(op.shard)
+            row_format.SHARD_LOST
+            if op.bare and record.inline
+            else row_format.encode_shard_field(op.shard)
         )
         if not op.shard and known is not None:
             field = known.payload.shard
-        entry = Entry(
+        entry = RegisterEntry(
             record.epoch, True, row_format.EntryRow(record.epoch, record.base, op.record, field)
         )
-        after, gone, verdict = reg.repair(register, catalog.floor, entry)
-        if verdict in (reg.RepairTransition.BELOW_FLOOR, reg.RepairTransition.SUPERSEDED):
-            waits = self._waits(key, register) or catalog.unsynced(row_format.ROW_FLOOR)
+        after, gone, verdict = reg.apply_repair(register, catalog.floor, entry)
+        if verdict in (reg.RepairOutcome.BELOW_FLOOR, reg.RepairOutcome.SUPERSEDED):
+            waits = self._needs_flush(key, register) or catalog.is_unsynced(row_format.ROW_FLOOR)
             return drive_ops.RepairDone(verdict), waits
         if op.shard:  # a record without data may use the reserve
-            self._space.need(len(op.shard) + _ROW_BYTES)
+            self._space.reserve_space(len(op.shard) + _ROW_BYTES)
         if known is not None:
             gone = (*gone, known)  # its references are recounted with the new record's
-        plan = catalog.plan_references(record, gone, bare=op.bare)
+        plan = catalog.plan_refcounts(record, gone, bare=op.bare)
         catalog.alone.pop(key, None)  # an older version may be added below an in-doubt one
         if lost:
-            self._forget_lost(key)
-        catalog.tallies.change(key, usage_of(register), usage_of(after))
-        self._forget(key, gone, after, keep=record.epoch)
-        catalog.store(key, after)
+            self._clear_lost_register(key)
+        catalog.usage.record_change(key, register_usage(register), register_usage(after))
+        self._delete_entry_rows(key, gone, after, keep=record.epoch)
+        catalog.store_register(key, after)
         catalog.drop_in_doubt(key, record.epoch)
         if len(op.shard) > DRIVE_EMBEDDED_SHARD_BYTES:
             catalog.put_shard(key + record.epoch, op.shard)
-        if record.kind == rec.Kind.TOMBSTONE:
-            catalog.note_tombstone(key, known=catalog.get(row_format.TOMBSTONE + key) is not None)
-        catalog.apply_references(plan)
-        catalog.mark(row_format.REGISTER + key)
+        if record.kind == rec.RecordKind.TOMBSTONE:
+            catalog.index_tombstone(key, known=catalog.get(row_format.TOMBSTONE + key) is not None)
+        catalog.apply_refcounts(plan)
+        catalog.mark_unsynced(row_format.REGISTER + key)
         return drive_ops.RepairDone(verdict), True
 
-    def decided(self, op: drive_ops.MarkCommitted) -> Answer:
+    def mark_committed(self, op: drive_ops.MarkCommitted) -> OpResult:
         failed: DriveError | None = None
         for mark in (drive_ops.CommitNotice(op.key, op.epoch, op.missed), *op.also):
             try:
-                self._mark(mark.key, mark.epoch, mark.missed)
+                self._mark_one_committed(mark.key, mark.epoch, mark.missed)
             except DriveError as error:
                 if error.condemns:
                     raise
@@ -246,83 +256,88 @@ class KeyOps:
             raise failed
         return drive_ops.Done(), False
 
-    def _mark(self, key: bytes, epoch: bytes, missed: tuple[int, ...]) -> None:
+    def _mark_one_committed(self, key: bytes, epoch: bytes, missed: tuple[int, ...]) -> None:
         catalog = self._catalog
         if not 0 < len(key) <= MAX_KEY_BYTES:
             raise invalid_key_error(key)
         if missed:
-            catalog.enqueue(key, epoch, missed)
+            catalog.enqueue_repair(key, epoch, missed)
         if epoch not in catalog.in_doubt.get(key, ()):
             return
         alone = catalog.alone.get(key)
         if alone is not None and alone[0] == epoch:  # the common case: no older entries
-            catalog.tallies.change(key, rec.NOTHING, alone[1])
+            catalog.usage.record_change(key, rec.NOTHING, alone[1])
             catalog.drop_in_doubt(key, epoch)
             return
-        register = catalog.cached_registers.get(key) or catalog.load(key)
-        after, gone = reg.decided(register, epoch)
-        plan = catalog.plan_references(None, gone) if gone else []
-        catalog.tallies.change(key, usage_of(register), usage_of(after))
+        register = catalog.cached_registers.get(key) or catalog.load_register(key)
+        after, gone = reg.mark_committed(register, epoch)
+        plan = catalog.plan_refcounts(None, gone) if gone else []
+        catalog.usage.record_change(key, register_usage(register), register_usage(after))
         catalog.drop_in_doubt(key, epoch)
         if gone:
-            self._forget(key, gone, after)
-            catalog.store(key, after)
-            catalog.apply_references(plan)
+            self._delete_entry_rows(key, gone, after)
+            catalog.store_register(key, after)
+            catalog.apply_refcounts(plan)
 
-    def discard(self, op: drive_ops.Discard) -> Answer:
-        catalog, key = self._catalog, _key(op.key)
-        register = catalog.load(key)
-        found = register.find(op.epoch)
+    def discard(self, op: drive_ops.Discard) -> OpResult:
+        catalog, key = self._catalog, _validate_key(op.key)
+        register = catalog.load_register(key)
+        found = register.find_entry(op.epoch)
         if found is None:
             return drive_ops.Done(), False
         if found.decided:
             raise DriveError(DriveFault.BAD_REQUEST, "a committed version cannot be discarded")
-        after, gone = reg.discard(register, op.epoch)
-        plan = catalog.plan_references(None, gone)
-        self._forget(key, gone, after)
-        catalog.store(key, after)
-        catalog.apply_references(plan)
+        after, gone = reg.discard_entry(register, op.epoch)
+        plan = catalog.plan_refcounts(None, gone)
+        self._delete_entry_rows(key, gone, after)
+        catalog.store_register(key, after)
+        catalog.apply_refcounts(plan)
         return drive_ops.Done(), False
 
-    def collect(self, op: drive_ops.CollectTombstones) -> Answer:
+    def collect_tombstones(self, op: drive_ops.CollectTombstones) -> OpResult:
         failed: DriveError | None = None
         wait = False
         for key, epoch in ((op.key, op.epoch), *op.also):
             try:
-                wait |= self._collect(_key(key), epoch)
+                wait |= self._collect_tombstone(_validate_key(key), epoch)
             except DriveError as error:
                 failed = failed or error
         if failed is not None:
             raise failed
         return drive_ops.Done(), wait
 
-    def _collect(self, key: bytes, epoch: bytes) -> bool:
+    def _collect_tombstone(self, key: bytes, epoch: bytes) -> bool:
         """Collects one tombstone and returns whether the reply must wait for a flush."""
         catalog = self._catalog
-        register = catalog.load(key)
-        found = register.find(epoch)
-        if found is not None and _decoded(found.payload.record).kind != rec.Kind.TOMBSTONE:
+        register = catalog.load_register(key)
+        found = register.find_entry(epoch)
+        if (
+            found is not None
+            and _decode_record(found.payload.record).kind != rec.RecordKind.TOMBSTONE
+        ):
             raise DriveError(DriveFault.BAD_REQUEST, "only tombstones can be collected")
-        after, floor = reg.collect(register, catalog.floor, epoch)
+        after, floor = reg.collect_tombstone(register, catalog.floor, epoch)
         if after is None:
             catalog.delete(row_format.REGISTER + key)
-            catalog.mark(row_format.REGISTER + key)
-            catalog.drop_tombstone(key)
+            catalog.mark_unsynced(row_format.REGISTER + key)
+            catalog.unindex_tombstone(key)
             catalog.raise_floor(floor)
             self._superseded.add(epoch)
-        return self._waits(key, Register())
+        return self._needs_flush(key, KeyRegister())
 
-    def standing(self, op: drive_ops.CheckTombstones) -> Answer:
+    def check_tombstones(self, op: drive_ops.CheckTombstones) -> OpResult:
         catalog = self._catalog
         if catalog.rebuilding:
             raise _rebuilding_error()
-        kinds = bytes(self._tombstone_state(_key(key), epoch) for key, epoch in op.tombstones)
+        kinds = bytes(
+            self._tombstone_state(_validate_key(key), epoch) for key, epoch in op.tombstones
+        )
         # Always wait for a flush, so that commit flags and the entries that they dropped are durable.
         return drive_ops.TombstoneStates(kinds), True
 
     def _tombstone_state(self, key: bytes, epoch: bytes) -> drive_ops.TombstoneState:
         try:
-            register = self._catalog.load(key)
+            register = self._catalog.load_register(key)
         except DriveError:
             return drive_ops.TombstoneState.LACKING  # the row is corrupt and needs repair
         if not register.entries:
@@ -336,32 +351,32 @@ class KeyOps:
             return drive_ops.TombstoneState.ALONE
         return drive_ops.TombstoneState.LACKING
 
-    def bucket_fence(self, op: drive_ops.BucketFence) -> Answer:
+    def fence_bucket(self, op: drive_ops.BucketFence) -> OpResult:
         catalog = self._catalog
         bucket = op.bucket.encode()
         row = row_format.BUCKET + bucket
         if op.generation > catalog.generations.get(bucket, -1):
             catalog.generations[bucket] = op.generation
             catalog.put_number(row, op.generation)
-            catalog.mark(row)
-        return drive_ops.Done(), catalog.unsynced(row)
+            catalog.mark_unsynced(row)
+        return drive_ops.Done(), catalog.is_unsynced(row)
 
     # ---- the repair queue ------------------------------------------------------------------------
-    def repaired(self, op: drive_ops.MarkRepaired) -> Answer:
-        self._catalog.dequeue(_key(op.key), op.epoch, op.slots)
+    def mark_repaired(self, op: drive_ops.MarkRepaired) -> OpResult:
+        self._catalog.dequeue_repair(_validate_key(op.key), op.epoch, op.slots)
         return drive_ops.Done(), False
 
-    def enqueue(self, op: drive_ops.EnqueueRepair) -> Answer:
-        self._catalog.enqueue(_key(op.key), op.epoch, op.missed)
+    def enqueue_repair(self, op: drive_ops.EnqueueRepair) -> OpResult:
+        self._catalog.enqueue_repair(_validate_key(op.key), op.epoch, op.missed)
         return drive_ops.Done(), False
 
     # ---- shared steps ----
-    def _forget(
-        self, key: bytes, gone: tuple[Entry, ...], left: Register, *, keep: bytes = b""
+    def _delete_entry_rows(
+        self, key: bytes, gone: tuple[RegisterEntry, ...], left: KeyRegister, *, keep: bytes = b""
     ) -> None:
         """Deletes the in-doubt rows, tombstone hints and separate shards of dropped entries."""
         if _has_tombstone(gone) and not _has_tombstone(left.entries):
-            self._catalog.drop_tombstone(key)
+            self._catalog.unindex_tombstone(key)
         for entry in gone:
             if entry.epoch == keep:
                 continue
@@ -372,14 +387,14 @@ class KeyOps:
             self._superseded.add(entry.epoch)
 
 
-def _has_tombstone(entries: tuple[Entry, ...]) -> bool:
+def _has_tombstone(entries: tuple[RegisterEntry, ...]) -> bool:
     for entry in entries:  # noqa: SIM110 - there is mostly one, and a generator costs more than it
         if rec.is_tombstone(entry.payload.record):
             return True
     return False
 
 
-def _never_had(register: Register, epoch: bytes) -> bool:
+def _was_never_accepted(register: KeyRegister, epoch: bytes) -> bool:
     """Returns whether the entries prove that the absent `epoch` was never accepted and then superseded.
 
     A version that superseded it would have a base at or above it.
@@ -387,7 +402,7 @@ def _never_had(register: Register, epoch: bytes) -> bool:
     return bool(register.entries) and register.entries[0].payload.base < epoch
 
 
-def _key(key: bytes) -> bytes:
+def _validate_key(key: bytes) -> bytes:
     if not 0 < len(key) <= MAX_KEY_BYTES:
         raise invalid_key_error(key)
     return key
@@ -397,7 +412,7 @@ def _rebuilding_error() -> DriveError:
     return DriveError(DriveFault.REBUILDING, "this drive was replaced and is being rebuilt")
 
 
-def _decoded(data: bytes) -> rec.Record:
+def _decode_record(data: bytes) -> rec.Record:
     try:
         return rec.decode(data)
     except rec.RecordError as error:

@@ -57,18 +57,18 @@ class RegisterRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
     entries: tuple[EntryRow, ...]
 
 
-class QueueRow(msgspec.Struct, array_like=True, frozen=True):
+class RepairQueueRow(msgspec.Struct, array_like=True, frozen=True):
     epoch: bytes
     since_s: float
     missed: tuple[int, ...]
 
 
-class DataRow(msgspec.Struct, array_like=True, frozen=True):
+class ShardFileRow(msgspec.Struct, array_like=True, frozen=True):
     size: int
     references: int
 
 
-class StagedRow(msgspec.Struct, array_like=True, frozen=True):
+class StagedFileRow(msgspec.Struct, array_like=True, frozen=True):
     size: int
     since_s: float
 
@@ -90,7 +90,7 @@ def append_checksum(row: bytes, payload: bytes | memoryview) -> bytes:
     return b"".join((payload, xxh3_64_digest(payload, xxh3_64_intdigest(row))))
 
 
-def verified_payload(row: bytes, value: B) -> B:
+def verify_checksum(row: bytes, value: B) -> B:
     """Returns the payload of a row. Raises DriveError(CORRUPT) if the checksum fails."""
     payload = value[:-8]
     if len(value) < 8 or xxh3_64_digest(payload, xxh3_64_intdigest(row)) != value[-8:]:
@@ -103,7 +103,7 @@ def encode(row: bytes, value: msgspec.Struct) -> bytes:
 
 
 def _decode(kind: msgspec.msgpack.Decoder[T], row: bytes, value: bytes) -> T:
-    payload = verified_payload(row, value)
+    payload = verify_checksum(row, value)
     try:
         return kind.decode(payload)
     except msgspec.MsgspecError as error:
@@ -114,9 +114,9 @@ def _decode(kind: msgspec.msgpack.Decoder[T], row: bytes, value: bytes) -> T:
 
 # These take (row, value) and raise DriveError(CORRUPT).
 decode_register = partial(_decode, msgspec.msgpack.Decoder(RegisterRow))
-decode_queue = partial(_decode, msgspec.msgpack.Decoder(QueueRow))
-decode_data = partial(_decode, msgspec.msgpack.Decoder(DataRow))
-decode_staged = partial(_decode, msgspec.msgpack.Decoder(StagedRow))
+decode_queue = partial(_decode, msgspec.msgpack.Decoder(RepairQueueRow))
+decode_data = partial(_decode, msgspec.msgpack.Decoder(ShardFileRow))
+decode_staged = partial(_decode, msgspec.msgpack.Decoder(StagedFileRow))
 decode_scrub = partial(_decode, msgspec.msgpack.Decoder(ScrubState))
 decode_usage = partial(_decode, msgspec.msgpack.Decoder(UsageCounts))
 
@@ -132,7 +132,7 @@ def newest_epoch(row: bytes, value: bytes) -> bytes:
     return entries[-1].epoch if entries else b""
 
 
-def lacks_inline_shard(row: bytes, value: bytes) -> bool:
+def is_inline_shard_lost(row: bytes, value: bytes) -> bool:
     """Returns whether the newest entry has lost its inline shard, which is the last field of the row."""
     if not value.endswith(_LOST_AT_THE_END, 0, -8):
         return False  # the common case needs no decoding
@@ -144,7 +144,7 @@ def encode_timestamp(row: bytes, since_s: float) -> bytes:
 
 
 def decode_timestamp(row: bytes, value: bytes) -> float:
-    since_s: float = _SINCE.unpack(verified_payload(row, value))[0]
+    since_s: float = _SINCE.unpack(verify_checksum(row, value))[0]
     return since_s
 
 
@@ -153,7 +153,7 @@ def encode_generation(row: bytes, generation: int) -> bytes:
 
 
 def decode_generation(row: bytes, value: bytes) -> int:
-    generation: int = _GENERATION.unpack(verified_payload(row, value))[0]
+    generation: int = _GENERATION.unpack(verify_checksum(row, value))[0]
     return generation
 
 
@@ -161,19 +161,19 @@ def in_doubt_row(key: bytes, epoch: bytes) -> bytes:
     return IN_DOUBT + key + epoch
 
 
-def split_in_doubt(row: bytes) -> tuple[bytes, bytes]:
+def parse_in_doubt_row(row: bytes) -> tuple[bytes, bytes]:
     """Returns (key, epoch) for an in-doubt row."""
     return row[1 : -ep.EPOCH_BYTES], row[-ep.EPOCH_BYTES :]
 
 
-def shard_field(shard: bytes | memoryview) -> bytes:
+def encode_shard_field(shard: bytes | memoryview) -> bytes:
     """Returns the value of EntryRow.shard for a shard."""
     if not shard:
         return SHARD_NONE
     return SHARD_APART if len(shard) > DRIVE_EMBEDDED_SHARD_BYTES else _EMBEDDED + shard
 
 
-def embedded_shard(field: bytes) -> bytes:
+def decode_shard_field(field: bytes) -> bytes:
     """Returns the shard embedded in an EntryRow.shard value."""
     return field[1:]
 

@@ -10,9 +10,9 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol.drive_ops import DriveFault
-from node.protocol.register import Entry
+from node.protocol.register import RegisterEntry
 from node.storage_engine.catalog import row_format
-from node.storage_engine.catalog.catalog import Catalog, data_ids
+from node.storage_engine.catalog.catalog import Catalog, shard_file_ids
 from node.storage_engine.errors import DriveError
 
 MAX_PAGE = 10_000
@@ -26,62 +26,64 @@ class ScanOps:
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
 
-    def scan(self, op: drive_ops.Scan) -> tuple[drive_ops.Reply, bool]:
+    def list_objects(self, op: drive_ops.Scan) -> tuple[drive_ops.Reply, bool]:
         if self._catalog.rebuilding:
             raise DriveError(DriveFault.REBUILDING, "this drive was replaced and is being rebuilt")
         self._catalog.write_pending_batch()
-        return self._answer(op), self._catalog.anything_unsynced()
+        return self._page_or_digest_match(op), self._catalog.has_unsynced_rows()
 
-    def _answer(self, op: drive_ops.Scan) -> drive_ops.Page | drive_ops.DigestMatch:
-        if op.known and not op.delimiter and self._digest(op) == op.known:
+    def _page_or_digest_match(
+        self, op: drive_ops.Scan
+    ) -> drive_ops.ListingPage | drive_ops.DigestMatch:
+        if op.known and not op.delimiter and self._listing_digest(op) == op.known:
             return drive_ops.DigestMatch()
-        page = self._page(op)
+        page = self._build_listing_page(op)
         return (
             drive_ops.DigestMatch()
             if op.known and drive_ops.listing_digest(page) == op.known
             else page
         )
 
-    def _digest(self, op: drive_ops.Scan) -> bytes:
+    def _listing_digest(self, op: drive_ops.Scan) -> bytes:
         """Returns the digest of a page without common prefixes, at a sixth of the cost of building it."""
         base = row_format.REGISTER + op.bucket.encode() + b"\0"
         skip, limit = len(base), min(max(op.limit, 0), MAX_PAGE)
-        walk = self._catalog.engine.scan(
-            base + _start(op), row_format.prefix_upper_bound(base + op.prefix)
+        rows = self._catalog.engine.scan(
+            base + _first_scan_key(op), row_format.prefix_upper_bound(base + op.prefix)
         )
         newest = (
             row[skip:] + epoch
-            for row, value in walk
+            for row, value in rows
             if (epoch := row_format.newest_epoch(row, value))
         )
         names = list(islice(newest, limit + 1))
         return drive_ops.page_digest(names[:limit], more=len(names) > limit)
 
-    def _page(self, op: drive_ops.Scan) -> drive_ops.Page:
+    def _build_listing_page(self, op: drive_ops.Scan) -> drive_ops.ListingPage:
         base = row_format.REGISTER + op.bucket.encode() + b"\0"
         prefix, delimiter = op.prefix, op.delimiter
         limit = min(max(op.limit, 0), MAX_PAGE)
-        cursor = self._catalog.engine.cursor(row_format.prefix_upper_bound(base + prefix))
-        cursor.seek(base + _start(op))
+        cursor = self._catalog.engine.open_cursor(row_format.prefix_upper_bound(base + prefix))
+        cursor.seek(base + _first_scan_key(op))
         in_doubt = self._catalog.in_doubt
         skip = len(base)
         listed: list[drive_ops.ListingEntry] = []
         sent_bytes = 0  # a large multipart object's record can be 2 MB
-        while (item := cursor.item()) is not None:
+        while (item := cursor.current_row()) is not None:
             row, value = item
             full = len(listed) >= limit or (
                 sent_bytes > 0 and sent_bytes + len(value) > SCAN_PAGE_BYTES
             )
-            if full and not _splits_group(listed, row[skip:], op):
-                return drive_ops.Page(tuple(listed), True)
+            if full and not _splits_common_prefix(listed, row[skip:], op):
+                return drive_ops.ListingPage(tuple(listed), True)
             entries = row_format.decode_register(row, value).entries
             if not entries:
                 cursor.next()
                 continue
             key, newest = row[skip:], entries[-1]
-            record = rec.summary_of(newest.record)
+            record = rec.decode_listing_fields(newest.record)
             decided = newest.epoch not in in_doubt.get(row[1:], ())
-            if delimiter and decided and record.kind == rec.Kind.OBJECT:
+            if delimiter and decided and record.kind == rec.RecordKind.OBJECT:
                 # Only a committed object proves that its common prefix is not empty. In-doubt keys and tombstones
                 # before it are listed individually, so that the pages of several drives can be merged.
                 cut = key.find(delimiter, len(prefix))
@@ -90,36 +92,40 @@ class ScanOps:
                     listed.append(drive_ops.ListingEntry(common, 0, newest.epoch))
                     beyond = row_format.prefix_upper_bound(common)
                     if not beyond:
-                        return drive_ops.Page(tuple(listed), False)
+                        return drive_ops.ListingPage(tuple(listed), False)
                     cursor.seek(base + beyond)
                     continue
-            listed.append(_listed(key, newest, record, decided=decided, whole=op.records))
+            listed.append(
+                _build_listing_entry(key, newest, record, decided=decided, whole=op.records)
+            )
             if op.records:
                 sent_bytes += len(newest.record)
             cursor.next()
-        return drive_ops.Page(tuple(listed), False)
+        return drive_ops.ListingPage(tuple(listed), False)
 
-    def entries(self, op: drive_ops.ListEntries) -> tuple[drive_ops.Reply, bool]:
+    def list_entries(self, op: drive_ops.ListEntries) -> tuple[drive_ops.Reply, bool]:
         """Lists keys. A key with a corrupt row or lost data has kind 0 and an empty epoch, and needs repair."""
         catalog = self._catalog
         catalog.write_pending_batch()
-        if op.known and not op.epochs and self._raw_digest(op) == op.known:
-            return drive_ops.RawPage((), catalog.floor, False, True), catalog.anything_unsynced()
+        if op.known and not op.epochs and self._entries_digest(op) == op.known:
+            return drive_ops.CatalogPage(
+                (), catalog.floor, False, True
+            ), catalog.has_unsynced_rows()
         limit = min(max(op.limit, 0), MAX_PAGE)
-        found: list[drive_ops.RawEntry] = []
+        found: list[drive_ops.CatalogEntry] = []
         named = 0
         more = False
         for row, value in catalog.scan_rows(row_format.REGISTER, op.after):
             if len(found) >= limit or named > _MAX_PAGE_DATA:
                 more = True
                 break
-            entry = self._raw(row, value, epochs=op.epochs)
+            entry = self._build_entry(row, value, epochs=op.epochs)
             if entry is not None:
                 found.append(entry)
                 named += len(entry.data)
-        return drive_ops.RawPage(tuple(found), catalog.floor, more), catalog.anything_unsynced()
+        return drive_ops.CatalogPage(tuple(found), catalog.floor, more), catalog.has_unsynced_rows()
 
-    def _raw_digest(self, op: drive_ops.ListEntries) -> bytes:
+    def _entries_digest(self, op: drive_ops.ListEntries) -> bytes:
         """Returns the digest of a ListEntries page, at a fraction of the cost of building it."""
         limit = min(max(op.limit, 0), MAX_PAGE)
         names: list[bytes] = []
@@ -127,8 +133,8 @@ class ScanOps:
             if len(names) >= limit:
                 return drive_ops.page_digest(names, more=True)
             try:
-                row_format.verified_payload(row, value)  # a corrupt row must not match
-                if row_format.lacks_inline_shard(row, value):
+                row_format.verify_checksum(row, value)  # a corrupt row must not match
+                if row_format.is_inline_shard_lost(row, value):
                     names.append(row[1:])
                 elif epoch := row_format.newest_epoch(row, value):
                     names.append(row[1:] + epoch)
@@ -136,30 +142,35 @@ class ScanOps:
                 names.append(row[1:])
         return drive_ops.page_digest(names, more=False)
 
-    def _raw(self, row: bytes, value: bytes, *, epochs: bool) -> drive_ops.RawEntry | None:
+    def _build_entry(
+        self, row: bytes, value: bytes, *, epochs: bool
+    ) -> drive_ops.CatalogEntry | None:
         key = row[1:]
         try:
             register = row_format.decode_register(row, value)
             if not register.entries:
                 return (
-                    drive_ops.RawEntry(key, register.highest, b"", False, 0, False)
+                    drive_ops.CatalogEntry(key, register.highest, b"", False, 0, False)
                     if epochs
                     else None
                 )
             newest = register.entries[-1]
             record = rec.decode(newest.record)
         except (DriveError, rec.RecordError):
-            return drive_ops.RawEntry(key, ep.ZERO, b"", False, 0, False)
+            return drive_ops.CatalogEntry(key, ep.ZERO, b"", False, 0, False)
         if newest.shard == row_format.SHARD_LOST:
-            return drive_ops.RawEntry(key, register.highest, b"", False, 0, False)
-        data = [(data_id, self._catalog.size_of(data_id)) for data_id in sorted(data_ids(record))]
+            return drive_ops.CatalogEntry(key, register.highest, b"", False, 0, False)
+        data = [
+            (data_id, self._catalog.shard_file_size(data_id))
+            for data_id in sorted(shard_file_ids(record))
+        ]
         decided = newest.epoch not in self._catalog.in_doubt.get(key, ())
         alone = len(register.entries) == 1
-        return drive_ops.RawEntry(
+        return drive_ops.CatalogEntry(
             key, register.highest, newest.epoch, decided, record.kind, alone, tuple(data)
         )
 
-    def tombstones(self, op: drive_ops.ListTombstones) -> tuple[drive_ops.Reply, bool]:
+    def list_tombstones(self, op: drive_ops.ListTombstones) -> tuple[drive_ops.Reply, bool]:
         """Lists collectable tombstones, and drops the hints of keys that were rewritten or removed."""
         catalog = self._catalog
         catalog.write_pending_batch()
@@ -169,9 +180,9 @@ class ScanOps:
         after = b""
         for seen, (row, value) in enumerate(rows, start=1):
             key = row[1:]
-            since_s = self._since(row, value)
+            since_s = self._decode_tombstone_time(row, value)
             if since_s <= op.before_s:
-                epoch = self._old_tombstone(key)
+                epoch = self._find_collectable_epoch(key)
                 if epoch is not None:
                     found.append((key, epoch, since_s))
             if len(found) >= limit or seen >= _MAX_TOMBSTONES_SEEN:
@@ -179,36 +190,36 @@ class ScanOps:
                 break
         return drive_ops.TombstonePage(tuple(found), after, catalog.tombstones), False
 
-    def _old_tombstone(self, key: bytes) -> bytes | None:
+    def _find_collectable_epoch(self, key: bytes) -> bytes | None:
         """Returns the epoch of a committed tombstone that is the key's only entry. Drops a stale hint."""
         try:
-            register = self._catalog.load(key)
-            buried = [entry for entry in register.entries if _is_tombstone(entry)]
+            register = self._catalog.load_register(key)
+            tombstones = [entry for entry in register.entries if _is_tombstone(entry)]
         except (DriveError, rec.RecordError):
             return None  # the scrub finds corrupt rows, and repair restores them
-        if not buried:
-            self._catalog.drop_tombstone(key)
+        if not tombstones:
+            self._catalog.unindex_tombstone(key)
             return None
-        alone = len(register.entries) == 1 and buried[0].decided
-        return buried[0].epoch if alone else None
+        alone = len(register.entries) == 1 and tombstones[0].decided
+        return tombstones[0].epoch if alone else None
 
     @staticmethod
-    def _since(row: bytes, value: bytes) -> float:
+    def _decode_tombstone_time(row: bytes, value: bytes) -> float:
         try:
             return row_format.decode_timestamp(row, value)
         except DriveError:
             return 0.0  # only a hint, so it is safe to treat as old
 
-    def pending(self, op: drive_ops.ListPending) -> tuple[drive_ops.Reply, bool]:
+    def list_pending(self, op: drive_ops.ListPending) -> tuple[drive_ops.Reply, bool]:
         """Lists in-doubt writes and repair entries by key. A key's entries are never split across pages."""
         catalog = self._catalog
         catalog.write_pending_batch()
         limit = min(max(op.limit, 1), MAX_PAGE)
-        queued: dict[bytes, row_format.QueueRow] = {}
+        queued: dict[bytes, row_format.RepairQueueRow] = {}
         writes: list[bytes] = []
         if op.repairs and catalog.queue_depth:
             for row, value in catalog.scan_rows(row_format.QUEUE, op.after):
-                if (entry := catalog.queue_entry(row, value)) is not None:
+                if (entry := catalog.decode_repair_entry(row, value)) is not None:
                     queued[row[1:]] = entry
                 if len(queued) > limit:
                     break
@@ -231,14 +242,14 @@ class ScanOps:
             sum(len(epochs) for epochs in catalog.in_doubt.values()),
             catalog.queue_depth,
         )
-        return page, catalog.anything_unsynced()
+        return page, catalog.has_unsynced_rows()
 
 
-def _is_tombstone(entry: Entry) -> bool:
-    return rec.decode(entry.payload.record).kind == rec.Kind.TOMBSTONE
+def _is_tombstone(entry: RegisterEntry) -> bool:
+    return rec.decode(entry.payload.record).kind == rec.RecordKind.TOMBSTONE
 
 
-def _start(op: drive_ops.Scan) -> bytes:
+def _first_scan_key(op: drive_ops.Scan) -> bytes:
     """Returns the first key that a scan may list. After a common prefix, it skips all keys with that prefix."""
     if not op.after or op.after < op.prefix:
         return op.prefix
@@ -249,7 +260,7 @@ def _start(op: drive_ops.Scan) -> bytes:
     return op.after + b"\0"
 
 
-def _splits_group(
+def _splits_common_prefix(
     listed: list[drive_ops.ListingEntry], following: bytes, op: drive_ops.Scan
 ) -> bool:
     """Returns whether the page would end with a key that is also the common prefix of the next key.
@@ -263,10 +274,10 @@ def _splits_group(
     return cut >= 0 and cut + len(op.delimiter) == len(last) and following.startswith(last)
 
 
-def _listed(
+def _build_listing_entry(
     key: bytes,
     newest: row_format.EntryRow,
-    record: rec.Record | rec.Summary,
+    record: rec.Record | rec.ListingFields,
     *,
     decided: bool,
     whole: bool,

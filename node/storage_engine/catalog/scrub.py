@@ -11,9 +11,9 @@ from erasure.placement import shard_of_slot
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
-from node.protocol.register import Entry
+from node.protocol.register import RegisterEntry
 from node.storage_engine.catalog import row_format
-from node.storage_engine.catalog.catalog import Catalog, data_ids
+from node.storage_engine.catalog.catalog import Catalog, shard_file_ids
 from node.storage_engine.errors import DriveError
 
 _MAX_FILES = 10_000  # listed per page
@@ -25,12 +25,12 @@ class ScrubOps:
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
 
-    def mark(self, op: drive_ops.SaveScrubState) -> tuple[drive_ops.Reply, bool]:
+    def save_state(self, op: drive_ops.SaveScrubState) -> tuple[drive_ops.Reply, bool]:
         self._catalog.scrub = op.state
         self._catalog.put(row_format.ROW_SCRUB, row_format.encode(row_format.ROW_SCRUB, op.state))
         return drive_ops.Done(), False
 
-    def page(self, op: drive_ops.Scrub) -> tuple[drive_ops.Reply, bool]:
+    def scrub_page(self, op: drive_ops.Scrub) -> tuple[drive_ops.Reply, bool]:
         catalog = self._catalog
         catalog.write_pending_batch()
         faults: list[tuple[bytes, bytes, str]] = []
@@ -42,38 +42,38 @@ class ScrubOps:
             keys += 1
             size_bytes += len(value)
             try:
-                register = catalog.load(key)
+                register = catalog.load_register(key)
                 records = [(entry, rec.decode(entry.payload.record)) for entry in register.entries]
             except (DriveError, rec.RecordError):
                 faults.append((key, ep.ZERO, "row"))
                 records = []
             for entry, record in records:
-                if record.kind == rec.Kind.TOMBSTONE:
-                    catalog.hint_tombstone(key)
+                if record.kind == rec.RecordKind.TOMBSTONE:
+                    catalog.ensure_tombstone_indexed(key)
                 elif record.inline and record.size:
-                    good, read = self._inline(key, entry, record, op)
+                    good, read = self._verify_inline_shard(key, entry, record, op)
                     size_bytes += read
                     if not good:
                         faults.append((key, entry.epoch, "inline"))
                 else:
-                    files += self._files(key, entry, record)
+                    files += self._list_shard_files(key, entry, record)
             if keys >= op.keys or size_bytes >= op.inline_bytes or len(files) >= _MAX_FILES:
                 after = key
                 break
         return drive_ops.ScrubPage(tuple(faults), tuple(files), after, keys, size_bytes), False
 
-    def _inline(
-        self, key: bytes, entry: Entry, record: rec.Record, op: drive_ops.Scrub
+    def _verify_inline_shard(
+        self, key: bytes, entry: RegisterEntry, record: rec.Record, op: drive_ops.Scrub
     ) -> tuple[bool, int]:
-        shard = self._catalog.shard_of(key, entry)
+        shard = self._catalog.read_inline_shard(key, entry)
         index = shard_of_slot(op.slot, record.rotation, op.drives_per_node, record.n)
         good = bool(shard) and frame.verify_inline(
             shard, data_id=record.parts[0].data_id, shard=index
         )
         return good, len(shard)
 
-    def _files(
-        self, key: bytes, entry: Entry, record: rec.Record
+    def _list_shard_files(
+        self, key: bytes, entry: RegisterEntry, record: rec.Record
     ) -> list[tuple[bytes, bytes, bytes, int]]:
-        names = sorted(data_ids(record))
-        return [(key, entry.epoch, name, self._catalog.size_of(name)) for name in names]
+        names = sorted(shard_file_ids(record))
+        return [(key, entry.epoch, name, self._catalog.shard_file_size(name)) for name in names]

@@ -18,10 +18,10 @@ import msgspec
 from node.protocol import drive_ops
 from node.protocol import record as rec
 from node.protocol.drive_ops import UsageCounts
-from node.protocol.record import NOTHING, Counted
-from node.protocol.register import Register
+from node.protocol.record import NOTHING, UsageDelta
+from node.protocol.register import KeyRegister
 from node.storage_engine.catalog import row_format
-from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError
 
 _MAX_PAGE = 10_000
@@ -29,7 +29,7 @@ _NONE = [0, 0, 0, 0]
 _Numbers = list[int]  # in the field order of UsageCounts
 
 
-class _Recount:
+class _RecountState:
     """The state of a recount in progress."""
 
     def __init__(self) -> None:
@@ -38,10 +38,10 @@ class _Recount:
         self.found: dict[bytes, _Numbers] = {}
 
 
-class Catalog(Protocol):
+class CatalogRows(Protocol):
     """The part of Catalog that the counters use, declared here to avoid an import cycle."""
 
-    engine: Engine
+    engine: RocksDatabase
     wall: Callable[[], float]
     rebuilding: bool
     in_doubt: dict[bytes, dict[bytes, float]]
@@ -55,11 +55,11 @@ class Catalog(Protocol):
 class UsageCounters:
     """The object and byte counts of each bucket on one drive."""
 
-    def __init__(self, catalog: Catalog) -> None:
+    def __init__(self, catalog: CatalogRows) -> None:
         self._catalog = catalog
-        self._tallies: dict[bytes, _Numbers] = {}
+        self._counters: dict[bytes, _Numbers] = {}
         self.changed: set[bytes] = set()
-        self._recount: _Recount | None = None
+        self._recount: _RecountState | None = None
         self.counted_s = 0.0
 
     def load(self, stored: Iterator[tuple[bytes, bytes]]) -> None:
@@ -67,12 +67,12 @@ class UsageCounters:
         corrupt = False
         for row, value in stored:
             try:
-                self._tallies[row[1:]] = list(
+                self._counters[row[1:]] = list(
                     msgspec.structs.astuple(row_format.decode_usage(row, value))
                 )
             except DriveError:
                 # Differs from any recount, so it is rewritten.
-                self._tallies[row[1:]], corrupt = [-1], True
+                self._counters[row[1:]], corrupt = [-1], True
         try:
             counted = self._catalog.get(row_format.ROW_COUNTED)
             if counted is not None:
@@ -80,41 +80,41 @@ class UsageCounters:
         except DriveError:
             corrupt = True
         if corrupt:
-            self.doubt()
+            self.invalidate()
 
     # ---- updates ----
-    def change(self, key: bytes, before: Counted, after: Counted) -> None:
+    def record_change(self, key: bytes, before: UsageDelta, after: UsageDelta) -> None:
         """Records that the committed version of `key` now counts as `after` instead of `before`."""
         if before == after:
             return
-        place = rec.usage_bucket(key)
-        if place is None:
+        bucket_key = rec.usage_bucket(key)
+        if bucket_key is None:
             return
         change = after[0] - before[0], after[1] - before[1]
-        _add(self._tallies, place, change)
-        self.changed.add(place[0])
+        _add_usage(self._counters, bucket_key, change)
+        self.changed.add(bucket_key[0])
         if self._recount is not None and key <= self._recount.after:
-            _add(self._recount.found, place, change)
+            _add_usage(self._recount.found, bucket_key, change)
 
-    def write(self) -> None:
+    def write_changes(self) -> None:
         """Adds the changed counters to the pending batch."""
         for bucket in self.changed:
             row = row_format.USAGE + bucket
-            numbers = self._tallies.get(bucket, _NONE)
+            numbers = self._counters.get(bucket, _NONE)
             if numbers == _NONE:
-                self._tallies.pop(bucket, None)
+                self._counters.pop(bucket, None)
                 self._catalog.delete(row)
             else:
                 self._catalog.put(row, row_format.encode(row, UsageCounts(*numbers)))
         self.changed.clear()
 
-    def doubt(self) -> None:
+    def invalidate(self) -> None:
         """Marks the counters as unknown until the next recount, because an unreadable row was replaced."""
         self._recount = None
         self.counted_s = 0.0
         self._catalog.delete(row_format.ROW_COUNTED)
 
-    def complete(self) -> None:
+    def mark_accurate(self) -> None:
         """Marks the counters as accurate."""
         self.counted_s = self._catalog.wall()
         self._catalog.put(
@@ -123,34 +123,34 @@ class UsageCounters:
         )
 
     # ---- drive operations ----
-    def report(self, op: drive_ops.ReadUsage) -> tuple[drive_ops.Reply, bool]:
+    def read_usage(self, op: drive_ops.ReadUsage) -> tuple[drive_ops.Reply, bool]:
         if not self.counted_s or self._catalog.rebuilding:
             return drive_ops.BucketUsages(()), False
         if not op.buckets:
-            total = map(sum, zip(_NONE, *self._tallies.values(), strict=True))
+            total = map(sum, zip(_NONE, *self._counters.values(), strict=True))
             return drive_ops.BucketUsages((UsageCounts(*total),)), False
-        found = (UsageCounts(*self._tallies.get(bucket.encode(), _NONE)) for bucket in op.buckets)
+        found = (UsageCounts(*self._counters.get(bucket.encode(), _NONE)) for bucket in op.buckets)
         return drive_ops.BucketUsages(tuple(found)), False
 
     def recount(self, op: drive_ops.Recount) -> tuple[drive_ops.Reply, bool]:
         catalog = self._catalog
         catalog.write_pending_batch()
-        walk = self._recount = self._recount or _Recount()
-        cursor = catalog.engine.cursor(row_format.prefix_upper_bound(row_format.REGISTER))
+        walk = self._recount = self._recount or _RecountState()
+        cursor = catalog.engine.open_cursor(row_format.prefix_upper_bound(row_format.REGISTER))
         cursor.seek(row_format.REGISTER + (walk.after + b"\0" if walk.after else b""))
         for _ in range(min(max(op.keys, 1), _MAX_PAGE)):
-            item = cursor.item()
+            item = cursor.current_row()
             if item is None:
-                return drive_ops.Recounted(True, walk.keys, self._finish(walk)), False
+                return drive_ops.RecountProgress(True, walk.keys, self._finish_recount(walk)), False
             walk.after = item[0][1:]
             walk.keys += 1
-            place = rec.usage_bucket(walk.after)
-            if place is not None:
-                _add(walk.found, place, self._held(*item))
+            bucket_key = rec.usage_bucket(walk.after)
+            if bucket_key is not None:
+                _add_usage(walk.found, bucket_key, self._row_usage(*item))
             cursor.next()
-        return drive_ops.Recounted(False, walk.keys), False
+        return drive_ops.RecountProgress(False, walk.keys), False
 
-    def _held(self, row: bytes, value: bytes) -> Counted:
+    def _row_usage(self, row: bytes, value: bytes) -> UsageDelta:
         """Returns a register's usage. A corrupt row counts as nothing; repairing it invalidates the counters."""
         try:
             entries = row_format.decode_register(row, value).entries
@@ -160,30 +160,32 @@ class UsageCounters:
             pass
         return NOTHING
 
-    def _finish(self, walk: _Recount) -> int:
+    def _finish_recount(self, recount: _RecountState) -> int:
         """Adopts the recount's totals and returns how many buckets had known but wrong counters."""
         self._recount = None
-        buckets = self._tallies.keys() | walk.found.keys()
-        wrong = {b for b in buckets if self._tallies.get(b, _NONE) != walk.found.get(b, _NONE)}
+        buckets = self._counters.keys() | recount.found.keys()
+        wrong = {b for b in buckets if self._counters.get(b, _NONE) != recount.found.get(b, _NONE)}
         known = bool(self.counted_s)
-        self._tallies = {bucket: found for bucket, found in walk.found.items() if any(found)}
+        self._counters = {bucket: found for bucket, found in recount.found.items() if any(found)}
         self.changed |= wrong
-        self.complete()
+        self.mark_accurate()
         return len(wrong) if known else 0
 
 
-def usage_of(register: Register) -> Counted:
+def register_usage(register: KeyRegister) -> UsageDelta:
     """Returns a register's usage. Only its oldest entry can be committed."""
     if not register.entries or not register.entries[0].decided:
         return NOTHING
     return rec.encoded_usage_contribution(register.entries[0].payload.record)
 
 
-def _add(tallies: dict[bytes, _Numbers], place: tuple[bytes, bool], change: Counted) -> None:
-    bucket, older = place
-    numbers = tallies.get(bucket)
+def _add_usage(
+    counters: dict[bytes, _Numbers], bucket_key: tuple[bytes, bool], change: UsageDelta
+) -> None:
+    bucket, older = bucket_key
+    numbers = counters.get(bucket)
     if numbers is None:
-        numbers = tallies[bucket] = [0, 0, 0, 0]
+        numbers = counters[bucket] = [0, 0, 0, 0]
     at = 2 if older else 0
     numbers[at] += change[0]
     numbers[at + 1] += change[1]

@@ -22,7 +22,7 @@ from node.protocol.watermarks import Watermarks
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.catalog.engine import Engine
+from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError
 
 DRIVE_INCARNATIONS_KEPT = 1000  # watermarks of older incarnations are ignored
@@ -46,10 +46,10 @@ class WatermarkStore:
         self._catalog = catalog
         self._drive_id = drive_id
         self._ack_record = ack_record
-        self._known = Watermarks(self._stored())
+        self._known = Watermarks(self._load_watermarks())
         before = _decode_incarnations(catalog.get(ROW_INCARNATIONS))
         # A restarted drive process continues the incarnation.
-        if ack_record.rollback_checked and before:
+        if ack_record.is_rollback_checked and before:
             self.incarnation = before[-1][0]
             self._ends = dict(before[:-1])
             return
@@ -60,30 +60,30 @@ class WatermarkStore:
         self._ends = dict(kept[:-1])
         catalog.put_checksummed(ROW_INCARNATIONS, _encoder.encode(kept))
         catalog.write_pending_batch()
-        catalog.engine.flush()
+        catalog.engine.sync_wal()
 
-    def _stored(self) -> tuple[Watermark, ...]:
+    def _load_watermarks(self) -> tuple[Watermark, ...]:
         row = self._catalog.get(ROW_WATERMARKS)
         if row is None:
             return ()
         try:
-            return _watermarks.decode(row_format.verified_payload(ROW_WATERMARKS, row))
+            return _watermarks.decode(row_format.verify_checksum(ROW_WATERMARKS, row))
         except (DriveError, msgspec.MsgspecError):
             return ()  # other drives also store them
 
-    def remember(self, op: drive_ops.StoreWatermarks) -> tuple[drive_ops.Reply, bool]:
+    def store_watermarks(self, op: drive_ops.StoreWatermarks) -> tuple[drive_ops.Reply, bool]:
         """Handles StoreWatermarks. Raises DriveError(ROLLED_BACK) if a watermark is ahead of this drive."""
         others = [mark for mark in op.watermarks if mark.drive != self._drive_id]
         for mark in op.watermarks:
             if mark.drive == self._drive_id:
                 self._check_own_watermark(mark)
-        if self._known.learn_all(others):
+        if self._known.add_all(others):
             self._catalog.put_checksummed(ROW_WATERMARKS, _encoder.encode(tuple(self._known)))
         if op.pass_rollback_check:
-            self._ack_record.pass_rollback_check()
+            self._ack_record.mark_rollback_checked()
         mine = Watermark(self._drive_id, self.incarnation, self._ack_record.acknowledged)
         known = tuple(self._known) if op.include_others else ()
-        return drive_ops.RollbackStatus(self._ack_record.rollback_checked, mine, known), False
+        return drive_ops.RollbackStatus(self._ack_record.is_rollback_checked, mine, known), False
 
     def _check_own_watermark(self, mark: Watermark) -> None:
         if mark.incarnation == self.incarnation:
@@ -101,20 +101,20 @@ class WatermarkStore:
 def _decode_incarnations(value: bytes | None) -> tuple[tuple[int, int], ...]:
     if value is None:
         return ()
-    return _incarnations.decode(row_format.verified_payload(ROW_INCARNATIONS, value))
+    return _incarnations.decode(row_format.verify_checksum(ROW_INCARNATIONS, value))
 
 
-def mark_rolled_back(engine: Engine) -> None:
+def mark_rolled_back(engine: RocksDatabase) -> None:
     """Sets the rollback flag durably."""
     row = row_format.ROW_ROLLED_BACK
     engine.write({row: row_format.append_checksum(row, b"")}, {})
-    engine.flush()
+    engine.sync_wal()
 
 
-def accept_rollback(engine: Engine, marks: Iterable[Watermark]) -> None:
+def accept_rollback(engine: RocksDatabase, marks: Iterable[Watermark]) -> None:
     """Accepts the data loss by raising the recorded ends to `marks` and clearing the rollback flag."""
     before = _decode_incarnations(engine.get(ROW_INCARNATIONS))
-    ends = dict(before[:-1]) | {name: engine.sequence() for name, _ in before[-1:]}
+    ends = dict(before[:-1]) | {name: engine.latest_sequence() for name, _ in before[-1:]}
     for mark in marks:
         ends[mark.incarnation] = max(mark.number, ends.get(mark.incarnation, 0))
     # The last entry is the open incarnation.
@@ -126,7 +126,7 @@ def accept_rollback(engine: Engine, marks: Iterable[Watermark]) -> None:
         },
         {},
     )
-    engine.flush()
+    engine.sync_wal()
 
 
 def rolled_back_error(lost: str = "writes", *, condemns: bool = False) -> DriveError:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 
 @dataclass(slots=True)
-class _Batch:
+class _UnlinkBatch:
     data_ids: Sequence[bytes]
     durable_at: float | None = None  # None until flushed
 
@@ -31,12 +31,12 @@ class DeferredUnlinks:
         self._owned = owned
         self._keep_s = keep_s
         self._monotonic = monotonic
-        self.batches: deque[_Batch] = deque()
+        self.batches: deque[_UnlinkBatch] = deque()
         self._read_at: dict[bytes, float] = {}  # by data id, oldest first
 
     def add(self, data_ids: Sequence[bytes]) -> Callable[[], None]:
         """Queues files, and returns a callback to call, on any thread, once the change is durable."""
-        batch = _Batch(data_ids)
+        batch = _UnlinkBatch(data_ids)
         self.batches.append(batch)
 
         def flushed() -> None:
@@ -49,17 +49,17 @@ class DeferredUnlinks:
         for data_id in data_ids:
             self._read_at.pop(data_id, None)
             self._read_at[data_id] = now
-        self._forget_readers(now - self._keep_s)
+        self._expire_readers(now - self._keep_s)
 
-    def _forget_readers(self, before: float) -> None:
+    def _expire_readers(self, before: float) -> None:
         while self._read_at and self._read_at[first := next(iter(self._read_at))] <= before:
             del self._read_at[first]
 
-    def due(self, *, all_of_them: bool = False) -> list[bytes]:
+    def pop_due(self, *, all_of_them: bool = False) -> list[bytes]:
         """Removes and returns the files that may be deleted now. `all_of_them` ignores the delay and readers."""
         found: list[bytes] = []
         before = self._monotonic() - self._keep_s
-        self._forget_readers(before)
+        self._expire_readers(before)
         still_read: list[bytes] = []
         while self.batches:
             durable_at = self.batches[0].durable_at
@@ -71,10 +71,10 @@ class DeferredUnlinks:
                 is_read = data_id in self._read_at and not all_of_them
                 (still_read if is_read else found).append(data_id)
         if still_read:
-            self.batches.append(_Batch(still_read, max(self._read_at[d] for d in still_read)))
+            self.batches.append(_UnlinkBatch(still_read, max(self._read_at[d] for d in still_read)))
         return found
 
-    def all(self) -> list[bytes]:
+    def pop_all(self) -> list[bytes]:
         """Removes and returns every file, for a clean shutdown after the final flush."""
         found = [d for batch in self.batches for d in batch.data_ids if not self._owned(d)]
         self.batches.clear()

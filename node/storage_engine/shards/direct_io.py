@@ -23,7 +23,7 @@ DRIVE_ALLOCATE_AHEAD_BYTES = 16 * MIB  # space is preallocated this far ahead
 _EXT4, _XFS = 0xEF53, 0x58465342
 
 
-def block_bytes(path: str) -> int:
+def direct_io_block_size(path: str) -> int:
     """Returns the block size for direct writes under `path`, or 0 if the file system is unsuitable."""
     found = (ctypes.c_ulong * 32)()  # struct statfs begins with the type and the block size
     if ctypes.CDLL(None).statfs(os.fsencode(path), found) or found[0] not in (_EXT4, _XFS):
@@ -45,7 +45,7 @@ class DirectFile:
         self.offset = 0  # where `rest` starts; everything before it is written
         self.rest = head
 
-    def allocate(self, end: int) -> None:
+    def preallocate(self, end: int) -> None:
         """Preallocates space, so that concurrently written files are not fragmented."""
         if self._allocated < min(end, self._size):
             begin, self._allocated = self.offset, min(end + DRIVE_ALLOCATE_AHEAD_BYTES, self._size)

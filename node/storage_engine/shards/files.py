@@ -36,7 +36,7 @@ INLINE_IO_MAX_S = 0.002  # I/O that averages less than this runs on the serving 
 REBUILD_SUFFIX = ".new"
 _WEIGHT = 1 / 16  # weight of one frame in the moving average
 _NO_ARENA = memoryview(b"")
-Finish = Callable[[drive_ops.Reply | DriveError], None]
+ResultCallback = Callable[[drive_ops.Reply | DriveError], None]
 Operation = Callable[[], None]
 
 
@@ -63,14 +63,16 @@ class StagedFile:
         self.path = target + REBUILD_SUFFIX if rebuild else target
         self.descriptor = -1
         self.direct: DirectFile | None = None  # set while direct I/O is in use
-        self.operations: deque[tuple[Callable[[StagedFile], drive_ops.Reply], Finish]] = deque()
+        self.operations: deque[tuple[Callable[[StagedFile], drive_ops.Reply], ResultCallback]] = (
+            deque()
+        )
         self.running = False
         self.broken: DriveError | None = None
         self.idle_since = time.monotonic()
         self.started = 0  # bytes whose writeback has been started
         self.written = [(0, 0)]  # sorted ranges written since it was opened
 
-    def wrote(self, begin: int, end: int) -> None:
+    def record_range(self, begin: int, end: int) -> None:
         """Records a written range. Writes are normally sequential, so there is rarely more than one."""
         if begin == self.written[-1][1]:
             self.written[-1] = (self.written[-1][0], end)
@@ -84,13 +86,13 @@ class StagedFile:
             else:
                 self.written.append(run)
 
-    def leave_direct(self) -> None:
+    def switch_to_buffered(self) -> None:
         """Writes the pending partial block and switches to buffered I/O. Raises OSError."""
         if self.direct is not None:
             write_all(self.descriptor, [memoryview(self.direct.rest)], self.direct.offset)
-            self.close_direct()
+            self.close_direct_file()
 
-    def close_direct(self) -> None:
+    def close_direct_file(self) -> None:
         direct, self.direct = self.direct, None
         if direct is not None:
             direct.close()
@@ -103,7 +105,7 @@ class _LatencyAverage:
         self._smoothed_s = 2 * INLINE_IO_MAX_S  # start as slow
         self.is_quick = False
 
-    def note(self, began: float) -> None:
+    def record_latency(self, began: float) -> None:
         self._smoothed_s += (time.monotonic() - began - self._smoothed_s) * _WEIGHT
         self.is_quick = self._smoothed_s < INLINE_IO_MAX_S
 
@@ -133,17 +135,17 @@ class ShardFiles:
         self.seen: set[bytes] | None = None  # ids opened during a sweep, which must skip them
         self.new_batch = True  # no inline I/O has run in this batch yet
         self._reads, self._writes = _LatencyAverage(), _LatencyAverage()
-        self._leaving: set[bytes] = set()
+        self._pending_unlinks: set[bytes] = set()
         self._jobs: queue.SimpleQueue[Operation] = queue.SimpleQueue()
         for number in range(limits.DRIVE_FILE_THREADS):
-            threading.Thread(target=self._work, name=f"files-{number}", daemon=True).start()
+            threading.Thread(target=self._worker_loop, name=f"files-{number}", daemon=True).start()
 
     # ---- staging ---------------------------------------------------------------------------------
     def open(
-        self, op: drive_ops.StageOpen, *, referenced: bool, staged: bool, finish: Finish
+        self, op: drive_ops.StageOpen, *, referenced: bool, staged: bool, finish: ResultCallback
     ) -> None:
         """Opens a file for writing. A `referenced` or `staged` file already exists, so a ".new" copy is written."""
-        target = self.path_of(op.data_id)
+        target = self.file_path(op.data_id)
         with self._lock:
             known = self._stages.get(op.data_id)
             if known is None and len(self._stages) >= limits.DRIVE_OPEN_STAGES:
@@ -153,33 +155,41 @@ class ShardFiles:
             self._stages[op.data_id] = stage
             if self.seen is not None:
                 self.seen.add(op.data_id)
-        self._queue(stage, lambda s: self._open(s, op.header), finish)
+        self._queue_for_file(stage, lambda s: self._create_file(s, op.header), finish)
 
-    def write(self, op: drive_ops.StageWrite, finish: Finish) -> None:
+    def write(self, op: drive_ops.StageWrite, finish: ResultCallback) -> None:
         known = self._stages.get(op.data_id)
         # Starting writeback may block on the device, so it never runs inline.
-        is_quick = self._writes.is_quick and known is not None and not self._is_behind(known, op)
-        self._on_stage(op.data_id, lambda stage: self._write(stage, op), finish, is_quick)
+        is_quick = (
+            self._writes.is_quick and known is not None and not self._needs_writeback(known, op)
+        )
+        self._submit_for_file(
+            op.data_id, lambda stage: self._write_range(stage, op), finish, is_quick
+        )
 
-    def _is_behind(self, stage: StagedFile, op: drive_ops.StageWrite) -> bool:
+    def _needs_writeback(self, stage: StagedFile, op: drive_ops.StageWrite) -> bool:
         gathered = op.offset + op.length - stage.started
         cached = stage.direct is None and not self._relaxed
         return cached and gathered >= limits.DRIVE_WRITE_BEHIND_BYTES
 
-    def sync(self, op: drive_ops.StageSync, whole: Callable[[], None], finish: Finish) -> None:
+    def sync(
+        self, op: drive_ops.StageSync, on_durable: Callable[[], None], finish: ResultCallback
+    ) -> None:
         """Syncs a file, and calls `on_durable` on the file thread once it and its directory are durable."""
-        self._on_stage(op.data_id, lambda stage: self._sync(stage, op.size, whole), finish)
+        self._submit_for_file(
+            op.data_id, lambda stage: self._sync_file(stage, op.size, on_durable), finish
+        )
 
-    def drop(self, data_id: bytes, finish: Finish) -> bool:
+    def discard_staged(self, data_id: bytes, finish: ResultCallback) -> bool:
         """Discards a file that is being written. Returns False if there is none."""
         with self._lock:
             stage = self._stages.get(data_id)
         if stage is None:
             return False
-        self._queue(stage, self._drop, finish)
+        self._queue_for_file(stage, self._discard_file, finish)
         return True
 
-    def idle(self, idle_s: float) -> list[bytes]:
+    def list_idle(self, idle_s: float) -> list[bytes]:
         """Returns the open files that have not been written to for `idle_s`."""
         now = time.monotonic()
         with self._lock:
@@ -189,47 +199,49 @@ class ShardFiles:
         with self._lock:
             return len(self._stages)
 
-    def being_written(self, data_id: bytes) -> bool:
+    def is_being_written(self, data_id: bytes) -> bool:
         with self._lock:
             return data_id in self._stages
 
     # ---- reading ---------------------------------------------------------------------------------
-    def read(self, op: drive_ops.ShardRead, finish: Finish) -> None:
-        self.submit(lambda: self._read(op), finish, self._reads.is_quick)
+    def read(self, op: drive_ops.ShardRead, finish: ResultCallback) -> None:
+        self.submit(lambda: self._read_range(op), finish, self._reads.is_quick)
 
-    def check(self, op: drive_ops.ShardCheck, finish: Finish) -> None:
-        self.submit(lambda: self._check(op), finish)
+    def verify(self, op: drive_ops.ShardCheck, finish: ResultCallback) -> None:
+        self.submit(lambda: self._verify_file(op), finish)
 
-    def salvage(self, op: drive_ops.ShardCheck, whole: Callable[[], None], finish: Finish) -> None:
+    def restore_retired(
+        self, op: drive_ops.ShardCheck, on_durable: Callable[[], None], finish: ResultCallback
+    ) -> None:
         """Restores a file from the retired directory if all its blocks are intact."""
-        self.submit(lambda: self._salvage(op, whole), finish)
+        self.submit(lambda: self._restore_retired(op, on_durable), finish)
 
-    def scan(self, op: drive_ops.ShardScan, finish: Finish) -> None:
-        self.submit(lambda: self._scan(op), finish)
+    def verify_blocks(self, op: drive_ops.ShardScan, finish: ResultCallback) -> None:
+        self.submit(lambda: self._verify_blocks(op), finish)
 
-    def unlink(self, data_id: bytes) -> None:
+    def queue_unlink(self, data_id: bytes) -> None:
         """Queues the removal of a file whose last reference is durably gone. A sweep catches failures."""
-        if not self.being_written(data_id):
-            self._leaving.add(data_id)
-            self._jobs.put(lambda: self._leave(data_id))
+        if not self.is_being_written(data_id):
+            self._pending_unlinks.add(data_id)
+            self._jobs.put(lambda: self._run_unlink(data_id))
 
-    def leaving(self) -> tuple[bytes, ...]:
+    def pending_unlinks(self) -> tuple[bytes, ...]:
         """Returns the files whose removal is still queued."""
-        return tuple(self._leaving)
+        return tuple(self._pending_unlinks)
 
-    def remove(self, data_id: bytes) -> None:
+    def unlink_now(self, data_id: bytes) -> None:
         """Removes a file synchronously."""
-        self._remove(self.path_of(data_id))
+        self._unlink_path(self.file_path(data_id))
 
-    def path_of(self, data_id: bytes) -> str:
-        return layout.shard_file(self._path, data_id)
+    def file_path(self, data_id: bytes) -> str:
+        return layout.shard_file_path(self._path, data_id)
 
     # ---- threads ---------------------------------------------------------------------------------
-    def _work(self) -> None:
+    def _worker_loop(self) -> None:
         while True:
             self._jobs.get()()
 
-    def _start(self, job: Operation, is_quick: bool) -> None:
+    def _run_or_queue(self, job: Operation, is_quick: bool) -> None:
         if is_quick and self.new_batch:
             self.new_batch = False
             job()
@@ -237,7 +249,7 @@ class ShardFiles:
             self._jobs.put(job)
 
     def submit(
-        self, work: Callable[[], drive_ops.Reply], finish: Finish, is_quick: bool = False
+        self, work: Callable[[], drive_ops.Reply], finish: ResultCallback, is_quick: bool = False
     ) -> None:
         """Runs file work on the thread pool or, if it `is_quick`, possibly inline."""
 
@@ -248,13 +260,13 @@ class ShardFiles:
                 result = error
             finish(result)
 
-        self._start(run, is_quick)
+        self._run_or_queue(run, is_quick)
 
-    def _on_stage(
+    def _submit_for_file(
         self,
         data_id: bytes,
         work: Callable[[StagedFile], drive_ops.Reply],
-        finish: Finish,
+        finish: ResultCallback,
         is_quick: bool = False,
     ) -> None:
         with self._lock:
@@ -262,13 +274,13 @@ class ShardFiles:
         if stage is None:
             finish(DriveError(DriveFault.NOT_FOUND, f"{data_id.hex()} is not being written"))
         else:
-            self._queue(stage, work, finish, is_quick)
+            self._queue_for_file(stage, work, finish, is_quick)
 
-    def _queue(
+    def _queue_for_file(
         self,
         stage: StagedFile,
         work: Callable[[StagedFile], drive_ops.Reply],
-        finish: Finish,
+        finish: ResultCallback,
         is_quick: bool = False,
     ) -> None:
         with self._lock:
@@ -277,9 +289,9 @@ class ShardFiles:
             if stage.running:
                 return
             stage.running = True
-        self._start(lambda: self._run_stage(stage), is_quick)
+        self._run_or_queue(lambda: self._drain_file_queue(stage), is_quick)
 
-    def _run_stage(self, stage: StagedFile) -> None:
+    def _drain_file_queue(self, stage: StagedFile) -> None:
         while True:
             with self._lock:
                 if not stage.operations:
@@ -291,23 +303,23 @@ class ShardFiles:
             except DriveError as error:
                 stage.broken = result = error
                 if not error.condemns:  # otherwise the next start sweeps it
-                    self._drop(stage)  # the writer skips this drive and sends no StageDrop
+                    self._discard_file(stage)  # the writer skips this drive and sends no StageDrop
             finish(result)
 
     # ---- on a file thread ------------------------------------------------------------------------
-    def _open(self, stage: StagedFile, header: bytes) -> drive_ops.Reply:
-        self._space.need(len(header))
+    def _create_file(self, stage: StagedFile, header: bytes) -> drive_ops.Reply:
+        self._space.reserve_space(len(header))
         with self._lock:  # re-register if a preceding drop has just removed it
             self._stages.setdefault(stage.data_id, stage)
         try:
             if stage.descriptor < 0:
                 flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC
                 stage.descriptor = os.open(stage.path, flags, 0o600)
-            stage.close_direct()
+            stage.close_direct_file()
             os.ftruncate(stage.descriptor, 0)
             stage.started = 0
             stage.written = [(0, len(header))]
-            stage.direct = self._direct(stage.path, header)
+            stage.direct = self._open_direct(stage.path, header)
             if stage.direct is None:
                 write_all(stage.descriptor, [memoryview(header)], 0)
         except OSError as error:
@@ -315,7 +327,7 @@ class ShardFiles:
         stage.broken = None
         return drive_ops.Done()
 
-    def _direct(self, path: str, header: bytes) -> DirectFile | None:
+    def _open_direct(self, path: str, header: bytes) -> DirectFile | None:
         """Returns a DirectFile if the header announces a large file and the file system supports it."""
         if self._direct_block_bytes and len(header) == HEADER_BYTES:
             with contextlib.suppress(ShardHeaderError, OSError):
@@ -324,30 +336,32 @@ class ShardFiles:
                     return DirectFile(path, size, header, self._direct_block_bytes)
         return None
 
-    def _write(self, stage: StagedFile, op: drive_ops.StageWrite) -> drive_ops.Reply:
+    def _write_range(self, stage: StagedFile, op: drive_ops.StageWrite) -> drive_ops.Reply:
         if stage.broken is not None or stage.descriptor < 0:
             raise stage.broken or DriveError(DriveFault.NOT_FOUND, "the file was dropped")
-        view = self._slab(op.arena_offset, op.length)
-        self._space.need(op.length)
+        view = self._shared_memory_view(op.arena_offset, op.length)
+        self._space.reserve_space(op.length)
         began = time.monotonic()
         try:
             direct = stage.direct
             if direct is not None and not self._space.is_low():
-                direct.allocate(op.offset + op.length)
+                direct.preallocate(op.offset + op.length)
             if direct is None or not direct.append(view, op.offset, op.arena_offset):
-                stage.leave_direct()
+                stage.switch_to_buffered()
                 write_all(stage.descriptor, [view], op.offset)
         except OSError as error:
             raise from_os_error(error, "writing a shard file", writing=True) from error
         end = op.offset + op.length
-        stage.wrote(op.offset, end)
-        if self._is_behind(stage, op):
+        stage.record_range(op.offset, end)
+        if self._needs_writeback(stage, op):
             start_writeback(stage.descriptor, stage.started, end - stage.started)
             stage.started = end
-        self._writes.note(began)
+        self._writes.record_latency(began)
         return drive_ops.Done()
 
-    def _sync(self, stage: StagedFile, size: int, whole: Callable[[], None]) -> drive_ops.Reply:
+    def _sync_file(
+        self, stage: StagedFile, size: int, on_durable: Callable[[], None]
+    ) -> drive_ops.Reply:
         if stage.broken is not None or stage.descriptor < 0:
             raise stage.broken or DriveError(DriveFault.NOT_FOUND, "the file was dropped")
         if stage.written != [(0, size)]:
@@ -358,28 +372,28 @@ class ShardFiles:
                 f"the file has bytes {there}, but {size} bytes were expected",
             )
         try:
-            stage.leave_direct()
+            stage.switch_to_buffered()
             if not self._relaxed:
                 os.fsync(stage.descriptor)
             if stage.path != stage.target:
-                self._set_aside(stage.target)
+                self._quarantine_old_file(stage.target)
                 os.rename(stage.path, stage.target)
             if not self._relaxed:
                 layout.sync_directory(os.path.dirname(stage.target))
         except OSError as error:
             raise from_os_error(error, "syncing a shard file", writing=True) from error
-        whole()
-        self._end(stage)
+        on_durable()
+        self._close_file(stage)
         return drive_ops.Done()
 
-    def _drop(self, stage: StagedFile) -> drive_ops.Reply:
+    def _discard_file(self, stage: StagedFile) -> drive_ops.Reply:
         if stage.descriptor >= 0:
-            self._remove(stage.path)
-        self._end(stage)
+            self._unlink_path(stage.path)
+        self._close_file(stage)
         return drive_ops.Done()
 
-    def _end(self, stage: StagedFile) -> None:
-        stage.close_direct()
+    def _close_file(self, stage: StagedFile) -> None:
+        stage.close_direct_file()
         descriptor, stage.descriptor = stage.descriptor, -1
         with self._lock:
             if self._stages.get(stage.data_id) is stage:
@@ -388,24 +402,26 @@ class ShardFiles:
             with contextlib.suppress(OSError):  # already synced or discarded
                 os.close(descriptor)
 
-    def _read(self, op: drive_ops.ShardRead) -> drive_ops.Reply:
+    def _read_range(self, op: drive_ops.ShardRead) -> drive_ops.Reply:
         runs = ((op.length, op.arena_offset), *op.more)
-        views = [self._slab(arena_offset, length) for length, arena_offset in runs]
+        views = [self._shared_memory_view(arena_offset, length) for length, arena_offset in runs]
         began = time.monotonic()
         try:
-            descriptor = os.open(self.path_of(op.data_id), os.O_RDONLY | os.O_CLOEXEC)
+            descriptor = os.open(self.file_path(op.data_id), os.O_RDONLY | os.O_CLOEXEC)
             try:
                 done = read_all(descriptor, views, op.offset)
             finally:
                 os.close(descriptor)
         except OSError as error:
             raise from_os_error(error, f"shard file {op.data_id.hex()}", writing=False) from error
-        self._reads.note(began)
-        return drive_ops.Count(done)
+        self._reads.record_latency(began)
+        return drive_ops.ByteCount(done)
 
-    def _salvage(self, op: drive_ops.ShardCheck, whole: Callable[[], None]) -> drive_ops.Reply:
-        target = self.path_of(op.data_id)
-        retired = layout.shard_file(os.path.join(self._path, layout.RETIRED), op.data_id)
+    def _restore_retired(
+        self, op: drive_ops.ShardCheck, on_durable: Callable[[], None]
+    ) -> drive_ops.Reply:
+        target = self.file_path(op.data_id)
+        retired = layout.shard_file_path(os.path.join(self._path, layout.RETIRED), op.data_id)
         try:
             descriptor = os.open(retired, os.O_RDONLY | os.O_CLOEXEC)
         except OSError as error:
@@ -418,21 +434,21 @@ class ShardFiles:
             raise from_os_error(error, "syncing a shard file", writing=True) from error
         finally:
             os.close(descriptor)
-        found = self._check(op, retired)
+        found = self._verify_file(op, retired)
         try:
             os.rename(retired, target)
             if not self._relaxed:
                 layout.sync_directory(os.path.dirname(target))
         except OSError as error:
             raise from_os_error(error, "salvaging a shard file", writing=True) from error
-        whole()
+        on_durable()
         return found
 
-    def _check(self, op: drive_ops.ShardCheck, path: str = "") -> drive_ops.Reply:
-        from node.storage_engine.shards.verify import check_blocks
+    def _verify_file(self, op: drive_ops.ShardCheck, path: str = "") -> drive_ops.Reply:
+        from node.storage_engine.shards.verify import verify_all_blocks
 
         try:
-            descriptor = os.open(path or self.path_of(op.data_id), os.O_RDONLY | os.O_CLOEXEC)
+            descriptor = os.open(path or self.file_path(op.data_id), os.O_RDONLY | os.O_CLOEXEC)
             try:
                 found = os.fstat(descriptor).st_size
                 if found != op.size:
@@ -440,32 +456,32 @@ class ShardFiles:
                         DriveFault.CORRUPT, f"{op.data_id.hex()}: {found} bytes of {op.size}"
                     )
                 if op.deep:
-                    check_blocks(descriptor, op.data_id)
+                    verify_all_blocks(descriptor, op.data_id)
             finally:
                 os.close(descriptor)
         except OSError as error:
             raise from_os_error(error, f"shard file {op.data_id.hex()}", writing=False) from error
-        return drive_ops.Count(found)
+        return drive_ops.ByteCount(found)
 
-    def _scan(self, op: drive_ops.ShardScan) -> drive_ops.Reply:
-        from node.storage_engine.shards.verify import scan_blocks
+    def _verify_blocks(self, op: drive_ops.ShardScan) -> drive_ops.Reply:
+        from node.storage_engine.shards.verify import verify_block_range
 
         try:
-            descriptor = os.open(self.path_of(op.data_id), os.O_RDONLY | os.O_CLOEXEC)
+            descriptor = os.open(self.file_path(op.data_id), os.O_RDONLY | os.O_CLOEXEC)
             try:
                 found = os.fstat(descriptor).st_size
                 if op.size and found != op.size:
                     raise DriveError(
                         DriveFault.CORRUPT, f"{op.data_id.hex()}: {found} bytes of {op.size}"
                     )
-                following, read = scan_blocks(descriptor, op.data_id, op.block, op.max_bytes)
+                following, read = verify_block_range(descriptor, op.data_id, op.block, op.max_bytes)
             finally:
                 os.close(descriptor)
         except OSError as error:
             raise from_os_error(error, f"shard file {op.data_id.hex()}", writing=False) from error
-        return drive_ops.ShardScanned(following, read)
+        return drive_ops.ShardScanProgress(following, read)
 
-    def _set_aside(self, target: str) -> None:
+    def _quarantine_old_file(self, target: str) -> None:
         """Keeps a file that is about to be replaced in quarantine, unless space is low."""
         aside = os.path.join(self._quarantine, os.path.basename(target))
         with contextlib.suppress(OSError):  # no such file, or no hard links; the rebuild continues
@@ -476,7 +492,7 @@ class ShardFiles:
             os.link(target, aside)
             os.utime(aside)
 
-    def _slab(self, offset: int, length: int) -> memoryview:
+    def _shared_memory_view(self, offset: int, length: int) -> memoryview:
         arena = self._arena
         if offset >> ARENA_SHIFT:
             arena = self.arenas.get(offset >> ARENA_SHIFT, _NO_ARENA)
@@ -485,10 +501,10 @@ class ShardFiles:
             raise DriveError(DriveFault.BAD_REQUEST, "range is outside the arena")
         return arena[offset : offset + length]
 
-    def _leave(self, data_id: bytes) -> None:
-        self.remove(data_id)
-        self._leaving.discard(data_id)
+    def _run_unlink(self, data_id: bytes) -> None:
+        self.unlink_now(data_id)
+        self._pending_unlinks.discard(data_id)
 
-    def _remove(self, path: str) -> None:
+    def _unlink_path(self, path: str) -> None:
         with contextlib.suppress(OSError):  # the sweep finds leftovers
             os.unlink(path)

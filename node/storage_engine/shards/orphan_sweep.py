@@ -17,7 +17,9 @@ from node.storage_engine.shards.files import REBUILD_SUFFIX
 DRIVE_QUARANTINE_KEEP_S = 24 * 3600.0
 
 
-def sweep(path: str, owned: Callable[[bytes], bool], rebuilding: Callable[[bytes], bool]) -> int:
+def quarantine_orphans(
+    path: str, owned: Callable[[bytes], bool], rebuilding: Callable[[bytes], bool]
+) -> int:
     """Quarantines every shard file that is not `owned`, and returns how many were moved."""
     moved = 0
     root = os.path.join(path, layout.SHARDS)
@@ -28,11 +30,13 @@ def sweep(path: str, owned: Callable[[bytes], bool], rebuilding: Callable[[bytes
         ):
             names = [entry.name for entry in entries]
             for name in names:
-                moved += _sweep_file(path, os.path.join(root, directory), name, owned, rebuilding)
+                moved += _quarantine_if_orphan(
+                    path, os.path.join(root, directory), name, owned, rebuilding
+                )
     return moved
 
 
-def _sweep_file(
+def _quarantine_if_orphan(
     path: str,
     directory: str,
     name: str,

@@ -11,15 +11,17 @@ from node.protocol.drive_ops import DriveFault
 from node.storage_engine.errors import DriveError
 
 
-def check_blocks(descriptor: int, data_id: bytes) -> None:
+def verify_all_blocks(descriptor: int, data_id: bytes) -> None:
     """Verifies the header and every frame. Raises DriveError(CORRUPT)."""
-    block, _ = scan_blocks(descriptor, data_id, 0, 1 << 62)
+    block, _ = verify_block_range(descriptor, data_id, 0, 1 << 62)
     assert block == 0
 
 
-def scan_blocks(descriptor: int, data_id: bytes, block: int, max_bytes: int) -> tuple[int, int]:
+def verify_block_range(
+    descriptor: int, data_id: bytes, block: int, max_bytes: int
+) -> tuple[int, int]:
     """Verifies `max_bytes`, or at least one block, from `block`. Returns (next block or 0, bytes read)."""
-    header = _header(descriptor, data_id)
+    header = _read_header(descriptor, data_id)
     layout = header.layout
     full = header.block_bytes + frame.CHECKSUM_BYTES
     buffer = bytearray(full)
@@ -41,7 +43,7 @@ def scan_blocks(descriptor: int, data_id: bytes, block: int, max_bytes: int) -> 
     return (0 if block >= layout.stripes else block), offset - begin
 
 
-def _header(descriptor: int, data_id: bytes) -> frame.ShardHeader:
+def _read_header(descriptor: int, data_id: bytes) -> frame.ShardHeader:
     try:
         header = frame.ShardHeader.decode(os.pread(descriptor, frame.HEADER_BYTES, 0))
     except ErasureError as error:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 _WRITE = 2  # SYNC_FILE_RANGE_WRITE: start writeback without waiting
 
 
-def _find() -> Callable[[int, int, int, int], int] | None:
+def _load_sync_file_range() -> Callable[[int, int, int, int], int] | None:
     try:
         call = ctypes.CDLL(None, use_errno=True).sync_file_range
     except (OSError, AttributeError):
@@ -22,7 +22,7 @@ def _find() -> Callable[[int, int, int, int], int] | None:
     return call
 
 
-_sync_file_range = _find()
+_sync_file_range = _load_sync_file_range()
 
 
 def start_writeback(descriptor: int, offset: int, length: int) -> None:

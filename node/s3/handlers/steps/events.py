@@ -12,12 +12,17 @@ from node.s3.types import Request
 
 async def queue_event(request: Request, event: str, record: Record) -> None:
     """Queues an event such as ObjectCreated:Put. A failure fails the request, so that the client retries."""
-    await request.store.announce(
-        request.bucket, request.key, event, record, _origin(request), known=request.known
+    await request.store.publish_event(
+        request.bucket,
+        request.key,
+        event,
+        record,
+        _request_origin(request),
+        known=request.cached_bucket,
     )
 
 
-def _origin(request: Request) -> RequestOrigin:
+def _request_origin(request: Request) -> RequestOrigin:
     assert request.caller is not None
     return RequestOrigin(
         principal=request.caller.name,
@@ -31,4 +36,4 @@ async def queue_removal_events(
     request: Request, removed: Mapping[int, tuple[str, str, Record]]
 ) -> dict[int, HoldfastError]:
     """Queues numbered (key, event, record) removals. Returns the error of each that could not be queued."""
-    return await request.store.announce_all(request.bucket, removed, _origin(request))
+    return await request.store.publish_events(request.bucket, removed, _request_origin(request))

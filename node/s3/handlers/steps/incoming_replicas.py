@@ -8,15 +8,15 @@ from node.model.versions import ENABLED, VERSIONING
 from node.s3.types import Request
 
 
-async def accept_replica(request: Request, action: str) -> dict[str, str]:
+async def authorize_replica(request: Request, action: str) -> dict[str, str]:
     """Authorizes an incoming replica and returns its system metadata, which is empty for an ordinary write."""
     text = request.headers.get(REPLICA_HEADER)
     if text is None:
         return {}
     replica = parse_replica(text)
-    replica.check(request.services.clock.now())
-    await request.allow(action, request.bucket, request.key)
-    info = await request.info()
+    replica.check_clock_skew(request.services.clock.now())
+    await request.authorize(action, request.bucket, request.key)
+    info = await request.bucket_info()
     if info.settings.get(VERSIONING) != ENABLED:
         info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if info.settings.get(VERSIONING) != ENABLED:

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from node.protocol.record import Record
-from node.s3.response_fields import requested_version
+from node.s3.response_fields import parse_version_id
 from node.s3.types import Request
 
 
-async def authorize_not_found(request: Request, bucket: str = "", key: str = "") -> None:
+async def require_list_permission(request: Request, bucket: str = "", key: str = "") -> None:
     """Raises AuthError unless the caller may list the missing key, which defaults to the request's."""
     request.context = {**request.context, "s3:prefix": key or request.key}
-    await request.allow("s3:ListBucket", bucket or request.bucket)
+    await request.authorize("s3:ListBucket", bucket or request.bucket)
 
 
-async def head_record(request: Request) -> Record:
-    version = requested_version(request.query.get("versionId"))
+async def read_object_record(request: Request) -> Record:
+    version = parse_version_id(request.query.get("versionId"))
     return await request.store.head(
         request.bucket, request.key, version=version, deadline=request.deadline
     )
@@ -24,7 +24,7 @@ async def head_record(request: Request) -> Record:
 
 async def update_record(request: Request, change: Callable[[Record], Record]) -> Record:
     """Updates the metadata of the requested version without rewriting its data."""
-    version = requested_version(request.query.get("versionId"))
-    return await request.store.revise(
+    version = parse_version_id(request.query.get("versionId"))
+    return await request.store.update_metadata(
         request.bucket, request.key, change, version=version, deadline=request.deadline
     )

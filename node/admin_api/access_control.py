@@ -1,0 +1,285 @@
+"""Authenticates and authorizes console and admin API requests, by session cookie or by SigV4 signature.
+
+The caller is looked up in this node's copy of the identities. The lookup has a short timeout, so that an
+unavailable cluster causes a 503 within a second instead of a page that hangs.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from fastapi import Request, Response, params
+
+from iam.errors import AuthError
+from iam.model import Directory
+from iam.sigv4 import AuthKind, PayloadKind, RequestParts, content_sha256_mismatch
+from node import limits
+from node.admin_api import session
+from node.admin_api.errors import LoginRefused, NotLoggedIn, TooManyAttempts
+from node.admin_api.models import LoginRequest
+from node.admin_api.services import RouteServices, request_deadline
+from node.errors import CodedError, HoldfastError
+from node.http.proxies import resolve_client_origin
+from node.iam_api.local_client import AuthorizedDirectory
+from node.identity.callers import Caller, Credential
+from node.observe import audit
+
+_SAFE_METHODS = frozenset({"GET", "HEAD"})
+_HOST = re.compile(r"([A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\])(:\d+)?")
+
+
+@dataclass(frozen=True, slots=True)
+class Requester:
+    """An authenticated caller.
+
+    `csrf` and the credentials, with which the console presigns URLs, are set for browser sessions only.
+    """
+
+    caller: Caller
+    csrf: str
+    secret: str = field(default="", repr=False)
+    session_token: str = field(default="", repr=False)
+
+
+class AccessControl:
+    """Logs users in and out, identifies the caller of a request, and checks their permissions."""
+
+    def __init__(self, services: RouteServices) -> None:
+        self._services = services
+
+    # ---- sessions --------------------------------------------------------------------------------------
+    async def log_in(self, request: Request, given: LoginRequest) -> tuple[Caller, str, str, float]:
+        """Returns (caller, cookie value, CSRF token, expiry). A wrong key and a wrong secret raise the same error."""
+        services = self._services
+        _reject_cross_site(request)
+        source = self.throttle_address(request)
+        now = services.clock.monotonic()
+        wait_s = services.throttle.try_acquire(source, now)
+        if wait_s:
+            raise TooManyAttempts(wait_s)
+        identity = services.identity
+        try:
+            caller = await identity.log_in(
+                given.access_key, given.secret_key, deadline=self._lookup_deadline(request)
+            )
+        except AuthError:
+            services.log.warning("console login failed", source=source)
+            raise LoginRefused from None
+        except HoldfastError:  # the credentials were not checked
+            services.throttle.refund(source, now)
+            raise
+        services.throttle.refund(source, now)
+        token, csrf, expires_s = self.start_session(caller, given.secret_key)
+        services.log.info("console login succeeded", user=caller.name, source=source)
+        return caller, token, csrf, expires_s
+
+    def throttle_address(self, request: Request) -> str:
+        """Returns the client address that login attempts are throttled by."""
+        return session.resolve_client_address(
+            request.client.host if request.client else "",
+            [part.strip() for part in request.headers.get("x-forwarded-for", "").split(",")],
+            self._services.settings.trusted_proxies,
+        )
+
+    def start_session(
+        self, caller: Caller, secret: str, session_token: str = ""
+    ) -> tuple[str, str, float]:
+        """Returns (cookie value, CSRF token, expiry) of a new session, which cannot outlive temporary credentials."""
+        services = self._services
+        audit.set_caller(caller.principal.arn, caller.access_key)
+        return session.issue_session(
+            services.identity.derive_session_keys(session.PURPOSE),
+            caller.access_key,
+            secret,
+            now_s=services.clock.now(),
+            nonce=services.rng.bytes(session.NONCE_BYTES),
+            session_token=session_token,
+        )
+
+    def set_cookie(self, request: Request, response: Response, token: str) -> None:
+        """Sets the session cookies, or deletes them if `token` is empty."""
+        scheme = self.client_scheme(request)
+        stale = {name: "" for name in session.cookie_names(scheme) if name in request.cookies}
+        cookies = (
+            {session.cookie_name(scheme): ""} | stale | session.split_into_cookies(scheme, token)
+        )
+        for name, value in cookies.items():
+            response.set_cookie(
+                name,
+                value,
+                max_age=int(limits.SESSION_S) if value else 0,
+                httponly=True,
+                samesite="strict",
+                secure=scheme == "https",
+            )
+
+    async def authenticate(self, request: Request, *, csrf: str = "") -> Requester:
+        """Returns the authenticated caller. Raises NotLoggedIn, AuthError or Unavailable.
+
+        `csrf` is the token from an HTML form, which cannot send it as a header.
+        """
+        if "authorization" in request.headers:
+            found = await self._authenticate_sigv4(request)
+            audit.set_caller(found.caller.principal.arn, found.caller.access_key)
+            return found
+        found = await self._authenticate_cookie(request)
+        audit.set_caller(found.caller.principal.arn, found.caller.access_key)
+        if request.method not in _SAFE_METHODS:
+            _reject_cross_site(request)
+            given = request.headers.get("x-csrf-token", csrf)
+            if not hmac.compare_digest(given.encode(), found.csrf.encode()):
+                raise CodedError("AccessDenied", "the X-CSRF-Token header is missing or wrong")
+        return found
+
+    async def _authenticate_cookie(self, request: Request) -> Requester:
+        services = self._services
+        claims = self._read_claims(request)
+        if claims is None:
+            raise NotLoggedIn
+        try:
+            credential = await self._lookup_credential(claims, self._lookup_deadline(request))
+        except AuthError:
+            raise NotLoggedIn from None
+        csrf = session.verify_session(
+            claims,
+            services.identity.derive_session_keys(session.PURPOSE),
+            credential.secret,
+            now_s=services.clock.now(),
+        )
+        if csrf is None or await services.revoked_sessions.is_revoked(
+            claims.session_id, claims.expires_s, deadline=self._lookup_deadline(request)
+        ):
+            raise NotLoggedIn
+        return Requester(credential.caller, csrf, credential.secret, claims.session_token)
+
+    async def _lookup_credential(
+        self, claims: session.SessionClaims, deadline: float
+    ) -> Credential:
+        identity, token = self._services.identity, claims.session_token
+        if token:
+            return await identity.sessions.verify_token(claims.access_key, token, deadline=deadline)
+        return await identity.get_credential(claims.access_key, deadline=deadline)
+
+    async def log_out(self, request: Request) -> None:
+        """Revokes the session on every node, which also invalidates copies of its cookie."""
+        requester = await self.authenticate(request)
+        claims = self._read_claims(request)
+        if claims is not None and requester.csrf:
+            until = self._lookup_deadline(request)
+            await self._services.revoked_sessions.revoke(
+                claims.session_id, claims.expires_s, deadline=until
+            )
+        self._services.log.info("console logout", user=requester.caller.name)
+
+    def _read_claims(self, request: Request) -> session.SessionClaims | None:
+        return session.decode_session(
+            session.join_cookies(self.client_scheme(request), request.cookies)
+        )
+
+    def client_scheme(self, request: Request) -> str:
+        return resolve_client_origin(request.scope, self._services.settings.trusted_proxies).scheme
+
+    def s3_url(self, request: Request) -> str:
+        """Returns the S3 endpoint for the browser: the configured URL, or the request's host with the S3 port."""
+        settings = self._services.settings
+        if settings.s3_url:
+            return settings.s3_url
+        host = _HOST.fullmatch(request.headers.get("host", ""))
+        port = settings.s3_listen[1]
+        return f"{self.client_scheme(request)}://{host[1].lower()}:{port}" if host else ""
+
+    async def _authenticate_sigv4(self, request: Request) -> Requester:
+        """Authenticates a SigV4 request as the S3 port does. The signature must cover the body."""
+        scope = request.scope
+        parts = RequestParts(
+            request.method,
+            scope.get("raw_path") or scope["path"].encode(),
+            scope["query_string"],
+            scope["headers"],
+        )
+        found = await self._services.identity.authenticate(
+            parts, deadline=self._lookup_deadline(request)
+        )
+        if found.auth.kind is not AuthKind.HEADER:
+            raise AuthError("AccessDenied", "Access Denied")
+        body = b"" if _is_object_upload(request) else await request.body()
+        digest = hashlib.sha256(body).hexdigest()
+        if found.auth.payload is PayloadKind.SIGNED and not _is_object_upload(request):
+            if not hmac.compare_digest(found.auth.payload_sha256, digest):
+                raise content_sha256_mismatch(found.auth.payload_sha256, digest)
+        elif body or found.auth.payload is not PayloadKind.UNSIGNED:
+            raise AuthError(
+                "AccessDenied", "The body must be signed. Send its SHA-256 in x-amz-content-sha256."
+            )
+        return Requester(found.caller, "")
+
+    def _lookup_deadline(self, request: Request) -> float:
+        soon = self._services.clock.monotonic() + limits.CONSOLE_IDENTITY_TIMEOUT_S
+        return min(request_deadline(request), soon)
+
+    # ---- authorization ----------------------------------------------------------------------------------
+    def is_allowed(self, request: Request, requester: Requester, action: str) -> bool:
+        """Returns whether the requester is allowed a cluster-wide action."""
+        return self._services.authorizer.is_allowed(request.scope, requester.caller, action)
+
+    def permission_check(self, action: str) -> Callable[[Request], Awaitable[Requester]]:
+        """Returns a FastAPI dependency that requires `action` (default service: `admin:`) and logs changes."""
+        full = action if ":" in action else f"admin:{action}"
+
+        async def dependency(request: Request) -> Requester:
+            requester = await self.authenticate(request)
+            if not self.is_allowed(request, requester, full):
+                raise AuthError("AccessDenied", "Access Denied")
+            self._audit_action(request, requester, full)
+            return requester
+
+        return dependency
+
+    def require_action(self, action: str) -> list[params.Depends]:
+        """Returns the `dependencies` of a route that requires `action`."""
+        return [params.Depends(self.permission_check(action))]
+
+    async def authorize_iam(
+        self, request: Request, action: str | Callable[[Directory], str], **given: str
+    ) -> AuthorizedDirectory:
+        """Authorizes an IAM action and returns the identities of the requester's account."""
+        requester = await self.authenticate(request)
+        allowed = await self._services.authorizer.authorize(
+            request.scope, requester.caller, action, given, deadline=request_deadline(request)
+        )
+        self._audit_action(request, requester, allowed.action)
+        return allowed
+
+    async def run_iam_action(
+        self, request: Request, action: str, given: Mapping[str, Any]
+    ) -> Mapping[str, Any]:
+        """Runs an IAM action as the requester. See `LocalIamClient.run_action`."""
+        requester = await self.authenticate(request)
+        return await self._services.authorizer.run_action(
+            request.scope, requester.caller, action, given, deadline=request_deadline(request)
+        )
+
+    def _audit_action(self, request: Request, requester: Requester, action: str) -> None:
+        audit.set_action(action)
+        if not action.partition(":")[2].startswith(("Get", "List")):
+            self._services.log.info(
+                "admin change",
+                action=action.removeprefix("admin:"),
+                user=requester.caller.name,
+                path=request.url.path,
+            )
+
+
+def _is_object_upload(request: Request) -> bool:
+    return request.method == "PUT" and request.url.path.endswith("/object")
+
+
+def _reject_cross_site(request: Request) -> None:
+    """Rejects cross-site requests, which could use the session cookie or force a login."""
+    if request.headers.get("sec-fetch-site", "same-origin") not in ("same-origin", "none"):
+        raise CodedError("AccessDenied", "Cross-site requests are not allowed.")

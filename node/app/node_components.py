@@ -1,0 +1,38 @@
+"""Declares the node components (drives, peer connections, clock) that the object store and jobs are built on."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Protocol
+
+from node.app.machine import ClosableCpuPool, Machine
+from node.cluster.bootstrap_rpc import RpcFormatAccess
+from node.quorum.epoch_cache import EpochCache
+from node.runtime.arena import Arena
+from node.runtime.interfaces import Rng
+from node.status import interfaces
+from node.status.reports import StatusExchange
+
+
+class NodeComponents(interfaces.StatusNode, Protocol):
+    """The components that a node has before cluster bootstrap. The `Node` class implements it."""
+
+    machine: Machine
+    rng: Rng
+    cpu: ClosableCpuPool
+    arena: Arena
+    drives: RpcFormatAccess
+    status_exchange: StatusExchange
+    epochs: EpochCache
+    number: int  # of this process within the node; 0 is the main process
+    # These notify the node's other processes before a deadline. They are None if there are no workers.
+    notify_bucket_change: Callable[[bytes, float], Awaitable[object]] | None
+    notify_identity_change: Callable[[bytes, float], Awaitable[object]] | None
+
+    def request_counts(self) -> tuple[int, int]:
+        """Returns the numbers of client requests in flight and since startup."""
+        ...
+
+    def oldest_worker_revisions(self) -> tuple[int, int]:
+        """Returns the oldest view and placement revision that a worker still uses."""
+        ...

@@ -1,0 +1,451 @@
+"""Builds one node from its settings, starts it and stops it.
+
+The drives and the peer port start first, because a peer may need them for cluster bootstrap. The S3 port opens
+next, then bootstrap runs, then the engine starts. Until then, requests get 503 and the health pages give the cause.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from importlib.metadata import version
+
+from erasure.codec import backend_name
+from node.app.audit import AuditMiddleware, AuditSink, build_audit_log
+from node.app.certificate_monitor import CertificateMonitor
+from node.app.engine import NodeEngine
+from node.app.http_apps import build_console_app, build_iam_api, build_minio_admin_app, build_s3_app
+from node.app.jobs import build_main_process_jobs
+from node.app.machine import App, AsgiServer, Machine, build_system_machine
+from node.app.topology_sync import sync_with_peers
+from node.app.workers.heartbeat_forwarding import ForwardingHeartbeatSender
+from node.app.workers.launcher import WorkerLauncher
+from node.app.workers.supervisor import NO_REVISION, WorkerSupervisor
+from node.cluster.bootstrap import ClusterBootstrap
+from node.cluster.bootstrap_rpc import ClusterHandshake, RpcFormatAccess
+from node.cluster.membership import Membership, PeerStatus
+from node.cluster.pools import LEVEL, LISTED
+from node.cluster.topology import build_topology
+from node.config.settings import Settings
+from node.config.volumes import volume_list_hash
+from node.console.lazy_loading import LazyConsole
+from node.drives.dispatcher import DriveDispatcher, DriveProcessClient, DriveState, LocalDrive
+from node.drives.format_file import DriveFormat, FormatError
+from node.drives.startup_classification import DriveClassification
+from node.errors import CannotListen, HoldfastError, Unavailable
+from node.guard.guard import Guard
+from node.guard.memory_budget import split_memory_limit
+from node.identity.openid import IdTokenVerifier
+from node.identity.service import derive_node_keks
+from node.limits import DRAIN_S, DRIVE_BULK_GROUPS, RECENT_REQUESTS, UNLOCK_FLUSH_S
+from node.observe.alerts import AlertMonitor
+from node.observe.health import ClusterSnapshot, HealthChecks
+from node.observe.log import get_logger, request_id
+from node.observe.metrics import Metrics
+from node.observe.metrics_history import MetricsHistory
+from node.observe.ring_buffers import RingBuffer, TracedRequest
+from node.peer_api.server import CallContext, Handler, PeerServer
+from node.quorum.epoch_cache import EpochCache
+from node.rpc.auth import ClusterKeys, IncarnationTable
+from node.rpc.client import LinkFailure, PeerClient
+from node.rpc.link import NodeCredentials as LinkIdentity
+from node.rpc.methods import RpcMethod
+from node.runtime.drive_client import DriveProcessOptions
+from node.runtime.interfaces import HeartbeatSender
+from node.runtime.shutdown import ShutdownSignal
+from node.s3.app import S3App
+from node.status.health import build_health_snapshot
+from node.status.reports import StatusExchange
+
+CONSOLE_LOAD_S = 30.0  # delay before the console is loaded without a request
+_NORMAL_STATES = frozenset({DriveState.ONLINE, DriveState.STARTING, DriveState.UNFORMATTED})
+
+
+class NodeNotReady(Unavailable):
+    """The node is waiting for cluster bootstrap. The health page and the log give the cause."""
+
+
+class IncarnationSuperseded(HoldfastError):
+    """A peer knows a later incarnation of this node (`current`), so the clock must have been set back."""
+
+    def __init__(self, current: int) -> None:
+        super().__init__(
+            f"a peer knows a later incarnation of this node ({current}); the clock was set back"
+        )
+        self.current = current
+
+
+class Node:
+    """A running node: its drives, peer connections and HTTP ports and, after cluster bootstrap, its engine."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        machine: Machine | None = None,
+        *,
+        above: int = 0,
+        ending: ShutdownSignal | None = None,
+        environment: Callable[[Sequence[DriveProcessClient]], WorkerLauncher] | None = None,
+        incarnation: int | None = None,
+        number: int = 0,
+    ) -> None:
+        """The new incarnation is greater than `above`, regardless of the clock.
+
+        `environment` enables workers. `incarnation` and `number` are given only in a worker (node.app.worker).
+        """
+        self.settings = settings
+        self.shutdown = ending or ShutdownSignal()
+        self.machine = machine = machine or build_system_machine(settings.tls)
+        self.clock = machine.clock
+        self.rng = machine.rng
+        self.cpu = machine.cpu
+        self.metrics = Metrics(clock=self.clock)
+        self.metrics.process.set_build_info(version("holdfast"), backend_name())
+        self.log = get_logger("holdfast.node")
+        self.guard = Guard(self.clock, self.rng, self.metrics.guard, enabled=settings.guarded)
+        self.engine: NodeEngine | None = None
+        self.number = number
+        self.incarnation = incarnation or max(int(self.clock.now() * 1000), above + 1)
+        self._failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.tasks: list[asyncio.Task[None]] = []
+        others = tuple(name for name in settings.node_names if name != settings.node)
+        secret = settings.cluster_secret or settings.root_password
+        previous = settings.previous_cluster_secret
+        me = LinkIdentity(
+            node=settings.node,
+            incarnation=self.incarnation,
+            keys=ClusterKeys(secret.value.encode(), previous.value.encode() if previous else None),
+        )
+        incarnations = IncarnationTable()
+        self.memory = split_memory_limit(settings.memory_limit_bytes, settings.workers)
+        self.arena = machine.arena(self.memory.arena_bytes)
+        drives = DriveProcessOptions(
+            relaxed=settings.durability == "relaxed",
+            direct_io=settings.direct_io,
+            reserve=settings.drive_reserve,
+            shared=environment is not None,
+        )
+        services = [machine.drive(path, self.arena, drives) for path in settings.local_paths]
+        self.gate = DriveDispatcher(
+            list(zip(settings.local_paths, services, strict=True)),
+            self.guard,
+            self.clock,
+            self.metrics.drives,
+            max(1, DRIVE_BULK_GROUPS // settings.workers) if number else DRIVE_BULK_GROUPS,
+        )
+        self.supervisor: WorkerSupervisor | None = None
+        self.epochs = EpochCache()
+        self.notify_bucket_change: Callable[[bytes, float], Awaitable[object]] | None = None
+        self.notify_identity_change: Callable[[bytes, float], Awaitable[object]] | None = None
+        heartbeats: HeartbeatSender = machine.heartbeats
+        if environment is not None:
+            self.supervisor = supervisor = WorkerSupervisor(
+                self, environment(services), self.memory.arena_bytes
+            )
+            self.epochs = supervisor.epochs
+            self.notify_bucket_change = supervisor.notify_bucket_change
+            self.notify_identity_change = supervisor.notify_identity_change
+            heartbeats = ForwardingHeartbeatSender(heartbeats, supervisor.forward_heartbeat)
+        self.metrics.process.track_memory(self._memory_used_bytes, settings.memory_limit_bytes)
+        self.metrics.process.set_worker_count(int(self.supervisor is None))
+        self.peers = PeerClient(
+            me=me,
+            peers=others,
+            wire=machine.wire,
+            guard=self.guard,
+            clock=self.clock,
+            rng=self.rng,
+            roster=incarnations,
+            request_id=request_id.get,
+        )
+        self.membership = Membership(
+            me=me,
+            peers=others,
+            heartbeats=heartbeats,
+            links=self.peers,
+            clock=self.clock,
+            observer=self.metrics.guard,
+            roster=incarnations,
+        )
+        self.guard.set_open_veto(
+            lambda target: self.membership.may_open_breaker(target, self.guard)
+        )
+        self.drives = RpcFormatAccess(settings.node, self.gate, self.peers)
+        self.bootstrap = ClusterBootstrap(
+            settings=settings,
+            access=self.drives,
+            clock=self.clock,
+            rng=self.rng,
+            may_be_taken=self._may_adopt_drive,
+            log=get_logger("holdfast.forming"),
+        )
+        self.handshake = ClusterHandshake(
+            settings.node,
+            self.gate,
+            self.bootstrap,
+            lambda: self.engine.rollback_check if self.engine else None,
+        )
+        self.status_exchange: StatusExchange = StatusExchange(self)
+        self.inbound = PeerServer(
+            me=me,
+            peers=others,
+            handlers=self._build_rpc_handlers(),
+            upload=self._handle_shard_upload,
+            download=self._handle_shard_download,
+            roster=incarnations,
+            clock=self.clock,
+            rng=self.rng,
+            set_request_id=request_id.set,
+            on_life=self.membership.record_activity,
+        )
+        self.health = HealthChecks(self._health_snapshot)
+        self.trace: RingBuffer[TracedRequest] = RingBuffer(RECENT_REQUESTS)
+        self.history = MetricsHistory(self.metrics, self.clock)
+        self.alerts = AlertMonitor(settings.node, self.metrics, self.clock)
+        self.issuers = IdTokenVerifier(machine.fetch, self.guard, self.clock)
+        self._madmin = LazyConsole(partial(build_minio_admin_app, self), self.cpu)
+        self.s3 = self._build_s3_app()
+        self.console = LazyConsole(self.make_console, self.cpu)
+        self.audit = self._build_audit_log()
+        on_beat = (
+            self.membership.handle_heartbeat if self.supervisor is None else self._on_heartbeat
+        )
+        self.peer_server = machine.peer_server(self.inbound.accept, on_beat)
+        self.certificate_monitor: CertificateMonitor | None = None
+        if machine.certificates is not None:
+            self.certificate_monitor = CertificateMonitor(
+                self, machine.certificates, self.peer_server
+            )
+        self.servers: list[AsgiServer] = []
+
+    # ---- startup and shutdown -------------------------------------------------------------------
+    async def start(self) -> None:
+        """Opens the ports and starts cluster bootstrap. Raises CannotListen if a port is unavailable."""
+        self.gate.start()
+        self.membership.on_change(self.on_peer_status)
+        self.peers.on_link_failure(self._on_link_failure)
+        self.gate.on_state_change(self.on_drive_state)
+        self.gate.on_full_change(self._on_drive_full)
+        host, port = self.settings.peer_listen
+        try:
+            await self.peer_server.start(host, port)
+            if self.supervisor is None:
+                await self._start_http_server(self.s3, *self.settings.s3_listen)
+            else:
+                await self.supervisor.listen(*self.settings.s3_listen)
+            await self._start_http_server(self.console, *self.settings.console_listen)
+        except (OSError, RuntimeError) as error:
+            raise CannotListen(f"cannot listen: {error}") from error
+        if self.supervisor is not None:
+            self.supervisor.start()
+        self.peers.start()
+        self.membership.start()
+        self.membership.publish(LEVEL, self.settings.feature_level)
+        self.membership.publish(LISTED, volume_list_hash(self.settings.volumes))
+        self._spawn_task(self._start_engine())
+        self._spawn_task(self._load_console())
+        if self.peers.peers:
+            self._spawn_task(sync_with_peers(self, self.supervisor))
+        if self.certificate_monitor is not None:
+            self._spawn_task(self.certificate_monitor.run())
+        if self.audit is not None:
+            self._spawn_task(self.audit.run())
+
+    async def _start_http_server(self, app: App, host: str, port: int) -> None:
+        server = self.machine.web_server(self.wrap_with_audit(app), host, port)
+        await server.start()
+        self.servers.append(server)
+
+    def _build_audit_log(self) -> AuditSink | None:
+        return build_audit_log(self.settings, self.machine.post, self.clock, self.metrics)
+
+    def wrap_with_audit(self, app: App) -> App:
+        if self.audit is None:
+            return app
+        return AuditMiddleware(app, self.audit, self.clock, self.settings)
+
+    async def _load_console(self) -> None:
+        await self.clock.sleep(CONSOLE_LOAD_S)
+        try:
+            await self.console.load_app()
+            await self._madmin.load_app()
+        except (OSError, ImportError) as error:  # program files are unreadable; S3 keeps running
+            self.log.error("console failed to load", reason=str(error))
+
+    def require_engine(self, *, explain: bool = False) -> NodeEngine:
+        """Returns the engine or raises NodeNotReady. `explain` names the cause, which only operators may see."""
+        if self.engine is None:
+            cause = build_health_snapshot(self).not_ready_reason if explain else ""
+            raise NodeNotReady(f"the node is {cause or 'waiting for its cluster'}")
+        return self.engine
+
+    def make_console(self) -> App:
+        return build_console_app(self, self.s3)
+
+    def _build_s3_app(self) -> S3App:
+        return build_s3_app(self, build_iam_api(self), self._madmin)
+
+    async def _start_engine(self) -> None:
+        cluster = await self.bootstrap.run()
+        topology = build_topology(self.settings, cluster)
+        keks = await derive_node_keks(self.settings, topology.cluster_id, self.cpu)
+        self.engine = engine = NodeEngine(self, topology, keks)
+        self.guard.requests.on_latency = engine.throttle.client_impact.record_request
+        self.inbound.handlers |= engine.rpc_handlers
+        self.bootstrap.on_change(
+            self._on_format_change
+        )  # also applies changes made during key derivation
+        engine.start(build_main_process_jobs(self, engine))
+        self.log.info(
+            "node serving",
+            cluster_id=cluster.cluster_id,
+            parity=topology.parity,
+            durability=topology.durability,
+            codec=backend_name(),
+            workers=self.settings.workers,
+        )
+
+    async def stop(self) -> None:
+        """Drains requests and releases locks, within a time limit."""
+        ending = [server.stop(DRAIN_S) for server in self.servers]
+        if self.supervisor is not None:
+            ending.append(self.supervisor.stop(DRAIN_S + UNLOCK_FLUSH_S))
+        await asyncio.gather(*ending)
+        for task in self.tasks:
+            task.cancel()
+        for task in self.tasks:
+            with contextlib.suppress(asyncio.CancelledError, HoldfastError, FormatError):
+                await task
+        if self.audit is not None:
+            await self.audit.stop()
+        if self.engine is not None:
+            await self.engine.stop()
+        self.membership.stop()
+        await self.peers.stop()
+        await self.peer_server.stop(0.5)
+        self.gate.stop()
+        self.arena.close()
+        self.cpu.close()
+
+    def _spawn_task(self, work: Awaitable[None]) -> None:
+        task: asyncio.Task[None] = asyncio.ensure_future(work)
+        self.tasks.append(task)
+        task.add_done_callback(self._on_task_done)
+
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
+        if task.cancelled() or self._failed.done():
+            return
+        if (error := task.exception()) is not None:
+            self._failed.set_exception(error)
+
+    async def wait_for_failure(self) -> None:
+        await self._failed
+
+    # ---- state that includes the workers --------------------------------------------------------
+    def _health_snapshot(self) -> ClusterSnapshot:
+        found = build_health_snapshot(self)
+        if self.supervisor is None or found.not_ready_reason or not self.supervisor.is_starting:
+            return found
+        return replace(found, not_ready_reason="its workers are starting")
+
+    def _memory_used_bytes(self) -> int:
+        workers = 0 if self.supervisor is None else self.supervisor.memory_used_bytes()
+        return self.machine.memory() + workers
+
+    def request_counts(self) -> tuple[int, int]:
+        running, begun = self.guard.requests.get_counts()
+        if self.supervisor is not None:
+            elsewhere = self.supervisor.request_counts()
+            return running + elsewhere[0], begun + elsewhere[1]
+        return running, begun
+
+    def oldest_worker_revisions(self) -> tuple[int, int]:
+        if self.supervisor is None:
+            return NO_REVISION, NO_REVISION
+        return self.supervisor.oldest_revisions()[1:]
+
+    def _on_heartbeat(self, beat: bytes) -> bytes:
+        answer = self.membership.handle_heartbeat(beat)
+        assert self.supervisor is not None
+        self.supervisor.forward_heartbeat("", beat, 0.0)
+        return answer
+
+    # ---- bootstrap, peer and drive events -------------------------------------------------------
+    async def _may_adopt_drive(self, path: str) -> bool:
+        return await self.cpu.run(self.machine.may_be_taken, path)
+
+    def _on_format_change(
+        self, cluster: DriveFormat, drives: tuple[DriveClassification, ...]
+    ) -> None:
+        if self.supervisor is not None:
+            self.supervisor.forward_format(cluster, drives)
+        if self.engine is not None:
+            self.engine.apply_topology(build_topology(self.settings, cluster), drives)
+
+    def on_peer_status(self, peer: str, old: PeerStatus, new: PeerStatus) -> None:
+        log = self.log.info if new is PeerStatus.UP else self.log.warning
+        log("peer state changed", peer=peer, before=str(old), now=str(new))
+        if new is PeerStatus.DEAD:
+            self.inbound.disconnect_peer(peer)
+        elif new is PeerStatus.UP:
+            self.inbound.close_stale_sessions(peer)
+
+    def on_drive_state(self, drive: LocalDrive) -> None:
+        if drive.state is DriveState.UNFORMATTED and self.engine is None:
+            return  # healthy drives also look unformatted until bootstrap identifies them
+        log = self.log.warning if drive.state not in _NORMAL_STATES else self.log.info
+        log(
+            "drive state changed",
+            drive=drive.path,
+            now=drive.state.name.lower(),
+            reason=drive.detail,
+        )
+
+    def _on_drive_full(self, drive: LocalDrive) -> None:
+        assert drive.usage is not None
+        if not drive.usage.full:
+            self.log.info("drive has free space again", drive=drive.path)
+            return
+        self.log.warning(
+            "drive full; refusing new data, serving reads and deletes",
+            drive=drive.path,
+            free_bytes=drive.usage.free_bytes,
+            reserve_bytes=drive.usage.reserve_bytes,
+            remedy="delete objects or foreign files, or lower HOLDFAST_DRIVE_RESERVE",
+        )
+
+    def _on_link_failure(self, peer: str, failure: LinkFailure) -> None:
+        self.log.warning("peer connection failed", peer=peer, reason=failure.message)
+        if failure.current >= self.incarnation and not self._failed.done():
+            self._failed.set_exception(IncarnationSuperseded(failure.current))
+
+    # ---- inbound calls --------------------------------------------------------------------------
+    def _build_rpc_handlers(self) -> dict[RpcMethod, Handler]:
+        async def bootstrap(context: CallContext, payload: bytes) -> bytes:
+            return await self.handshake.handle_request(
+                context.peer, payload, deadline=context.deadline
+            )
+
+        def not_yet(_context: CallContext, _payload: bytes) -> bytes:
+            raise NodeNotReady("the node is waiting for its cluster")
+
+        # The engine replaces `not_yet`. PeerServer handles HELLO, and heartbeats are not RPC calls.
+        unserved = (m for m in RpcMethod if m not in (RpcMethod.HELLO, RpcMethod.HEARTBEAT))
+        return dict.fromkeys(unserved, not_yet) | {
+            RpcMethod.FORMING: bootstrap,
+            RpcMethod.INFO: self.status_exchange.handle_report_request,
+            RpcMethod.ADMIN: self.status_exchange.handle_admin_request,
+        }
+
+    async def _handle_shard_upload(
+        self, context: CallContext, header: bytes, data: AsyncIterator[bytes]
+    ) -> bytes:
+        return await self.require_engine().storage.handle_upload(context, header, data)
+
+    def _handle_shard_download(
+        self, context: CallContext, header: bytes
+    ) -> AsyncIterator[bytes | memoryview]:
+        return self.require_engine().storage.handle_download(context, header)

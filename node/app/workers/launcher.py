@@ -1,0 +1,143 @@
+"""Operating system resources of a node's workers: processes, listening sockets, shared memory, drive connections."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Protocol
+
+from node.app.workers import messages
+from node.app.workers.fork_server import ForkServer
+from node.app.workers.ipc_channel import MessageChannel, Response, SocketChannel
+from node.errors import CannotListen
+from node.http.server import open_listener
+from node.runtime.arena import create_shared_memory
+from node.runtime.drive_client import DriveProcess
+
+Handlers = Mapping[int, Callable[[bytes], Response]]
+
+
+class WorkerHandle(Protocol):
+    """The main process's handle to a worker process."""
+
+    @property
+    def channel(self) -> MessageChannel: ...
+
+    def kill(self, pid: int) -> None:
+        """Kills the process. `line.lost` completes when it has exited."""
+        ...
+
+    def close(self) -> None:
+        """Releases the resources of an exited process."""
+        ...
+
+
+class WorkerLauncher(Protocol):
+    """Creates workers and their listening sockets. The simulation has its own implementation."""
+
+    async def listen(self, host: str, port: int, count: int) -> None:
+        """Raises CannotListen if another program uses the port."""
+        ...
+
+    async def spawn(self, start: messages.WorkerStartMessage, handlers: Handlers) -> WorkerHandle:
+        """Starts a worker. Raises ConnectionError for a permanent failure, and another OSError otherwise."""
+        ...
+
+    async def suspend_listener(self, index: int) -> None:
+        """Sends new connections to the other workers until this one's replacement listens."""
+        ...
+
+    def close(self) -> None:
+        """Stops accepting connections."""
+        ...
+
+
+class WorkerProcess:
+    """The channel, drive handoff socket and shared memory of one forked worker."""
+
+    def __init__(self, start: messages.WorkerStartMessage, channel: MessageChannel) -> None:
+        self.start = start
+        self.channel = channel
+        self.is_closed = False
+        self.drive_socket, self.theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self.drive_socket.setblocking(False)
+        self.arena = create_shared_memory(start.arena_bytes)
+
+    def connect_drive(self, index: int, drive: DriveProcess) -> None:
+        """Sends the worker a connection to the drive's process, if that is running."""
+        connection = drive.connect_worker(self.start.number, self.arena, self.start.arena_bytes)
+        if connection is not None:
+            with connection, contextlib.suppress(OSError):  # the worker may have exited
+                socket.send_fds(
+                    self.drive_socket, [index.to_bytes(2, "big")], [connection.fileno()]
+                )
+
+    def kill(self, pid: int) -> None:
+        if not self.channel.lost.done():  # otherwise the pid may have been reused
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        self.channel.close()
+
+    def close(self) -> None:
+        if self.is_closed:
+            return
+        self.is_closed = True
+        self.channel.close()
+        self.drive_socket.close()
+        self.theirs.close()
+        os.close(self.arena)
+
+
+class ForkingLauncher:
+    """Forks real worker processes and owns their sockets. `drives` is in the order of the node's volumes."""
+
+    def __init__(self, fork_server: ForkServer, drives: Sequence[DriveProcess]) -> None:
+        self._fork_server = fork_server
+        self._drives = drives
+        self._address = ("", 0)
+        self._listeners: dict[int, socket.socket] = {}  # by worker index
+        self._processes: list[WorkerProcess] = []
+        for index, drive in enumerate(drives):
+            drive.on_start = partial(self._on_drive_started, index)
+
+    async def listen(self, host: str, port: int, count: int) -> None:
+        self._address = host, port
+        # An unshared socket detects a conflict that a shared one would hide.
+        (await open_listener(host, port)).close()
+        for index in range(1, count + 1):
+            self._listeners[index] = await open_listener(host, port, shared=True)
+
+    async def suspend_listener(self, index: int) -> None:
+        self._listeners[index].close()
+        with contextlib.suppress(CannotListen):  # retried at the next restart
+            self._listeners[index] = await open_listener(*self._address, shared=True, backlog=None)
+
+    def close(self) -> None:
+        for listener in self._listeners.values():
+            listener.close()
+
+    async def spawn(self, start: messages.WorkerStartMessage, handlers: Handlers) -> WorkerProcess:
+        ours, theirs = socket.socketpair()
+        with theirs, contextlib.ExitStack() as on_error:
+            channel = await SocketChannel.from_socket(ours, handlers)
+            on_error.callback(channel.close)
+            process = WorkerProcess(start, channel)
+            on_error.callback(process.close)
+            given = (theirs, process.theirs, self._listeners[start.index])
+            descriptors = (*(each.fileno() for each in given), process.arena)
+            self._fork_server.spawn(messages.encode(start), descriptors)
+            process.theirs.close()
+            for index, drive in enumerate(self._drives):
+                process.connect_drive(index, drive)
+            on_error.pop_all()
+        self._processes = [*(each for each in self._processes if not each.is_closed), process]
+        return process
+
+    def _on_drive_started(self, index: int) -> None:
+        for process in self._processes:
+            if not process.is_closed:
+                process.connect_drive(index, self._drives[index])

@@ -1,0 +1,142 @@
+"""Relays health, metrics, IAM and admin requests from a worker to the main process, each as a single message."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from node.app.workers.messages import (
+    MessageType,
+    RelayedRequest,
+    RelayedResponse,
+    decode_relayed,
+    decode_response,
+    encode,
+)
+from node.errors import HoldfastError, Shed
+from node.guard.bulkhead import Bulkhead
+from node.http.asgi import STALLED, TLS, Message, Receive, Scope, Send, with_receive_timeout
+from node.limits import FORM_CONCURRENCY, FORMS_WAITING
+
+RELAY_TIMEOUT_S = 60.0
+_UNAVAILABLE = b"the node is busy, or stopping"
+_REFUSED = RelayedResponse(
+    503,
+    ((b"Content-Type", b"text/plain"), (b"Content-Length", b"%d" % len(_UNAVAILABLE))),
+    _UNAVAILABLE,
+)
+
+
+class RequestRelay:
+    """An ASGI application that forwards selected requests to the main process. `max_bytes` limits the body."""
+
+    def __init__(
+        self,
+        request: Callable[[int, bytes], asyncio.Future[bytes]],
+        takes: Callable[[Scope], bool] = lambda _scope: True,
+        max_bytes: int = 0,
+    ) -> None:
+        self.matches_request = takes
+        self._request = request
+        self._max_bytes = max_bytes
+        self._bulkhead = Bulkhead(
+            "requests relayed to the main process", FORM_CONCURRENCY, FORMS_WAITING
+        )
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if not self._max_bytes:
+            await self._forward_request(scope, b"", "", send)
+            return
+        try:
+            await self._bulkhead.acquire()
+        except Shed:
+            await _send_response(_REFUSED, send)
+            return
+        try:
+            body, ending = await _read_body(with_receive_timeout(receive), self._max_bytes)
+            await self._forward_request(scope, body, ending, send)
+        finally:
+            self._bulkhead.release()
+
+    async def _forward_request(self, scope: Scope, body: bytes, ending: str, send: Send) -> None:
+        relayed = RelayedRequest(
+            method=scope["method"],
+            path=scope["path"],
+            raw_path=scope["raw_path"],
+            query=scope["query_string"],
+            headers=tuple(scope["headers"]),
+            client=scope.get("client"),
+            server=scope.get("server"),
+            scheme=scope["scheme"],
+            tls=scope.get("extensions", {}).get(TLS, ""),
+            body=body,
+            ending=ending,
+        )
+        try:
+            async with asyncio.timeout(RELAY_TIMEOUT_S):
+                response = decode_response(await self._request(MessageType.RELAY, encode(relayed)))
+        except (HoldfastError, TimeoutError):
+            response = _REFUSED
+        await _send_response(response, send)
+
+
+async def _send_response(response: RelayedResponse, send: Send) -> None:
+    headers = list(response.headers)
+    await send({"type": "http.response.start", "status": response.status, "headers": headers})
+    await send({"type": "http.response.body", "body": response.body, "more_body": False})
+
+
+async def _read_body(receive: Receive, max_bytes: int) -> tuple[bytes, str]:
+    """Returns the body, up to the limit, and the type of the message that ended it early or ""."""
+    body = bytearray()
+    while True:
+        message = await receive()
+        if message["type"] != "http.request":
+            return bytes(body), message["type"]
+        body += message.get("body", b"")
+        if not message.get("more_body", False):
+            return bytes(body), ""
+        if len(body) > max_bytes:
+            return bytes(body), STALLED  # the handler rejects the length before it reads this far
+
+
+async def handle_relayed_request(
+    app: Callable[[Scope, Receive, Send], Awaitable[None]], payload: bytes
+) -> bytes:
+    """Runs a relayed request through `app` in the main process and returns the encoded response."""
+    relayed = decode_relayed(payload)
+    scope: Scope = {
+        "type": "http",
+        "asgi": {"version": "3.0", "spec_version": "2.3"},
+        "http_version": "1.1",
+        "method": relayed.method,
+        "path": relayed.path,
+        "raw_path": relayed.raw_path,
+        "query_string": relayed.query,
+        "headers": list(relayed.headers),
+        "client": relayed.client,
+        "server": relayed.server,
+        "scheme": relayed.scheme,
+        "root_path": "",
+        "extensions": {TLS: relayed.tls} if relayed.tls else {},
+    }
+    given: list[Message] = [
+        {"type": "http.request", "body": relayed.body, "more_body": bool(relayed.ending)}
+    ]
+
+    async def receive() -> Message:
+        return given.pop() if given else {"type": relayed.ending or "http.disconnect"}
+
+    status, body = 500, bytearray()
+    headers: tuple[tuple[bytes, bytes], ...] = ()
+
+    async def send(message: Message) -> None:
+        nonlocal status, headers
+        if message["type"] == "http.response.start":
+            status = message["status"]
+            headers = tuple((bytes(name), bytes(value)) for name, value in message["headers"])
+        else:
+            body.extend(message.get("body", b""))
+
+    await app(scope, receive, send)
+    return encode(RelayedResponse(status, headers, bytes(body)))

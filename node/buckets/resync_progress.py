@@ -1,0 +1,42 @@
+"""Stores the progress of each bucket's replication resync scan, so that any node can start or resume it."""
+
+from __future__ import annotations
+
+import msgspec
+
+from node.buckets.system_documents import DocumentStore
+from node.model.replication import ResyncScan
+from node.runtime.interfaces import Clock
+
+PREFIX = "replication/walks/"
+
+
+class ResyncScanStore:
+    """Reads and writes the stored progress of resync scans. All methods may raise Unavailable."""
+
+    def __init__(self, documents: DocumentStore, clock: Clock) -> None:
+        self._documents = documents
+        self._clock = clock
+
+    async def read(self, bucket: str, *, deadline: float) -> ResyncScan:
+        document = await self._documents.read(PREFIX + bucket, deadline=deadline)
+        return (
+            ResyncScan()
+            if document is None
+            else msgspec.json.decode(document.data, type=ResyncScan)
+        )
+
+    async def start_scan(self, bucket: str, *, everything: bool, deadline: float) -> ResyncScan:
+        """Starts a scan from the first key. If a running scan covers `everything`, the new one does too."""
+        previous = await self.read(bucket, deadline=deadline)
+        everything = everything or (previous.is_running and previous.everything)
+        scan = ResyncScan(begun_s=self._clock.now(), everything=everything)
+        await self.save(bucket, scan, deadline=deadline)
+        return scan
+
+    async def save(self, bucket: str, scan: ResyncScan, *, deadline: float) -> None:
+        data = msgspec.json.encode(scan)
+        await self._documents.write(PREFIX + bucket, data, expected=None, deadline=deadline)
+
+    async def delete(self, bucket: str, *, deadline: float) -> None:
+        await self._documents.delete(PREFIX + bucket, expected=None, deadline=deadline)

@@ -1,0 +1,329 @@
+"""Registers the administration commands, and implements status, account, user, key, policy, locks and drive."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from iam.actions import text_warnings
+from node.cli import buckets, identities, migrate, nodes, pools, replication
+from node.cli.admin_requests import (
+    AdminApi,
+    AsJson,
+    Command,
+    add_commands,
+    extract_rows,
+    print_json,
+    quote_segment,
+)
+from node.cli.heal import build_heal_app
+from node.cli.logs import show_logs, show_trace
+from node.cli.rewrap import rewrap_objects, show_key_usage
+from node.cli.status_output import print_status
+from node.cli.support_bundle import write_support_bundle
+from node.cli.terminal_output import make_plain_console, make_table
+from node.config import text_files
+from node.errors import ConfigError
+
+Drive = Annotated[str, typer.Argument(metavar="NODE:PATH", help="Such as node2:9002/data/disk3.")]
+
+
+def register_commands(app: typer.Typer) -> None:
+    add_commands(
+        app,
+        {
+            "status": show_status,
+            "logs": show_logs,
+            "trace": show_trace,
+            "support": write_support_bundle,
+        },
+    )
+    app.add_typer(build_heal_app(), name="heal")
+    groups = (
+        ("bucket", "List buckets, set quotas and import bucket settings.", buckets.COMMANDS),
+        ("iam", "Import identities from MinIO or RustFS.", identities.COMMANDS),
+        ("pool", "Add, drain and remove pools of nodes without downtime.", pools.COMMANDS),
+        ("node", "Restart, stop and replace nodes.", nodes.COMMANDS),
+        (
+            "replication",
+            "Monitor and resync bucket replication to remote targets.",
+            replication.COMMANDS,
+        ),
+        (
+            "migrate",
+            "Migrate buckets with all versions from another S3 endpoint while applications run.",
+            migrate.COMMANDS,
+        ),
+        ("account", "Manage additional accounts, each with its own users and buckets.", _ACCOUNT),
+        ("user", "Manage users.", _USER),
+        ("key", "Manage the access keys of users.", _KEY),
+        ("policy", "Manage policies and attach them to users.", _POLICY),
+        ("encryption", "Manage the master keys for server-side encryption.", _ENCRYPTION),
+        ("locks", "List and release locks.", _LOCKS),
+        ("drive", "Accept and rebuild drives.", _DRIVE),
+    )
+    for name, text, commands in groups:
+        group = typer.Typer(no_args_is_help=True, help=text, pretty_exceptions_enable=False)
+        add_commands(group, commands)
+        app.add_typer(group, name=name)
+
+
+def show_status(api: AdminApi, as_json: AsJson = False) -> None:
+    """Show the state of nodes, drives and erasure sets. Exits with code 1 if the cluster rejects writes."""
+    response = api.request("GET", "/cluster")
+    if as_json:
+        print_json(response)
+    else:
+        print_status(response, make_plain_console())
+    raise typer.Exit(0 if response.get("write_ready", True) else 1)
+
+
+# ---- accounts ------------------------------------------------------------------------------------------
+def _list_accounts(api: AdminApi, as_json: AsJson = False) -> None:
+    """List all accounts except the default account."""
+    response = api.request("GET", "/accounts")
+    columns = ("display_name", "account_id", "access_keys")
+    _print_rows(response if as_json else None, columns, extract_rows(response, "accounts"))
+
+
+def _add_account(api: AdminApi, name: str, as_json: AsJson = False) -> None:
+    """Create an account and an access key with full access to it. The secret key is shown only once."""
+    response = api.request("POST", "/accounts", {"name": name})
+    if as_json:
+        print_json(response)
+        return
+    for title, member in (
+        ("canonical id", "id"),
+        ("account id", "account_id"),
+        ("display name", "display_name"),
+        ("access key", "access_key"),
+        ("secret key", "secret_key"),
+    ):
+        typer.echo(f"{title:<13} {response.get(member)}")
+
+
+def _remove_account(api: AdminApi, name: str) -> None:
+    """Remove an account that has no users, groups, roles or policies. Its buckets are kept."""
+    api.request("DELETE", f"/accounts/{quote_segment(name)}")
+    typer.echo(f"removed account {name}")
+
+
+# ---- users ---------------------------------------------------------------------------------------------
+def _list_users(api: AdminApi, as_json: AsJson = False) -> None:
+    """List users with their policies and access keys."""
+    rows = api.list_all("users")
+    columns = ("name", "enabled", "policies", "keys")
+    _print_rows({"users": rows} if as_json else None, columns, rows)
+
+
+def _add_user(api: AdminApi, name: str) -> None:
+    """Create a user. Use `holdfast key create` to add an access key."""
+    api.request("POST", "/users", {"name": name})
+    typer.echo(f"created user {name}")
+
+
+def _remove_user(api: AdminApi, name: str) -> None:
+    """Remove a user and its access keys."""
+    api.request("DELETE", f"/users/{quote_segment(name)}")
+    typer.echo(f"removed user {name}")
+
+
+# ---- keys ----------------------------------------------------------------------------------------------
+def _list_keys(api: AdminApi, user: str, as_json: AsJson = False) -> None:
+    """List a user's access keys and when each was last used (accurate to 15 minutes)."""
+    response = api.request("GET", f"/users/{quote_segment(user)}/keys")
+    rows = [
+        {
+            **row,
+            "created": _format_time(row.get("created_s")),
+            "last used": _format_time(row.get("used_s")),
+        }
+        for row in extract_rows(response, "keys")
+    ]
+    columns = ("access_key", "enabled", "created", "last used")
+    _print_rows(response if as_json else None, columns, rows)
+
+
+def _create_key(api: AdminApi, user: str, as_json: AsJson = False) -> None:
+    """Create an access key for a user. The secret key is shown only once."""
+    response = api.request("POST", f"/users/{quote_segment(user)}/keys", {})
+    if as_json:
+        print_json(response)
+        return
+    typer.echo(
+        f"access key  {response.get('access_key')}\nsecret key  {response.get('secret_key')}"
+    )
+
+
+def _remove_key(api: AdminApi, user: str, access_key: str) -> None:
+    """Remove an access key of a user."""
+    path = f"/users/{quote_segment(user)}/keys/{quote_segment(access_key)}"
+    api.request("DELETE", path)
+    typer.echo(f"removed access key {access_key}")
+
+
+# ---- policies ------------------------------------------------------------------------------------------
+def _list_policies(api: AdminApi, as_json: AsJson = False) -> None:
+    """List policies."""
+    rows = api.list_all("policies")
+    _print_rows({"policies": rows} if as_json else None, ("name",), rows)
+
+
+def _put_policy(api: AdminApi, name: str, document: Path) -> None:
+    """Create or replace a policy from a JSON file, or from standard input if DOCUMENT is "-"."""
+    try:
+        piped = str(document) == "-"
+        content = json.loads(text_files.read_stdin() if piped else text_files.read(document))
+    except (OSError, ValueError) as error:
+        raise ConfigError(f"{document} is not a valid policy document: {error}") from error
+    body = {"name": name, "document": content}
+    api.request("POST", "/policies", body)
+    typer.echo(f"saved policy {name}")
+    for warning in text_warnings(json.dumps(content)):
+        typer.echo(f"warning: {warning}", err=True)
+
+
+def _remove_policy(api: AdminApi, name: str) -> None:
+    """Remove a policy."""
+    api.request("DELETE", f"/policies/{quote_segment(name)}")
+    typer.echo(f"removed policy {name}")
+
+
+def _attach_policy(api: AdminApi, policy: str, user: str) -> None:
+    """Attach a policy to a user."""
+    path = f"/users/{quote_segment(user)}/policies/{quote_segment(policy)}"
+    api.request("PUT", path)
+    typer.echo(f"attached policy {policy} to {user}")
+
+
+def _detach_policy(api: AdminApi, policy: str, user: str) -> None:
+    """Detach a policy from a user."""
+    path = f"/users/{quote_segment(user)}/policies/{quote_segment(policy)}"
+    api.request("DELETE", path)
+    typer.echo(f"detached policy {policy} from {user}")
+
+
+# ---- encryption ----------------------------------------------------------------------------------------
+def _list_master_keys(api: AdminApi, as_json: AsJson = False) -> None:
+    """List master keys. Key material is never shown."""
+    response = api.request("GET", "/master-keys")
+    _print_rows(
+        response if as_json else None, ("name", "versions"), extract_rows(response, "master_keys")
+    )
+
+
+def _create_master_key(api: AdminApi, name: str) -> None:
+    """Create a named master key for SSE-KMS."""
+    api.request("POST", "/master-keys", {"name": name})
+    typer.echo(f"master key {name} is available")
+
+
+def _rotate_master_key(api: AdminApi, name: str) -> None:
+    """Add a new version of a master key for new objects. Existing objects stay readable."""
+    response = api.request("POST", "/master-keys/rotate", {"name": name})
+    typer.echo(f"rotated master key {name}; it now has {response['versions']} versions")
+
+
+# ---- locks, drives -----------------------------------------------------------------------------
+def _list_locks(api: AdminApi, as_json: AsJson = False) -> None:
+    """List held locks, oldest first."""
+    rows = api.list_all("locks", "resource")
+    rows.sort(key=lambda row: -row["age_s"])
+    columns = ("resource", "holder", "age_s", "waiters")
+    _print_rows({"locks": rows} if as_json else None, columns, rows)
+
+
+def _release_lock(api: AdminApi, resource: str) -> None:
+    """Force the release of a lock. This cannot corrupt data, because commits do not rely on locks."""
+    query = (("resource", resource),)
+    api.request("DELETE", "/locks", query=query)
+    typer.echo(f"released {resource}")
+
+
+def _accept_drive(api: AdminApi, drive: Drive) -> None:
+    """Put a drive into service that the node has refused as a precaution.
+
+    An empty directory that is not a mount point may be an unmounted disk. If accepted, it is formatted and rebuilt.
+
+    A drive that lost recent writes (an old snapshot, for example) is refused if too few drives remain to rebuild it.
+    If accepted, its old contents are used: recent writes can be lost, and deleted objects can reappear.
+    """
+    node, path = parse_drive_address(drive)
+    api.request("POST", "/drives/accept", {"node": node, "path": path})
+    typer.echo(f"{node} accepted {path}; repair will restore its missing shards")
+
+
+def _rebuild_drive(api: AdminApi, drive: Drive) -> None:
+    """Rebuild a drive whose catalog is damaged or missing. Its old contents are moved to retired/."""
+    node, path = parse_drive_address(drive)
+    api.request("POST", "/drives/rebuild", {"node": node, "path": path})
+    typer.echo(
+        f"{node} is rebuilding {path}. The old contents are in {path}/retired. Delete that "
+        "directory when `holdfast heal --scan` reports that all objects are healthy, or "
+        "earlier if you need the space."
+    )
+
+
+def parse_drive_address(text: str) -> tuple[str, str]:
+    """Splits 'node2:9002:/data/disk3' or 'node2:9002/data/disk3' into the node and the path."""
+    node, slash, path = text.partition("/")
+    if not slash or not node.rstrip(":"):
+        raise ConfigError(f"{text!r}: expected NODE:PATH, for example node2:9002:/data/disk3")
+    return node.rstrip(":").lower(), f"/{path.rstrip('/')}"
+
+
+_ACCOUNT: dict[str, Command] = {
+    "list": _list_accounts,
+    "add": _add_account,
+    "remove": _remove_account,
+}
+_USER: dict[str, Command] = {"list": _list_users, "add": _add_user, "remove": _remove_user}
+_KEY: dict[str, Command] = {"list": _list_keys, "create": _create_key, "remove": _remove_key}
+_POLICY: dict[str, Command] = {
+    "list": _list_policies,
+    "put": _put_policy,
+    "remove": _remove_policy,
+    "attach": _attach_policy,
+    "detach": _detach_policy,
+}
+_ENCRYPTION: dict[str, Command] = {
+    "list": _list_master_keys,
+    "create": _create_master_key,
+    "rotate": _rotate_master_key,
+    "rewrap": rewrap_objects,
+    "usage": show_key_usage,
+}
+_LOCKS: dict[str, Command] = {"list": _list_locks, "release": _release_lock}
+_DRIVE: dict[str, Command] = {"accept": _accept_drive, "rebuild": _rebuild_drive}
+
+
+# ---- formatting ----
+def _print_rows(as_json: Any, columns: tuple[str, ...], rows: list[dict[str, Any]]) -> None:
+    if as_json is not None:
+        print_json(as_json)
+        return
+    shown = make_table(*columns)
+    for row in rows:
+        shown.add_row(*(_format_cell(row.get(column, "")) for column in columns))
+    make_plain_console().print(shown)
+
+
+def _format_time(seconds: float | None) -> str:
+    """Formats a Unix timestamp to the minute."""
+    if seconds is None:
+        return "never"
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M UTC")
+
+
+def _format_cell(value: Any) -> str:
+    if value is None:
+        return "?"  # unknown, or the caller may not see it
+    if isinstance(value, list):
+        return ", ".join(str(item) for item in value)
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    return f"{value:.1f}" if isinstance(value, float) else str(value)

@@ -1,0 +1,154 @@
+"""Usage examples for each command's --help. A test checks them against the commands."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import typer
+
+EXAMPLES: dict[str, tuple[str, ...]] = {
+    "serve": (
+        "holdfast serve --config /etc/holdfast/holdfast.toml",
+        "holdfast serve --volumes 'node{1...4}:9002/data/disk{1...4}' --node node1:9002",
+    ),
+    "config": ("holdfast config", "holdfast config --config /etc/holdfast/holdfast.toml"),
+    "config apply": (
+        "holdfast config apply --dry-run cluster.toml",
+        "holdfast config apply cluster.toml",
+    ),
+    "config export": ("holdfast config export", "holdfast config export --with-keys"),
+    "plan": (
+        "holdfast plan --nodes 4 --drives 4 --drive-size 4TiB",
+        "holdfast plan --volumes 'node{1...4}:9002/data/disk{1...4}' --parity 4",
+    ),
+    "version": ("holdfast version",),
+    "healthcheck": ("holdfast healthcheck",),
+    "export": (
+        "holdfast export alerts",
+        "holdfast export dashboard",
+        "holdfast export constraints",
+    ),
+    "dev": (
+        "holdfast dev",
+        "holdfast dev --nodes 1 --drives 4 --dir /tmp/holdfast --base-port 19000",
+        "holdfast dev --parity 4",
+    ),
+    "status": ("holdfast status --endpoint http://node1:9000", "holdfast status --json"),
+    "logs": ("holdfast logs --level error", "holdfast logs --node node3:9002 --follow"),
+    "trace": ("holdfast trace --failed --slow", "holdfast trace --node node3:9002 --follow"),
+    "support": ("holdfast support", "holdfast support /tmp/report.tar.gz"),
+    "bucket list": ("holdfast bucket list", "holdfast bucket list --json"),
+    "bucket quota": (
+        "holdfast bucket quota photos 10GiB",
+        "holdfast bucket quota photos 10GiB --objects 100000",
+        "holdfast bucket quota photos 0",
+    ),
+    "bucket import": (
+        "holdfast bucket import --dry-run cluster-metadata.zip",
+        "holdfast bucket import cluster-metadata.zip",
+    ),
+    "iam import": (
+        "holdfast iam import --dry-run --root minioadmin iam-info.zip",
+        "holdfast iam import --root minioadmin iam-info.zip",
+    ),
+    "iam correct": (
+        "holdfast iam correct --dry-run iam-info.zip",
+        "holdfast iam correct bucket-metadata.zip",
+    ),
+    "account list": ("holdfast account list",),
+    "account add": ("holdfast account add research --json",),
+    "account remove": ("holdfast account remove research",),
+    "user list": ("holdfast user list",),
+    "user add": ("holdfast user add alice",),
+    "user remove": ("holdfast user remove alice",),
+    "key list": ("holdfast key list alice",),
+    "key create": ("holdfast key create alice",),
+    "key remove": ("holdfast key remove alice HFEXAMPLEKEY",),
+    "policy list": ("holdfast policy list",),
+    "policy put": ("holdfast policy put readers policy.json",),
+    "policy remove": ("holdfast policy remove readers",),
+    "policy attach": ("holdfast policy attach readonly alice",),
+    "policy detach": ("holdfast policy detach readonly alice",),
+    "heal": ("holdfast heal status", "holdfast heal --scan"),
+    "heal status": ("holdfast heal status --json",),
+    "heal pause": ("holdfast heal pause",),
+    "heal resume": ("holdfast heal resume",),
+    "heal census": ("holdfast heal census",),
+    "heal scrub": ("holdfast heal scrub",),
+    "replication status": ("holdfast replication status photos",),
+    "replication resync": ("holdfast replication resync photos",),
+    "migrate plan": ("holdfast migrate plan minio", "holdfast migrate plan minio photos docs"),
+    "migrate start": (
+        "holdfast migrate start minio photos docs",
+        "holdfast migrate start minio photos --into pictures --accept-loss replication",
+    ),
+    "migrate status": ("holdfast migrate status", "holdfast migrate status photos --json"),
+    "migrate pause": ("holdfast migrate pause photos",),
+    "migrate resume": ("holdfast migrate resume photos",),
+    "migrate switch": ("holdfast migrate switch photos",),
+    "migrate verify": (
+        "holdfast migrate verify photos",
+        "holdfast migrate verify photos --content",
+        "holdfast migrate verify photos --source minio",
+    ),
+    "migrate repair": (
+        "holdfast migrate repair photos",
+        "holdfast migrate repair photos --prefix 2024/",
+    ),
+    "migrate back": ("holdfast migrate back photos",),
+    "migrate finish": ("holdfast migrate finish photos",),
+    "encryption list": ("holdfast encryption list",),
+    "encryption create": ("holdfast encryption create invoices",),
+    "encryption rotate": ("holdfast encryption rotate holdfast",),
+    "encryption rewrap": ("holdfast encryption rewrap vault/photos",),
+    "encryption usage": ("holdfast encryption usage vault/photos",),
+    "locks list": ("holdfast locks list",),
+    "locks release": ("holdfast locks release object:photos/cat.jpg",),
+    "pool list": ("holdfast pool list",),
+    "pool add": ("holdfast pool add", "holdfast pool add --parity 4"),
+    "pool drain": ("holdfast pool drain 1",),
+    "pool remove": ("holdfast pool remove 1",),
+    "node restart": ("holdfast node restart node3:9002", "holdfast node restart --all"),
+    "node stop": ("holdfast node stop node3:9002", "holdfast node stop --wait node3:9002"),
+    "node replace": ("holdfast node replace node3:9002 node9:9002",),
+    "drive accept": ("holdfast drive accept node2:9002/data/disk3",),
+    "drive rebuild": ("holdfast drive rebuild node2:9002/data/disk3",),
+    "chaos run": (
+        "holdfast chaos run power-off",
+        "holdfast chaos run all --against lab --out var/chaos",
+    ),
+    "chaos list": ("holdfast chaos list",),
+    "chaos validate": ("holdfast chaos validate my-scenario.toml",),
+}
+_ACCESS = "Commands that contact a cluster read HOLDFAST_ENDPOINT, HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD."
+
+
+def add_examples(app: typer.Typer) -> None:
+    """Adds the examples to each command as its epilog."""
+    app.info.epilog = "Run `holdfast dev` to start a local cluster. " + _ACCESS
+    _add_group_examples(app, "")
+
+
+def _add_group_examples(app: typer.Typer, group: str) -> None:
+    for command in app.registered_commands:
+        command.epilog = (
+            _format_examples(EXAMPLES.get(f"{group} {command.name}".strip(), ())) or None
+        )
+    for info in app.registered_groups:
+        if info.typer_instance is not None and info.name:
+            name = str(info.name)
+            lines = [
+                example
+                for command, examples in EXAMPLES.items()
+                if command.split()[0] == name
+                for example in examples[:1]
+            ]
+            info.epilog = _format_examples(list(dict.fromkeys(lines)))
+            _add_group_examples(info.typer_instance, name)
+
+
+def _format_examples(lines: Sequence[str]) -> str:
+    """Formats each example as a paragraph, because rich joins adjacent lines."""
+    if not lines:
+        return ""
+    return "\n\n".join(["Examples:" if len(lines) > 1 else "Example:", *lines])

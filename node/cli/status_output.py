@@ -1,0 +1,178 @@
+"""Prints the tables of `holdfast status`, and formats durations and sizes."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from rich.console import Console
+from rich.text import Text
+
+from node.cli.terminal_output import make_table
+
+_BAD = frozenset({"offline", "condemned", "hung", "foreign", "wrong", "corrupt"})
+# Display names of the admin API's node states.
+_STATES = {"up": "online", "dead": "offline"}
+
+
+def print_status(answer: dict[str, Any], console: Console) -> None:
+    """Prints a response of GET /admin/v1/cluster. Missing fields are skipped."""
+    _print_summary(answer, console)
+    nodes = answer.get("nodes", [])
+    _print_nodes(nodes, console)
+    _print_drives(nodes, console)
+    _print_sets(answer.get("sets", []), console)
+    if usage := answer.get("holds"):
+        console.print(f"usage: {usage['objects']:,} objects, {format_bytes(usage['size_bytes'])}")
+    repair = answer.get("repair")
+    if repair:
+        console.print(
+            f"repair: {repair.get('queue', 0)} queued, {repair.get('undecided', 0)} in-doubt writes"
+            + (f", oldest {format_duration(repair['oldest_s'])}" if repair.get("oldest_s") else "")
+        )
+    _print_lifecycle(answer.get("lifecycle") or {}, console)
+
+
+def _print_lifecycle(lifecycle: dict[str, Any], console: Console) -> None:
+    """Prints lifecycle progress, or nothing if no bucket has rules."""
+    bucket, problem = lifecycle.get("bucket"), lifecycle.get("problem")
+    if not (bucket or problem or lifecycle.get("finished_s")):
+        return
+    line = f"lifecycle: {lifecycle.get('expired', 0)} expired, {lifecycle.get('protected', 0)} protected"
+    if cold := lifecycle.get("cold_objects", 0):
+        size = format_bytes(lifecycle.get("cold_bytes", 0))
+        line += f", {cold:,} objects in cold storage ({size})"
+    line += f", scanning {bucket}" if bucket else ""
+    console.print(line + (f", blocked: {problem}" if problem else ""))
+
+
+def _print_summary(response: dict[str, Any], console: Console) -> None:
+    writes, reads = response.get("write_ready"), response.get("ready")
+    state = (
+        "ready for reads and writes"
+        if writes
+        else "read-only, writes are rejected"
+        if reads
+        else "not ready"
+    )
+    console.print(
+        f"cluster {response.get('cluster_id', '?')} as seen by {response.get('node', '?')}: {state}"
+        f" (parity {response.get('parity', '?')}, durability {response.get('durability', '?')})"
+    )
+    for notice in response.get("notices", []):
+        console.print(f"  ! {notice}")
+
+
+def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
+    heads = ["node", "state", "since", "round trip", "breakers", "drives"]
+    with_sites = any(node.get("site") for node in nodes)
+    shown = make_table(*heads, *(["site"] if with_sites else []))
+    for node in nodes:
+        drives = node.get("drives", [])
+        online = sum(drive.get("state") == "online" for drive in drives)
+        round_trip = node.get("rtt_ms")
+        shown.add_row(
+            Text(str(node.get("name", "?")) + (" (this)" if node.get("self") else "")),
+            _format_state(
+                "slow" if node.get("slow") and node["state"] == "up" else node.get("state", "?")
+            ),
+            format_duration(node.get("since_s")),
+            "" if round_trip is None else f"{round_trip:.1f} ms",
+            _format_breakers(node.get("breakers", {})),
+            f"{online}/{len(drives)}",
+            *([str(node.get("site", ""))] if with_sites else []),
+        )
+    console.print(shown)
+
+
+def _print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
+    shown = make_table("drive", "set", "state", "free", "total", "last scrub")
+    for node in nodes:
+        for drive in node.get("drives", []):
+            shown.add_row(
+                Text(f"{node.get('name', '?')}{drive.get('path', '')}"),
+                "" if drive.get("set") is None else str(drive["set"]),
+                _format_state(drive.get("state", "?")),
+                format_bytes(drive.get("free_bytes")) + (", full" if drive.get("full") else ""),
+                format_bytes(drive.get("total_bytes")),
+                _format_scrub(drive),
+            )
+    if shown.row_count:
+        console.print(shown)
+    for node in nodes:
+        for drive in node.get("drives", []):
+            name = f"{node.get('name', '?')}:{drive.get('path', '')}"
+            if drive.get("state") == "unformatted":
+                console.print(_format_empty_drive_hint(name))
+            elif drive.get("problem"):
+                named = re.sub(r"(`holdfast drive \w+)`", rf"\1 {name}`", str(drive["problem"]))
+                console.print(f"  ! {name}: {named}")
+
+
+def _format_empty_drive_hint(drive: str) -> str:
+    """Returns the advice for an empty directory where a drive is expected."""
+    return (
+        f"  ! {drive} is empty: mount the drive, or accept the directory as a new drive with "
+        f"`holdfast drive accept {drive}`"
+    )
+
+
+def _format_scrub(drive: dict[str, Any]) -> str:
+    faults = drive.get("scrub_faults", 0)
+    found = f", {faults} errors" if faults else ""
+    if drive.get("scrubbing"):
+        return f"in progress{found}"
+    since = format_duration(drive.get("scrub_age_s"))
+    return f"{since} ago{found}" if since else ""
+
+
+def _print_sets(sets: list[dict[str, Any]], console: Console) -> None:
+    shown = make_table(
+        "set", "online", "stripe", "read tolerance", "write tolerance", "spare shards"
+    )
+    for row in sets:
+        k, n = row.get("k", 0), row.get("n", 0)
+        shown.add_row(
+            str(row.get("index", "")),
+            f"{row.get('online', '?')}/{n}"
+            + (f", {row['rebuilding']} rebuilding" if row.get("rebuilding") else ""),
+            f"{k}+{n - k}",
+            str(row.get("read_tolerance", "")),
+            str(row.get("write_tolerance", "")),
+            str(row.get("margin", "")),
+        )
+    if shown.row_count:
+        console.print(shown)
+
+
+def _format_state(state: str) -> Text:
+    name = _STATES.get(state.lower(), state.lower())
+    return Text(name, style="green" if name == "online" else "red" if name in _BAD else "yellow")
+
+
+def _format_breakers(breakers: dict[str, str]) -> Text:
+    """Lists only the circuit breakers that are not closed, to keep a healthy row short."""
+    other = [f"{name} {state}" for name, state in sorted(breakers.items()) if state != "closed"]
+    return Text(", ".join(other), style="red") if other else Text("closed" if breakers else "")
+
+
+def format_duration(seconds: float | None) -> str:
+    """Formats a duration in the largest unit that gives a value of at least 2."""
+    if seconds is None:
+        return ""
+    for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
+        if seconds >= 2 * length:
+            return f"{seconds / length:.0f} {unit}"
+    return f"{seconds:.0f} s"
+
+
+def format_bytes(count: int | None) -> str:
+    """Formats a byte count with a binary unit."""
+    if count is None:
+        return ""
+    value, unit = float(count), "B"
+    for larger in ("KiB", "MiB", "GiB", "TiB", "PiB", "EiB"):
+        if value < 1024:
+            break
+        value, unit = value / 1024, larger
+    return f"{value:.4g} {unit}"

@@ -1,0 +1,115 @@
+"""IAM actions on access keys. If an account owner names no user, they apply to the account's own keys."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from iam import directory as ops
+from iam.errors import NoSuchAccessKey
+from iam.model import AccessKey, Directory, KeyStatus, PrincipalKind
+from node.iam_api import responses
+from node.iam_api.responses import Element
+from node.iam_api.types import IamRequest
+
+
+def _targets_owner_keys(call: IamRequest) -> bool:
+    return "UserName" not in call.params and call.caller.principal.kind is PrincipalKind.OWNER
+
+
+async def create_key(call: IamRequest) -> Element:
+    """Creates an access key. This is the only response that contains its secret."""
+    key = call.identity.changes.new_access_key()
+    if _targets_owner_keys(call):
+        name = call.caller.name
+        await call.identity.changes.change_account_keys(
+            call.account, lambda keys: (*keys, key), deadline=call.deadline
+        )
+    else:
+        name = call.user_name
+        await call.update_directory(lambda directory: ops.add_access_key(directory, name, key))
+    return {"AccessKey": {**_render_key(name, key), "SecretAccessKey": key.secret}}
+
+
+async def list_keys(call: IamRequest) -> Element:
+    if _targets_owner_keys(call):
+        name = call.caller.name
+        keys = call.directory.account_index[name].access_keys
+    else:
+        name = call.user_name
+        keys = ops.get_user(call.identities, name).access_keys
+    found, rest = call.paginate(keys, lambda key: key.id)
+    return {"AccessKeyMetadata": [_render_key(name, key) for key in found], **rest}
+
+
+async def get_last_used(call: IamRequest) -> Element:
+    """Returns the last use of any key in the caller's account, including the owner's keys."""
+    wanted = call["AccessKeyId"]
+    names = {key: user.name for key, (user, _) in call.identities.key_index.items()}
+    for account in call.directory.accounts:
+        if account.id == call.account:
+            names |= {key.id: account.name for key in account.access_keys}
+    if wanted not in names:
+        raise NoSuchAccessKey(wanted)
+    use = (await call.identity.key_usage.read_last_used(deadline=call.deadline)).get(wanted)
+    usage: Element = (
+        {"ServiceName": "N/A", "Region": "N/A"}
+        if use is None
+        else {
+            "LastUsedDate": responses.format_timestamp(use.at_s),
+            "ServiceName": use.service,
+            "Region": use.region,
+        }
+    )
+    return {"UserName": names[wanted], "AccessKeyLastUsed": usage}
+
+
+async def update_key(call: IamRequest) -> None:
+    status = KeyStatus(call["Status"])
+    await _change_key(
+        call,
+        lambda directory, key: ops.set_access_key_status(directory, key, status),
+        lambda key: (msgspec.structs.replace(key, status=status),),
+    )
+
+
+async def delete_key(call: IamRequest) -> None:
+    await _change_key(call, ops.remove_access_key, lambda key: ())
+
+
+async def _change_key(
+    call: IamRequest,
+    of_user: Callable[[Directory, str], Directory],
+    of_owner: Callable[[AccessKey], tuple[AccessKey, ...]],
+) -> None:
+    wanted = call["AccessKeyId"]
+    if not _targets_owner_keys(call):
+        name = call.user_name
+        await call.update_directory(
+            lambda directory: of_user(directory, _require_key_of_user(directory, name, wanted))
+        )
+        return
+
+    def change(keys: tuple[AccessKey, ...]) -> tuple[AccessKey, ...]:
+        if all(key.id != wanted for key in keys):
+            raise NoSuchAccessKey(wanted)
+        return tuple(new for key in keys for new in (of_owner(key) if key.id == wanted else (key,)))
+
+    await call.identity.changes.change_account_keys(call.account, change, deadline=call.deadline)
+
+
+def _render_key(user: str, key: AccessKey) -> Element:
+    return {
+        "UserName": user,
+        "AccessKeyId": key.id,
+        "Status": key.status.value,
+        "CreateDate": responses.format_timestamp(key.created_s),
+    }
+
+
+def _require_key_of_user(directory: Directory, user: str, key: str) -> str:
+    """Returns the key's id. Raises NoSuchAccessKey unless it belongs to the user."""
+    if all(each.id != key for each in ops.get_user(directory, user).access_keys):
+        raise NoSuchAccessKey(key)
+    return key

@@ -1,0 +1,95 @@
+"""Commits changes to the IAM directory: master keys, accounts, and the identities within an account."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from iam import accounts, master_keys, mfa
+from iam.errors import AccessKeyExists
+from iam.model import AccessKey, Account, Directory, MasterKey
+from iam.secrets import (
+    ACCESS_KEY_ID_RANDOM_BYTES,
+    KEY_BYTES,
+    SECRET_KEY_RANDOM_BYTES,
+    access_key_id,
+    secret_key,
+)
+from node.identity.replica import DirectoryReplica
+from node.runtime.interfaces import Clock, Rng
+
+
+class DirectoryWriter:
+    """Changes the IAM directory, returning once a quorum has applied the change. Raises like `DirectoryReplica`."""
+
+    def __init__(self, root_key: str, replica: DirectoryReplica, clock: Clock, rng: Rng) -> None:
+        self.root_key = root_key
+        self._replica = replica
+        self._clock = clock
+        self._rng = rng
+
+    def new_access_key(self, access_key: str = "", secret: str = "") -> AccessKey:
+        """Builds an access key without storing it."""
+        if access_key == self.root_key:
+            raise AccessKeyExists(access_key)
+        return AccessKey(
+            id=access_key or access_key_id(self._rng.bytes(ACCESS_KEY_ID_RANDOM_BYTES)),
+            secret=secret or secret_key(self._rng.bytes(SECRET_KEY_RANDOM_BYTES)),
+            created_s=self._clock.now(),
+        )
+
+    def new_mfa_secret(self) -> bytes:
+        return self._rng.bytes(mfa.SECRET_BYTES)
+
+    async def create_master_key(self, name: str, *, deadline: float) -> MasterKey:
+        """Creates a master key, or returns the existing key of that name."""
+        key = self._rng.bytes(KEY_BYTES)
+        changed = await self._replica.update(
+            lambda d: master_keys.create(d, name, key), deadline=deadline
+        )
+        return next(one for one in changed.master_keys if one.name == name)
+
+    async def rotate_master_key(self, name: str, *, deadline: float) -> MasterKey:
+        key = self._rng.bytes(KEY_BYTES)
+        changed = await self._replica.update(
+            lambda d: master_keys.rotate(d, name, key), deadline=deadline
+        )
+        return next(one for one in changed.master_keys if one.name == name)
+
+    async def create_account(self, name: str, *, deadline: float) -> Account:
+        """Creates an account with one access key, whose secret is returned only this once."""
+        key, now_s = self.new_access_key(), self._clock.now()
+        changed = await self._replica.update(
+            lambda directory: accounts.add_account(directory, name, key, now_s=now_s),
+            deadline=deadline,
+        )
+        return changed.account_index[name]
+
+    async def set_account_alias(self, account: str, alias: str, *, deadline: float) -> None:
+        await self._replica.update(
+            lambda directory: accounts.set_alias(directory, account, alias), deadline=deadline
+        )
+
+    async def delete_account(self, name: str, *, deadline: float) -> None:
+        await self._replica.update(
+            lambda directory: accounts.remove_account(directory, name), deadline=deadline
+        )
+
+    async def change_account_keys(
+        self,
+        account: str,
+        change: Callable[[tuple[AccessKey, ...]], tuple[AccessKey, ...]],
+        *,
+        deadline: float,
+    ) -> None:
+        await self._replica.update(
+            lambda directory: accounts.change_keys(directory, account, change), deadline=deadline
+        )
+
+    async def modify_account(
+        self, account: str, modify: Callable[[Directory], Directory], *, deadline: float
+    ) -> Directory:
+        """Applies `modify` to one account's identities and returns the result."""
+        changed = await self._replica.update(
+            lambda directory: accounts.modify_account(directory, account, modify), deadline=deadline
+        )
+        return changed.identities[account]

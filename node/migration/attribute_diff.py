@@ -1,0 +1,96 @@
+"""Compares the attributes of a source object version with those of its migrated copy, without doing I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from node.model.cold_storage import STANDARD, headers_without_storage_state
+from node.model.encryption import KEY_ID, METHOD, SseMethod
+from node.model.object_lock_rules import ObjectLockState, initial_protection, parse_protection
+from node.protocol import record as records
+from node.protocol.record import CLASS_HEADER, Record
+
+# In a record's annotations: the protection that both sides had when they were last brought into agreement.
+_AGREED = "origin-protection"
+_REDUCED = "REDUCED_REDUNDANCY"
+# What servers report for an object that was uploaded without a content type.
+_UNTYPED = ("binary/octet-stream", "application/octet-stream")
+
+TAGS, PROTECTION = "tags", "retention or legal hold"
+
+
+def diff_immutable_attributes(source: Record, local: Record) -> list[str]:
+    """Names what differs among the attributes that only writing the object again can change."""
+    pairs = {
+        "headers": (_comparable_headers(source), _comparable_headers(local)),
+        "metadata": (source.metadata, local.metadata),
+    }
+    return [name for name, (theirs, ours) in pairs.items() if theirs != ours]
+
+
+def diff_upload_layout(source: Record, local: Record) -> list[str]:
+    """Names what differs among the attributes that describe how the data was uploaded."""
+    same = {
+        "ETag": source.etag == local.etag,
+        "parts": not (source.parts and local.parts) or _part_sizes(source) == _part_sizes(local),
+        "checksum": source.checksums.items() <= local.checksums.items(),
+        "storage class": _storage_class_matches(source, local),
+    }
+    return [name for name, is_same in same.items() if not is_same]
+
+
+def is_encryption_preserved(source: Record, local: Record) -> bool:
+    """A plaintext object may be encrypted here, by the bucket's default. The reverse is never acceptable."""
+    method, key = source.system.get(METHOD), source.system.get(KEY_ID)
+    if method is None:
+        return True
+    if method != local.system.get(METHOD):
+        return False
+    return method != SseMethod.KMS or not key or key == local.system.get(KEY_ID)
+
+
+def _comparable_headers(record: Record) -> Mapping[str, str]:
+    headers = headers_without_storage_state(record)
+    if headers.get("content-type") in _UNTYPED:
+        del headers["content-type"]
+    return headers
+
+
+def _part_sizes(record: Record) -> list[tuple[int, int]]:
+    return [(part.number, part.size) for part in record.parts]
+
+
+def _storage_class_matches(source: Record, local: Record) -> bool:
+    """A lifecycle rule here may have moved the copy to a class of this cluster."""
+    theirs, ours = (one.headers.get(CLASS_HEADER, STANDARD) for one in (source, local))
+    return theirs == ours or ours not in (STANDARD, _REDUCED)
+
+
+def is_same_protection(first: ObjectLockState, second: ObjectLockState, now_s: float) -> bool:
+    """Servers differ in the precision of dates, and in whether they report a retention that has ended."""
+
+    def effective(one: ObjectLockState) -> tuple[object, ...]:
+        retention = (one.mode, one.until_ns // 10**9) if one.is_retained(int(now_s * 1e9)) else ()
+        return (*retention, bool(one.legal_hold))
+
+    return effective(first) == effective(second)
+
+
+def last_synced_protection(record: Record) -> ObjectLockState:
+    """Returns the last protection that both sides had. The side that differs from it is the one that changed."""
+    return (
+        parse_protection(record.system[_AGREED])
+        if _AGREED in record.system
+        else initial_protection(record)
+    )
+
+
+def record_synced_protection(protection: ObjectLockState) -> Callable[[Record], Record]:
+    """Returns the change of a record that notes that both sides have this protection."""
+
+    def note(record: Record) -> Record:
+        if protection == last_synced_protection(record):
+            return record
+        return records.replace(record, system={**record.system, _AGREED: str(protection)})
+
+    return note

@@ -1,0 +1,71 @@
+"""Commits the metadata record of a written or deleted object, with or without versioning."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from node.buckets.registry import RENEWALS, BucketRegistry, stamp_generation
+from node.errors import NoSuchBucket
+from node.model.buckets import BucketInfo
+from node.model.conditions import Condition
+from node.model.versions import VERSIONING
+from node.objects.versions import PlacedKey, VersionStore
+from node.protocol.record import Record
+from node.quorum.coordinator import RecordFactory, WriteCoordinator
+from node.quorum.erasure_sets import SetView
+
+
+class ObjectCommitter:
+    """Commits an object's record, which is the last step of every write and delete."""
+
+    def __init__(
+        self, buckets: BucketRegistry, writer: WriteCoordinator, versions: VersionStore
+    ) -> None:
+        self._buckets = buckets
+        self._writer = writer
+        self._versions = versions
+
+    async def commit(
+        self,
+        view: SetView,
+        info: BucketInfo,
+        key: str,
+        make: RecordFactory,
+        *,
+        shards: Mapping[int, bytes] | None = None,
+        staged: frozenset[int] | None = None,
+        condition: Condition | None = None,
+        skip_absent: bool = False,
+        deadline: float,
+    ) -> Record | None:
+        """Commits like `Coordinator.write`. If the drives reject an old bucket generation, reloads it and retries."""
+        left = RENEWALS
+        while True:
+            try:
+                if VERSIONING in info.settings:
+                    return await self._versions.write_new_version(
+                        PlacedKey(view, info.name, key),
+                        info,
+                        make,
+                        shards=shards,
+                        staged=staged,
+                        condition=condition,
+                        deadline=deadline,
+                    )
+                return await self._writer.write(
+                    view,
+                    (info.name, key),
+                    make,
+                    shards=shards,
+                    staged=staged,
+                    condition=condition,
+                    skip_absent=skip_absent,
+                    former=view.previous_placement(info.name, key) if view.is_rebalancing else None,
+                    deadline=deadline,
+                )
+            except NoSuchBucket:
+                if not left:
+                    raise
+            left -= 1
+            info = await self._buckets.refresh_generation(info, deadline=deadline)
+            make = stamp_generation(info, make)

@@ -1,0 +1,510 @@
+"""The gRPC transport between nodes: client connections, the server and the heartbeat sender.
+
+Messages are raw bytes that node.rpc interprets. Each stream kind is a bidirectional method of `holdfast.v1.Peer`,
+and each lane to each peer has its own connection. A broken channel is replaced rather than awaited, because a new
+one resolves the name again and has no backoff.
+
+The keepalive values come from measurements. With gRPC's defaults a peer that lost power is never detected, a frozen
+one only after 60 s, and frequent pings get GOAWAY. The bulk lane relies on keepalive, which any received byte
+resets, and keeps the long ping timeout so that a late ping cannot cut a busy stream.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+import time
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, ClassVar, NoReturn
+
+# gRPC's INFO lines would flood the log. It reads this variable once, at import.
+os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
+
+import grpc
+from grpc import aio
+
+from node import limits
+from node.errors import HoldfastError, TargetFailed
+from node.runtime.grpc_tls import ServerCredentials, client_credentials
+from node.runtime.tcp_streams import (
+    CONNECT_S,
+    InboundTcpStream,
+    OutboundTcpStream,
+    TcpConnectionPool,
+    TcpStreamListener,
+)
+from node.runtime.tls import CertificateStore
+
+SERVICE = "/holdfast.v1.Peer/"
+BEAT = SERVICE + "beat"
+BYTES = SERVICE + "bytes"  # returns the address of the TCP listener for shard data
+BYTE_KINDS = ("upload", "download")
+STREAM_KINDS = ("frames", *BYTE_KINDS)
+
+# Typed aliases for untyped grpc functions.
+_unary_handler: Callable[[Any], Any] = grpc.unary_unary_rpc_method_handler
+_streams_handler: Callable[[Any], Any] = grpc.stream_stream_rpc_method_handler
+_blocking_channel: Callable[..., Any] = grpc.insecure_channel
+
+_secure_blocking_channel: Callable[..., Any] = grpc.secure_channel
+
+STOP_S = 1.0
+BYTE_LANE_RETRY_S = 30.0  # between attempts to find a peer's TCP listener
+RENEW_AFTER_S = 1.0  # a failing heartbeat channel is replaced after this long
+HEARTBEAT_TIMEOUT_S = 1.0
+HEARTBEATS_IN_FLIGHT = 3  # per peer
+
+_CALL_ERRORS = (grpc.RpcError, asyncio.InvalidStateError, aio.UsageError)
+_CLIENT_ERRORS = (*_CALL_ERRORS, asyncio.CancelledError)
+_SERVER_ERRORS = (*_CALL_ERRORS, aio.InternalError)
+
+Options = list[tuple[str, int]]
+
+_MESSAGE_OPTIONS: Options = [
+    ("grpc.max_send_message_length", limits.PEER_MAX_MESSAGE_BYTES),
+    ("grpc.max_receive_message_length", limits.PEER_MAX_MESSAGE_BYTES),
+    # Use a fixed window. Otherwise each of hundreds of streams grows its window with the link speed.
+    ("grpc.http2.bdp_probe", 0),
+    ("grpc.http2.lookahead_bytes", limits.PEER_STREAM_AHEAD_BYTES),
+]
+
+_CLIENT_OPTIONS: Options = [
+    *_MESSAGE_OPTIONS,
+    ("grpc.keepalive_permit_without_calls", 1),
+    ("grpc.http2.max_pings_without_data", 0),
+    ("grpc.initial_reconnect_backoff_ms", 100),
+    ("grpc.min_reconnect_backoff_ms", 1000),
+    ("grpc.max_reconnect_backoff_ms", 1000),
+    ("grpc.use_local_subchannel_pool", 1),  # otherwise channels to one peer share a connection
+    ("grpc.enable_http_proxy", 0),
+    ("grpc.enable_retries", 0),  # retries belong to a higher layer
+]
+
+_FAST_KEEPALIVE: Options = [
+    ("grpc.keepalive_time_ms", 3000),
+    ("grpc.keepalive_timeout_ms", 2000),
+    ("grpc.http2.ping_timeout_ms", 2000),
+]
+
+_BULK_KEEPALIVE: Options = [
+    ("grpc.keepalive_time_ms", 5000),
+    ("grpc.keepalive_timeout_ms", 3000),
+    ("grpc.http2.ping_timeout_ms", 60_000),
+]
+
+_SERVER_OPTIONS: Options = [
+    *_MESSAGE_OPTIONS,
+    ("grpc.http2.min_recv_ping_interval_without_data_ms", 500),
+    ("grpc.http2.max_ping_strikes", 0),
+    ("grpc.keepalive_permit_without_calls", 1),
+    ("grpc.so_reuseport", 0),
+    # The server's pings detect callers that lost power. Received data resets them.
+    ("grpc.keepalive_time_ms", 5000),
+    ("grpc.keepalive_timeout_ms", 3000),
+    ("grpc.http2.max_pings_without_data", 0),
+]
+
+
+def channel_options(lane: str) -> Options:
+    return _CLIENT_OPTIONS + (_BULK_KEEPALIVE if lane == "bulk" else _FAST_KEEPALIVE)
+
+
+def _raise_stream_error(error: BaseException) -> NoReturn:
+    """Raises TargetFailed for an error of a gRPC call, unless the current task itself is being cancelled."""
+    if isinstance(error, asyncio.CancelledError):
+        task = asyncio.current_task()
+        if task is not None and task.cancelling():
+            raise error
+        raise TargetFailed("stream aborted") from None
+    if isinstance(error, grpc.RpcError) and isinstance(error, aio.AioRpcError):
+        # Keep only the root cause, such as "connect: Connection refused (111)".
+        cause = (error.details() or "").rpartition("Failed to connect to remote host: ")[2]
+        raise TargetFailed(f"{error.code().name}: {cause}") from error
+    raise TargetFailed(str(error) or type(error).__name__) from error
+
+
+# ---- the dialling side ------------------------------------------------------------------------------
+class GrpcStream:
+    """A PeerStream over an outgoing gRPC call."""
+
+    __slots__ = ("_call", "_connected", "_connecting")
+
+    def __init__(self, call: Any) -> None:
+        self._call = call
+        self._connected = False
+        self._connecting: asyncio.Timeout | None = None
+
+    async def send(self, message: bytes | memoryview) -> None:
+        try:
+            if self._connected:
+                await self._call.write(bytes(message))
+            else:
+                await self._send_first_message(bytes(message))
+        except _CLIENT_ERRORS as error:
+            _raise_stream_error(error)
+
+    async def _send_first_message(self, message: bytes) -> None:
+        """Sends the first message. It waits for the connection, and would hang in gRPC if the call were cancelled."""
+        try:
+            async with asyncio.timeout(None) as self._connecting:
+                await self._call.write(message)
+        except TimeoutError:
+            raise TargetFailed("stream aborted") from None
+        finally:
+            self._connecting = None
+        self._connected = True
+
+    async def receive(self) -> bytes | None:
+        try:
+            message = await self._call.read()
+            if message is not aio.EOF:
+                return bytes(message)
+            code = await self._call.code()
+            if code is grpc.StatusCode.OK:
+                return None
+            raise TargetFailed(f"{code.name}: {await self._call.details()}")
+        except _CLIENT_ERRORS as error:
+            _raise_stream_error(error)
+
+    async def half_close(self) -> None:
+        try:
+            await self._call.done_writing()
+        except _CLIENT_ERRORS as error:
+            _raise_stream_error(error)
+
+    def abort(self) -> None:
+        self._call.cancel()
+        if self._connecting is not None:
+            self._connecting.reschedule(0)
+            self._connecting = None
+
+
+class GrpcConnection:
+    """A PeerConnection over one gRPC channel."""
+
+    _tasks: ClassVar[set[asyncio.Task[None]]] = set()  # keeps tasks from being garbage-collected
+
+    def __init__(self, peer: str, lane: str, certificates: CertificateStore | None = None) -> None:
+        options = channel_options(lane)
+        if certificates is None:
+            self._channel = aio.insecure_channel(peer, options=options)
+        else:
+            self._channel = aio.secure_channel(
+                peer, client_credentials(certificates), options=options
+            )
+        self._calls: dict[str, Any] = {}
+        self._open = True
+        self.tcp_pool = TcpConnectionPool(peer.rpartition(":")[0].strip("[]"), certificates)
+        self._look_at = 0.0
+
+    def open(self, kind: str) -> GrpcStream | OutboundTcpStream:
+        if kind in BYTE_KINDS:
+            if self.tcp_pool.is_usable:
+                return self.tcp_pool.open(kind)
+            if time.monotonic() >= self._look_at:
+                self._look_at = time.monotonic() + BYTE_LANE_RETRY_S
+                self._spawn_task(self.discover_tcp_listener())
+        method = self._calls.get(kind)
+        if method is None:
+            method = self._calls[kind] = self._channel.stream_stream(SERVICE + kind)
+        return GrpcStream(method())
+
+    def close(self) -> None:
+        if self._open:
+            self._open = False
+            self.tcp_pool.close()
+            self._spawn_task(self._channel.close(None))
+
+    async def discover_tcp_listener(self) -> None:
+        """Discovers the peer's TCP listener, for later streams to use."""
+        stub: Any = self._channel.unary_unary(BYTES)
+        try:
+            await self.tcp_pool.probe_listener(await stub(b"", timeout=CONNECT_S))
+        except (grpc.RpcError, aio.UsageError, HoldfastError):
+            return  # an older node, or a firewall
+
+    def _spawn_task(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+
+class GrpcTransport:
+    """Opens gRPC connections to peers."""
+
+    def __init__(self, certificates: CertificateStore | None = None) -> None:
+        self._certificates = certificates
+
+    def dial(self, peer: str, lane: str) -> GrpcConnection:
+        return GrpcConnection(peer, lane, self._certificates)
+
+
+# ---- the listening side -----------------------------------------------------------------------------
+class GrpcServerStream:
+    """A PeerStream over an incoming gRPC call."""
+
+    __slots__ = ("_context", "_task", "aborted")
+
+    def __init__(self, context: Any) -> None:
+        self._context = context
+        self._task = asyncio.current_task()
+        self.aborted = False
+
+    async def send(self, message: bytes | memoryview) -> None:
+        try:
+            await self._context.write(bytes(message))
+        except _SERVER_ERRORS as error:
+            _raise_stream_error(error)
+
+    async def receive(self) -> bytes | None:
+        try:
+            message = await self._context.read()
+        except _SERVER_ERRORS as error:
+            _raise_stream_error(error)
+        return None if message is aio.EOF else bytes(message)
+
+    async def half_close(self) -> None:
+        """Does nothing: the stream ends when its handler returns."""
+
+    def abort(self) -> None:
+        self.aborted = True
+        if self._task is not None and not self._task.done():
+            self._task.cancel()
+
+
+Accept = Callable[[str, GrpcServerStream | InboundTcpStream], Awaitable[None]]
+
+
+class _GrpcMethodTable(grpc.GenericRpcHandler):
+    def __init__(
+        self, accept: Accept, beat: Callable[[bytes], bytes], place: Callable[[], bytes]
+    ) -> None:
+        self.streams: set[GrpcServerStream] = set()  # open streams
+
+        async def on_beat(request: bytes, context: Any) -> bytes:
+            try:
+                return beat(request)
+            except HoldfastError as error:
+                await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
+                raise AssertionError("abort must not return") from error
+
+        async def on_bytes(_request: bytes, _context: Any) -> bytes:
+            return place()
+
+        self._methods = {BEAT: _unary_handler(on_beat), BYTES: _unary_handler(on_bytes)}
+        for kind in STREAM_KINDS:
+            self._methods[SERVICE + kind] = _streams_handler(
+                _make_stream_handler(kind, accept, self.streams)
+            )
+
+    def service(self, handler_call_details: Any) -> Any:
+        return self._methods.get(handler_call_details.method)
+
+
+def _make_stream_handler(
+    kind: str, accept: Accept, streams: set[GrpcServerStream]
+) -> Callable[[Any, Any], Awaitable[None]]:
+    async def handle(_requests: Any, context: Any) -> None:
+        stream = GrpcServerStream(context)
+        streams.add(stream)
+        try:
+            await accept(kind, stream)
+        except HoldfastError as error:
+            await context.abort(grpc.StatusCode.ABORTED, f"{type(error).__name__}: {error}")
+        except asyncio.CancelledError:
+            if not stream.aborted:
+                raise
+            await context.abort(grpc.StatusCode.ABORTED, "closed by the other side")
+        finally:
+            streams.discard(stream)
+
+    return handle
+
+
+class GrpcServer:
+    """The gRPC server for peers. Runs `accept(kind, stream)` for each stream and `beat(bytes)` for heartbeats."""
+
+    def __init__(
+        self,
+        accept: Accept,
+        beat: Callable[[bytes], bytes],
+        certificates: CertificateStore | None = None,
+    ) -> None:
+        """With `certificates`, clients need a certificate from the same CA."""
+        self._proof = None if certificates is None else ServerCredentials(certificates)
+        self.listener = TcpStreamListener(accept, certificates)
+        self._handlers = _GrpcMethodTable(accept, beat, lambda: self.listener.advertised_address)
+        self._server: Any = None
+        self._address = ("", 0)
+
+    async def start(self, host: str, port: int) -> int:
+        """Starts listening and returns the bound port. Raises RuntimeError if the address is unavailable."""
+        self._server = aio.server(options=_SERVER_OPTIONS)
+        self._server.add_generic_rpc_handlers((self._handlers,))
+        name = f"[{host}]" if ":" in host else host
+        address = f"{name}:{port}"
+        if self._proof is None:
+            bound = int(self._server.add_insecure_port(address))
+        else:
+            bound = int(self._server.add_secure_port(address, self._proof.build_grpc_credentials()))
+        await self.listener.start(host)
+        await self._server.start()
+        self._address = (host, bound)
+        return bound
+
+    async def reload_certificate(self) -> None:
+        """Switches to renewed certificates, if any. Raises OSError if it should be retried."""
+        await self.listener.reload_certificate()
+        if self._proof is not None:
+            await self._proof.renew(*self._address)
+
+    async def stop(self, grace_s: float = 0.0) -> None:
+        """Stops the server. Peer links never end, so they are aborted; other calls get `grace_s`.
+
+        Also waits for gRPC's own tasks, each of which would print a traceback if the loop cancelled it.
+        """
+        if self._server is None:
+            return
+        await self.listener.stop()
+        stopping = asyncio.ensure_future(self._server.stop(grace_s))
+        await asyncio.sleep(0)  # lets the server stop accepting
+        for stream in list(self._handlers.streams):
+            stream.abort()
+        await stopping
+        if calls := [task for task in asyncio.all_tasks() if _is_grpc_handler_task(task)]:
+            await asyncio.wait(calls, timeout=STOP_S)
+
+
+def _is_grpc_handler_task(task: asyncio.Task[Any]) -> bool:
+    return getattr(task.get_coro(), "__name__", "") == "_schedule_rpc_coro"
+
+
+# ---- heartbeats -----------------------------------------------------------------------------------------
+class _HeartbeatChannel:
+    """The heartbeat channel to one peer. The sender's thread opens and closes it, and pool threads use it."""
+
+    def __init__(self, peer: str, certificates: CertificateStore | None) -> None:
+        self.peer = peer
+        self._certificates = certificates
+        self._channel: Any = None
+        self._ask: Any = None
+        self._opened_at = 0.0
+        self.has_failed = False
+        self._in_flight = 0
+        self._lock = threading.Lock()
+
+    def try_acquire_slot(self, limit: int) -> bool:
+        """Reserves a heartbeat slot, if fewer than `limit` are in flight. The caller must call `release_slot`."""
+        with self._lock:
+            if self._in_flight >= limit:
+                return False
+            self._in_flight += 1
+            return True
+
+    def release_slot(self) -> None:
+        with self._lock:
+            self._in_flight -= 1
+
+    def get_stub(self) -> Callable[..., bytes]:
+        """Returns a blocking call for heartbeats, which costs a third less than gRPC's thread per callback."""
+        now = time.monotonic()
+        # A failed channel may be backing off or using an old address, so replace it.
+        if self._channel is not None and self.has_failed and now - self._opened_at > RENEW_AFTER_S:
+            self.close()
+        if self._channel is None:
+            options = channel_options("heartbeat")
+            if self._certificates is None:
+                self._channel = _blocking_channel(self.peer, options=options)
+            else:
+                proof = client_credentials(self._certificates)
+                self._channel = _secure_blocking_channel(self.peer, proof, options=options)
+            self._ask = self._channel.unary_unary(BEAT)
+            self._opened_at = now
+            self.has_failed = False
+        stub: Callable[..., bytes] = self._ask
+        return stub
+
+    def close(self) -> None:
+        if self._channel is not None:
+            self._channel.close()
+            self._channel = None
+
+
+class GrpcHeartbeatSender:
+    """Implements HeartbeatSender with its own thread and blocking gRPC, so that a busy loop delays nothing."""
+
+    def __init__(self, certificates: CertificateStore | None = None) -> None:
+        self._certificates = certificates
+        self._stopping = threading.Event()
+        self._thread: threading.Thread | None = None
+        self._loop: asyncio.AbstractEventLoop | None = None
+
+    def start(
+        self,
+        peers: Sequence[str],
+        interval_s: float,
+        make: Callable[[str], bytes],
+        answered: Callable[[str, bytes, float], None],
+    ) -> None:
+        self._loop = asyncio.get_running_loop()
+        lanes = [_HeartbeatChannel(peer, self._certificates) for peer in peers]
+        self._thread = threading.Thread(
+            target=self._send_periodically,
+            args=(lanes, interval_s, make, answered),
+            name="heartbeats",
+            daemon=True,
+        )
+        self._thread.start()
+
+    def stop(self) -> None:
+        """Stops the thread and waits briefly for it."""
+        self._stopping.set()
+        if self._thread is not None:
+            self._thread.join(STOP_S)
+
+    def _send_periodically(
+        self,
+        lanes: list[_HeartbeatChannel],
+        interval_s: float,
+        make: Callable[[str], bytes],
+        answered: Callable[[str, bytes, float], None],
+    ) -> None:
+        due = time.monotonic()
+        pool = ThreadPoolExecutor(
+            max(1, HEARTBEATS_IN_FLIGHT * len(lanes)), thread_name_prefix="heartbeat"
+        )
+        while not self._stopping.wait(max(0.0, due - time.monotonic())):
+            due = max(due + interval_s, time.monotonic() + interval_s / 2)
+            for lane in lanes:
+                beat = make(lane.peer)
+                if beat and lane.try_acquire_slot(HEARTBEATS_IN_FLIGHT):
+                    pool.submit(self._send_heartbeat, lane, lane.get_stub(), beat, answered)
+        for lane in lanes:
+            lane.close()  # cancels heartbeats in flight
+        pool.shutdown(wait=False, cancel_futures=True)
+
+    def _send_heartbeat(
+        self,
+        lane: _HeartbeatChannel,
+        stub: Callable[..., bytes],
+        beat: bytes,
+        answered: Callable[[str, bytes, float], None],
+    ) -> None:
+        """Sends one heartbeat, on a pool thread."""
+        sent_at = time.monotonic()
+        try:
+            answer = stub(beat, timeout=HEARTBEAT_TIMEOUT_S)
+        except (grpc.RpcError, ValueError):  # ValueError: the channel was closed meanwhile
+            lane.has_failed = True
+            return
+        finally:
+            lane.release_slot()
+        lane.has_failed = False
+        loop = self._loop
+        if loop is not None and not self._stopping.is_set() and not loop.is_closed():
+            try:
+                loop.call_soon_threadsafe(answered, lane.peer, answer, time.monotonic() - sent_at)
+            except RuntimeError:
+                self._stopping.set()  # the loop has just been closed

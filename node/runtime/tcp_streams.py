@@ -1,0 +1,446 @@
+"""Transfers shard data between nodes over plain TCP, which needs a third to a quarter of gRPC's CPU time.
+
+A node listens on an extra port chosen by the system, and peers ask for it over gRPC. If a peer is too old or the
+port is unreachable, for example behind a firewall, data goes over gRPC. No transfer waits for this discovery.
+
+    frame := kind (u8) length (u32, big endian) that many bytes
+
+A connection starts with the listener's random greeting, which identifies it. It then carries streams one at a time:
+the caller sends an OPEN frame, and the connection is reusable once both sides have sent END. A side that fails
+closes the connection; the listener sends its error first. Authentication (node.peer_api.server) and TLS are as for
+gRPC.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import enum
+import secrets
+import socket
+import ssl
+import struct
+import weakref
+from collections import deque
+from collections.abc import Awaitable, Callable
+from typing import cast
+
+from node import limits
+from node.errors import HoldfastError, TargetFailed
+from node.runtime.buffers import alloc_uninitialized
+from node.runtime.scheduling import wake_future
+from node.runtime.tls import CertificateBundle, CertificateStore
+
+CONNECT_S = 2.0
+OPENING_S = 3.0  # for a new connection to open its first stream
+IDLE_S = 60.0  # the listener closes connections idle for this long
+SPARE_S = 30.0  # callers reuse only younger connections, to avoid racing with that
+SPARE = 8  # idle connections kept per peer
+ACCEPTED = 4096  # limit for all peers; further connections are closed and use gRPC
+STOP_S = 1.0  # wait for cancelled handlers at shutdown
+ENDING_S = 5.0  # for the caller to end a stream after the listener has
+
+_HEAD = struct.Struct(">BI")
+_PORT_BYTES = 2
+_GREETING_BYTES = 16
+
+
+class FrameKind(enum.IntEnum):
+    DATA = 0
+    END = 1
+    FAILED = 2  # carries the error
+    OPEN = 3  # carries the stream kind
+
+
+_KINDS = frozenset(map(int, FrameKind))
+
+
+class FramedConnection(asyncio.BufferedProtocol):
+    """Sends and receives frames on one TCP connection. Supports one reader and one writer at a time."""
+
+    def __init__(self, made: Callable[[FramedConnection], None] | None = None) -> None:
+        self.lost = False
+        self.on_lost: Callable[[], None] | None = None  # called if no reader or writer is waiting
+        self.spare_since = 0.0
+        self._made = made
+        self._transport: asyncio.Transport | None = None
+        self._head = memoryview(bytearray(_HEAD.size))
+        self._kind = FrameKind.DATA
+        self._body: bytearray | memoryview | None = None  # None while receiving a header
+        self._room = self._head
+        self._got = 0
+        self._frames: deque[tuple[FrameKind, bytes]] = deque()
+        self._full = self._paused = False
+        self._writer: asyncio.Future[None] | None = None
+        self._reader: asyncio.Future[None] | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = transport  # type: ignore[assignment]
+        assert self._transport is not None
+        # Pause as soon as any data is buffered. TLS pauses at its limit rather than above it.
+        limit = 0 if transport.get_extra_info("sslcontext") is None else 1
+        self._transport.set_write_buffer_limits(high=limit, low=0)
+        connection = transport.get_extra_info("socket")
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        # Otherwise the kernel's buffer for a slow reader grows with the link speed.
+        ahead = limits.PEER_STREAM_AHEAD_BYTES
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_WINDOW_CLAMP, ahead)
+        if self._made is not None:
+            self._made(self)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.lost = True
+        waiting = [each for each in (self._reader, self._writer) if each and not each.done()]
+        for each in waiting:
+            each.set_exception(TargetFailed("the connection was lost"))
+        if not waiting and self.on_lost is not None:
+            self.on_lost()
+
+    def abort(self) -> None:
+        self.lost = True
+        if self._transport is not None:
+            self._transport.abort()
+
+    # ---- out -----------------------------------------------------------------------------------------
+    async def send(self, kind: FrameKind, data: bytes | memoryview = b"") -> None:
+        """Sends a frame and returns when the kernel has accepted all of it."""
+        self.send_nowait(kind, data)
+        if self._full:
+            self._writer = asyncio.get_running_loop().create_future()
+            try:
+                await self._writer
+            except BaseException:
+                self.abort()  # the frame may be partly sent
+                raise
+            finally:
+                self._writer = None
+
+    def send_nowait(self, kind: FrameKind, data: bytes | memoryview = b"") -> None:
+        """Sends a small frame without waiting."""
+        if self.lost or self._transport is None:
+            raise TargetFailed("the connection was lost")
+        self._transport.writelines((_HEAD.pack(kind, len(data)), data))
+
+    def pause_writing(self) -> None:
+        self._full = True
+
+    def resume_writing(self) -> None:
+        self._full = False
+        if self._writer is not None:
+            wake_future(self._writer)
+
+    # ---- in ------------------------------------------------------------------------------------------
+    async def receive(self) -> tuple[FrameKind, bytes]:
+        while not self._frames:
+            if self.lost or self._transport is None:
+                raise TargetFailed("the connection was lost")
+            self._reader = asyncio.get_running_loop().create_future()
+            try:
+                await self._reader
+            finally:
+                self._reader = None
+        frame = self._frames.popleft()
+        # Resume even without a reader, because a close is detected only by reading.
+        if self._paused and not self._frames and not self.lost and self._transport is not None:
+            self._paused = False
+            self._transport.resume_reading()
+        return frame
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self._room[self._got :]
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._got += nbytes
+        if self._got < len(self._room):
+            return
+        self._got = 0
+        if self._body is None:
+            kind, length = _HEAD.unpack(self._head)
+            if kind not in _KINDS or length > limits.PEER_MAX_MESSAGE_BYTES:
+                self.abort()
+                return
+            self._kind, self._body = FrameKind(kind), alloc_uninitialized(length)
+            if length:
+                self._room = memoryview(self._body)
+                return
+        self._frames.append((self._kind, cast(bytes, self._body)))  # never modified again
+        self._body, self._room = None, self._head
+        if self._reader is not None and not self._reader.done():
+            self._reader.set_result(None)
+        elif not self._paused and self._transport is not None:
+            self._paused = True  # read at most one frame ahead
+            self._transport.pause_reading()
+
+
+def _frame_payload(kind: FrameKind, data: bytes) -> bytes | None:
+    if kind is FrameKind.DATA:
+        return data
+    if kind is FrameKind.END:
+        return None
+    raise TargetFailed(bytes(data).decode("utf-8", "replace"))
+
+
+# ---- the listening side -----------------------------------------------------------------------------
+class InboundTcpStream:
+    """A PeerStream that a peer opened. Aborting it also cancels its handler."""
+
+    def __init__(self, pipe: FramedConnection) -> None:
+        self.aborted = False
+        self._pipe = pipe
+        self._task = asyncio.current_task()
+        self._ended = False
+
+    async def send(self, message: bytes | memoryview) -> None:
+        await self._pipe.send(FrameKind.DATA, message)
+
+    async def receive(self) -> bytes | None:
+        if self._ended:
+            return None
+        message = _frame_payload(*await self._pipe.receive())
+        self._ended = message is None
+        return message
+
+    async def half_close(self) -> None:
+        """Does nothing: the stream ends when its handler returns."""
+
+    def abort(self) -> None:
+        if not self.aborted:
+            self.aborted = True
+            self._pipe.abort()
+            if self._task is not None:
+                self._task.cancel()
+
+
+class TcpStreamListener:
+    """Accepts TCP byte streams and runs `accept(kind, stream)` for each."""
+
+    def __init__(
+        self,
+        accept: Callable[[str, InboundTcpStream], Awaitable[None]],
+        certificates: CertificateStore | None = None,
+    ) -> None:
+        self._accept = accept
+        self._certificates = certificates
+        self._shown: CertificateBundle | None = None
+        self._socket: socket.socket | None = None
+        self._greeting = secrets.token_bytes(_GREETING_BYTES)
+        self._server: asyncio.Server | None = None
+        self._tasks: set[asyncio.Task[None]] = set()
+        self.advertised_address = b""  # the port and greeting, as sent to peers
+
+    async def start(self, host: str) -> None:
+        """Starts listening. If no port is available, peers use gRPC."""
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        try:
+            self._socket = socket.create_server(
+                (host, 0),
+                family=family,
+                dualstack_ipv6=host == "::" and socket.has_dualstack_ipv6(),
+            )
+        except OSError:
+            return
+        await self._start_server(self._socket)
+        self.advertised_address = (
+            self._socket.getsockname()[1].to_bytes(_PORT_BYTES, "big") + self._greeting
+        )
+
+    async def reload_certificate(self) -> None:
+        """Switches to renewed certificates, keeping the port and its connections."""
+        changed = self._certificates is not None and self._certificates.bundle is not self._shown
+        if changed and self._socket is not None:
+            await self._start_server(self._socket)
+
+    async def _start_server(self, listening: socket.socket) -> None:
+        material = None if self._certificates is None else self._certificates.bundle
+        context = None if material is None else material.peer_context(ssl.PROTOCOL_TLS_SERVER)
+        server = await asyncio.get_running_loop().create_server(
+            lambda: FramedConnection(self._on_connection), sock=listening.dup(), ssl=context
+        )
+        if self._server is not None:
+            self._server.close()
+        self._server, self._shown = server, material
+
+    async def stop(self) -> None:
+        self.advertised_address = b""
+        for listening in (self._server, self._socket):
+            if listening is not None:
+                listening.close()
+        self._server = self._socket = None
+        for task in self._tasks:
+            task.cancel()
+        if self._tasks:
+            await asyncio.wait(self._tasks, timeout=STOP_S)
+
+    def _on_connection(self, pipe: FramedConnection) -> None:
+        if len(self._tasks) >= ACCEPTED:
+            pipe.abort()
+            return
+        task = asyncio.get_running_loop().create_task(self._serve_connection(pipe))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _serve_connection(self, pipe: FramedConnection) -> None:
+        timeout_s = OPENING_S
+        try:
+            pipe.send_nowait(FrameKind.DATA, self._greeting)
+            while True:
+                async with asyncio.timeout(timeout_s):
+                    frame, kind = await pipe.receive()
+                if frame is not FrameKind.OPEN:
+                    return
+                await self._serve_stream(pipe, bytes(kind).decode("ascii", "replace"))
+                timeout_s = IDLE_S
+        except (HoldfastError, TimeoutError):
+            return  # the stream's user has already seen the error
+        finally:
+            pipe.abort()
+
+    async def _serve_stream(self, pipe: FramedConnection, kind: str) -> None:
+        stream = InboundTcpStream(pipe)
+        pipe.on_lost = stream.abort
+        try:
+            await self._accept(kind, stream)
+        except HoldfastError as error:
+            pipe.send_nowait(FrameKind.FAILED, f"{type(error).__name__}: {error}".encode())
+            raise
+        except asyncio.CancelledError:
+            if not stream.aborted:
+                raise
+            raise TargetFailed("closed by the other side") from None
+        finally:
+            pipe.on_lost = None
+        pipe.send_nowait(FrameKind.END)
+        async with asyncio.timeout(ENDING_S):
+            while await stream.receive() is not None:
+                pass  # discard data that the handler did not read
+
+
+# ---- the dialling side ------------------------------------------------------------------------------
+class TcpConnectionPool:
+    """A pool of TCP connections to one peer's Listener."""
+
+    def __init__(self, host: str, certificates: CertificateStore | None = None) -> None:
+        self._host = host
+        self._certificates = certificates
+        self._port = 0
+        self._greeting = b""
+        self._spare: list[FramedConnection] = []
+        self._pipes: weakref.WeakSet[FramedConnection] = weakref.WeakSet()
+
+    @property
+    def is_usable(self) -> bool:
+        return self._port != 0
+
+    async def probe_listener(self, address: bytes) -> None:
+        """Tests the listener at `address` and starts using it. Raises TargetFailed if it is unreachable."""
+        port, self._greeting = int.from_bytes(address[:_PORT_BYTES], "big"), address[_PORT_BYTES:]
+        if port:
+            # Not pooled: the listener closes a connection on which no stream begins within OPENING_S.
+            (await self._connect(port)).abort()
+            self._port = port
+
+    def open(self, kind: str) -> OutboundTcpStream:
+        return OutboundTcpStream(self, kind)
+
+    def close(self) -> None:
+        self._port = 0
+        for pipe in list(self._pipes):
+            pipe.abort()
+
+    async def acquire_connection(self) -> FramedConnection:
+        """Returns an idle or new connection."""
+        since = asyncio.get_running_loop().time() - SPARE_S
+        while self._spare:
+            pipe = self._spare.pop()
+            if not pipe.lost and pipe.spare_since > since:
+                return pipe
+            pipe.abort()
+        try:
+            return await self._connect(self._port)
+        except TargetFailed:
+            self._port = 0  # use gRPC until the listener is found again
+            raise
+
+    def release_connection(self, pipe: FramedConnection) -> None:
+        if self.is_usable and len(self._spare) < SPARE:
+            pipe.spare_since = asyncio.get_running_loop().time()
+            self._spare.append(pipe)
+        else:
+            pipe.abort()
+
+    async def _connect(self, port: int) -> FramedConnection:
+        context = None
+        if self._certificates is not None:
+            context = self._certificates.bundle.peer_context(ssl.PROTOCOL_TLS_CLIENT)
+        pipe = FramedConnection()
+        try:
+            async with asyncio.timeout(CONNECT_S):
+                await asyncio.get_running_loop().create_connection(
+                    lambda: pipe, self._host, port, ssl=context
+                )
+                _, greeting = await pipe.receive()
+            if greeting != self._greeting:
+                raise TargetFailed(f"{self._host}:{port} is not the expected peer")
+        except (OSError, TimeoutError) as error:
+            pipe.abort()
+            raise TargetFailed(f"{self._host}:{port}: {error or 'timed out'}") from error
+        except BaseException:
+            pipe.abort()
+            raise
+        self._pipes.add(pipe)
+        return pipe
+
+
+class OutboundTcpStream:
+    """A PeerStream to a peer. Its connection returns to the pool once both sides have ended it."""
+
+    def __init__(self, lane: TcpConnectionPool, kind: str) -> None:
+        self._lane = lane
+        self._kind = kind
+        self._pipe: FramedConnection | None = None
+        self._over = False  # aborted, or the connection was returned
+        self._ended = False
+        self._ahead: list[bytes | None] = []
+
+    async def send(self, message: bytes | memoryview) -> None:
+        if self._pipe is None:
+            self._pipe = await self._lane.acquire_connection()
+            if self._over:
+                self._pipe.abort()
+            else:
+                self._pipe.send_nowait(FrameKind.OPEN, self._kind.encode())
+        await self._require_connection().send(FrameKind.DATA, message)
+
+    async def receive(self) -> bytes | None:
+        if self._ahead:
+            return self._ahead.pop()
+        message = _frame_payload(*await self._require_connection().receive())
+        if message is not None and self._ended:
+            # Usually the last message. Read ahead so that the connection is freed early.
+            self._ahead.append(_frame_payload(*await self._require_connection().receive()))
+        if message is None or self._ahead == [None]:
+            self._release_connection()
+        return message
+
+    async def half_close(self) -> None:
+        if not self._ended:
+            self._ended = True
+            self._require_connection().send_nowait(FrameKind.END)
+
+    def abort(self) -> None:
+        if not self._over:
+            self._over = True
+            if self._pipe is not None:
+                self._pipe.abort()
+
+    def _require_connection(self) -> FramedConnection:
+        if self._pipe is None or self._over:
+            raise TargetFailed("stream aborted")
+        return self._pipe
+
+    def _release_connection(self) -> None:
+        pipe = self._require_connection()
+        if not self._ended:
+            self._ended = True
+            pipe.send_nowait(FrameKind.END)
+        self._over = True
+        self._lane.release_connection(pipe)

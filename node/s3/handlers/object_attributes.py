@@ -1,0 +1,84 @@
+"""Handler for GetObjectAttributes."""
+
+from __future__ import annotations
+
+from node.buckets.encryption import check_customer_key
+from node.errors import CodedError
+from node.model.cold_storage import storage_class
+from node.protocol.record import Record
+from node.s3.handlers.steps.object_records import read_object_record
+from node.s3.messages import codec, encryption
+from node.s3.response_fields import (
+    detect_checksum_type,
+    last_modified_header,
+    render_checksums,
+    version_header,
+)
+from node.s3.types import Reply, Request, xml_reply
+from node.xml_writer import Content, Xml, element, fields, join
+
+_KNOWN = ("ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize")
+
+
+async def get_attributes(request: Request) -> Reply:
+    version = "Version" if "versionId" in request.query else ""
+    await request.authorize(f"s3:GetObject{version}", request.bucket, request.key)
+    wanted = [
+        name
+        for item in request.headers.get("x-amz-object-attributes", "").split(",")
+        if (name := item.strip())
+    ]
+    if not wanted or any(name not in _KNOWN for name in wanted):
+        raise CodedError(
+            "InvalidArgument",
+            "Invalid attribute name specified."
+            if wanted
+            else "The x-amz-object-attributes header specifying the attributes to be retrieved is "
+            "either missing or empty",
+            ArgumentName="x-amz-object-attributes",
+        )
+    record = await read_object_record(request)
+    check_customer_key(record, encryption.parse_customer_key(request.headers))
+    # Omit the part count suffix, which ObjectParts reports.
+    sums = {name: value.partition("-")[0] for name, value in record.checksums.items()}
+    kind = fields(ChecksumType=detect_checksum_type(record.checksums))
+    values: dict[str, Content] = {
+        "ETag": record.etag,
+        "Checksum": join(render_checksums(sums, with_type=False), kind) if sums else None,
+        "ObjectParts": _render_parts(request, record)
+        if "ObjectParts" in wanted and "-" in record.etag
+        else None,
+        "StorageClass": storage_class(record),
+        "ObjectSize": record.size,
+    }
+    content = fields(**{name: value for name, value in values.items() if name in wanted})
+    reply = xml_reply("GetObjectAttributesResponse", content)
+    reply.headers += [last_modified_header(record.mtime_ns), *version_header(record)]
+    return reply
+
+
+def _render_parts(request: Request, record: Record) -> Xml:
+    headers = request.headers
+    limit, after = codec.parse_part_paging(
+        headers.get("x-amz-max-parts", "1000"), headers.get("x-amz-part-number-marker", "0")
+    )
+    left = [part for part in record.parts if part.number > after]
+    page = left[:limit]
+    summary = fields(
+        PartsCount=len(record.parts),
+        PartNumberMarker=after,
+        NextPartNumberMarker=page[-1].number if page else after,
+        MaxParts=limit,
+        IsTruncated=len(left) > limit,
+    )
+    # As in S3, only parts with checksums are listed.
+    parts = [
+        element(
+            "Part",
+            fields(PartNumber=part.number, Size=part.size),
+            render_checksums(part.checksums, with_type=False),
+        )
+        for part in page
+        if part.checksums
+    ]
+    return join(summary, parts)

@@ -1,0 +1,328 @@
+"""Streams shard data from local and remote drives for reads, and serves the shard reads of other nodes.
+
+A download message carries frames of one stripe: stripe (u32), index of the first shard in request order (u8), count
+(u8), mask of the shards that could be read (u16), then those frames.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
+from functools import partial
+
+from erasure.stripe import StripeLayout
+from node.drives.dispatcher import DriveDispatcher
+from node.errors import HoldfastError, TargetFailed
+from node.limits import BUFFER_WAIT_S, PEER_FRAME_BYTES, STRIPE_BATCH, TRANSFER_LIMIT_S
+from node.protocol import drive_ops
+from node.quorum import messages
+from node.quorum.erasure_sets import Cluster
+from node.quorum.latency_tracker import RequestKind
+from node.runtime.arena import Arena, Slab, SlabQuota
+from node.runtime.interfaces import Clock
+from node.shards.active_reads import ActiveReads
+from node.shards.stripes import stripes_per_batch
+
+ROW_READ_CONCURRENCY = 16  # for clients in row-by-row mode
+ROW_REBUILD_CONCURRENCY = 4  # of those, rows being reconstructed
+SHARD_READ_AHEAD = 2  # stripes that a shard stream prefetches
+_MESSAGE = struct.Struct("<IBBH")
+
+
+@dataclass(slots=True)
+class StripeFrames:
+    """One stream's frames of one stripe, in the stream's shard order. An unavailable frame is None."""
+
+    stripe: int
+    frames: list[bytes | memoryview | None]
+    slab: Slab | None = None
+    shards: tuple[int, ...] = ()
+
+    def release_except(self, shard: int) -> int:
+        """Releases all frames except that of `shard`, if present. Returns the bytes still held."""
+        frames, self.frames = self.frames, []
+        if shard not in self.shards:
+            self.release()
+            return 0
+        index = self.shards.index(shard)
+        if self.slab is not None:
+            size = len(self.slab.view) // len(frames)
+            return self.slab.trim(index * size, (index + 1) * size)
+        frame = frames[index]
+        if isinstance(frame, memoryview):  # a view that keeps its whole message alive
+            return memoryview(frame.obj).nbytes
+        return 0
+
+    def release(self) -> None:
+        if self.slab is not None:
+            self.slab.release()
+            self.slab = None
+
+
+@dataclass(frozen=True, slots=True)
+class LocalShardReader:
+    """Reads one part's shard files on this node's drives. `lead` bytes stay free before each stripe."""
+
+    dispatcher: DriveDispatcher
+    arena: Arena
+    clock: Clock
+    data_id: bytes
+    drives: Sequence[bytes]
+    layout: StripeLayout
+    share: SlabQuota = SlabQuota.CLIENT
+    lead: int = 0
+
+    async def read_stripes(
+        self, first: int, last: int, *, ahead: bool = False
+    ) -> AsyncGenerator[StripeFrames, None]:
+        """Yields each stripe in its own slab, which the caller releases. `ahead`: prefetch the next stripes."""
+        read: deque[StripeFrames] = deque()
+        fetching: asyncio.Task[list[StripeFrames]] | None = None
+        batch_size = stripes_per_batch(self.layout)
+        try:
+            for stripe in range(first, last):
+                if fetching is not None:
+                    fetched, fetching = fetching, None
+                    read += await fetched
+                elif not read:
+                    # Read the first stripe alone: a client is waiting for it and may want no more.
+                    read += await self._read_batch(
+                        range(stripe, last)[: 1 if stripe == first else batch_size]
+                    )
+                if ahead and len(read) == 1 and stripe + 1 < last:
+                    fetching = asyncio.ensure_future(
+                        self._read_batch(range(stripe + 1, last)[:batch_size])
+                    )
+                yield read.popleft()
+        finally:
+            _release_frames(read)
+            if fetching is not None:
+                fetching.add_done_callback(_release_result)
+
+    async def _read_batch(self, stripes: range) -> list[StripeFrames]:
+        """Reads the first stripe, and as many more as spare memory allows, with one operation per drive."""
+        sizes = list(map(self.layout.frame_bytes, stripes))
+        deadline = self.clock.monotonic() + BUFFER_WAIT_S
+        wanted = [self.lead + size * len(self.drives) for size in sizes]
+        slabs = [await self.arena.alloc(wanted[0], deadline=deadline, share=self.share)]
+        while len(slabs) < len(wanted) and (slab := self.arena.try_alloc_spare(wanted[len(slabs)])):
+            slabs.append(slab)
+        read = [
+            StripeFrames(stripe, [], slab) for stripe, slab in zip(stripes, slabs, strict=False)
+        ]
+        offset, calls = self.layout.frame_offset(stripes.start), []
+        for index, drive in enumerate(self.drives):
+            run, *more = [
+                (size, slab.offset + self.lead + index * size)
+                for size, slab in zip(sizes, slabs, strict=False)
+            ]
+            op = drive_ops.ShardRead(self.data_id, offset, *run, tuple(more))
+            calls.append((drive, drive_ops.encode(op)))
+        try:
+            answers = await self.dispatcher.call_group(
+                calls, tuple, operation="ShardRead", deadline=deadline, slabs=slabs
+            )
+        except BaseException:
+            _release_frames(read)
+            raise
+        for index, reply in enumerate(map(drive_ops.decode_reply, answers)):
+            left = reply.count if isinstance(reply, drive_ops.ByteCount) else 0
+            for frames, size, slab in zip(read, sizes, slabs, strict=False):
+                left, at = left - size, self.lead + index * size
+                frames.frames.append(slab.view[at : at + size] if left >= 0 else None)
+        return read
+
+
+async def serve_download(
+    dispatcher: DriveDispatcher, arena: Arena, clock: Clock, header: bytes
+) -> AsyncIterator[bytes | memoryview]:
+    """Serves a peer's shard download. Each message is valid until the next is requested."""
+    request = messages.decode_shard_read(header)
+    layout = StripeLayout(request.size, request.k, request.stripe_bytes)
+    shards = LocalShardReader(
+        dispatcher,
+        arena,
+        clock,
+        request.data_id,
+        request.drives,
+        layout,
+        SlabQuota.PEER,
+        _MESSAGE.size,
+    )
+    async with aclosing(shards.read_stripes(request.first, request.last, ahead=True)) as stripes:
+        async for frames in stripes:
+            try:
+                size = layout.frame_bytes(frames.stripe)
+                group = max(1, PEER_FRAME_BYTES // size)
+                for first in range(0, len(frames.frames), group):
+                    yield _build_message(frames, first, group, size)
+            finally:
+                frames.release()
+
+
+def _build_message(read: StripeFrames, first: int, most: int, size: int) -> bytes | memoryview:
+    """Builds a message of up to `most` frames of `size` bytes. The frames before `first` were already sent."""
+    frames = read.frames[first : first + most]
+    there = {index: data for index, data in enumerate(frames) if data is not None}
+    head = _MESSAGE.pack(read.stripe, first, len(frames), sum([1 << index for index in there]))
+    if len(there) < len(frames) or read.slab is None:
+        return b"".join([head, *there.values()])
+    # Avoid a copy: the header goes in front of the frames, over the end of the data already sent.
+    message = read.slab.view[first * size : len(head) + (first + len(frames)) * size]
+    message[: len(head)] = head
+    return message
+
+
+def _release_frames(read: Iterable[StripeFrames]) -> None:
+    for frames in read:
+        frames.release()
+
+
+def _release_result(task: asyncio.Future[list[StripeFrames]]) -> None:
+    if not task.cancelled() and task.exception() is None:
+        _release_frames(task.result())
+
+
+class ShardStream:
+    """A prefetching stream of frames from some shards on one node, stripe by stripe."""
+
+    def __init__(self, node: str, shards: tuple[int, ...], first: int, last: int) -> None:
+        self.node = node
+        self.shards = shards
+        self.first = first
+        self.last = last
+        self._ready: asyncio.Queue[StripeFrames | HoldfastError] = asyncio.Queue(SHARD_READ_AHEAD)
+        self._task: asyncio.Task[None] | None = None
+
+    def start(
+        self, frames: AsyncGenerator[StripeFrames, None], took: Callable[[float], None]
+    ) -> None:
+        """Starts fetching. `took(seconds)` receives the wait per stripe, averaged over one batch."""
+        self._task = asyncio.get_running_loop().create_task(self._prefetch(frames, took))
+
+    async def _prefetch(
+        self, frames: AsyncGenerator[StripeFrames, None], took: Callable[[float], None]
+    ) -> None:
+        time = asyncio.get_running_loop().time
+        began, waits_s = time(), deque[float](maxlen=STRIPE_BATCH)
+        try:
+            async for item in frames:
+                waits_s.append(time() - began)
+                took(sum(waits_s) / len(waits_s))
+                try:
+                    await self._ready.put(item)
+                except BaseException:
+                    item.release()
+                    raise
+                began = time()
+        except HoldfastError as error:
+            await self._ready.put(error)
+        except asyncio.CancelledError:
+            # Cancelled by `close`. A cancelled task would keep its traceback, and megabytes in a reference cycle.
+            return
+        else:
+            await self._ready.put(TargetFailed(f"{self.node} ended the stream"))
+        finally:
+            await frames.aclose()
+
+    async def next_stripe(self, timeout_s: float) -> StripeFrames:
+        """Returns the next stripe's frames. Raises HoldfastError if the stream failed, TimeoutError if it is late."""
+        if self._ready.empty():
+            async with asyncio.timeout(timeout_s):
+                item = await self._ready.get()
+        else:
+            item = self._ready.get_nowait()
+        if isinstance(item, HoldfastError):
+            raise item
+        item.shards = self.shards
+        return item
+
+    def close(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+        while not self._ready.empty():
+            item = self._ready.get_nowait()
+            if isinstance(item, StripeFrames):
+                item.release()
+
+
+class ShardStreamFactory:
+    """Opens shard streams to any node of an erasure set."""
+
+    def __init__(self, cluster: Cluster, dispatcher: DriveDispatcher, arena: Arena) -> None:
+        self.cluster = cluster
+        self.active_reads = ActiveReads(cluster)
+        self._drives = dispatcher
+        self._arena = arena
+        # Each row is buffered several times in transit.
+        self.row_reads = asyncio.Semaphore(ROW_READ_CONCURRENCY)
+        self.rebuilding = asyncio.Semaphore(ROW_REBUILD_CONCURRENCY)  # each holds a whole stripe
+
+    def open_stream(
+        self,
+        node: str,
+        drives: Sequence[bytes],
+        shards: tuple[int, ...],
+        data_id: bytes,
+        layout: StripeLayout,
+        first: int,
+        last: int,
+    ) -> ShardStream:
+        stream = ShardStream(node, shards, first, last)
+        if node == self.cluster.me:
+            local = LocalShardReader(
+                self._drives, self._arena, self.cluster.clock, data_id, drives, layout
+            )
+            frames = local.read_stripes(first, last)
+        else:
+            frames = self._read_from_peer(node, data_id, drives, layout, first, last)
+        stream.start(
+            frames, partial(self.cluster.latencies.record_latency, RequestKind.FETCH, node)
+        )
+        return stream
+
+    async def _read_from_peer(
+        self,
+        node: str,
+        data_id: bytes,
+        drives: Sequence[bytes],
+        layout: StripeLayout,
+        first: int,
+        last: int,
+    ) -> AsyncGenerator[StripeFrames, None]:
+        header = messages.encode(
+            messages.ShardReadHeader(
+                data_id,
+                layout.size_bytes,
+                layout.k,
+                layout.stripe_data_bytes,
+                first,
+                last,
+                tuple(drives),
+            )
+        )
+        deadline = self.cluster.clock.monotonic() + TRANSFER_LIMIT_S
+        download = self.cluster.peers.open_download(node, header, deadline=deadline)
+        expected = first
+        frames: list[bytes | memoryview | None] = [None] * len(drives)
+        try:
+            async for message in download:
+                stripe, start, count, mask = _MESSAGE.unpack_from(message)
+                if stripe != expected or start + count > len(drives):
+                    raise TargetFailed(f"{node} sent frames out of order")
+                view, position = memoryview(message), _MESSAGE.size
+                size = layout.frame_bytes(stripe)
+                for index in range(count):
+                    if mask >> index & 1:
+                        frames[start + index] = view[position : position + size]
+                        position += size
+                if start + count == len(drives):
+                    yield StripeFrames(stripe, frames)
+                    frames = [None] * len(drives)
+                    expected += 1
+        finally:
+            download.close()

@@ -1,0 +1,111 @@
+"""Collects the recent metrics of all responding nodes and merges them into one set of time series."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import accumulate
+
+import msgspec
+
+from node.admin_api import models
+from node.observe.metric_types import CALL_BOUNDS_S, REQUEST_BOUNDS_S
+from node.observe.metrics_history import HistoryPage, IntervalStats
+from node.observe.samples import quantile
+from node.quorum.fan_out import FanOut
+from node.rpc.methods import RpcMethod
+from node.status.interfaces import StatusNode
+from node.status.node_logs import check_node_name
+from node.status.reports import MetricsHistoryRequest, StatusExchange
+
+HISTORY_ASK_S = 1.5  # how long a chart waits for the other nodes
+
+_page_decoder = msgspec.msgpack.Decoder(HistoryPage)
+
+
+async def collect_metrics_history(
+    node: StatusNode, exchange: StatusExchange, only: str, *, coarse: bool, deadline: float
+) -> models.MetricsHistory:
+    """Returns the metrics of the node `only`, or of all nodes. Does not wait for offline or unresponsive nodes."""
+    me, request = node.settings.node, MetricsHistoryRequest(coarse)
+    if only:
+        check_node_name(node, only)
+    wanted = (only,) if only else tuple(dict.fromkeys((me, *node.settings.node_names)))
+    alive = node.membership.online_peers()
+    payload = msgspec.msgpack.encode(request)
+    until = min(deadline, node.clock.monotonic() + HISTORY_ASK_S)
+    fan_out: FanOut[str, bytes] = FanOut()
+    for peer in wanted:
+        if peer in alive:
+            fan_out.add(peer, node.peers.call(peer, RpcMethod.ADMIN, payload, deadline=until))
+    await fan_out.wait_for_responsive(node.membership.is_quiet)
+    pages = {peer: _page_decoder.decode(answer) for peer, answer in fan_out.results.items()}
+    if me in wanted:
+        pages[me] = exchange.read_history(request)
+    silent = tuple(
+        models.MissingNode(
+            node=name, reason=_missing_node_reason(name in alive, fan_out.errors.get(name))
+        )
+        for name in wanted
+        if name not in pages
+    )
+    return merge_histories(wanted, pages, silent, now_s=node.clock.now())
+
+
+def _missing_node_reason(alive: bool, error: BaseException | None) -> str:
+    if not alive:
+        return "offline"
+    return f"request failed: {error}" if error is not None else "not responding"
+
+
+def merge_histories(
+    wanted: Sequence[str],
+    pages: Mapping[str, HistoryPage],
+    silent: tuple[models.MissingNode, ...],
+    *,
+    now_s: float,
+) -> models.MetricsHistory:
+    """Merges the nodes' time series, aligning each node's clock to `now_s`."""
+    step_s = max((page.step_s for page in pages.values()), default=1)
+    rows: dict[int, list[IntervalStats]] = {}
+    for page in pages.values():
+        ahead = round((page.now_s - now_s) / step_s) * step_s  # clock offset, in full steps
+        for step in page.steps:
+            rows.setdefault(step.at_s - ahead, []).append(step)
+    times = range(min(rows), max(rows) + 1, step_s) if rows else range(0)
+    each = [rows.get(at_s, []) for at_s in times]
+    return models.MetricsHistory(
+        step_s=step_s,
+        nodes=tuple(wanted),
+        silent=silent,
+        at_s=tuple(times),
+        heard=tuple(map(len, each)),
+        requests_per_s=_compute_rates(each, "requests"),
+        failed_per_s=_compute_rates(each, "failed"),
+        received_per_s=_compute_rates(each, "received_bytes"),
+        sent_per_s=_compute_rates(each, "sent_bytes"),
+        answer_median_s=_compute_quantiles(each, "answers", REQUEST_BOUNDS_S, 0.5),
+        answer_p99_s=_compute_quantiles(each, "answers", REQUEST_BOUNDS_S, 0.99),
+        sync_median_s=_compute_quantiles(each, "syncs", CALL_BOUNDS_S, 0.5),
+        sync_p99_s=_compute_quantiles(each, "syncs", CALL_BOUNDS_S, 0.99),
+    )
+
+
+def _compute_rates(rows: Iterable[list[IntervalStats]], what: str) -> tuple[float | None, ...]:
+    return tuple(
+        round(sum(getattr(step, what) / step.seconds for step in steps if step.seconds > 0), 3)
+        if steps
+        else None
+        for steps in rows
+    )
+
+
+def _compute_quantiles(
+    rows: Iterable[list[IntervalStats]], what: str, bounds: Sequence[float], part: float
+) -> tuple[float | None, ...]:
+    found = []
+    for steps in rows:
+        counts = map(sum, zip(*(getattr(step, what) for step in steps), strict=True))
+        cumulated = list(zip((*bounds, float("inf")), accumulate(counts), strict=False))
+        seen = bool(cumulated) and cumulated[-1][1] > 0
+        found.append(round(quantile(cumulated, part), 6) if seen else None)
+    return tuple(found)

@@ -1,0 +1,253 @@
+"""A thin wrapper around RocksDB: the only importer of rocksdict, whose errors it converts to DriveError.
+
+rocksdict holds the GIL in everything except `flush_wal`. For that reason each drive has its own process, and writes
+are unsynced and flushed later by a thread (node.storage_engine.catalog.wal_flusher).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from typing import cast
+
+import rocksdict
+
+from node import limits
+from node.protocol.drive_ops import DriveFault
+from node.storage_engine.errors import DriveError
+
+DRIVE_MEMTABLE_BYTES = 4 * limits.MIB  # for catalog rows; at most three memtables
+DRIVE_SHARD_MEMTABLE_BYTES = 8 * limits.MIB  # for inline shards in their own rows
+DRIVE_BLOCK_CACHE_BYTES = 4 * limits.MIB
+DRIVE_NEW_FILES = 10  # level 0 files that trigger a compaction
+DRIVE_CATALOG_FILES = 128  # files the catalog keeps open
+SHARDS = "shards"
+
+
+class CatalogLockedError(DriveError):
+    """Another process, perhaps a hung predecessor, still has the catalog open."""
+
+
+class RocksDatabase:
+    """An open RocksDB database. Thread-safe. A failed write or flush deliberately leaves it unusable."""
+
+    def __init__(self, path: str) -> None:
+        """Opens or creates the database. Raises DriveError (CORRUPT or IO) or CatalogLockedError."""
+        self.damage = ""  # set when part of the database is unreadable and unknown rows are lost
+        cache = rocksdict.Cache(DRIVE_BLOCK_CACHE_BYTES)
+        try:
+            self._db = rocksdict.Rdict(
+                path,
+                rocksdb_options(cache, blobs=False),
+                {SHARDS: rocksdb_options(cache, blobs=True)},
+            )
+            self._shards = self._db.get_column_family(SHARDS)
+            self._shards_handle = self._db.get_column_family_handle(SHARDS)
+        except Exception as error:
+            raise _classify_open_error(_to_drive_error(error, "open")) from error
+        _lower_compaction_priority()
+
+    @staticmethod
+    def exists(path: str) -> bool:
+        """Returns whether a database exists at this path."""
+        return os.path.exists(os.path.join(path, "CURRENT"))
+
+    def get(self, row: bytes) -> bytes | None:
+        try:
+            value: bytes | None = self._db.get(row)
+        except Exception as error:
+            raise self._record_corruption(_to_drive_error(error, "get")) from error
+        return value
+
+    def get_shard(self, row: bytes) -> bytes | None:
+        try:
+            value: bytes | None = self._shards.get(row)
+        except Exception as error:
+            # Not catalog damage: a lost shard can be repaired.
+            raise _to_drive_error(error, "get") from error
+        return value
+
+    def write(
+        self, rows: Mapping[bytes, bytes | None], shards: Mapping[bytes, bytes | None]
+    ) -> None:
+        """Writes one atomic batch without a sync. None deletes a row."""
+        batch = rocksdict.WriteBatch(raw_mode=True)
+        try:
+            for row, value in rows.items():
+                if value is None:
+                    batch.delete(row)
+                else:
+                    batch.put(row, value)
+            for row, value in shards.items():
+                if value is None:
+                    batch.delete(row, self._shards_handle)
+                else:
+                    batch.put(row, value, self._shards_handle)
+            self._db.write(batch)
+        except Exception as error:
+            raise _to_drive_error(error, "write", writing=True) from error
+
+    def sync_wal(self) -> None:
+        """Syncs the write-ahead log, making all earlier writes durable. Releases the GIL."""
+        try:
+            self._db.flush_wal(True)
+        except Exception as error:
+            raise _to_drive_error(error, "log sync", writing=True) from error
+
+    def latest_sequence(self) -> int:
+        """Returns the sequence number of the latest write, which continues across reopening."""
+        return int(self._db.latest_sequence_number())
+
+    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yields rows from `start` (inclusive) to `end` (exclusive), at half the cost of a cursor."""
+        options = _bounded_read_options(end)
+        rows = cast(
+            "Iterator[tuple[bytes, bytes]]", self._db.items(from_key=start, read_opt=options)
+        )
+        last = None
+        for last in rows:
+            yield last
+        # This iterator also stops silently at an unreadable block. A cursor detects that case.
+        cursor = self.open_cursor(end)
+        cursor.seek(start if last is None else last[0] + b"\0")
+        while (item := cursor.current_row()) is not None:
+            yield item
+            cursor.next()
+
+    def open_cursor(self, end: bytes) -> Cursor:
+        options = _bounded_read_options(end)
+        return Cursor(self._db.iter(options), options, self._record_corruption)
+
+    def _record_corruption(self, error: DriveError) -> DriveError:
+        if error.fault is DriveFault.CORRUPT:
+            self.damage = error.detail
+        return error
+
+    def keys_estimate(self) -> int:
+        return int(self._db.property_int_value("rocksdb.estimate-num-keys") or 0)
+
+    def close(self) -> None:
+        """Closes the database, once all iterators are dropped. Safe to call twice."""
+        try:
+            self._shards.close()
+            del self._shards_handle  # it also keeps the database open
+            self._db.close()
+        except (rocksdict.DbClosedError, AttributeError):
+            return
+
+
+class Cursor:
+    """A seekable iterator over a snapshot of the rows."""
+
+    def __init__(
+        self,
+        cursor: rocksdict.RdictIter,
+        options: rocksdict.ReadOptions,
+        noted: Callable[[DriveError], DriveError],
+    ) -> None:
+        self._cursor = cursor
+        self._noted = noted
+        self._options = options
+        self.next = cursor.next
+
+    def seek(self, row: bytes) -> None:
+        self._cursor.seek(row)
+
+    def current_row(self) -> tuple[bytes, bytes] | None:
+        """Returns the current (row, value), or None at the end. Raises DriveError on a read error."""
+        cursor = self._cursor
+        row = cursor.key()  # None if the cursor is invalid
+        if row is not None:
+            return row, cursor.value()
+        try:
+            cursor.status()
+        except Exception as error:
+            raise self._noted(_to_drive_error(error, "scan")) from error
+        return None
+
+
+def _bounded_read_options(end: bytes) -> rocksdict.ReadOptions:
+    """Returns options with an upper bound. The caller must keep them alive, because RocksDB holds a raw pointer."""
+    options = rocksdict.ReadOptions()
+    options.set_iterate_upper_bound(end)
+    return options
+
+
+def _lower_compaction_priority() -> None:
+    """Lowers the CPU priority of RocksDB's compaction threads."""
+    nice = os.getpriority(os.PRIO_PROCESS, 0) + limits.COMPACTION_NICE
+    for task in Path("/proc/self/task").glob("*"):
+        with contextlib.suppress(OSError):  # a thread that has ended
+            if task.joinpath("comm").read_text().strip() == "rocksdb:low":
+                os.setpriority(os.PRIO_PROCESS, int(task.name), nice)
+
+
+def _classify_open_error(error: DriveError) -> DriveError:
+    """Classifies an error at opening, when a missing file means corruption rather than a removed device."""
+    gone = "no such file or directory" in error.detail.lower()
+    if error.fault is not DriveFault.CORRUPT and not gone:
+        return error
+    detail = f"{error.detail}; rebuild the drive with `holdfast drive rebuild`"
+    return DriveError(DriveFault.CORRUPT, detail)
+
+
+def rocksdb_options(cache: rocksdict.Cache, *, blobs: bool) -> rocksdict.Options:
+    """Returns the options for catalog rows or, with `blobs`, for inline shards in their own rows."""
+    options = rocksdict.Options(raw_mode=True)
+    options.create_if_missing(True)
+    options.create_missing_column_families(True)
+    # A power failure leaves a torn log tail; everything synced precedes it.
+    options.set_wal_recovery_mode(rocksdict.DBRecoveryMode.point_in_time())
+    options.set_write_buffer_size(DRIVE_SHARD_MEMTABLE_BYTES if blobs else DRIVE_MEMTABLE_BYTES)
+    options.set_max_write_buffer_number(3)
+    if not blobs:  # most written keys are new, so a Bloom filter pays off
+        options.set_memtable_prefix_bloom_ratio(0.02)
+        options.set_memtable_whole_key_filtering(True)
+    options.set_max_total_wal_size(4 * DRIVE_SHARD_MEMTABLE_BYTES)
+    options.set_max_background_jobs(2)
+    # Level 0 files span all keys, so compacting them rewrites the whole catalog and should be rare. Each file costs
+    # a read only one filter lookup.
+    options.set_level_zero_file_num_compaction_trigger(DRIVE_NEW_FILES)
+    options.set_level_zero_slowdown_writes_trigger(4 * DRIVE_NEW_FILES)
+    options.set_level_zero_stop_writes_trigger(6 * DRIVE_NEW_FILES)
+    options.set_max_open_files(DRIVE_CATALOG_FILES)
+    options.set_keep_log_file_num(2)
+    options.set_max_log_file_size(limits.MIB)
+    options.set_level_compaction_dynamic_level_bytes(True)
+    options.set_bytes_per_sync(limits.MIB)
+    options.set_stats_dump_period_sec(0)
+    options.set_stats_persist_period_sec(0)
+    table = rocksdict.BlockBasedOptions()
+    table.set_block_cache(cache)
+    table.set_bloom_filter(10, False)
+    table.set_cache_index_and_filter_blocks(True)
+    table.set_pin_l0_filter_and_index_blocks_in_cache(True)
+    # Partition the index. As one block, a large file's index does not fit in a cache shard, and every read would
+    # fetch a megabyte or more.
+    table.set_index_type(rocksdict.BlockBasedIndexType.two_level_index_search())
+    table.set_partition_filters(True)
+    table.set_pin_top_level_index_and_filter(True)
+    table.set_format_version(5)
+    options.set_block_based_table_factory(table)
+    options.set_compression_type(
+        rocksdict.DBCompressionType.none() if blobs else rocksdict.DBCompressionType.lz4()
+    )
+    if blobs:
+        options.set_enable_blob_files(True)
+        options.set_min_blob_size(limits.DRIVE_EMBEDDED_SHARD_BYTES)
+        options.set_blob_file_size(64 * limits.MIB)
+        options.set_enable_blob_gc(True)
+    return options
+
+
+def _to_drive_error(error: Exception, doing: str, *, writing: bool = False) -> DriveError:
+    text = f"catalog {doing}: {error}"
+    lowered = text.lower()
+    if "corruption" in lowered or "sst file is ahead" in lowered or "invalid argument" in lowered:
+        return DriveError(DriveFault.CORRUPT, text, condemns=writing)
+    if "lock hold" in lowered or "/lock:" in lowered:
+        return CatalogLockedError(DriveFault.IO, text)
+    # Running out of space leaves RocksDB read-only until it is reopened, so that also condemns the drive.
+    return DriveError(DriveFault.IO, text, condemns=writing)

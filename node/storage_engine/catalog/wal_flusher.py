@@ -1,0 +1,112 @@
+"""Syncs the RocksDB write-ahead log (WAL) to disk, with one sync for all waiting writes (group commit).
+
+The serving thread writes a batch without a sync and hands over the replies that need durability. The flusher takes
+all waiting replies, notes the latest batch, flushes, and then sends them. Replies that arrive during a flush wait
+for the next. Changes that no reply waits for are flushed within DRIVE_LAZY_SYNC_S.
+
+On a device with a protected cache the handover costs more than the flush, so the serving thread flushes inline.
+When flushes average more than DRIVE_INLINE_SYNC_MAX_S, they move back to the flusher so that reads are not blocked.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Sequence
+
+from node import limits
+from node.storage_engine.ack_record import AckRecord
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.errors import DriveError
+
+EncodedReply = tuple[int, bytes]  # call id, encoded reply
+
+_WEIGHT = 1 / 8  # weight of one flush in the moving average
+
+
+class WalFlusher:
+    """Syncs a drive's write-ahead log in a background thread and then sends the replies that waited for it."""
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        send: Callable[[Sequence[EncodedReply]], None],
+        fail: Callable[[DriveError, Sequence[EncodedReply]], None],
+        ack_record: AckRecord,
+    ) -> None:
+        self._catalog = catalog
+        self._ack_record = ack_record
+        self._send = send
+        self._fail = fail
+        self._wake = threading.Condition()
+        self._replies: list[EncodedReply] = []
+        self._callbacks: list[Callable[[], None]] = []
+        self._lazy_until: float | None = None
+        self._stopping = False
+        self._flush_s = limits.DRIVE_INLINE_SYNC_MAX_S  # moving average
+        self.is_quick = False  # whether the serving thread should flush inline
+        self._thread = threading.Thread(target=self._flush_loop, name="syncer", daemon=True)
+        self._thread.start()
+
+    def flush(self, *, answers: bool) -> None:
+        """Makes all writes durable. `answers` means that replies wait for it. A DriveError condemns the drive."""
+        began, catalog = time.monotonic(), self._catalog
+        written, newest = catalog.written, catalog.engine.latest_sequence()
+        catalog.engine.sync_wal()
+        self._ack_record.record_sync(newest)
+        if answers:
+            self._ack_record.acknowledged = newest
+        # A race with the other thread can only lower this value, which costs one extra flush.
+        catalog.durable = max(catalog.durable, written)
+        self._flush_s += (time.monotonic() - began - self._flush_s) * _WEIGHT
+        self.is_quick = self._flush_s < limits.DRIVE_INLINE_SYNC_MAX_S
+
+    def reply_after_flush(self, answers: Sequence[EncodedReply]) -> None:
+        """Sends these replies after the next flush that starts."""
+        with self._wake:
+            self._replies.extend(answers)
+            self._wake.notify()
+
+    def schedule_flush(self, afterwards: Sequence[Callable[[], None]] = ()) -> None:
+        """Schedules a lazy flush, and calls `afterwards` when it completes."""
+        with self._wake:
+            self._callbacks.extend(afterwards)
+            if self._lazy_until is None:
+                self._lazy_until = time.monotonic() + limits.DRIVE_LAZY_SYNC_S
+                self._wake.notify()
+
+    def stop(self, timeout_s: float) -> bool:
+        """Stops the thread. Returns False if it is stuck in a flush."""
+        with self._wake:
+            self._stopping = True
+            self._wake.notify()
+        self._thread.join(timeout_s)
+        return not self._thread.is_alive()
+
+    def _is_flush_due(self) -> bool:
+        if self._replies or self._stopping:
+            return True
+        return self._lazy_until is not None and time.monotonic() >= self._lazy_until
+
+    def _flush_loop(self) -> None:
+        while True:
+            with self._wake:
+                while not self._is_flush_due():
+                    left_s = None
+                    if self._lazy_until is not None:
+                        left_s = max(0.0, self._lazy_until - time.monotonic())
+                    self._wake.wait(left_s)
+                if self._stopping and not self._replies:
+                    return
+                answers, self._replies = self._replies, []
+                afterwards, self._callbacks = self._callbacks, []
+                self._lazy_until = None
+            try:
+                self.flush(answers=bool(answers))
+            except DriveError as error:
+                self._fail(error, answers)
+                return
+            if answers:
+                self._send(answers)
+            for action in afterwards:
+                action()
