@@ -147,7 +147,7 @@ class MemoryDisk:
         self.seen: Callable[[drive_ops.DriveOp], None] = lambda op: None
 
     # The catalog's free space check.
-    def need(self, count: int) -> None:
+    def reserve_space(self, count: int) -> None:
         if self.full:
             raise DriveError(DriveFault.NO_SPACE, "full, for the test")
 
@@ -348,11 +348,11 @@ class MemoryDrive:
         files, catalog = self.disk.files, self.catalog
         match op:
             case drive_ops.StageOpen():
-                self.disk.need(len(op.header))
+                self.disk.reserve_space(len(op.header))
                 self.stages[op.data_id] = bytearray(op.header)
                 self._touched[op.data_id] = self._wall()
             case drive_ops.StageWrite():
-                self.disk.need(op.length)
+                self.disk.reserve_space(op.length)
                 stage = self._stage(op.data_id)
                 self._touched[op.data_id] = self._wall()
                 end = op.offset + op.length
@@ -382,7 +382,7 @@ class MemoryDrive:
                 return drive_ops.FileContents(self.disk.identity), False
             case drive_ops.IdentityWrite():
                 if op.version >= self._identity_version:
-                    self.disk.need(len(op.data))
+                    self.disk.reserve_space(len(op.data))
                     self.disk.identity = op.data
                     self._identity_version = op.version
             case drive_ops.ShardScan():
