@@ -79,7 +79,6 @@ class AccessControl:
         return caller, token, csrf, expires_s
 
     def throttle_address(self, request: Request) -> str:
-        """Returns the client address that login attempts are throttled by."""
         return session.resolve_client_address(
             request.client.host if request.client else "",
             [part.strip() for part in request.headers.get("x-forwarded-for", "").split(",")],
@@ -224,7 +223,6 @@ class AccessControl:
 
     # ---- authorization ----------------------------------------------------------------------------------
     def is_allowed(self, request: Request, requester: Requester, action: str) -> bool:
-        """Returns whether the requester is allowed a cluster-wide action."""
         return self._services.authorizer.is_allowed(request.scope, requester.caller, action)
 
     def permission_check(self, action: str) -> Callable[[Request], Awaitable[Requester]]:
@@ -258,7 +256,6 @@ class AccessControl:
     async def run_iam_action(
         self, request: Request, action: str, given: Mapping[str, Any]
     ) -> Mapping[str, Any]:
-        """Runs an IAM action as the requester. See `LocalIamClient.run_action`."""
         requester = await self.authenticate(request)
         return await self._services.authorizer.run_action(
             request.scope, requester.caller, action, given, deadline=request_deadline(request)

@@ -65,7 +65,7 @@ class TemporaryCredentialValidator(Protocol):
 
 
 class IdentityAccess(Protocol):
-    """The identity service as handlers see it: authentication, accounts and master keys."""
+    """The part of the identity service that route handlers use: authentication, accounts and master keys."""
 
     key_usage: KeyUsageTracker
 

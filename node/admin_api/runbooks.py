@@ -28,7 +28,6 @@ def find_runbook(alert: str) -> str:
 
 
 def render_manual_page(name: str) -> str | None:
-    """Returns a page of the manual as HTML, or None if it does not exist."""
     text = _PAGES.get(name)
     return None if text is None else render_markdown(text, name)
 

@@ -55,7 +55,6 @@ class SessionClaims:
 
     @property
     def session_id(self) -> bytes:
-        """The ID under which the session is revoked."""
         return self.mac[:16]
 
 
@@ -65,7 +64,6 @@ def cookie_name(scheme: str) -> str:
 
 
 def cookie_names(scheme: str) -> list[str]:
-    """The names of all cookies that a session may occupy, in order."""
     first = cookie_name(scheme)
     return [first, *(f"{first}_{number}" for number in range(2, _MAX_COOKIES + 1))]
 
@@ -82,7 +80,6 @@ def split_into_cookies(scheme: str, token: str) -> dict[str, str]:
 
 
 def join_cookies(scheme: str, cookies: Mapping[str, str]) -> str:
-    """Returns the value that `split_into_cookies` spread over these cookies."""
     first, *others = (cookies.get(name, "") for name in cookie_names(scheme))
     several = re.fullmatch(r"([2-9])\.(.*)", first)
     return first if several is None else several[2] + "".join(others[: int(several[1]) - 1])

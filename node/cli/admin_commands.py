@@ -313,7 +313,6 @@ def _print_rows(as_json: Any, columns: tuple[str, ...], rows: list[dict[str, Any
 
 
 def _format_time(seconds: float | None) -> str:
-    """Formats a Unix timestamp to the minute."""
     if seconds is None:
         return "never"
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M UTC")

@@ -44,7 +44,6 @@ class AdminApi:
         return client.request(method, f"/admin/v1{path}", query=query, body=body)
 
     def list_all(self, collection: str, cursor_field: str = "name") -> list[dict[str, Any]]:
-        """Returns the rows of all pages of a collection such as "users"."""
         rows: list[dict[str, Any]] = []
         while True:
             query = (("after", str(rows[-1][cursor_field])),) if rows else ()

@@ -237,14 +237,12 @@ def plan_nodes(
 
 
 def _read_user_settings(environ: Mapping[str, str]) -> dict[str, SettingValue]:
-    """Returns the settings that the user has set in variables or files."""
     return {
         name: v for name, v in resolve_settings({}, environ).values.items() if v.origin != "default"
     }
 
 
 def describe_ignored_settings(environ: Mapping[str, str]) -> list[str]:
-    """Returns a warning for each user setting that a local cluster ignores."""
     return [
         f"{value.option.env_variable} is ignored ({value.origin}): {IGNORED[name]}"
         for name, value in _read_user_settings(environ).items()
@@ -310,7 +308,6 @@ def lock_directory(directory: Path) -> IO[str]:
 
 
 def find_busy_ports(base_port: int, nodes: int) -> list[str]:
-    """Returns the cluster's ports that are already in use."""
     taken = []
     for port in (
         base_port + _PORTS_PER_NODE * n + offset for n in range(nodes) for offset in range(3)
@@ -502,7 +499,6 @@ class LocalCluster:
 def format_ready_message(
     endpoint: str, credentials: Credentials, members: tuple[LocalNode, ...]
 ) -> str:
-    """Returns the credentials and usage examples to print when the cluster is ready."""
     region = members[0].environment.get("HOLDFAST_REGION") or "us-east-1"
     return f"""
 access key  {credentials.user}

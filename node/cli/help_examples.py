@@ -124,7 +124,6 @@ _ACCESS = "Commands that contact a cluster read HOLDFAST_ENDPOINT, HOLDFAST_ROOT
 
 
 def add_examples(app: typer.Typer) -> None:
-    """Adds the examples to each command as its epilog."""
     app.info.epilog = "Run `holdfast dev` to start a local cluster. " + _ACCESS
     _add_group_examples(app, "")
 

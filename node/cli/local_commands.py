@@ -197,7 +197,6 @@ def print_version() -> None:
 
 
 def handle_version_flag(wanted: bool) -> None:
-    """Implements the `--version` option."""
     if wanted:
         print_version()
         raise typer.Exit
@@ -243,7 +242,6 @@ def assign_sites_evenly(nodes: int, sites: int) -> tuple[str, ...]:
 
 
 def _describe_worst_site_loss(found: tuple[SiteLoss, ...]) -> str:
-    """Returns the operations that remain available after the failure of any one site."""
     if all(loss.writable for loss in found):
         return "reads, writes"
     return "reads" if all(loss.readable for loss in found) else "nothing"

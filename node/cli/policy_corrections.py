@@ -1,4 +1,4 @@
-"""Finds and replaces the bucket policies that an earlier version copied from MinIO as AWS policies."""
+"""Finds and replaces the bucket policies that an earlier release imported from MinIO without translating them."""
 
 from __future__ import annotations
 

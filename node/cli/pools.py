@@ -102,7 +102,6 @@ def _remove_pool(api: AdminApi, number: Number) -> None:
 
 
 def print_pools(answer: dict[str, Any], console: Console) -> None:
-    """Prints a response of GET /admin/v1/pools."""
     shown = make_table("pool", "state", "share", "free", "total", "drives", "parity", "nodes")
     for pool in answer.get("pools", []):
         nodes = pool.get("nodes", [])

@@ -110,7 +110,6 @@ def _print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
 
 
 def _format_empty_drive_hint(drive: str) -> str:
-    """Returns the advice for an empty directory where a drive is expected."""
     return (
         f"  ! {drive} is empty: mount the drive, or accept the directory as a new drive with "
         f"`holdfast drive accept {drive}`"
@@ -167,7 +166,6 @@ def format_duration(seconds: float | None) -> str:
 
 
 def format_bytes(count: int | None) -> str:
-    """Formats a byte count with a binary unit."""
     if count is None:
         return ""
     value, unit = float(count), "B"

@@ -94,7 +94,6 @@ def create_console(
     *,
     log: Any = None,
 ) -> ConsoleApp:
-    """Returns the application that serves a node's console port."""
     services = RouteServices(
         get_store=store,
         get_identity=identity,

@@ -171,7 +171,6 @@ def format_count(number: int, what: str) -> str:
 
 
 def format_duration(seconds: float) -> str:
-    """Formats a duration, such as "8 s", "3 min", "2 h" or "5 d"."""
     for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
         if seconds >= 2 * length:
             return f"{seconds / length:.0f} {unit}"
@@ -179,7 +178,6 @@ def format_duration(seconds: float) -> str:
 
 
 def format_size(count_bytes: float) -> str:
-    """Formats a size, such as "3.1 GiB"."""
     value = float(count_bytes)
     if value < 1024:
         return f"{value:.0f} B"

@@ -94,7 +94,7 @@ class _ResponseSender:
 
 
 class RequestMiddleware:
-    """Runs each request under its guard policy and turns every exception into a response."""
+    """Applies each request's timeout and concurrency limit, and turns every exception into a response."""
 
     def __init__(
         self, app: ASGIApp, guard: Guard, services: RouteServices, metrics: RequestMetrics
@@ -173,7 +173,6 @@ class RequestMiddleware:
 
 
 def _limit_body_size(scope: Scope, receive: Receive) -> Receive:
-    """Returns a `receive` that enforces the route's body size limit."""
     path, max_bytes = scope["path"], limits.ADMIN_BODY_BYTES
     if path in _ARCHIVES:
         max_bytes = limits.ARCHIVE_BYTES

@@ -84,7 +84,6 @@ async def list_objects_page(
     after: str,
     delimiter: str,
 ) -> models.ObjectListing:
-    """Returns one page of a bucket listing, with the requester's permissions."""
     page = await services.data.list_objects(
         request.scope,
         requester.caller,

@@ -26,7 +26,6 @@ def transfer_timeout_s(size_bytes: int) -> float:
 
 
 def require_content_length(request: Request) -> int:
-    """Returns the upload's Content-Length, which is required."""
     text = request.headers.get("content-length", "")
     if not (text.isascii() and text.isdigit()) or len(text) > 18:
         raise CodedError("MissingContentLength", "An upload requires a Content-Length header.")

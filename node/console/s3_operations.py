@@ -54,7 +54,6 @@ def add_s3_operation_route(
 
 
 def _is_forwarded(header: str) -> bool:
-    """Returns whether a request header is passed on to the S3 operation."""
     return header in _HEADERS or (header.startswith("x-amz-") and header not in _SIGNING)
 
 

@@ -203,7 +203,6 @@ async def get_key(call: MinioAdminRequest) -> Any:
 
 
 def _merge_user_policies(allowed: AuthorizedDirectory, owner: User) -> str:
-    """Returns all policies of the user and their groups, merged into one document."""
     directory = allowed.directory
     holders: tuple[Holder, ...] = (owner, *directory.groups_by_user.get(owner.name, ()))
     texts = [each.document for holder in holders for each in holder.inline]

@@ -169,7 +169,6 @@ async def get_data_usage(call: MinioAdminRequest) -> Any:
 
 
 async def get_heal_status(call: MinioAdminRequest) -> Any:
-    """Returns the status of background repair and the drives being rebuilt."""
     call.require_allowed("admin:GetRepair")
     status = call.services.view.cluster_status()
     drives = [drive for node in status.nodes for drive in _render_drives(status, node)]

@@ -96,7 +96,6 @@ async def remove_policy(call: MinioAdminRequest) -> None:
 
 # ---- attachments ---------------------------------------------------------------------------------
 async def replace_attachments(call: MinioAdminRequest) -> None:
-    """Replaces all policies attached to a user or group."""
     kind = "Group" if call.get_parameter("isGroup") == "true" else "User"
     await _update_attachments(
         call,
@@ -166,7 +165,6 @@ async def _update_attachments(
 
 
 async def list_policy_entities(call: MinioAdminRequest) -> Any:
-    """Lists the policy attachments of the given users, groups and policies, or all attachments."""
     allowed = await call.authorize("iam:ListPolicies")
     directory = allowed.directory
     users, groups, policies = (

@@ -18,7 +18,6 @@ def to_minio(name: str) -> str:
 
 
 def join_names(policies: Iterable[str]) -> str:
-    """Returns MinIO's names for the policies as a comma-separated list."""
     return ",".join(map(to_minio, policies))
 
 

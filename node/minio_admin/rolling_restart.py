@@ -60,7 +60,6 @@ class RollingRestart:
                 await self._sleep_or_time_out(end)
 
     async def _wait_until_ready(self, name: str, incarnation: int) -> None:
-        """Waits until the node accepts writes again."""
         end = self._clock.monotonic() + limits.NODE_RESTART_TIMEOUT_S
         while True:
             await self._sleep_or_time_out(end)

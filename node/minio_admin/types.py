@@ -65,7 +65,6 @@ class MinioAdminRequest:
         return self.query.get(name, ("",))[0]
 
     def parse_body(self, kind: type[T]) -> T:
-        """Decodes the JSON body."""
         try:
             return msgspec.json.decode(self.body, type=kind)
         except (msgspec.DecodeError, RecursionError) as error:
@@ -84,7 +83,6 @@ class MinioAdminRequest:
         )
 
     def require_allowed(self, action: str) -> None:
-        """Raises AuthError unless the caller may perform a cluster-wide action."""
         if not self.services.authorizer.is_allowed(self.scope, self.caller, action):
             raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
 

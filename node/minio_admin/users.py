@@ -99,7 +99,6 @@ async def put_user(call: MinioAdminRequest) -> None:
 
 
 async def remove_user(call: MinioAdminRequest) -> None:
-    """Deletes a user and all their access keys."""
     name = call["accessKey"]
     allowed = await call.authorize("iam:DeleteUser", UserName=name)
     await allowed.update(lambda directory: ops.remove_user(directory, name))

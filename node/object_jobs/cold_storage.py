@@ -62,7 +62,7 @@ _RECOUNT_DELAY_FACTOR = 10  # an extra sweep waits this many times as long as th
 
 
 class _ColdObjectLink(msgspec.Struct, frozen=True):
-    """The stored link from a remote object to the version that it was uploaded for."""
+    """The stored document that names the object version whose data a remote object holds."""
 
     bucket: str
     key: str
@@ -318,7 +318,6 @@ class ColdStorageJob:
             )
 
     async def _delete_remote_object(self, target: str, name: str) -> None:
-        """Deletes a remote object if it exists."""
         try:
             await self._transfer.remote_bucket(target).request_or_raise("DELETE", name)
         except CodedError as error:
@@ -328,7 +327,6 @@ class ColdStorageJob:
     async def _maintain_restored_copy(
         self, link: _ColdObjectLink, location: ColdLocation, record: Record
     ) -> None:
-        """Deletes a restored copy that has expired, and completes a restore that was interrupted."""
         until_s, name = (
             cold_storage.restore_expiry(record),
             (link.bucket, link.key, link.version),
@@ -358,7 +356,6 @@ class ColdStorageJob:
     async def _verify_or_reupload(
         self, link: _ColdObjectLink, location: ColdLocation, record: Record
     ) -> None:
-        """Verifies the remote object. If it is corrupt or missing, uploads the restored copy again."""
         try:
             await self._transfer.verify(record, location)
         except (DataCorrupt, ColdObjectMissing) as error:

@@ -57,7 +57,7 @@ class ColdRangeReader:
 
 @dataclass(frozen=True, slots=True)
 class Digests:
-    """The checksums of one object's stored bytes. `sums` are those of node.model.cold_storage.ColdLocation."""
+    """The checksums of one object's stored bytes. `sums` holds one XXH3 checksum per block."""
 
     md5: str
     sha256: str

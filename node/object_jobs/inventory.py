@@ -206,7 +206,6 @@ class InventoryJob:
         return more
 
     async def _delete_orphaned_reports(self, names: Container[str]) -> None:
-        """Deletes the reports whose bucket or configuration no longer exists."""
         async for entry in self._lister.scan_system_bucket(_PREFIX, self._deadline):
             if (name := entry.key.decode()) not in names:
                 report, _ = await self._load_progress(name)
@@ -214,7 +213,6 @@ class InventoryJob:
                 await self._documents.delete(name, expected=None, deadline=self._deadline())
 
     async def _load_progress(self, name: str) -> tuple[ReportProgress, int]:
-        """Returns the report and the version of its document."""
         document = await self._documents.read(name, deadline=self._deadline())
         if document is None:
             return ReportProgress(), 0

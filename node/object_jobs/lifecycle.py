@@ -448,5 +448,4 @@ def _require_replicated(due: _Expiration, info: BucketInfo) -> _Expiration:
 
 
 def _is_version_changed_error(error: HoldfastError) -> bool:
-    """Returns whether the error only means that the version changed after it was listed."""
     return isinstance(error, ClientError) and not isinstance(error, DataCorrupt)

@@ -168,7 +168,6 @@ class Rebalancer:
             self.status.problem = str(error)
 
     def heartbeat_fields(self) -> dict[str, int]:
-        """Returns the fields for this node's heartbeats."""
         known = self._cluster.topology.revision
         if not self._is_stored():
             known = max(known - 1, 0)  # a power failure would revert it
@@ -192,7 +191,6 @@ class Rebalancer:
                 raise QuorumLost(f"{node} has not received the new placement yet")
 
     def _all_use_new_placement(self) -> bool:
-        """Returns whether every node is online and uses only the new placement."""
         cluster = self._cluster
         alive = {cluster.me, *cluster.membership.online_peers()}
         return all(
@@ -412,7 +410,6 @@ class Rebalancer:
         return name
 
     async def _load_open_uploads(self) -> None:
-        """Loads the bucket and key of each multipart upload in progress."""
         uploads: dict[str, tuple[str, str]] = {}
         async for entry in self._lister.scan_system_bucket(UPLOAD_PREFIX, self._deadline):
             bucket = entry.key.decode().removeprefix(UPLOAD_PREFIX).partition("/")[0]

@@ -86,14 +86,12 @@ class ResyncJob:
             self._log.warning("resync blocked", reason=str(error))
 
     async def _rescan_overflowed(self) -> None:
-        """Starts a scan of each bucket for which this node's outbox rejected an event."""
         refused = self._objects.deps.replication.buckets_to_rescan
         for bucket in list(refused):
             await self._scans.start_scan(bucket, everything=False, deadline=self._deadline())
             refused.discard(bucket)
 
     async def _start_initial_scans(self) -> None:
-        """Periodically starts a scan of replicated buckets that were never scanned."""
         now = self._clock.monotonic()
         if now < self._searches_at:
             return

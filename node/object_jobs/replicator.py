@@ -77,7 +77,7 @@ class _RemoteVersion(NamedTuple):
 
 
 class ReplicationAuthorizer(Protocol):
-    """Returns whether the bucket's configuration allows replicating the version. Raises Unavailable."""
+    """A callable that returns whether a bucket's configuration allows replicating a version. Raises Unavailable."""
 
     async def __call__(
         self, bucket: str, key: str, record: Record, destination: str, *, deadline: float
@@ -286,7 +286,6 @@ class Replicator:
         return current is not None and public_id(current) == _event_version_id(event)
 
     async def _has_newer_replica(self, event: NotificationEvent) -> bool:
-        """Returns whether a newer version of the key has arrived at the destination."""
         if await self._is_current_version(event):
             return False
         after = after_version = ""
@@ -331,7 +330,6 @@ class Replicator:
         query: tuple[tuple[str, str], ...] = (),
         part_number: int | None = None,
     ) -> HttpResponse:
-        """Sends an object or one part, and verifies the response."""
         headers = {**headers, **build_checksum_headers(md5, checksums)}
         reading = await self._open_version(event, part_number)
         try:

@@ -144,7 +144,6 @@ class DataKeyRewrapper:
     async def _list_page(
         self, after: RewrapCursor, deadline: float
     ) -> tuple[list[_Entry], RewrapCursor | None]:
-        """Returns one page of entries and the position after them."""
         bucket = after.bucket
         entries: list[_Entry]
         if after.is_upload:

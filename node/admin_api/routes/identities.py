@@ -91,7 +91,6 @@ def serialize_policy(document: object) -> str:
 
 
 def paginate(rows: Iterable[_Row], after: str) -> list[_Row]:
-    """Returns up to ADMIN_PAGE rows whose names sort after `after`, in name order."""
     later = sorted((row for row in rows if row.name > after), key=lambda row: row.name)
     return later[: limits.ADMIN_PAGE]
 
@@ -131,7 +130,6 @@ def _add_user_routes(router: APIRouter, access: AccessControl) -> None:
 
 
 def add_attachment_routes(router: APIRouter, access: AccessControl, kind: str) -> None:
-    """Adds the routes that attach policies to a "user", "group" or "role", and detach them."""
     path, title = f"/{kind}s/{{name}}/policies/{{policy}}", kind.capitalize()
 
     @router.put(path, status_code=204)
@@ -218,7 +216,6 @@ def _add_key_routes(router: APIRouter, services: RouteServices, access: AccessCo
 
 
 def _require_own_key(directory: Directory, user: str, access_key: str) -> str:
-    """Returns `access_key`. Raises NoSuchAccessKey unless it belongs to the user."""
     found = directory.key_index.get(access_key)
     if found is None or found[0].name != user:
         raise NoSuchAccessKey(access_key)

@@ -52,7 +52,6 @@ def build_admin_router(services: RouteServices, access: AccessControl) -> APIRou
 
 
 def get_cluster_status(services: RouteServices) -> models.ClusterStatus:
-    """Returns the cluster status, with notices about identity problems added."""
     cluster = services.view.cluster_status()
     notices = list(cluster.notices)
     if cluster.ready:  # the identity service has started
@@ -79,7 +78,6 @@ def _add_status_routes(router: APIRouter, services: RouteServices, access: Acces
 
 
 def list_active_alerts(services: RouteServices) -> models.Alerts:
-    """Returns the active and pending alerts with their runbooks."""
     found = services.view.list_alerts()
     alerts, pending = (
         tuple(each.model_copy(update={"runbook": find_runbook(each.name)}) for each in some)

@@ -113,7 +113,6 @@ def _bucket_path(bucket: str) -> str:
 
 # ---- XML and tables ------------------------------------------------------------------------------------
 def table_to_xml(name: str, table: Table) -> Element:
-    """Converts a table to an XML document with the root element `name`."""
     root = Element(name, {"xmlns": _NAMESPACE})
     _add_children(root, table)
     return root
@@ -129,7 +128,6 @@ def _add_children(parent: Element, value: Any) -> None:
 
 
 def xml_to_table(element: Element) -> Table:
-    """Converts the children of an XML element to a table."""
     found: Table = {}
     for child in element:
         name = child.tag.rpartition("}")[2]

@@ -55,7 +55,6 @@ class CurrentState:
         return PlannedChange(description, partial(self.api.request, method, path, body))
 
     def list_keys(self, user: str) -> dict[str, bool]:
-        """Returns whether each of the user's access keys is enabled."""
         rows = self.api.request("GET", f"/users/{quote_segment(user)}/keys")["keys"]
         return {each["access_key"]: each["enabled"] for each in rows}
 

@@ -36,7 +36,6 @@ _TEMPLATE = {
 
 
 def _list_policy_names(allowed: AuthorizedDirectory) -> list[str]:
-    """Returns the names of the attachable policies, if the requester may list them."""
     return sorted(allowed.directory.policy_index) if allowed.is_allowed("iam:ListPolicies") else []
 
 

@@ -131,7 +131,7 @@ def _ticket_cookie_name(request: Request, access: AccessControl) -> str:
 def _set_ticket_cookie(
     request: Request, response: Response, access: AccessControl, ticket: str
 ) -> None:
-    """Sets the login ticket cookie. It is SameSite=Lax, so that the provider's redirect includes it."""
+    """Sets the cookie that holds the login's state. It is SameSite=Lax, so that the provider's redirect includes it."""
     response.set_cookie(
         _ticket_cookie_name(request, access),
         ticket,

@@ -53,11 +53,12 @@ class MenuEntry:
 
 class PageRouter(APIRouter):
     def page(self, path: str) -> Callable[[Endpoint], Endpoint]:
-        """Returns a decorator that registers a handler for the page at `path`."""
         return self.api_route(path, methods=["GET", "HEAD"], response_model=None)
 
 
 class PageModule(Protocol):
+    """A Python module that adds pages and menu entries to the console."""
+
     @property
     def NAVIGATION(self) -> Sequence[MenuEntry]: ...
     def add_pages(self, router: PageRouter, pages: PageRenderer) -> None: ...
@@ -131,7 +132,6 @@ class PageRenderer:
     def _build_menu(
         self, request: Request, requester: Requester
     ) -> list[tuple[str, list[MenuEntry]]]:
-        """Returns the menu entries that the requester may use, by group."""
         groups: dict[str, list[MenuEntry]] = {}
         for link in self._navigation:
             if not link.action or self.access.is_allowed(request, requester, link.action):
@@ -139,7 +139,6 @@ class PageRenderer:
         return list(groups.items())
 
     def render_error(self, request: Request, fault: ErrorInfo) -> HTMLResponse:
-        """Renders an error page."""
         request_id = request.scope.get(REQUEST_ID, "")
         response = self.render(request, "fault.html", None, fault=fault, request_id=request_id)
         response.status_code = fault.status
@@ -206,5 +205,4 @@ def build_page_router(pages: PageRenderer, modules: Sequence[PageModule]) -> Pag
 
 
 def is_html_path(path: str) -> bool:
-    """Returns whether errors for this path are rendered as HTML instead of JSON."""
     return not path.startswith(("/api/", "/admin/", "/static/", "/cluster/part"))
