@@ -64,7 +64,7 @@ def build_audit_log(
 
 
 class AuditSink(Protocol):
-    """A destination for audit records. If `refuses` is set, requests fail while it is full."""
+    """A destination for audit records. While it is full, S3 requests get 503 if `refuses` is set."""
 
     refuses: bool
 

@@ -173,7 +173,6 @@ class NodeEngine:
 
     @property
     def rpc_handlers(self) -> dict[RpcMethod, Handler]:
-        """The peer methods that the engine serves."""
         storage, has_workers = self.storage, self._node.notify_bucket_change is not None
         return {
             RpcMethod.PREPARE: storage.handle_prepare,
@@ -232,7 +231,6 @@ class NodeEngine:
         return PeerAndWorkerBroadcaster(peers, node.notify_identity_change)
 
     def _highest_identity_version(self) -> int:
-        """Returns the highest version of the identities that this process knows of."""
         states = self._node.membership.peer_states()
         return max((state.versions.get(VERSION_NAME, 0) for state in states), default=0)
 

@@ -65,7 +65,6 @@ App = Callable[[Scope, Receive, Send], Awaitable[None]]  # an ASGI application
 
 
 async def no_smart_data(_path: str) -> bool | None:
-    """Reports no SMART result."""
     return None
 
 

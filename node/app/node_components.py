@@ -29,9 +29,7 @@ class NodeComponents(interfaces.StatusNode, Protocol):
     notify_bucket_change: Callable[[bytes, float], Awaitable[object]] | None
     notify_identity_change: Callable[[bytes, float], Awaitable[object]] | None
 
-    def request_counts(self) -> tuple[int, int]:
-        """Returns the numbers of client requests in flight and since startup."""
-        ...
+    def request_counts(self) -> tuple[int, int]: ...
 
     def oldest_worker_revisions(self) -> tuple[int, int]:
         """Returns the oldest view and placement revision that a worker still uses."""

@@ -89,7 +89,7 @@ def start_fork_server(settings: Settings) -> ForkServer | None:
 
 
 def serve(settings: Settings, fork_server: ForkServer | None = None) -> None:
-    """Implements `holdfast serve`. Exits the process with the code of `run`, or 1 if that raises.
+    """Implements `holdfast serve`. Exits the process with the node's exit code, or 1 on an exception.
 
     A normal exit would wait for threads, and one that is blocked on a hung mount or DNS server may never finish.
     """

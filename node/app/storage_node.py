@@ -69,7 +69,7 @@ class NodeNotReady(Unavailable):
 
 
 class IncarnationSuperseded(HoldfastError):
-    """A peer knows a later incarnation of this node (`current`), so the clock must have been set back."""
+    """A peer knows a later start time (incarnation) of this node, `current`, so the clock must have been set back."""
 
     def __init__(self, current: int) -> None:
         super().__init__(

@@ -30,7 +30,6 @@ from node.s3.errors import bad_request_response
 
 
 def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> None:
-    """Runs in the forked process until it exits."""
     tune_malloc()
     sys.setswitchinterval(0.0005)  # as in node.app.process
     configure(settings.log_level, node=settings.node)

@@ -291,14 +291,12 @@ class ClusterBootstrap:
         return min(stored, default=self.cluster.revision)
 
     async def store_format(self) -> None:
-        """Writes the known cluster format to this node's drives now."""
         async with self._lock:
             if self.cluster is not None:
                 await self._update_outdated_drives(self.cluster)
 
     @property
     def is_format_stored(self) -> bool:
-        """Whether the known cluster format is stored on this node's drives."""
         return self.cluster is None or self.stored_revision >= self.cluster.revision
 
     async def commit_format(self, cluster: DriveFormat) -> None:
@@ -349,7 +347,6 @@ class ClusterBootstrap:
             listener(self.cluster, self.local)
 
     async def _reconcile_drives(self, cluster: DriveFormat) -> None:
-        """Brings this node's drives in line with a formed cluster."""
         before = self.local
         if self.cluster is not None:
             cluster = cluster.merge(self.cluster)

@@ -125,7 +125,6 @@ class ClusterHandshake:
         return self._differences.get(peer, ())
 
     async def handle_request(self, peer: str, payload: bytes, *, deadline: float) -> bytes:
-        """Handles one FORMING call."""
         try:
             request = _request_decoder.decode(payload)
         except msgspec.MsgspecError as error:

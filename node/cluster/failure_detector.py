@@ -86,7 +86,6 @@ class FailureDetector:
         return self.status
 
     def discount_stall(self, seconds: float, now: float) -> None:
-        """Discounts `seconds` during which this node's own event loop was stalled."""
         self.last_activity_at = min(now, self.last_activity_at + seconds)
         if self._last_beat_at is not None:
             self._last_beat_at = min(now, self._last_beat_at + seconds)

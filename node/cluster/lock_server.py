@@ -91,11 +91,9 @@ class LockServer:
         return await answer if isinstance(answer, asyncio.Future) else answer
 
     def handle_encoded(self, data: bytes) -> Reply | asyncio.Future[Reply]:
-        """Handles an encoded request. Returns the reply, or a future if the request is queued."""
         return self._driver.handle(decode_request(data))
 
     def handle_one_way(self, data: bytes) -> None:
-        """Handles an encoded one-way request."""
         self._driver.handle(decode_request(data))
 
     async def _detect_full_restart(self) -> None:
@@ -131,7 +129,7 @@ class LockServer:
 
 
 class PeerLockTransport:
-    """Implements `LockTransport`: calls the local server directly and the others over the lock lane."""
+    """Implements `LockTransport`: calls the local server directly and the others by RPC."""
 
     def __init__(self, me: str, server: LockServer, peers: PeerClient, clock: Clock) -> None:
         self._me = me

@@ -205,7 +205,6 @@ class Membership:
         return 0 if known is None else known.versions.get(name, 0)
 
     def peer_states(self) -> tuple[PeerState, ...]:
-        """Returns the state of every other node, in listed order."""
         return tuple(self.peer_state(name) for name in self._peers)
 
     def online_peers(self) -> tuple[str, ...]:
@@ -233,17 +232,14 @@ class Membership:
         ]
 
     def is_suspect(self, peer: str) -> bool:
-        """Returns whether a peer is suspect or offline."""
         known = self._peers.get(peer)
         return known is None or known.detector.status in (PeerStatus.SUSPECT, PeerStatus.DEAD)
 
     def is_unlisted_online(self, node: str) -> bool:
-        """Returns whether an unlisted node is still sending heartbeats as a member of this cluster."""
         at = self._unlisted_seen_at.get(node)
         return at is not None and self._clock.monotonic() - at < STRANGER_S
 
     def local_value(self, name: str) -> int:
-        """Returns a value from this node's own heartbeats, or 0."""
         return self._versions.get(name, 0)
 
     @property
@@ -252,7 +248,6 @@ class Membership:
 
     @property
     def lag_s(self) -> float:
-        """The lag of this node's event loop."""
         return max(0.0, self._clock.monotonic() - self._tick_at - TICK_S)
 
     def on_change(self, callback: OnChange) -> None:
@@ -260,7 +255,7 @@ class Membership:
         self._callbacks.append(callback)
 
     def publish(self, name: str, version: int) -> None:
-        """Adds a value to this node's heartbeats. Peers find it in `state(node).versions`."""
+        """Adds a value to this node's heartbeats. Peers read it with `peer_value`."""
         assert version >= 0, f"{name} is {version}: a negative value would break every heartbeat"
         if self._versions.get(name) != version:
             # Replaced rather than mutated, because the heartbeat thread may be reading the old dict.
@@ -320,7 +315,6 @@ class Membership:
         return self.make_heartbeat(beat.node)
 
     def on_heartbeat_response(self, peer: str, data: bytes, rtt_s: float) -> None:
-        """Records a peer's response to this node's heartbeat."""
         try:
             beat = self._verify_heartbeat(data, peer)
         except PeerRefused:

@@ -6,7 +6,7 @@ Each command takes a cluster-wide lock, checks every node, and stores the next r
 
 A pool joins in two steps. The first lists its nodes, so that they start. The second gives it its share of the keys,
 and is taken by the first node that sees all of them serving (`run_once`; every node would produce the same
-revision). node.object_jobs.rebalance then relocates objects and ends the change (Bootstrap.finish_relocation).
+revision). node.object_jobs.rebalance then relocates objects and ends the change (`finish_relocation`).
 
 The new drives are written first, in state `forming`. If power fails before the revision that lists them is stored,
 the cluster is unchanged, and `pool add` continues with the ids already written.
@@ -159,7 +159,6 @@ class PoolManager:
 
     # ---- steps -----------------------------------------------------------------------------------
     def is_due(self) -> bool:
-        """Returns whether a new pool is waiting for its share or has just received it."""
         cluster = self._bootstrap.cluster
         return bool(self.awaited) or (cluster is not None and cluster.coming_weights is not None)
 
@@ -306,7 +305,6 @@ class PoolManager:
         )
 
     def _require_free_space(self, cluster: DriveFormat, number: int, left: tuple[int, ...]) -> None:
-        """Raises ClientError if the remaining pools have too little free space for this pool's data."""
         leaving = cluster.pools[number]
         held = self._placement_weight(leaving) - self._usable_gib(leaving, FREE)
         others = [pool for pool, weight in zip(cluster.pools, left, strict=True) if weight]
@@ -328,7 +326,7 @@ class PoolManager:
             await self._clock.sleep(POOLS_STEP_S)
 
     def _usable_gib(self, pool: Pool, what: str) -> int:
-        """Converts the raw GiB that a pool's nodes report as `what` into GiB of object data."""
+        """Converts the raw GiB that a pool's nodes report in their heartbeats into GiB of object data."""
         n = len(pool.sets[0])
         return (
             sum(self._heartbeat_value(node, what) for node in pool.nodes) * (n - pool.parity) // n
@@ -435,7 +433,6 @@ def _require_pool(cluster: DriveFormat, number: int) -> Pool:
 
 
 def _parse_unfinished_format(data: bytes, cluster: DriveFormat) -> DriveFormat | None:
-    """Returns the format that an earlier attempt to add this pool wrote to a drive, if `data` is one."""
     try:
         found = decode_format(data)
     except FormatError:

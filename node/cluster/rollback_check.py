@@ -1,4 +1,4 @@
-"""Detects drives that lost acknowledged writes, by comparing their last write numbers with peers' at startup.
+"""Detects drives that lost acknowledged writes, by comparing watermarks (last write numbers) at startup.
 
 A drive's watermark is the number of the last write that it acknowledged (node.storage_engine.catalog.watermarks).
 Nodes that share an erasure set exchange the watermarks of all its drives whenever they advance, and store them on
@@ -39,7 +39,7 @@ Marks = watermarks.Watermarks
 
 
 class WatermarkMessage(msgspec.Struct, array_like=True, frozen=True, tag=4):
-    """Carries each drive's last write number between nodes. `ready`: the sender has read those on its drives."""
+    """Carries each drive's last write number between nodes. `ready` means that the sender has read its own drives."""
 
     watermarks: tuple[Watermark, ...]
     ready: bool
@@ -71,7 +71,6 @@ class RollbackCheck:
         self._awaited: frozenset[str] = frozenset()
 
     def apply_topology(self, topology: Topology) -> None:
-        """Applies a drive replacement or pool change."""
         self._topology = topology
         self._known.remove_drives(
             [drive for drive in self._known.drives if not topology.find_slot(drive)]
@@ -132,7 +131,6 @@ class RollbackCheck:
 
     # ---- the other nodes -----------------------------------------------------------------------------
     def _erasure_set_peers(self) -> frozenset[str]:
-        """Returns the nodes that share an erasure set with this one."""
         if self._topology is None:
             return frozenset()
         shared = (s.nodes for s in self._topology.sets if self._me in s.nodes)
@@ -194,7 +192,6 @@ class RollbackCheck:
         self._merge_watermarks(received.watermarks, peer)
 
     def handle_watermarks(self, peer: str, received: WatermarkMessage) -> WatermarkMessage:
-        """Handles a peer's watermarks and returns this node's."""
         answer = WatermarkMessage(tuple(self._known), self._has_read_local_watermarks())
         self._merge_watermarks(received.watermarks, peer)
         return answer

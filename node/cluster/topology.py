@@ -68,11 +68,9 @@ class Topology:
     sites: Mapping[str, str] = field(default_factory=dict)
 
     def set_for_key(self, bucket: str, key: str) -> ErasureSet:
-        """Returns the erasure set that owns a key."""
         return self._place_key(bucket, key, self.weights)
 
     def previous_set_for_key(self, bucket: str, key: str) -> ErasureSet | None:
-        """Returns the previous erasure set that may still hold a key, if any."""
         if self.former_weights is None:
             return None
         found = self._place_key(bucket, key, self.former_weights)
@@ -89,7 +87,6 @@ class Topology:
         return {pool: tuple(s for s in self.sets if s.pool == pool) for pool in pools}
 
     def pool_holds_keys(self, pool: int) -> bool:
-        """Returns whether this pool owns keys or may still hold some."""
         return any(each[pool] for each in (self.weights, self.former_weights or self.weights))
 
     @cached_property
@@ -215,7 +212,6 @@ def topology_hash(cluster: DriveFormat) -> str:
 
 
 def fingerprint_mismatches(mine: ClusterFingerprint, theirs: ClusterFingerprint) -> list[str]:
-    """Returns one message for each difference that makes two nodes incompatible."""
     peer = theirs.node
     if mine.protocol != theirs.protocol:
         return [

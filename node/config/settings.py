@@ -99,7 +99,6 @@ class Settings:
 
     @property
     def node_names(self) -> tuple[str, ...]:
-        """All nodes in listed order."""
         return node_names(self.volumes)
 
     @property
@@ -351,7 +350,6 @@ def _reject_placeholder_secrets(parsed: dict[str, Any], problems: list[str]) -> 
 
 
 def _check_domains(domain: str | None, website: str | None, problems: list[str]) -> None:
-    """Checks that the host names of the S3 API and of websites do not overlap."""
     if domain and website and f".{domain}".endswith(f".{website}"):
         problems.append(
             f"HOLDFAST_WEBSITE_DOMAIN {website} overlaps the host names of HOLDFAST_DOMAIN: "

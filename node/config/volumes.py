@@ -60,7 +60,6 @@ class Volume:
 
 
 def join_address(host: str, port: int) -> str:
-    """Returns 'host:port', with IPv6 hosts in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
@@ -95,7 +94,6 @@ def parse_volumes(text: str) -> tuple[Volume, ...]:
 
 
 def node_names(volumes: Iterable[Volume]) -> tuple[str, ...]:
-    """Returns the distinct nodes in listed order."""
     return tuple(dict.fromkeys(volume.node for volume in volumes))
 
 

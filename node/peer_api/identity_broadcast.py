@@ -15,7 +15,7 @@ from node.rpc.methods import RpcMethod
 
 
 class PeerIdentityBroadcaster:
-    """Broadcasts an identity version with Method.IDENTITY and counts the peers that applied it."""
+    """Announces a new version of the IAM data to the peers and counts those that applied it."""
 
     def __init__(self, peers: PeerClient, membership: Membership) -> None:
         self._peers = peers

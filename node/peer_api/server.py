@@ -118,7 +118,6 @@ class PeerServer:
                 session.close()
 
     def close_stale_sessions(self, peer: str) -> None:
-        """Closes the links of the peer's older incarnations."""
         current = self.roster.highest_seen(peer)
         for session in list(self._sessions.values()):
             if session.peer == peer and session.incarnation < current:
@@ -193,7 +192,6 @@ class PeerServer:
         )
 
     def count_refusal(self, error: PeerRefused) -> PeerRefused:
-        """Counts a rejected caller, and returns the error to raise."""
         self.refused[error.reason] = self.refused.get(error.reason, 0) + 1
         return error
 
@@ -309,7 +307,7 @@ class _InboundTransfer:
 
 
 class _InboundSession:
-    """The server side of one authenticated link."""
+    """The server side of one authenticated RPC connection from a peer."""
 
     def __init__(
         self,

@@ -138,7 +138,6 @@ class ClusterView:
         return self.scan_progress()
 
     def scan_progress(self) -> models.RedundancyScan:
-        """Returns this node's last redundancy scan and the progress of a running one."""
         report = build_scan_report(
             self._require_engine().redundancy_scanner, self._node.clock.monotonic()
         )

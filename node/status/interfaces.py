@@ -51,7 +51,7 @@ class CertificateStatus(Protocol):
 
 
 class StatusEngine(Protocol):
-    """The components that exist after cluster bootstrap."""
+    """The components that status reports read and that exist only after cluster bootstrap."""
 
     topology: Topology
     identity: IdentityService
@@ -81,7 +81,7 @@ class StatusEngine(Protocol):
 
 
 class StatusNode(Protocol):
-    """The components that exist from the start of the process."""
+    """The components that status reports read and that exist from the start of the process."""
 
     settings: Settings
     incarnation: int

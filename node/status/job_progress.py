@@ -55,7 +55,6 @@ def _sort_shard_counts(by_shards: Mapping[int, int]) -> dict[str, int]:
 
 
 def find_newest_scan(reported: Mapping[str, NodeReport]) -> models.RedundancyScan | None:
-    """Returns the newest finished or running redundancy scan of any node, or None."""
     known = [
         describe_redundancy_scan(node, each.census)
         for node, each in reported.items()
@@ -65,7 +64,6 @@ def find_newest_scan(reported: Mapping[str, NodeReport]) -> models.RedundancySca
 
 
 def describe_scrub(reported: Mapping[str, NodeReport]) -> models.ScrubStatus:
-    """Returns the scrub progress of every drive of these nodes."""
     return models.ScrubStatus(
         drives=tuple(
             models.DriveScrubProgress(

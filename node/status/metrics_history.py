@@ -25,7 +25,7 @@ _page_decoder = msgspec.msgpack.Decoder(HistoryPage)
 async def collect_metrics_history(
     node: StatusNode, exchange: StatusExchange, only: str, *, coarse: bool, deadline: float
 ) -> models.MetricsHistory:
-    """Returns the metrics of the node `only`, or of all nodes. Does not wait for offline or unresponsive nodes."""
+    """Returns the metrics of one node, or of all nodes. Does not wait for offline or unresponsive nodes."""
     me, request = node.settings.node, MetricsHistoryRequest(coarse)
     if only:
         check_node_name(node, only)

@@ -85,7 +85,6 @@ async def call_node(
 
 
 def check_node_name(node: StatusNode, name: str) -> None:
-    """Raises ClientError unless `name` is a configured node."""
     names = node.settings.node_names
     if name not in names:
         raise ClientError(f"there is no node {name}; the nodes are {', '.join(names)}")

@@ -79,7 +79,7 @@ class SetScanReport(msgspec.Struct, array_like=True, frozen=True):
 
 
 class ScanReport(msgspec.Struct, array_like=True, frozen=True):
-    """A node's redundancy scan. `finished_s` is 0 before the first. `seconds` is negative unless one is running."""
+    """A node's last and current redundancy scans. `finished_s` is 0 if none has ended, `seconds` < 0 if none runs."""
 
     finished_s: float = 0.0
     sets: tuple[SetScanReport, ...] = ()
@@ -375,7 +375,6 @@ class StatusExchange:
         )
 
     def is_any_drive_rebuilding(self) -> bool:
-        """Returns whether a drive of this node or of an online peer is known to be rebuilding."""
         if self._node.gate.rebuilding_mask():
             return True
         alive = self._node.membership.online_peers()
@@ -415,7 +414,6 @@ class StatusExchange:
         self._viewed_at = self._node.clock.monotonic()
 
     def online_reports(self) -> dict[str, NodeReport]:
-        """Returns the reports of this node and of every online peer that has sent one."""
         alive = self._node.membership.online_peers()
         cached = {peer: reported for peer, (_, reported) in self.cached.items() if peer in alive}
         return {self._node.settings.node: self.build_local_report(), **cached}

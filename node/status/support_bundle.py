@@ -121,7 +121,6 @@ def _collect_system_info(drives: tuple[str, ...]) -> dict[str, Any]:
 
 
 def _find_mount(path: str, mounts: list[str]) -> str:
-    """Returns the mountinfo line of the file system that contains `path`."""
     above = [
         line
         for line in mounts

@@ -1,1 +1,1 @@
-"""Functions that build the components of a node's engine, layer by layer."""
+"""Functions that build a node's data path, object store and background jobs."""

@@ -46,7 +46,6 @@ class ForkServer:
 
 
 def _serve_fork_requests(connection: socket.socket, node: int, work: Work) -> None:
-    """The main loop of the fork server."""
     try:
         _exit_with_parent(node, "holdfast-crew")
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # avoids zombie processes
@@ -82,7 +81,6 @@ def _try_fork() -> int:
 
 
 def _exit_with_parent(parent: int, name: str) -> None:
-    """Names this process and makes the kernel kill it when its parent exits."""
     with contextlib.suppress(OSError, AttributeError):
         prctl = ctypes.CDLL(None).prctl
         prctl(_DEATH_SIGNAL, signal.SIGKILL)

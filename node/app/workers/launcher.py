@@ -28,7 +28,7 @@ class WorkerHandle(Protocol):
     def channel(self) -> MessageChannel: ...
 
     def kill(self, pid: int) -> None:
-        """Kills the process. `line.lost` completes when it has exited."""
+        """Kills the process. `channel.lost` completes when it has exited."""
         ...
 
     def close(self) -> None:
@@ -57,7 +57,7 @@ class WorkerLauncher(Protocol):
 
 
 class WorkerProcess:
-    """The channel, drive handoff socket and shared memory of one forked worker."""
+    """One forked worker: its message channel, its shared memory and the socket that passes it drive connections."""
 
     def __init__(self, start: messages.WorkerStartMessage, channel: MessageChannel) -> None:
         self.start = start
@@ -68,7 +68,6 @@ class WorkerProcess:
         self.arena = create_shared_memory(start.arena_bytes)
 
     def connect_drive(self, index: int, drive: DriveProcess) -> None:
-        """Sends the worker a connection to the drive's process, if that is running."""
         connection = drive.connect_worker(self.start.number, self.arena, self.start.arena_bytes)
         if connection is not None:
             with connection, contextlib.suppress(OSError):  # the worker may have exited

@@ -7,10 +7,8 @@ LOCK_SERVICE_OWNERS = 1 << 62  # keeps the lock service's numbers apart from the
 
 
 def first_lock_owner_id(number: int) -> int:
-    """Returns the start of the range of the process with this number."""
     return number << _BITS
 
 
 def process_for_lock_owner(attempt: int) -> int:
-    """Returns the number of the process that an owner number belongs to."""
     return (attempt & (LOCK_SERVICE_OWNERS - 1)) >> _BITS

@@ -61,7 +61,7 @@ class FormatUpdate(msgspec.Struct, array_like=True, frozen=True):
 
 
 class WorkerReport(msgspec.Struct, array_like=True, frozen=True):
-    """A worker's activity since its last report, and the revisions that it uses."""
+    """A worker's activity since its last report, and the topology revisions that it uses."""
 
     pid: int
     serving: bool

@@ -103,7 +103,6 @@ async def _read_body(receive: Receive, max_bytes: int) -> tuple[bytes, str]:
 async def handle_relayed_request(
     app: Callable[[Scope, Receive, Send], Awaitable[None]], payload: bytes
 ) -> bytes:
-    """Runs a relayed request through `app` in the main process and returns the encoded response."""
     relayed = decode_relayed(payload)
     scope: Scope = {
         "type": "http",

@@ -28,6 +28,5 @@ class SharedEpochCache(EpochCache):
             self._unsent[set_index, key] = epoch, is_object
 
     def pop_unsent(self) -> tuple[tuple[int, bytes, bytes, bool], ...]:
-        """Returns and clears the unsent entries."""
         unsent, self._unsent = self._unsent, {}
         return tuple((at, key, epoch, of) for (at, key), (epoch, of) in unsent.items())

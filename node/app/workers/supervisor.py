@@ -58,7 +58,7 @@ _NOTIFY_TIMEOUT_S = BUCKET_NOTIFY_TIMEOUT_S - 1.0
 
 
 class SupervisorEngine(interfaces.StatusEngine, Protocol):
-    """The parts of node.app.engine.HttpEngine that the supervisor uses."""
+    """The parts of node.app.engine.NodeEngine that the supervisor uses."""
 
     buckets: BucketRegistry
     throttle: Throttle
@@ -104,7 +104,7 @@ class WorkerSlot:
 
 
 class WorkerSupervisor:
-    """Manages the workers from the main process. `arena_bytes` is the size of each worker's arena."""
+    """Manages the workers from the main process. `arena_bytes` is the size of each worker's shared I/O memory."""
 
     def __init__(self, node: SupervisorNode, environment: WorkerLauncher, arena_bytes: int) -> None:
         self._node = node
@@ -245,7 +245,6 @@ class WorkerSupervisor:
         self._newest[peer or _parse_heartbeat_sender(beat)] = self._heartbeats[-1]
 
     def forward_format(self, cluster: DriveFormat, drives: Sequence[DriveClassification]) -> None:
-        """Sends a new or changed cluster format to the workers."""
         left_out = tuple(each.drive for each in drives if each.is_wrong_drive)
         keks = self._require_engine().identity.keks
         self._format = ipc.encode(ipc.FormatUpdate(encode_format(cluster), left_out, keks))
@@ -411,7 +410,6 @@ class WorkerSupervisor:
         return any(h.is_early for h in slots) or not any(h.is_serving for h in slots)
 
     def request_counts(self) -> tuple[int, int]:
-        """Returns the numbers of client requests in flight and since startup."""
         reports = self._live_reports()
         return sum(r.running for r in reports), self._begun + sum(r.begun for r in reports)
 
