@@ -179,7 +179,6 @@ class DriveDispatcher:
 
     # ---- lifecycle ----
     def start(self) -> None:
-        """Starts the drives' processes and the check loop."""
         for drive in self._drives:
             drive.process.on_change = lambda up, d=drive: self._on_process_change(d, up)
             drive.process.on_failed = lambda reply, d=drive: self._on_failed_reply(d, reply)
@@ -221,18 +220,15 @@ class DriveDispatcher:
         self._listeners.append(listener)
 
     def on_full_change(self, listener: Callable[[LocalDrive], None]) -> None:
-        """Registers a listener that is called when a drive becomes full or stops being full."""
         self._full_listeners.append(listener)
 
     def local_drives(self) -> tuple[LocalDrive, ...]:
         return tuple(_snapshot_drive(drive) for drive in self._drives)
 
     def online_mask(self) -> int:
-        """Returns a bitmask of the online drives, by index."""
         return sum([1 << d.index for d in self._drives if d.state is DriveState.ONLINE])
 
     def rebuilding_mask(self) -> int:
-        """Returns a bitmask of the drives that are being rebuilt, by index."""
         return sum([1 << d.index for d in self._drives if d.usage and d.usage.rebuilding])
 
     def drive_state(self, drive_id: bytes) -> DriveState:
@@ -546,7 +542,6 @@ class DriveDispatcher:
             drive.process.restart()
 
     def _on_process_change(self, drive: _MonitoredDrive, up: bool) -> None:
-        """Handles the start or exit of the drive's process."""
         drive.passed_checks = 0
         drive.changes += 1
         if not up:
@@ -589,7 +584,6 @@ class DriveDispatcher:
 def _state_after_good_check(
     drive: _MonitoredDrive, usage: drive_ops.DriveUsage
 ) -> tuple[DriveState, str]:
-    """Returns the drive's state and, if it is not online, the reason."""
     if not usage.formatted:
         return DriveState.UNFORMATTED, ""
     if drive.left_out:
@@ -643,7 +637,6 @@ def _completed_reply(reply: drive_ops.Reply) -> asyncio.Future[bytes]:
 
 
 def _encode_outcome(response: Outcome) -> bytes:
-    """Returns the drive's reply, or an encoded Failed that explains its absence."""
     if isinstance(response, bytes):
         return response
     if response is PENDING:
@@ -665,7 +658,6 @@ def may_have_open_file(op: drive_ops.DriveOp, failed: drive_ops.Failed) -> bool:
 
 
 def operation_name_from_tag(data: bytes) -> str | None:
-    """Returns an encoded operation's name from its tag, or None if the tag is unknown."""
     return _OPERATIONS.get(data[1]) if len(data) > 1 else None
 
 

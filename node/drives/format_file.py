@@ -44,7 +44,7 @@ class PoolState(enum.StrEnum):
 
 
 class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
-    """A group of nodes and their erasure sets. `sets` and `generations` follow `erasure.geometry.layout`.
+    """A group of nodes and their erasure sets. `generations` counts the drive replacements in each slot of `sets`.
 
     A removed pool stays in the list, so that pool and set numbers never change.
     """
@@ -116,7 +116,6 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def first_pool(self) -> Pool:
-        """Returns the first pool."""
         return self.pools[0]
 
     @cached_property
@@ -136,24 +135,21 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def cluster_fields(self) -> object:
-        """Returns the cluster-wide fields, for comparing the formats of two drives."""
         fields = (self.weights, self.former_weights, self.coming_weights)
         return (self.revision, self.placement, fields, self.pools)
 
     @property
     def _revision_order(self) -> tuple[int, bytes]:
-        """Orders matrices by age. The encoding breaks ties, although a revision should be created only once."""
+        """Orders formats by age. The encoding breaks ties, although a revision should be created only once."""
         pools = [(pool.nodes, pool.parity, pool.removed) for pool in self.pools]
         fields = (pools, self.placement, self.weights, self.former_weights, self.coming_weights)
         return self.revision, msgspec.msgpack.encode(fields)
 
     def has_active_drive(self, node: str, drive: int) -> bool:
-        """Returns whether the drive is in a pool that has not been removed."""
         place = self._slot_index.get((node, drive))
         return place is not None and not self.pools[place[0]].removed
 
     def lists_drive(self, node: str, drive: int) -> bool:
-        """Returns whether the drive is in any pool, including removed ones."""
         return (node, drive) in self._slot_index
 
     def drive_id_at(self, node: str, drive: int) -> str:
@@ -166,7 +162,6 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return self.pools[pool].generations[number][position]
 
     def for_drive(self, node: str, drive: int, state: PoolState | None = None) -> DriveFormat:
-        """Returns the format.json for another drive of the same cluster."""
         return msgspec.structs.replace(
             self,
             drive_id=self.drive_id_at(node, drive),
@@ -206,7 +201,6 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return combined.for_drive(newer.node, newer.drive)
 
     def is_compatible(self, other: DriveFormat) -> bool:
-        """Returns whether `other` belongs to the same cluster and can be merged."""
         # A revision has exactly one node list; replacing a node creates a new revision.
         same = (self.revision, self.state) == (other.revision, other.state)
         return self.cluster_id == other.cluster_id and all(
@@ -323,7 +317,6 @@ def decode_format(data: bytes) -> DriveFormat:
 
 
 def upgrade_format(fields: Json) -> Json:
-    """Upgrades a decoded format.json to the newest version."""
     while fields["version"] < VERSION:
         fields = STEPS[fields["version"]](fields)
     return fields

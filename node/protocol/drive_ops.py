@@ -3,7 +3,8 @@
 A message is a MessagePack array whose first element is its tag. Peers forward a coordinator's operations to the
 drive process without decoding them. Bulk data stays in the node's shared-memory arena and is referred to by offset.
 
-"Synced" means that the drive replies only after the change is durable, except with relaxed durability.
+"Synced" means that the drive replies only after the change is durable, except with relaxed durability. A "staged"
+shard file is one that no record refers to yet. See node.protocol.register for "register", "promise" and "floor".
 """
 
 from __future__ import annotations
@@ -41,14 +42,14 @@ class DriveFault(enum.StrEnum):
 
 # ---- the commit protocol ---------------------------------------------------------------------------
 class Read(msgspec.Struct, array_like=True, frozen=True, tag=1):
-    """Reads a key's register, with inline shards if `inline` is set. Returns KeyState."""
+    """Reads a key's stored versions and highest epoch, with inline shards if `inline` is set. Returns KeyState."""
 
     key: bytes
     inline: bool = False
 
 
 class Fence(msgspec.Struct, array_like=True, frozen=True, tag=2):
-    """Raises a key's highest epoch. Synced. Returns KeyState, without inline shards."""
+    """Makes the drive refuse writes to a key based on an older epoch. Synced. Returns KeyState, without shards."""
 
     key: bytes
     epoch: bytes
@@ -101,7 +102,7 @@ class MarkCommitted(msgspec.Struct, array_like=True, frozen=True, tag=4):
 
 
 class Discard(msgspec.Struct, array_like=True, frozen=True, tag=5):
-    """Drops an entry that can never commit. Returns Done."""
+    """Drops an in-doubt write that can never commit. Returns Done."""
 
     key: bytes
     epoch: bytes
@@ -189,13 +190,13 @@ class BucketFence(msgspec.Struct, array_like=True, frozen=True, tag=8):
 
 
 class AdoptView(msgspec.Struct, array_like=True, frozen=True, tag=15):
-    """Rejects future commits that carry an older view of the set. Synced. Returns FenceState."""
+    """Rejects future commits sent before the set's latest drive replacement (`view`). Synced. Returns FenceState."""
 
     view: int
 
 
 class RestoreFence(msgspec.Struct, array_like=True, frozen=True, tag=16):
-    """Restores what a lost drive may have promised for a key that has no entries. Synced. Returns Done."""
+    """Restores on a replacement drive the fence of a key that has no versions. Synced. Returns Done."""
 
     key: bytes
     highest: bytes
@@ -203,7 +204,7 @@ class RestoreFence(msgspec.Struct, array_like=True, frozen=True, tag=16):
 
 # ---- scans -----------------------------------------------------------------------------------------
 class Scan(msgspec.Struct, array_like=True, frozen=True, tag=10):
-    """Lists the keys of `bucket` with `prefix` after `after`, in byte order. Returns Page.
+    """Lists the keys of `bucket` with `prefix` after `after`, in byte order. Returns ListingPage.
 
     With a `delimiter`, keys with a common prefix become one entry of kind 0. Tombstones (kind 2) are included,
     because merging the pages of several drives needs them.
@@ -219,7 +220,7 @@ class Scan(msgspec.Struct, array_like=True, frozen=True, tag=10):
 
 
 class ListEntries(msgspec.Struct, array_like=True, frozen=True, tag=11):
-    """Lists all catalog keys after `after` with their newest epochs, for scans and rebuilds. Returns RawPage.
+    """Lists all catalog keys after `after` with their newest epochs, for scans and rebuilds. Returns CatalogPage.
 
     With `epochs`, keys that have only a promise are included, with kind 0 and an empty `newest`.
     """
@@ -289,7 +290,7 @@ class StageDrop(msgspec.Struct, array_like=True, frozen=True, tag=23):
 
 
 class ShardRead(msgspec.Struct, array_like=True, frozen=True, tag=24):
-    """Reads `length` bytes at `offset` of a shard file into the arena. Returns the total as Count.
+    """Reads `length` bytes at `offset` of a shard file into the arena. Returns the total as ByteCount.
 
     `more` lists (length, arena offset) for the bytes that follow in the file.
     """
@@ -302,7 +303,7 @@ class ShardRead(msgspec.Struct, array_like=True, frozen=True, tag=24):
 
 
 class ShardCheck(msgspec.Struct, array_like=True, frozen=True, tag=25):
-    """Verifies a shard file's size and, with `deep`, its checksums. Returns Count, CORRUPT or NOT_FOUND."""
+    """Verifies a shard file's size and, with `deep`, its checksums. Returns ByteCount, CORRUPT or NOT_FOUND."""
 
     data_id: bytes
     size: int
@@ -330,7 +331,7 @@ class HealthCheck(msgspec.Struct, array_like=True, frozen=True, tag=30):
 
 
 class FormatRead(msgspec.Struct, array_like=True, frozen=True, tag=31):
-    """Reads format.json. Returns Blob (empty for an empty drive), or FOREIGN if the drive holds other data."""
+    """Reads format.json. Returns FileContents (empty for an empty drive), or FOREIGN if it holds other data."""
 
 
 class FormatWrite(msgspec.Struct, array_like=True, frozen=True, tag=32):
@@ -352,7 +353,7 @@ class FinishRebuild(msgspec.Struct, array_like=True, frozen=True, tag=33):
 
 
 class IdentityRead(msgspec.Struct, array_like=True, frozen=True, tag=40):
-    """Reads this drive's copy of the IAM data. Returns Blob, which is empty if there is none."""
+    """Reads this drive's copy of the IAM data. Returns FileContents, which is empty if there is none."""
 
 
 class IdentityWrite(msgspec.Struct, array_like=True, frozen=True, tag=41):
@@ -369,13 +370,13 @@ class ReadUsage(msgspec.Struct, array_like=True, frozen=True, tag=37):
 
 
 class Recount(msgspec.Struct, array_like=True, frozen=True, tag=38):
-    """Starts or continues a usage recount, for up to `keys` registers. Returns Recounted."""
+    """Starts or continues a usage recount, for up to `keys` keys. Returns RecountProgress."""
 
     keys: int
 
 
 class Watermark(msgspec.Struct, array_like=True, frozen=True):
-    """The sequence `number` of a drive's last acknowledged write, within one drive `incarnation`."""
+    """The sequence `number` of a drive's last acknowledged write, within one `incarnation` (start) of the drive."""
 
     drive: bytes
     incarnation: int
@@ -458,7 +459,7 @@ class StoredEntry(msgspec.Struct, array_like=True, frozen=True):
 
 
 class KeyState(msgspec.Struct, array_like=True, frozen=True, tag=102):
-    """A key's register: highest epoch (at least the floor, if empty), the drive's floor, and entries by epoch."""
+    """A key's versions on one drive, by epoch, and its highest epoch (at least the drive's `floor`, if it has none)."""
 
     highest: bytes
     floor: bytes
@@ -560,7 +561,7 @@ class DriveUsage(msgspec.Struct, array_like=True, frozen=True, tag=109):
 
 
 class FenceState(msgspec.Struct, array_like=True, frozen=True, tag=111):
-    """A drive's promises across keys: its floor and each bucket's fenced generation."""
+    """A drive's fences that span keys: the minimum epoch of absent keys (`floor`) and fenced bucket generations."""
 
     floor: bytes
     generations: tuple[tuple[str, int], ...] = ()
@@ -672,7 +673,6 @@ def listing_digest(page: ListingPage) -> bytes:
 
 
 def entries_digest(page: CatalogPage) -> bytes:
-    """Returns the digest for ListEntries.known."""
     return page_digest([entry.key + entry.newest for entry in page.entries], more=page.more)
 
 

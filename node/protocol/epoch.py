@@ -23,13 +23,11 @@ def make_epoch(number: int, attempt: bytes) -> bytes:
 
 
 def epoch_number(epoch: bytes) -> int:
-    """Returns the epoch's number, which is 0 for ZERO."""
     assert len(epoch) == EPOCH_BYTES
     return int.from_bytes(epoch[:8], "big")
 
 
 def placement_revision(epoch: bytes) -> int:
-    """Returns the epoch's placement revision."""
     return epoch_number(epoch) >> _REVISION_SHIFT
 
 
@@ -57,6 +55,5 @@ class AttemptIdGenerator:
         self._counter = 0
 
     def next_id(self) -> bytes:
-        """Returns a new attempt id."""
         self._counter += 1
         return self._prefix + self._counter.to_bytes(6, "big")

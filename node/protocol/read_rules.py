@@ -26,7 +26,7 @@ class ReadOutcome(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class ReportedEntry:
-    """One entry in a drive's response."""
+    """One version of a key in a drive's response."""
 
     epoch: bytes
     base: bytes
@@ -36,7 +36,7 @@ class ReportedEntry:
 
 @dataclass(frozen=True, slots=True)
 class DriveResponse:
-    """One drive's register. `held` is sorted by epoch. `floor` applies to epochs older than all of them."""
+    """One drive's state of a key. `held` lists its versions by epoch. `floor` applies to epochs older than all."""
 
     highest: bytes
     floor: bytes

@@ -126,7 +126,6 @@ def catalog_key(bucket: str, key: str) -> bytes:
 
 
 def split_catalog_key(name: bytes) -> tuple[str, str]:
-    """Returns (bucket, key) for a catalog key."""
     bucket, _, key = name.partition(b"\0")
     return bucket.decode(), key.decode()
 
@@ -237,7 +236,6 @@ _SYSTEM, _VERSION = SYSTEM_BUCKET.encode(), VERSION_PREFIX.encode()
 
 
 def new_tombstone(epoch: bytes, base: bytes, mtime_ns: int, bucket_generation: int) -> Record:
-    """Creates the record of a delete."""
     assert len(epoch) == ep.EPOCH_BYTES
     return Record(
         epoch=epoch,

@@ -23,7 +23,7 @@ from node.protocol import epoch as ep
 
 
 class EntryRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The stored form of one version, which is the payload of a register entry."""
+    """One version of a key as the catalog stores it. `base` is the epoch that its writer expected to replace."""
 
     epoch: bytes
     base: bytes
@@ -62,7 +62,6 @@ class RepairOutcome(enum.IntEnum):
 
 
 def reported_epoch(register: KeyRegister, floor: bytes) -> bytes:
-    """Returns the highest epoch to report, which is at least the floor if the register has no entries."""
     return register.highest if register.entries else max(register.highest, floor)
 
 

@@ -48,7 +48,6 @@ class Watermarks:
         return self._numbers
 
     def newer_than(self, other: Watermarks) -> tuple[Watermark, ...]:
-        """Returns the watermarks that would be new to `other`."""
         differing = [
             Watermark(drive, *item)
             for drive, numbers in self._numbers.items()

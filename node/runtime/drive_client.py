@@ -62,7 +62,6 @@ class DriveProcess(DriveConnection):
 
     # ---- lifecycle ----
     def start(self) -> None:
-        """Starts the process, which opens the drive."""
         self._loop = asyncio.get_running_loop()
         self._stopped = False
         self._spawn()
@@ -200,7 +199,6 @@ class WorkerDriveClient(DriveConnection):
         self._loop = asyncio.get_running_loop()
 
     def attach(self, connection: socket.socket) -> None:
-        """Switches to a connection to the drive's new process."""
         self._on_disconnected("the drive process was restarted")
         connection.setblocking(False)
         self._on_connected(connection)

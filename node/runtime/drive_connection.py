@@ -153,7 +153,6 @@ class DriveConnection:
             self.on_change(True)
 
     def _on_disconnected(self, why: str) -> None:
-        """Closes the socket and fails all outstanding calls."""
         connection, self._socket = self._socket, None
         if connection is None:
             return

@@ -218,7 +218,6 @@ class GrpcConnection:
             self._spawn_task(self._channel.close(None))
 
     async def discover_tcp_listener(self) -> None:
-        """Discovers the peer's TCP listener, for later streams to use."""
         stub: Any = self._channel.unary_unary(BYTES)
         try:
             await self.tcp_pool.probe_listener(await stub(b"", timeout=CONNECT_S))

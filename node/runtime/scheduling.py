@@ -23,7 +23,6 @@ def call_after_pending_io(
 
 
 def wake_future(waiting: asyncio.Future[None]) -> None:
-    """Completes the future unless it is already done or cancelled."""
     if not waiting.done():
         waiting.set_result(None)
 

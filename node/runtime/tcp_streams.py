@@ -115,7 +115,6 @@ class FramedConnection(asyncio.BufferedProtocol):
                 self._writer = None
 
     def send_nowait(self, kind: FrameKind, data: bytes | memoryview = b"") -> None:
-        """Sends a small frame without waiting."""
         if self.lost or self._transport is None:
             raise TargetFailed("the connection was lost")
         self._transport.writelines((_HEAD.pack(kind, len(data)), data))
@@ -316,7 +315,7 @@ class TcpStreamListener:
 
 # ---- the dialling side ------------------------------------------------------------------------------
 class TcpConnectionPool:
-    """A pool of TCP connections to one peer's Listener."""
+    """A pool of TCP connections to one peer's TcpStreamListener."""
 
     def __init__(self, host: str, certificates: CertificateStore | None = None) -> None:
         self._host = host
@@ -347,7 +346,6 @@ class TcpConnectionPool:
             pipe.abort()
 
     async def acquire_connection(self) -> FramedConnection:
-        """Returns an idle or new connection."""
         since = asyncio.get_running_loop().time() - SPARE_S
         while self._spare:
             pipe = self._spare.pop()

@@ -31,7 +31,6 @@ class CertificateBundle:
     expires_s: float
 
     def peer_context(self, side: ssl._SSLMethod) -> ssl.SSLContext:
-        """Returns a context for mutual TLS with the cluster's CA."""
         context = ssl.SSLContext(side)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.verify_mode = ssl.CERT_REQUIRED

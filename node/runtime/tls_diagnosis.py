@@ -85,7 +85,6 @@ def _build_tls_context(mine: CertificateStore, side: ssl._SSLMethod) -> ssl.SSLC
 def _explain_verify_error(
     error: ssl.SSLCertVerificationError, use: str, host: str, files: TlsFiles
 ) -> str:
-    """Describes a verification error and its remedy."""
     code = error.verify_code
     if code == _WRONG_PURPOSE:
         return (

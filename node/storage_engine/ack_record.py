@@ -39,11 +39,9 @@ class AckRecord:
 
     @property
     def synced_sequence(self) -> int:
-        """Returns the sequence number of the last synced catalog write."""
         return int(_NUMBER.unpack_from(self._memory, _DURABLE_AT)[0])
 
     def record_sync(self, number: int) -> None:
-        """Records that a sync has covered this sequence number."""
         with self._lock:
             if number > _NUMBER.unpack_from(self._memory, _DURABLE_AT)[0]:
                 _NUMBER.pack_into(self._memory, _DURABLE_AT, number)
@@ -75,12 +73,10 @@ class AckRecord:
         return float(_TIME.unpack_from(self._memory, _DOUBTED_AT)[0])
 
     def record_sync_failure(self) -> None:
-        """Records that a sync or write has failed."""
         if not self.has_sync_failure:
             _TIME.pack_into(self._memory, _DOUBTED_AT, time.monotonic())
 
     def clear_sync_failure(self) -> None:
-        """Records that the drive has been verified."""
         _TIME.pack_into(self._memory, _DOUBTED_AT, 0.0)
 
     def files_to_verify(self, before_s: float) -> list[bytes]:

@@ -8,7 +8,7 @@ from node.protocol.drive_ops import DriveFault, Failed
 
 
 class DriveError(Exception):
-    """A failed drive operation. If `condemns` is set, nothing more is acknowledged until the drive is rechecked."""
+    """A failed drive operation. `condemns` takes the drive out of service until it is verified again."""
 
     def __init__(self, fault: DriveFault, detail: str = "", *, condemns: bool = False) -> None:
         super().__init__(f"{fault}: {detail}")

@@ -1,4 +1,7 @@
-"""Manages a drive's directory: format.json, the copy of the IAM data, the health check file and free space."""
+"""Manages a drive's directory: format.json, the copy of the IAM data, the health check file and free space.
+
+Before a damaged drive is rebuilt, its old data is "retired": moved aside, so that intact shards can be reused.
+"""
 
 from __future__ import annotations
 
@@ -98,7 +101,6 @@ def is_rebuild_interrupted(path: str) -> bool:
 
 
 def mark_retired_obsolete(path: str) -> None:
-    """Marks the retired data as no longer needed, because the rebuild has finished."""
     with contextlib.suppress(OSError):  # there is none, or the operator is deleting it
         os.close(
             os.open(

@@ -150,7 +150,6 @@ class MultiWorkerServer(DriveServer):
             self._unfinished[caller].discard(op.data_id)
 
     def _copy_check_replies(self, replies: Sequence[EncodedReply]) -> list[EncodedReply]:
-        """Returns copies of check replies for the other callers that wait for them."""
         found: list[EncodedReply] = []
         with self._checking:
             for drive_id, (first, *others) in list(self._checks.items()):

@@ -73,7 +73,6 @@ class DriveServer:
         self.close()
 
     def close(self) -> None:
-        """Flushes and closes the store."""
         if self.store is not None and self.condemned is None:
             self.store.close(_CLOSE_S)
 

@@ -465,7 +465,6 @@ def _check_acknowledged_writes(engine: RocksDatabase, ack_record: AckRecord) -> 
 
 
 def _lock_directory(path: str) -> int:
-    """Opens the drive's directory and locks it exclusively."""
     try:
         directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except OSError as error:

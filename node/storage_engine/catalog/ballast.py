@@ -53,7 +53,6 @@ class BallastFile:
             self._allocate()
 
     def open_with_space(self, open_catalog: Callable[[], T]) -> T:
-        """Opens the catalog, shrinking the ballast for as long as opening fails for lack of space."""
         while True:
             try:
                 return open_catalog()

@@ -144,7 +144,6 @@ class Catalog:
             return drive_ops.ScrubState()  # only progress is lost; the pass restarts
 
     def restart_scrub(self) -> None:
-        """Starts a new scrub pass from the first key."""
         self.scrub = drive_ops.ScrubState(started_s=self.wall(), finished_s=self.scrub.finished_s)
         self.put(row_format.ROW_SCRUB, row_format.encode(row_format.ROW_SCRUB, self.scrub))
 
@@ -243,7 +242,6 @@ class Catalog:
         return KeyRegister(data.highest, tuple(entries))
 
     def store_accepted(self, key: bytes, register: KeyRegister, epoch: bytes) -> None:
-        """Stores a register that has accepted `epoch`, and records the epoch as in doubt."""
         self.store_register(key, register)
         self.mark_unsynced(row_format.REGISTER + key)
         since_s = self.wall()
@@ -435,7 +433,6 @@ def invalid_key_error(key: bytes) -> DriveError:
 
 
 def shard_file_ids(record: rec.Record) -> frozenset[bytes]:
-    """Returns the ids of the shard files that a record refers to."""
     if record.inline:
         return frozenset()
     return frozenset(part.data_id for part in record.parts if part.data_id)

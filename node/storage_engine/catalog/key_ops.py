@@ -108,7 +108,6 @@ class KeyOps:
         return drive_ops.Done(), catalog.is_unsynced(row_format.REGISTER + key)
 
     def _load_or_detect_loss(self, key: bytes) -> tuple[KeyRegister, bool]:
-        """Returns a key's register and whether the drive may have lost an earlier one."""
         try:
             register = self._catalog.load_register(key)
         except DriveError as error:

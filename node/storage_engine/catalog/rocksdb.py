@@ -51,7 +51,6 @@ class RocksDatabase:
 
     @staticmethod
     def exists(path: str) -> bool:
-        """Returns whether a database exists at this path."""
         return os.path.exists(os.path.join(path, "CURRENT"))
 
     def get(self, row: bytes) -> bytes | None:
@@ -176,7 +175,6 @@ def _bounded_read_options(end: bytes) -> rocksdict.ReadOptions:
 
 
 def _lower_compaction_priority() -> None:
-    """Lowers the CPU priority of RocksDB's compaction threads."""
     nice = os.getpriority(os.PRIO_PROCESS, 0) + limits.COMPACTION_NICE
     for task in Path("/proc/self/task").glob("*"):
         with contextlib.suppress(OSError):  # a thread that has ended

@@ -86,7 +86,6 @@ _GENERATION = struct.Struct(">q")
 
 
 def append_checksum(row: bytes, payload: bytes | memoryview) -> bytes:
-    """Returns the payload with its checksum appended."""
     return b"".join((payload, xxh3_64_digest(payload, xxh3_64_intdigest(row))))
 
 
@@ -162,19 +161,16 @@ def in_doubt_row(key: bytes, epoch: bytes) -> bytes:
 
 
 def parse_in_doubt_row(row: bytes) -> tuple[bytes, bytes]:
-    """Returns (key, epoch) for an in-doubt row."""
     return row[1 : -ep.EPOCH_BYTES], row[-ep.EPOCH_BYTES :]
 
 
 def encode_shard_field(shard: bytes | memoryview) -> bytes:
-    """Returns the value of EntryRow.shard for a shard."""
     if not shard:
         return SHARD_NONE
     return SHARD_APART if len(shard) > DRIVE_EMBEDDED_SHARD_BYTES else _EMBEDDED + shard
 
 
 def decode_shard_field(field: bytes) -> bytes:
-    """Returns the shard embedded in an EntryRow.shard value."""
     return field[1:]
 
 

@@ -97,7 +97,6 @@ class UsageCounters:
             _add_usage(self._recount.found, bucket_key, change)
 
     def write_changes(self) -> None:
-        """Adds the changed counters to the pending batch."""
         for bucket in self.changed:
             row = row_format.USAGE + bucket
             numbers = self._counters.get(bucket, _NONE)
@@ -115,7 +114,6 @@ class UsageCounters:
         self._catalog.delete(row_format.ROW_COUNTED)
 
     def mark_accurate(self) -> None:
-        """Marks the counters as accurate."""
         self.counted_s = self._catalog.wall()
         self._catalog.put(
             row_format.ROW_COUNTED,

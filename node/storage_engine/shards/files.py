@@ -190,7 +190,6 @@ class ShardFiles:
         return True
 
     def list_idle(self, idle_s: float) -> list[bytes]:
-        """Returns the open files that have not been written to for `idle_s`."""
         now = time.monotonic()
         with self._lock:
             return [d for d, s in self._stages.items() if now - s.idle_since > idle_s]
@@ -226,11 +225,9 @@ class ShardFiles:
             self._jobs.put(lambda: self._run_unlink(data_id))
 
     def pending_unlinks(self) -> tuple[bytes, ...]:
-        """Returns the files whose removal is still queued."""
         return tuple(self._pending_unlinks)
 
     def unlink_now(self, data_id: bytes) -> None:
-        """Removes a file synchronously."""
         self._unlink_path(self.file_path(data_id))
 
     def file_path(self, data_id: bytes) -> str:
