@@ -24,7 +24,7 @@ ReceiveInto = Callable[[memoryview], Awaitable[int]]
 
 ABORT = "holdfast.abort"  # a callable that aborts the connection
 BEGAN = "holdfast.began"  # when the request headers arrived, on the monotonic clock
-REJECTED_EARLY = "holdfast.hopeless"  # set after `rejects_early`: respond without awaiting
+REJECTED_EARLY = "holdfast.hopeless"  # set after `would_reject_upload`: respond without awaiting
 RECEIVE_INTO = "holdfast.receive_into"  # reads a body of known length without ASGI messages
 TLS = "holdfast.tls"  # the connection's TLS version
 

@@ -72,7 +72,7 @@ class ConnectionRegistry(Protocol):
 
 
 class HttpConnection(asyncio.Protocol):
-    """One client connection. If the ASGI `app` has a `rejects_early` method, it is called for each large upload."""
+    """One client connection. Calls `would_reject_upload` of the ASGI `app`, if defined, for each large upload."""
 
     transport: asyncio.Transport
     flow: FlowControl
@@ -80,7 +80,9 @@ class HttpConnection(asyncio.Protocol):
     def __init__(self, app: App, refusal: ErrorResponder, state: ConnectionRegistry) -> None:
         self.loop = asyncio.get_running_loop()
         self._app = app
-        self._rejects_early: Callable[[Scope], bool] | None = getattr(app, "rejects_early", None)
+        self._would_reject_upload: Callable[[Scope], bool] | None = getattr(
+            app, "would_reject_upload", None
+        )
         self._error_response = refusal
         self._connections = state.connections
         self._tasks = state.tasks
@@ -145,7 +147,6 @@ class HttpConnection(asyncio.Protocol):
 
     @property
     def is_idle(self) -> bool:
-        """Whether no request is being received or served."""
         busy = self._in_header or self._pending or self._lingering
         return not busy and not self.transport.is_closing()
 
@@ -243,7 +244,6 @@ class HttpConnection(asyncio.Protocol):
         return DirectBodyReader(self.loop, self.transport, self.flow, self, full)
 
     def close_body_reader(self) -> None:
-        """Switches back to the parser at the end of the body."""
         if self._parser is not None:  # None after the connection was lost
             self._parser = self._new_parser()
             self.transport.set_protocol(self)
@@ -341,7 +341,11 @@ class HttpConnection(asyncio.Protocol):
 
     def _reject_early(self, exchange: RequestResponseCycle, scope: Scope) -> bool:
         """Rejects an upload that cannot be admitted. Runs inline, because a new task would wait behind all others."""
-        if self._rejects_early is None or self.flow.write_paused or not self._rejects_early(scope):
+        if (
+            self._would_reject_upload is None
+            or self.flow.write_paused
+            or not self._would_reject_upload(scope)
+        ):
             return False
         scope["extensions"][REJECTED_EARLY] = True
         work = exchange.run(self._app, scope)
@@ -381,6 +385,5 @@ class HttpConnection(asyncio.Protocol):
 
 
 def _get_address(transport: asyncio.Transport, which: str) -> tuple[str, int] | None:
-    """Returns the host and port of one end, or None if they are unavailable."""
     found = transport.get_extra_info(which)
     return (str(found[0]), int(found[1])) if isinstance(found, tuple) else None

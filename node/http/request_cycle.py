@@ -26,9 +26,7 @@ class Connection(Protocol):
     transport: asyncio.Transport
     flow: FlowControl
 
-    def start_next_request(self) -> None:
-        """Continues with the next request after a complete response."""
-        ...
+    def start_next_request(self) -> None: ...
 
     def close_lingering(self) -> None:
         """Closes gracefully after a complete response, while the client may still be sending."""
@@ -39,7 +37,7 @@ class Connection(Protocol):
 
 
 class RequestResponseCycle:
-    """One request and its response. It does not reference the scope, which would create a reference cycle."""
+    """One HTTP request and its response. It does not keep the ASGI scope, which would create a reference cycle."""
 
     __slots__ = (
         "_body_reader",
@@ -207,7 +205,6 @@ class RequestResponseCycle:
         return filled + await self._read_direct(self._body_reader, view[filled : filled + space])
 
     def _copy_buffered(self, view: memoryview) -> int:
-        """Copies already buffered bytes into `view` and returns their count."""
         filled = 0
         while self._chunks and filled < len(view):
             chunk = self._chunks[0]
@@ -339,7 +336,6 @@ class RequestResponseCycle:
         self._started = True
 
     def _must_close(self) -> bool:
-        """Returns whether to close the connection instead of discarding the rest of the upload."""
         if self._waits or self.broken or self._body_reader is not None:
             return True
         if not self.more_body:

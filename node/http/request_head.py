@@ -50,7 +50,6 @@ def parse_body_framing(target: bytes, headers: Headers) -> BodyFraming:
 
 
 def strip_upgrade_header(method: bytes, target: bytes, version: str, headers: Headers) -> bytes:
-    """Returns the head of a request as the client would have sent it without its offer to switch protocols."""
     lines = [b"%b: %b\r\n" % header for header in headers if header[0] != b"upgrade"]
     return b"%b %b HTTP/%b\r\n%b\r\n" % (method, target, version.encode(), b"".join(lines))
 

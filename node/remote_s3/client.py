@@ -76,7 +76,7 @@ _EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 
 
 class AmbiguousRemoteError(TargetFailed):
-    """A remote server's error that may concern one request or all of them. A connection check determines which."""
+    """A remote error, such as AccessDenied, that may affect one object or the whole target. A probe tells which."""
 
 
 def error_from_response(response: HttpResponse, query: Pairs = ()) -> TargetFailed | CodedError:
@@ -125,7 +125,7 @@ class _UploadStream:
 
 @dataclass(frozen=True, slots=True)
 class RemoteRetryPolicy:
-    """Applies the timeout, retries and circuit breaker of the policy JOBS[`row`] to each request."""
+    """Applies a background job's timeout, retries and circuit breaker to each request. `row` is its key in JOBS."""
 
     guard: Guard
     row: str
@@ -195,7 +195,6 @@ class RemoteBucket:
         return (await self.admin_request("get-bucket-quota")).body.startswith(b"{")
 
     async def _get_server_header(self) -> str:
-        """Returns the Server header, which error responses also have."""
         return (await self._send_probe("HEAD", ())).headers.get("server", "")
 
     async def _send_probe(self, method: str, query: Pairs) -> HttpResponse:

@@ -66,7 +66,7 @@ def classify_request(operation: Operation, body_bytes: int) -> tuple[TrafficClas
 
 
 class AdmissionPermit:
-    """An admitted request's memory reservation and its client's transfer rate. Implements `MemoryCredit`."""
+    """An admitted request's reserved memory, memory borrowed for read-ahead (`MemoryCredit`) and transfer rate."""
 
     __slots__ = (
         "_clock",
@@ -145,7 +145,6 @@ class AdmissionPermit:
         return self.transferred_bytes / waited_s if waited_s >= limits.SLOW_CLIENT_S else None
 
     def estimate_remaining_s(self, now: float) -> float:
-        """Returns the remaining transfer time at the current rate."""
         if not self.transferred_bytes:
             return _FOREVER_S
         return self.remaining_bytes * (now - self.began) / self.transferred_bytes
@@ -205,7 +204,6 @@ class AdmissionQueue:
             client.recall()
 
     def would_reject(self, weight: int) -> bool:
-        """Returns whether a request of this weight would be rejected immediately."""
         if self.permits.free >= weight and not self.permits.waiting:
             return False
         position = self.permits.waiting + 1
@@ -276,7 +274,6 @@ class AdmissionQueue:
         return left[position - 1] if position <= len(left) else _FOREVER_S
 
     def _best_case_finish_s(self, position: int) -> float:
-        """Estimates the same if all transfers share the highest possible node throughput equally."""
         left = sorted(client.remaining_bytes for client in self.clients)
         if not left:
             return 0.0
@@ -294,11 +291,9 @@ class AdmissionQueue:
         return [client for *_, client in sorted(slow)]
 
     def _count_evicted(self) -> int:
-        """Returns the number of evicted clients that still hold their permits."""
         return sum(client.evicted for client in self.clients)
 
     def evict_slow_clients(self, wanted: int) -> int:
-        """Evicts up to `wanted` slow clients and returns their number."""
         slow = self.find_slow_clients()[: max(wanted, 0)]
         for client in slow:
             client.evicted = True
@@ -339,7 +334,6 @@ class AdmissionController:
         return client
 
     def would_reject(self, traffic: TrafficClass, cost_bytes: int) -> bool:
-        """Returns whether the request would be rejected immediately."""
         queue = self.queues[traffic]
         return queue.would_reject(queue.reservation_size(cost_bytes))
 

@@ -45,7 +45,7 @@ HealthResult = tuple[bool, dict[str, Any]]
 
 
 class SharedPortApi(Protocol):
-    """Another API on the S3 port: node.iam_api at the root path, or node.minio_admin below /minio/."""
+    """An API that shares the S3 port: node.iam_api at the root path, or node.minio_admin below /minio/."""
 
     def matches_request(self, scope: Scope) -> bool: ...
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None: ...
@@ -68,7 +68,7 @@ class S3App(FastAPI):
         super().__init__(title="Holdfast S3", docs_url=None, redoc_url=None, openapi_url=None)
         self.services = services
         self.pipeline = pipeline
-        self.rejects_early = pipeline.rejects_early  # only S3 accepts uploads
+        self.would_reject_upload = pipeline.would_reject_upload  # only S3 accepts uploads
         self.local_client = LocalS3Client(services)  # for the console and the admin APIs
         self._domains = domains
         self.query, self.madmin = query, madmin

@@ -1,7 +1,7 @@
 """Imports bucket settings from the archive that `mc admin cluster bucket export` writes.
 
-Each setting is applied as the S3 call that it corresponds to, first to a draft of its bucket. So every problem is known
-before anything changes, and each bucket then changes once.
+Each setting is applied as the S3 call that it corresponds to, first to an in-memory draft of its bucket. So every
+problem is known before anything changes, and each bucket then changes once.
 """
 
 from __future__ import annotations

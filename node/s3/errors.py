@@ -222,7 +222,6 @@ def render_error(fault: ErrorResponse, *, resource: str, request_id: str, host_i
 
 
 def bad_request_response(error: node_errors.HoldfastError) -> tuple[int, Headers, bytes]:
-    """Returns the status, headers and body of the response to an unparsable request."""
     fault = to_error_response(error)
     headers = [SERVER_HEADER, XML_HEADER, *retry_headers(fault.retry_after_s)]
     return fault.status, headers, render_error(fault, resource="", request_id="", host_id="")

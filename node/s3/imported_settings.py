@@ -142,7 +142,7 @@ CRITICAL = frozenset({VERSIONING.name, OBJECT_LOCK.name, ENCRYPTION.name})
 
 @dataclass(frozen=True, slots=True)
 class UnsupportedSetting:
-    """A bucket setting, or a part of one, that cannot be imported. `name` is one of LOSS_NAMES."""
+    """A bucket setting, or a part of one, that cannot be imported. `name` lets an operator accept its loss."""
 
     name: str
     title: str

@@ -101,7 +101,6 @@ class LocalS3Client:
     async def head_bucket(
         self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
     ) -> BucketInfo:
-        """Returns the bucket's current settings to a caller who is allowed HeadBucket."""
         request = self._build_request("HeadBucket", scope, caller, bucket, deadline=deadline)
         head = self.services.store.head_bucket
         return await self._authorize_and_run(request, lambda _: head(bucket, deadline=deadline))
@@ -310,7 +309,6 @@ class LocalS3Client:
         *,
         deadline: float,
     ) -> Request:
-        """Builds an authenticated S3 request for the operation."""
         if _OPERATIONS[name].level is not ResourceLevel.SERVICE:
             check_bucket_name(bucket)
             check_object_key(key)

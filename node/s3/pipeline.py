@@ -88,8 +88,7 @@ class S3Pipeline:
         self.admission = AdmissionController(services.clock, metrics, memory_bytes)
         self._host_header = (b"x-amz-id-2", services.host_id.encode("ascii"))
 
-    def rejects_early(self, scope: Scope) -> bool:
-        """Returns whether this is a large upload that admission control would reject immediately."""
+    def would_reject_upload(self, scope: Scope) -> bool:
         return (
             scope["method"] == "PUT"
             and _parse_length(dict(scope["headers"]).get(b"content-length", b"")) > limits.MIB
@@ -240,7 +239,6 @@ class S3Pipeline:
         return await run_handler(request, operation.handler)
 
     async def _read_xml_body(self, request: Request) -> bytes:
-        """Reads a complete XML body and verifies its digests."""
         assert request.auth is not None
         headers = request.headers
         if "content-length" not in headers and "transfer-encoding" not in headers:
@@ -449,7 +447,6 @@ def _parse_length(text: bytes) -> int:
 
 
 def _slow_threshold_s(request: Request, responder: ResponseWriter) -> float:
-    """Returns how long a transfer may take before it is logged as slow."""
     size = max(_declared_body_size(request), responder.sent_bytes)
     return SLOW_REQUEST_S + size / SLOW_BYTES_PER_S
 

@@ -67,7 +67,6 @@ def detect_checksum_type(checksums: Mapping[str, str]) -> str:
 
 
 def render_checksum_info(checksums: Mapping[str, str]) -> Xml:
-    """Returns the ChecksumAlgorithm and ChecksumType elements of a listing entry."""
     return (
         _cached_checksum_info(detect_checksum_type(checksums), *checksums) if checksums else EMPTY
     )

@@ -45,7 +45,6 @@ class ResponseWriter:
             await asyncio.wait({keepalive})
 
     async def _send_keepalives(self) -> None:
-        """Periodically sends whitespace before the document's root element."""
         while True:
             await asyncio.sleep(limits.RESPONSE_KEEPALIVE_INTERVAL_S)
             blank = b" "

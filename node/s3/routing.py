@@ -235,7 +235,6 @@ class Router:
     def _check_extra_parameters(
         self, row: Operation, request: Request, named: frozenset[str] | set[str]
     ) -> None:
-        """Rejects query parameters that the operation does not define and that are unsafe to ignore."""
         required = row.required_parameters
         for name in request.query:
             if name in _SIGNATURE or name in required or name in row.optional:
@@ -277,7 +276,6 @@ def _has_parameter(query: Mapping[str, str], item: str) -> bool:
 
 
 def _copy_query_to_headers(query: Mapping[str, str], headers: dict[str, str]) -> None:
-    """Copies the x-amz-* parameters of a presigned request's signed query into its headers."""
     for name, value in query.items():
         lower = name.lower()
         if not lower.startswith("x-amz-") or lower in _NOT_HOISTED:

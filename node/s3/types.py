@@ -59,7 +59,7 @@ class Authorizer(Protocol):
 
 @dataclass(frozen=True, kw_only=True)
 class S3Services:
-    """The dependencies and settings that handlers use."""
+    """The dependencies and settings that S3 operation handlers use."""
 
     get_store: Callable[[], ObjectStore]
     get_identity: Callable[[], IdentityService]

@@ -96,7 +96,6 @@ def _build_target_path(replacement: str, rest: str) -> str:
 
 @lru_cache(maxsize=256)
 def parse_website(text: str) -> WebsiteConfig:
-    """Parses a stored configuration."""
     return validate_website(xml_bodies.parse_xml(text.encode(), "WebsiteConfiguration"))
 
 

@@ -73,7 +73,6 @@ def closest_canned_acl(text: str) -> str:
 def parse_acl_headers(
     headers: Mapping[str, str], owner_id: str, bucket_owner_id: str
 ) -> str | None:
-    """Returns the ACL that the request headers specify, or None."""
     canned = headers.get("x-amz-acl")
     granted = [name for name in _GRANT_HEADERS if name in headers]
     if canned is not None and granted:

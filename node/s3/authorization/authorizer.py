@@ -153,7 +153,6 @@ class S3Authorizer:
     async def authorize(
         self, request: Request, action: str, bucket: str, key: str | None, version: str | None
     ) -> None:
-        """Raises AuthError unless the caller may perform `action`. If `version` is None, the query's is used."""
         caller = request.caller
         assert caller is not None, "authentication comes first"
         if caller.is_root:
@@ -195,7 +194,6 @@ class S3Authorizer:
         raise AuthError("AccessDenied", "Access Denied")
 
     async def authorize_on_new_bucket(self, request: Request, action: str) -> None:
-        """Authorizes `action` on a bucket that is being created and therefore has no rules yet."""
         caller = request.caller
         assert caller is not None, "authentication comes first"
         target = TargetResource(request.bucket)
@@ -226,7 +224,6 @@ class S3Authorizer:
             raise AuthError("AccessDenied", "Access Denied")
 
     async def check_expected_owner(self, request: Request, bucket: str, expected: str) -> None:
-        """Raises AuthError unless the bucket's owner is the one that the client expects."""
         info = await self._store.head_bucket(bucket, deadline=request.deadline)
         account = self._identity.get_account_id(info.owner)
         if expected not in (account, owner_display_name(info.owner), canonical_id(info.owner)):

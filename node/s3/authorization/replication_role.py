@@ -42,7 +42,6 @@ class ReplicationRoleAuthorizer:
     async def may_replicate(
         self, bucket: str, key: str, record: Record, destination: str, *, deadline: float
     ) -> bool:
-        """Implements `node.object_jobs.replicator.ReplicationAuthorizer`."""
         info = await self._store.get_cached_bucket(bucket, deadline=deadline)
         identifier = get_role_id(info.settings)
         if not identifier:

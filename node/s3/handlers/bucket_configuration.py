@@ -47,7 +47,6 @@ def render_tags(tags: Mapping[str, str]) -> list[Xml]:
 
 
 def render_tagging(tags: Mapping[str, str]) -> str:
-    """Returns a Tagging document in its stored form."""
     content = fields(TagSet=render_tags(tags))
     return element("Tagging", content, attributes={"xmlns": NAMESPACE}).markup
 
@@ -163,7 +162,6 @@ OWNERSHIPS = (rules.ENFORCED, rules.PREFERRED, rules.WRITER)
 
 
 def render_ownership(ownership: str) -> str:
-    """Returns an OwnershipControls document in its stored form."""
     rule = fields(Rule=fields(ObjectOwnership=ownership))
     return element("OwnershipControls", rule, attributes={"xmlns": NAMESPACE}).markup
 
@@ -405,7 +403,6 @@ async def put_notification(request: Request) -> Reply:
 
 
 def _parse_default_encryption(document: Element) -> dict[str, str]:
-    """Returns the default encryption setting that node.buckets.encryption reads."""
     for blocked in document.iterfind("{*}Rule/{*}BlockedEncryptionTypes/{*}EncryptionType"):
         if blocked.text != "NONE":
             raise CodedError("NotImplemented", "BlockedEncryptionTypes is not implemented")

@@ -116,7 +116,6 @@ def _parse_object_checksums(headers: dict[str, str]) -> dict[str, str]:
 
 
 def _parse_object_size(headers: dict[str, str]) -> int | None:
-    """Returns the total size that the client expects, if it gave one."""
     name = "x-amz-mp-object-size"
     text = headers.get(name)
     return None if text is None else codec.parse_integer(text, name, 0, limits.MAX_OBJECT_BYTES)

@@ -251,7 +251,6 @@ def _parse_retain_until(text: str, now_ns: int) -> int:
 
 
 def build_lock_headers(protection: ObjectLockState) -> dict[str, list[tuple[bytes, bytes]]]:
-    """Returns the Object Lock response headers, grouped by the permission needed to read them."""
     found: dict[str, list[tuple[bytes, bytes]]] = {}
     if protection.mode is not None:
         found["s3:GetObjectRetention"] = [

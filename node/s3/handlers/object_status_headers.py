@@ -59,7 +59,6 @@ def _expiration_header(request: Request, info: BucketInfo, record: Record) -> He
 
 
 async def _tag_count_header(request: Request, record: Record) -> Headers:
-    """Returns x-amz-tagging-count if the caller may read the tags."""
     version = "Version" if "versionId" in request.query else ""
     with suppress(AuthError):
         await request.authorize(f"s3:GetObject{version}Tagging", request.bucket, request.key)
@@ -68,7 +67,6 @@ async def _tag_count_header(request: Request, record: Record) -> Headers:
 
 
 async def _object_lock_headers(request: Request, record: Record) -> Headers:
-    """Returns the retention and legal hold headers that the caller is allowed to read."""
     protection = await request.store.get_protection(
         request.bucket, request.key, record, deadline=request.deadline
     )

@@ -95,7 +95,6 @@ async def _authorize_form(
 
 
 def _fields_to_headers(fields: dict[str, str]) -> dict[str, str]:
-    """Returns the headers of the equivalent PutObject request."""
     headers = {
         name: value
         for name, value in fields.items()
@@ -176,7 +175,6 @@ def _parse_form_checksums(request: Request) -> dict[str, str]:
 
 
 def _make_verified_body(request: Request, data: bytes) -> Body:
-    """Returns the file as a body that verifies the form's checksum."""
     claimed = _parse_form_checksums(request)
     if not claimed:
         return BytesBody(data)

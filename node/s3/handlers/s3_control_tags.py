@@ -29,7 +29,6 @@ async def list_tags(request: Request) -> Reply:
 
 
 async def tag_resource(request: Request) -> Reply:
-    """Adds tags to the bucket's existing ones."""
     document = xml_schema.parse_document(request.document, "TagResourceRequest", _GRAMMAR)
     new = parse_tags(document, limits.MAX_BUCKET_TAGS, "Tags")
     return await _update_tags(request, lambda tags: tags | new)

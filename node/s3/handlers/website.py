@@ -43,7 +43,6 @@ async def put_website(request: Request) -> Reply:
 
 
 async def serve_page(request: Request) -> Reply:
-    """Serves a website request with an object, a redirect or an error page."""
     asked, site = request.key, WebsiteConfig()
     try:
         site = await _load_config(request)
@@ -84,7 +83,6 @@ async def _serve_path(request: Request, site: WebsiteConfig) -> Reply:
 
 
 async def _serve_object(request: Request, key: str) -> Reply:
-    """Serves an object, or the redirect that is stored with it."""
     check_object_key(key)  # the index suffix may make the key too long
     request.key = key
     await request.authorize("s3:GetObject", request.bucket, key)
@@ -100,7 +98,6 @@ async def _serve_object(request: Request, key: str) -> Reply:
 
 
 async def _is_readable(request: Request, key: str) -> bool:
-    """Returns whether the object exists and the caller may read it."""
     try:
         check_object_key(key)
         await request.authorize("s3:GetObject", request.bucket, key)
@@ -113,7 +110,6 @@ async def _is_readable(request: Request, key: str) -> bool:
 async def _serve_error_document(
     request: Request, site: WebsiteConfig, fault: ErrorResponse
 ) -> Reply | None:
-    """Serves the site's error document, if it has one that the caller may read."""
     if not site.error_key:
         return None
     request.headers = {}  # ranges and conditions applied to the original object

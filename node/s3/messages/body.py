@@ -205,7 +205,6 @@ class RequestBody:
 
 
 def verify_checksums(claimed: Mapping[str, str], found: Mapping[str, str]) -> None:
-    """Raises BadDigest unless the client's checksums match the computed ones."""
     for algorithm, value in claimed.items():
         if value != found[algorithm]:
             raise CodedError(

@@ -73,7 +73,6 @@ def parse_http_date(text: str) -> float | None:
 
 
 def unquote_etag(text: str) -> str:
-    """Removes the W/ prefix and quotes from an ETag."""
     return text.strip().removeprefix("W/").strip('"')
 
 
@@ -112,7 +111,6 @@ def parse_integer(text: str, name: str, low: int, high: int) -> int:
 
 
 def parse_part_paging(max_parts: str, marker: str) -> tuple[int, int]:
-    """Returns the size of a page of parts, and the part number after which it starts."""
     limit = min(parse_integer(max_parts, "max-parts", 0, 2**31 - 1), limits.MAX_LIST_KEYS)
     return limit, parse_integer(marker, "part-number-marker", 0, 2**31 - 1)
 

@@ -56,7 +56,6 @@ def parse_encryption(headers: Mapping[str, str]) -> EncryptionSettings | None:
 
 
 def reject_encryption_header(headers: Mapping[str, str]) -> None:
-    """Rejects x-amz-server-side-encryption on a read."""
     if _SSE in headers:
         raise _invalid_header_error(
             _SSE,

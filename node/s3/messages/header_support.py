@@ -90,7 +90,6 @@ are_all_basic = _ROUTINE.issuperset
 
 
 def reject_unsupported(headers: Mapping[str, str]) -> None:
-    """Raises NotImplemented for a header that requests an unsupported feature."""
     if _PASSED.issuperset(headers):
         return
     for name, value in headers.items():

@@ -57,7 +57,6 @@ def _parse_etags(text: str) -> tuple[str, ...]:
 
 
 def parse_write_conditions(headers: Mapping[str, str]) -> Conditions:
-    """Parses the conditions of a write: If-Match with one ETag, and If-None-Match."""
     if "if-match" not in headers and "if-none-match" not in headers:
         return NO_CONDITIONS
     found = parse_conditions(headers)
@@ -212,7 +211,6 @@ def parse_checksum_algorithm(headers: Mapping[str, str], header: str) -> str:
 
 
 def parse_checksum_type(headers: Mapping[str, str]) -> str:
-    """Returns x-amz-checksum-type, or "" if it is absent."""
     kind = headers.get("x-amz-checksum-type", "").upper()
     if kind not in ("", COMPOSITE, FULL_OBJECT):
         raise CodedError("InvalidRequest", "Value for x-amz-checksum-type header is invalid.")
@@ -242,7 +240,6 @@ def parse_multipart_checksum(headers: Mapping[str, str]) -> tuple[str, str]:
 
 
 def check_storage_class(headers: Mapping[str, str]) -> None:
-    """Rejects any storage class except STANDARD. node.s3.messages.header_support rejects unsupported headers."""
     if headers.get("x-amz-storage-class", "STANDARD") != "STANDARD":
         raise CodedError("InvalidStorageClass", "The storage class you specified is not valid")
 

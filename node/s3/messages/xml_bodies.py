@@ -106,7 +106,6 @@ def _reject_unknown(asked: Set[str], known: Set[str]) -> None:
 
 
 def parse_location_constraint(data: bytes) -> str:
-    """Returns the LocationConstraint of a CreateBucketConfiguration, or ""."""
     if not data.strip():
         return ""
     fields = _parse_fields(parse_xml(data, "CreateBucketConfiguration"))

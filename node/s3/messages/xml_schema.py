@@ -60,7 +60,6 @@ def _validate_element(element: Element, grammar: Grammar) -> None:
 
 
 def serialize_document(element: Element) -> str:
-    """Returns the document in its canonical stored form."""
     return _serialize_element(element, {"xmlns": NAMESPACE}).markup
 
 
@@ -78,5 +77,4 @@ def child_texts(element: Element, name: str) -> list[str]:
 
 
 def child_text(element: Element, name: str, default: str = "") -> str:
-    """Returns the text of the first child with this name."""
     return next(iter(child_texts(element, name)), default)

@@ -14,7 +14,6 @@ T = TypeVar("T")
 
 
 async def authorize_operation(request: Request, operation: Operation) -> None:
-    """Raises AuthError unless the authenticated caller has the operation's permission."""
     assert request.caller is not None, "authentication comes first"
     if request.caller.is_root:  # root bypasses policies
         return
