@@ -222,7 +222,6 @@ def customer_key_md5(key: bytes) -> str:
 
 
 def get_data_key_metadata(record: Record) -> dict[str, str]:
-    """Returns the annotations of a record that describe its encryption key."""
     return {name: record.system[name] for name in _KEPT if name in record.system}
 
 
@@ -282,7 +281,7 @@ class DecryptingReader:
 
 
 class _PartDecryptor:
-    """Decrypts one part from offset `first`."""
+    """Decrypts one part of an object, starting at the byte offset `first`."""
 
     def __init__(self, key: bytes, seal: bytes, first: int, *, whole: bool) -> None:
         nonce, self._tag = seal[:NONCE_BYTES], seal[NONCE_BYTES:]

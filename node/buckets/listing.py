@@ -34,7 +34,7 @@ _Name = tuple[bytes, bool]  # (name, is a group): a key may equal its group's na
 
 @dataclass(frozen=True, slots=True)
 class _PageEnd:
-    """The end of a page: a key, or the end of a common prefix (`group`)."""
+    """Where a listing page ends: at `key`, which is a common prefix if `group` is set."""
 
     key: bytes
     group: bool

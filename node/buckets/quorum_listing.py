@@ -103,7 +103,6 @@ class QuorumPageFetcher:
                 break  # deadline reached
 
     def distinct_pages(self) -> list[drive_ops.ListingPage]:
-        """Returns the distinct pages."""
         return list({id(page): page for page in self.pages.values()}.values())
 
     def _has_quorum(self) -> bool:

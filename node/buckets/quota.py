@@ -50,8 +50,6 @@ class _CachedUsage:
 
 
 class QuotaEnforcer:
-    """Admits or refuses writes according to bucket quotas."""
-
     def __init__(self, usages: UsageReader, clock: Clock) -> None:
         self._usages = usages
         self._clock = clock
@@ -107,7 +105,6 @@ class QuotaEnforcer:
 def _quota_error(
     bucket: str, quota: Quota, known: _CachedUsage, size_bytes: int, objects: int
 ) -> CodedError | None:
-    """Returns the error for a write that would exceed the quota, or None."""
     if known.usage is None:
         return None
     used_bytes = known.usage.size_bytes + known.usage.older_bytes + known.size_bytes

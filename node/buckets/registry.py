@@ -1,5 +1,6 @@
 """Creates, configures, caches and deletes buckets, whose metadata is stored in the internal system bucket.
 
+A bucket's generation is the version of its metadata, and every write carries it.
 Deleting a bucket first fences its generation on the drives, so no write is acknowledged into a deleted bucket, and
 a recreated bucket has a higher generation. Caching a bucket for BUCKET_CACHE_S is therefore harmless: the drives
 refuse a write under an old generation, and a reader of a deleted bucket finds no keys. Absence is never cached.
@@ -116,7 +117,7 @@ class BucketRegistry:
         return reading.result()
 
     async def _load_bucket(self, name: str) -> BucketInfo:
-        """Reads a bucket document under the record_config_read policy. A timeout is 503, never "not found"."""
+        """Reads a bucket document under the "config_read" policy. A timeout is 503, never "not found"."""
         policy = ADMIN["config_read"]
         began = self._clock.monotonic()
 
@@ -183,7 +184,7 @@ class BucketRegistry:
             self._cache = {name: (_OLD, info) for name, (_, info) in self._cache.items()}
 
     def handle_invalidation(self, _context: object, notice: bytes) -> bytes:
-        """Handles Method.BUCKET by invalidating the cached bucket, which is read again on demand."""
+        """Handles RpcMethod.BUCKET by invalidating the cached bucket, which is read again on demand."""
         try:
             name, generation = _notices.decode(notice)
         except msgspec.DecodeError as error:
@@ -196,12 +197,10 @@ class BucketRegistry:
         return b""
 
     def get_cached(self, name: str) -> BucketInfo | None:
-        """Returns the cached bucket, which may be stale."""
         known = self._cache.get(name)
         return None if known is None else known[1]
 
     def get_cached_if_valid(self, name: str) -> BucketInfo | None:
-        """Returns the cached bucket unless it was invalidated."""
         until, info = self._cache.get(name, (_OLD, None))
         return None if until == _OLD else info
 
@@ -405,7 +404,7 @@ async def write_with_bucket_retry(
     former: SetView | None = None,
     deadline: float,
 ) -> Record | None:
-    """Runs Coordinator.write under a bucket generation that may be stale (see `retry_if_bucket_stale`)."""
+    """Runs `WriteCoordinator.write` under a bucket generation that may be stale (see `retry_if_bucket_stale`)."""
 
     async def attempt(known: BucketInfo) -> Record | None:
         return await writer.write(
@@ -424,8 +423,6 @@ async def write_with_bucket_retry(
 
 
 def stamp_generation(info: BucketInfo, make: RecordFactory) -> RecordFactory:
-    """Wraps a record factory so that its records carry the generation in `info`."""
-
     def made(epoch: bytes, base: bytes) -> Record:
         record = make(epoch, base)
         if record.bucket_generation == info.generation:

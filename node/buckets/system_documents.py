@@ -115,7 +115,6 @@ class DocumentStore:
 
 
 def version_condition(expected: int | None) -> Callable[[Record | None], None] | None:
-    """Returns the write condition that the current version is `expected`."""
     if expected is None:
         return None
 

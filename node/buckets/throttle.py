@@ -157,7 +157,7 @@ class Throttle:
 
 
 class ClientLoad:
-    """Measures client activity. Call `sample` periodically; `others` returns the peers' last counts."""
+    """Counts recent client requests. Call `sample` periodically; `others` returns the peers' counts."""
 
     def __init__(
         self, activity: Callable[[], tuple[int, int]], others: Callable[[], Iterable[int]]
@@ -176,5 +176,4 @@ class ClientLoad:
         return self.own
 
     def peak_request_count(self) -> int:
-        """Returns the request count of this node or the busiest peer, whichever is higher."""
         return max(self.own, self._activity()[0], max(self._others(), default=0))

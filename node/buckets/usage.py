@@ -32,8 +32,6 @@ RECOUNT_RUN_S = 30.0
 
 
 class UsageReader:
-    """Reads bucket usage from the drives."""
-
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self.total: BucketUsage | None = None  # of all buckets, at the last refresh

@@ -65,7 +65,6 @@ class _ScanCursor:
         return self._entries[0] if self._entries else None
 
     async def pop_record(self, key: bytes) -> Record | None:
-        """Returns the next record of this key, if there is one."""
         entry = await self.peek()
         if entry is None or entry.key != key:
             return None
@@ -73,8 +72,6 @@ class _ScanCursor:
 
 
 class VersionLister:
-    """Lists pages of object versions."""
-
     def __init__(self, lister: KeyLister) -> None:
         self._lister = lister
 
@@ -150,7 +147,6 @@ async def _pop_key_versions(
 
 
 def versions_after(versions: Sequence[ListedVersion], marker: str) -> list[ListedVersion]:
-    """Returns the versions of one key that follow the version with the id `marker`."""
     for number, version in enumerate(versions):
         if has_id(version.record, marker):
             return list(versions[number + 1 :])

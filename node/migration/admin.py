@@ -485,14 +485,14 @@ def _to_api_state(job: Job) -> models.MigrationState:
     return "resting" if job.is_idle and not job.wanted else "working"
 
 
-def _to_api_report(one: TaskReport) -> models.MigrationReport:
+def _to_api_report(report: TaskReport) -> models.MigrationReport:
     return models.MigrationReport(
-        begun_s=one.begun_s,
-        finished_s=one.finished_s,
-        named=one.named,
-        unnamed=one.unnamed,
+        begun_s=report.begun_s,
+        finished_s=report.finished_s,
+        named=report.named,
+        unnamed=report.unnamed,
         totals=None
-        if one.totals is None
-        else MigrationTotals(**msgspec.structs.asdict(one.totals)),
-        **msgspec.structs.asdict(one.tally),
+        if report.totals is None
+        else MigrationTotals(**msgspec.structs.asdict(report.totals)),
+        **msgspec.structs.asdict(report.tally),
     )

@@ -29,7 +29,6 @@ def diff_immutable_attributes(source: Record, local: Record) -> list[str]:
 
 
 def diff_upload_layout(source: Record, local: Record) -> list[str]:
-    """Names what differs among the attributes that describe how the data was uploaded."""
     same = {
         "ETag": source.etag == local.etag,
         "parts": not (source.parts and local.parts) or _part_sizes(source) == _part_sizes(local),
@@ -86,8 +85,6 @@ def last_synced_protection(record: Record) -> ObjectLockState:
 
 
 def record_synced_protection(protection: ObjectLockState) -> Callable[[Record], Record]:
-    """Returns the change of a record that notes that both sides have this protection."""
-
     def note(record: Record) -> Record:
         if protection == last_synced_protection(record):
             return record

@@ -135,7 +135,7 @@ class VersionCopier:
         return self._clock.monotonic() + MIGRATION_WRITE_S
 
     async def copy(self, source: SourceBucket, bucket: str, one: SourceVersion) -> CopyResult:
-        """Raises Superseded if a client wrote the key here, SourceChanged, or CodedError if either side refuses it."""
+        """Raises SupersededByClient, SourceChanged, or CodedError if either side refuses the version."""
         if one.is_marker:
             await self._importer.delete(
                 bucket, one.key, system=self._build_system_metadata(one), deadline=self._deadline()
@@ -313,12 +313,10 @@ def _to_replica(one: SourceVersion) -> ReplicaOrigin:
 
 
 def _is_header_safe(etag: str) -> bool:
-    """Returns whether an ETag can go into headers and XML as it is."""
     return etag.isascii() and etag.replace("-", "").isalnum() and len(etag) <= 128
 
 
 def _multipart_digests(parts: list[Part], new: NewObject) -> _Digests:
-    """Returns the digests of the object that consists of these parts."""
     md5 = hashlib.md5(b"".join(bytes.fromhex(part.etag) for part in parts), usedforsecurity=False)
     checksums = combine_checksums(new.checksum_algorithm, new.checksum_type, parts, {})
     return _Digests(f"{md5.hexdigest()}-{len(parts)}", checksums.get(new.checksum_algorithm, ""))

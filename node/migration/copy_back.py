@@ -38,6 +38,8 @@ _REFUSALS = (ClientError, AmbiguousRemoteError)
 
 
 class ReverseCopier:
+    """Copies the changes that clients made to a key in this cluster back to the migration source."""
+
     def __init__(
         self, objects: ObjectStore, job_store: JobStore, write_back: WriteBack, clock: Clock
     ) -> None:

@@ -106,7 +106,7 @@ def source_version_id(record: Record) -> str:
 
 
 def is_legacy_copy(record: Record) -> bool:
-    """Returns whether a copy was made without encryption, exact parts and checksums. Copier.repair corrects it."""
+    """Returns whether a copy was made without encryption, exact parts and checksums. The repair task corrects it."""
     system = record.system
     is_copy = record.kind == RecordKind.OBJECT and ORIGIN in system and RETURNED not in system
     return is_copy and SOURCE_ID not in system
@@ -121,7 +121,6 @@ def mark_legacy_copy_checked(record: Record, one: SourceVersion) -> Record:
 
 
 def lost_attributes(record: Record) -> tuple[str, ...]:
-    """Names what the version has at the source and its copy lacks."""
     return tuple(record.system.get(LOST, "").splitlines())
 
 
@@ -246,14 +245,12 @@ class VersionImporter(WriteOperations, MultipartOperations, DeleteOperations):
         return self._local.cluster.supports_level(SOURCE_NAMES)
 
     def origin_metadata(self, one: SourceVersion) -> dict[str, str]:
-        """Returns the annotations that tie a copy to its version at the source."""
         found = {ORIGIN: one.etag, SOURCE_ID: "" if one.is_null else one.version}
         if is_source_id(one.version) and self.preserves_source_ids:
             found[SHOWS_SOURCE_ID] = ""
         return found
 
     def for_rewrite(self, old: Record) -> VersionImporter:
-        """Returns an importer whose writes replace the data of the copy `old`."""
         return VersionImporter(self._local, _RewriteCommitter(self._local, old))
 
     async def delete_with_marker(

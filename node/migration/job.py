@@ -38,7 +38,7 @@ COPYING = (TaskKind.COPY, TaskKind.SWITCH, TaskKind.REPAIR)
 
 
 class Counters(msgspec.Struct, frozen=True):
-    """Counts a task's versions: scanned (`versions`, `size_bytes`), deleted (`dropped`), given a new ETag (`etags`)."""
+    """Counts the versions that a task processed. `dropped` were deleted, and `etags` got a new ETag."""
 
     versions: int = 0
     size_bytes: int = 0
@@ -55,7 +55,7 @@ class Counters(msgspec.Struct, frozen=True):
 
 
 class KeyRange(msgspec.Struct, frozen=True):
-    """The keys after `after`, up to and including `until`, or to the end if that is ""."""
+    """A unit of work that one node claims: the keys in (`after`, `until`]. An empty `until` means no limit."""
 
     number: int
     node: str
@@ -170,7 +170,6 @@ class Job(msgspec.Struct, frozen=True):
 
     @property
     def is_idle(self) -> bool:
-        """Whether the migration is between two tasks."""
         return self.cursor is None and not self.ranges
 
 
@@ -178,12 +177,10 @@ _with = msgspec.structs.replace
 
 
 def format_report_line(key: str, version: str, what: str) -> str:
-    """Returns the line of a report about a key, or about one of its versions."""
     return f"{key} (version {version}): {what}" if version not in ("", "null") else f"{key}: {what}"
 
 
 def start_next_task(job: Job, now_s: float) -> Job:
-    """Starts the next task if one is due."""
     if not job.is_idle or (not job.wanted and (job.recheck or now_s < job.next_s)):
         return job
     if _should_copy_first(job):
@@ -308,7 +305,6 @@ def _build_report(job: Job, now_s: float) -> TaskReport:
 
 
 def queue_task(job: Job, task: TaskKind) -> Job:
-    """Queues the task unless it is already queued."""
     wanted = job.wanted if task in job.wanted else (*job.wanted, task)
     return _with(job, wanted=wanted, paused=False)
 

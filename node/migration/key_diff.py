@@ -32,7 +32,6 @@ class KeyDiff:
     deleted: frozenset[str] = frozenset()
 
     def classify_versions(self) -> Iterator[tuple[SourceVersion, VersionState, Record | None]]:
-        """Yields each source version with its state and its local counterpart."""
         by_suffix = {
             suffix: one.record
             for one in self.local[::-1]
@@ -56,7 +55,6 @@ class KeyDiff:
         return VersionState.PRESENT
 
     def find_deleted_at_source(self) -> tuple[ListedVersion, ...]:
-        """Returns the copies whose source version no longer exists."""
         suffixes = {one.id_suffix for one in self.source}
         has_null = any(one.is_null for one in self.source)
 

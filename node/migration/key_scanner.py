@@ -22,7 +22,7 @@ _PAGE = 1000
 
 @dataclass(frozen=True, slots=True)
 class KeyBatch:
-    """The differences of consecutive keys, up to and including `until` ("" at the end of the bucket)."""
+    """The source and local versions of consecutive keys, up to and including `until` ("": the end of the bucket)."""
 
     diffs: tuple[KeyDiff, ...]
     until: str
@@ -70,7 +70,6 @@ class KeyScanner:
             after = end
 
     async def diff_key(self, source: SourceBucket, job: Job, key: str) -> KeyDiff:
-        """Returns the current difference for one key."""
         local = await list_local_versions(self._objects, job.bucket, key, self._deadline())
         deleted = await self._job_store.list_key_deletions(
             job.bucket, key, deadline=self._deadline()

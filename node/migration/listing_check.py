@@ -64,11 +64,11 @@ class _LocalVersions(NamedTuple):
 
 @dataclass(slots=True)
 class ListingCheckScan:
-    """The progress of one cross-check. A node that restarts begins a new one."""
+    """The progress of checking a second listing of the source. A node that restarts begins again."""
 
     routes: list[_ListingMethod]
     markers: dict[str, str] = field(default_factory=dict)
-    counts: dict[str, int] = field(default_factory=dict)  # by the fields of Totals
+    counts: dict[str, int] = field(default_factory=dict)  # by the fields of ListingTotals
     findings: dict[str, str] = field(default_factory=dict)  # by key
     unnamed: int = 0
     last: tuple[str, _LocalVersions] = (

@@ -30,7 +30,6 @@ class ListingResponse:
 
     @property
     def keys_and_prefixes(self) -> list[str]:
-        """The keys and common prefixes."""
         return [*(one.key for one in self.versions), *self.prefixes]
 
 

@@ -98,7 +98,6 @@ class MergedListing:
     async def _list_remaining_versions(
         self, job: Job, request: ListRequest, key: str, after_version: str
     ) -> tuple[ListedVersion, ...]:
-        """Returns the versions of a key that follow `after_version`."""
         if common_prefix(key, request.prefix, request.delimiter) or not key.startswith(
             request.prefix
         ):
@@ -181,7 +180,6 @@ def _is_up_to(name: str, until: str | None) -> bool:
 
 
 def _to_record(one: SourceVersion, system: dict[str, str]) -> Record:
-    """Builds a record from the listing entry of a source version."""
     return Record(
         epoch=ep.ZERO,
         base=ep.ZERO,

@@ -27,7 +27,7 @@ MIGRATION_FETCHES = 64  # concurrent on-demand copies
 
 @dataclass(frozen=True, slots=True)
 class FetchRequest:
-    """An on-demand copy of the source version `version`, with the versions that must be copied `first`."""
+    """The source version to copy for a client. `first` lists other versions that must be copied before it."""
 
     source: SourceBucket
     version: SourceVersion

@@ -131,7 +131,6 @@ class ReadThroughStore(ObjectStore):
             raise NoSuchKey(key=key) from None  # see VersionImporter.delete_with_marker
 
     def _preview_copy(self, wanted: FetchRequest, existing: Record) -> Record:
-        """Returns a version at the source as clients will see its copy."""
         system = existing.system | self._importer.origin_metadata(wanted.version)
         return records.replace(existing, headers=preserved_headers(existing), system=system)
 
@@ -240,7 +239,6 @@ class ReadThroughStore(ObjectStore):
         )
 
     async def _get_unfinished_job(self, bucket: str, deadline: float) -> Job | None:
-        """Returns the bucket's migration unless it is fully copied."""
         if not await self._is_migrating(bucket, deadline):
             return None
         job = await self._fetcher.get_job(bucket, deadline=deadline)

@@ -194,7 +194,6 @@ class SourceReader:
         return SourceReader(self._source, self.version, self.record, start, end, self._head)
 
     def reopen(self) -> SourceReader:
-        """Returns a new reader for the whole version."""
         return SourceReader(self._source, self.version, self.record, 0, self.record.size)
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:

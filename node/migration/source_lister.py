@@ -263,5 +263,4 @@ def _order_sensitive_prefixes(name: str, prefix: str) -> Iterator[tuple[str, str
 
 
 def _may_sort_after(prefix: str, after: str) -> bool:
-    """Returns whether a key with this prefix can sort after `after`."""
     return prefix > after or after.startswith(prefix)

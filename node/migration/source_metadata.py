@@ -51,7 +51,6 @@ def record_from_headers(
 
 
 def parse_lock_headers(headers: Mapping[str, str]) -> ObjectLockState:
-    """Returns the retention and the legal hold that the headers state."""
     mode = headers.get("x-amz-object-lock-mode")
     until = headers.get("x-amz-object-lock-retain-until-date")
     hold = headers.get("x-amz-object-lock-legal-hold")
@@ -102,7 +101,6 @@ def preserved_headers(original: Record) -> dict[str, str]:
 
 
 def unsupported_attributes(headers: Mapping[str, str]) -> tuple[str, ...]:
-    """Names the attributes in the source's headers that a copy does not have."""
     lost = []
     if (storage_class := headers.get(CLASS_HEADER) or STANDARD) not in _KEPT_CLASSES:
         lost.append(f"the storage class {storage_class[:40]} became {STANDARD}")

@@ -42,7 +42,6 @@ async def discover_parts(send: SendRequest, size: int, count: int) -> tuple[Part
 
 
 def _minio_plaintext_size(stored: int) -> int:
-    """Returns the size of a part that takes `stored` bytes when MinIO encrypts it."""
     packages = -(-stored // (_PACKAGE_BYTES + _PACKAGE_OVERHEAD))
     return max(stored - packages * _PACKAGE_OVERHEAD, 0)
 

@@ -51,7 +51,6 @@ class SourceVersion:
 
 
 def version_id_suffix(record: Record) -> str:
-    """Returns the id suffix of a local version."""
     return sort_key_suffix(sort_key_of(record))
 
 

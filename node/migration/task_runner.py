@@ -138,7 +138,6 @@ class TaskRunner:
     async def _repair_key(
         self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyResult
     ) -> None:
-        """Copies what is missing, and corrects the copies that differ from the source."""
         await self._copy_key(job, source, diff, outcome)
         for one, state, record in diff.classify_versions():
             if record is None or one.is_marker or not is_migrated_copy(one, state, record):

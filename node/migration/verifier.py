@@ -128,7 +128,6 @@ def is_migrated_copy(one: SourceVersion, state: VersionState, record: Record) ->
 
 
 def diff_stored_attributes(original: Record, record: Record) -> list[str]:
-    """Names what differs among the attributes that only storing the version again can change."""
     names = attribute_diff.diff_immutable_attributes(original, record)
     if RETURNED in record.system:  # the source chose its ETag, its checksum and its key
         return names

@@ -12,7 +12,7 @@ from node.quorum.lookup import LookupResult
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BatchDeleteEntry:
-    """One delete in a batch. An empty `version` means the current one, which may be kept behind a delete marker.
+    """One delete in a batch. An empty `version` deletes the current version, or adds a delete marker over it.
 
     `check(existing, is_current)` raises ClientError to refuse the delete. `delete_singly` performs it outside the
     batch.

@@ -50,8 +50,6 @@ _PAGES = 4  # pages of noncurrent versions scanned for one group
 
 @dataclass(frozen=True, slots=True)
 class _VersionToDelete:
-    """A version to delete."""
-
     found: LookupResult
     record: Record
     current: bool
@@ -351,14 +349,12 @@ def _becomes_noncurrent(info: BucketInfo, existing: Record | None) -> bool:
 
 
 def _clone_record_factory(version: Record, **changes: Any) -> RecordFactory:
-    """Returns a factory for a new record with the same data."""
     return lambda epoch, base: records.replace(version, epoch=epoch, base=base, **changes)
 
 
 def _plan_noncurrent_copy(
     bucket: str, key: str, found: LookupResult, version: Record
 ) -> PlannedWrite:
-    """Plans the write that keeps the current version as a noncurrent one."""
     floor = max(state.floor for state in found.responses.values())
     # Assume that the name was never written; otherwise the drives refuse (see node.quorum.epoch_cache).
     base = (

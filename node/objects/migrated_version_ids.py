@@ -13,7 +13,7 @@ _CACHED_KEYS = 8  # so that visiting every version of a key does not list the ke
 
 
 class MigratedVersionIndex:
-    """Caches where migrated versions are stored, by source version id. `prefix` names a key's noncurrent versions."""
+    """Maps source version ids to sort keys. `prefix` is the name prefix of a key's noncurrent records."""
 
     def __init__(self, lister: KeyLister) -> None:
         self._lister = lister

@@ -38,7 +38,7 @@ class ObjectCommitter:
         skip_absent: bool = False,
         deadline: float,
     ) -> Record | None:
-        """Commits like `Coordinator.write`. If the drives reject an old bucket generation, reloads it and retries."""
+        """Commits like `WriteCoordinator.write`. If the drives reject an old bucket generation, reloads and retries."""
         left = RENEWALS
         while True:
             try:

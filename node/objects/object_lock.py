@@ -106,7 +106,7 @@ class ObjectLock:
     async def check_delete(
         self, bucket: str, key: str, record: Record, *, bypass: bool, deadline: float
     ) -> None:
-        """Raises Protected if the version is locked. Call it after reading the version and before deleting it."""
+        """Raises ObjectLocked if the version is locked. Call it after reading the version and before deleting it."""
         if record.kind == RecordKind.MARKER:
             return
         protection = await self.read_protection(bucket, key, record, deadline=deadline)
@@ -115,7 +115,6 @@ class ObjectLock:
     async def delete_protection(
         self, bucket: str, key: str, record: Record, *, deadline: float
     ) -> None:
-        """Deletes the lock document of a deleted version."""
         await self._documents.delete(
             lock_document_name(bucket, key, record), expected=None, deadline=deadline
         )

@@ -35,7 +35,7 @@ class ObjectStore(
 
     `deadline` is a time on the node's monotonic clock. `known` is the bucket, if the caller has already read it.
     `version` is a version id, "null" for the null version or "" for the current one. An unknown id raises
-    NoSuchVersion. A delete marker raises IsDeleteMarker, or Deleted (a NoSuchKey) if it is the current version.
+    NoSuchVersion. A delete marker raises IsDeleteMarker, or LatestIsDeleteMarker (a NoSuchKey) if it is current.
     """
 
     def __init__(self, deps: StoreDependencies, access_log: AccessLog) -> None:

@@ -85,7 +85,6 @@ class UploadCleanupJob:
         return cleared
 
     async def _list_ids_with_parts(self, deadline: float) -> set[str]:
-        """Returns the next page of ids of uploads that have parts."""
         found, end = await self._lister.list_entries(
             SYSTEM_BUCKET,
             prefix=PART_PREFIX.encode(),

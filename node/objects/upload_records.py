@@ -33,8 +33,6 @@ ID_BYTES = 24
 
 
 class UploadRecords:
-    """Finds, lists and deletes the metadata records of multipart uploads and their parts."""
-
     def __init__(
         self,
         cluster: Cluster,

@@ -150,7 +150,7 @@ class VersionStore:
         condition: Condition | None = None,
         deadline: float,
     ) -> Record:
-        """Commits a new current version and keeps the previous one. The arguments are those of `Coordinator.write`."""
+        """Commits a new current version and keeps the previous one. See `WriteCoordinator.write` for the arguments."""
         replica = replica_of(make(ep.ZERO, ep.ZERO))
         # A replica has its own version id, even if versioning has been suspended since.
         enabled = info.settings.get(VERSIONING) == ENABLED or replica is not None
@@ -201,7 +201,6 @@ class VersionStore:
         staged: Collection[int] | None,
         deadline: float,
     ) -> Record:
-        """Stores a replica that is older than the current version as a noncurrent version."""
         written = await self._writer.write(
             placed.view,
             records.split_catalog_key(_noncurrent_key(placed, replica.version_id)),
@@ -374,7 +373,6 @@ class VersionStore:
         bucket_generation: int = 0,
         system: dict[str, str] | None = None,
     ) -> Record:
-        """Writes a record for the same data as `found` under `key`."""
         record = found.record
         assert record is not None
         annotations = record.system if system is None else system
@@ -489,8 +487,6 @@ class VersionStore:
     async def _find_by_source_id(
         self, placed: PlacedKey, source_id: str, inline: bool, deadline: float
     ) -> LookupResult | None:
-        """Returns the noncurrent version that had this id at the source of a migration."""
-
         async def at(sort_key: str | None) -> LookupResult | None:
             found = sort_key and await self._find_noncurrent(
                 placed, sort_key, inline=inline, deadline=deadline

@@ -56,7 +56,7 @@ class StoreDependencies:
 
 
 class StoreOperations:
-    """A group of object store operations. node.migration.read_through overrides the two hooks."""
+    """The base class of the mixins that make up `ObjectStore`. `ReadThroughStore` overrides its two methods."""
 
     def __init__(self, deps: StoreDependencies) -> None:
         self.deps = deps

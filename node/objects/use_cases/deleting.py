@@ -49,7 +49,7 @@ class DeleteOperations(StoreOperations):
     ) -> Record | None:
         """Returns the delete marker or tombstone that was written, or the version that was deleted by id.
 
-        `system` annotates the marker. Deleting a missing key succeeds. A locked version raises Protected.
+        `system` annotates the marker. Deleting a missing key succeeds. A locked version raises ObjectLocked.
         """
         info = await self.deps.buckets.get(bucket, deadline=deadline)
         view = self.deps.cluster.set_for_key(bucket, key)

@@ -135,7 +135,6 @@ class MetadataOperations(StoreOperations):
     async def get_protection(
         self, bucket: str, key: str, record: Record, *, deadline: float
     ) -> ObjectLockState:
-        """Returns the version's retention and legal hold."""
         return await self.deps.object_lock.read_protection(bucket, key, record, deadline=deadline)
 
     async def update_protection(

@@ -142,7 +142,6 @@ class WriteOperations(StoreOperations):
         conditions: Conditions,
         budget_s: float,
     ) -> Record:
-        """Stores the body, then commits its record."""
         body_writer = self.deps.body_writer
         view = self.deps.cluster.set_for_key(info.name, key)
         encrypting = None if data_key is None else self.deps.encrypter.encrypt_body(body, data_key)
