@@ -33,7 +33,6 @@ class Bulkhead:
         return self._max_running - self.running
 
     def try_acquire(self, weight: int = 1) -> bool:
-        """Takes permits without waiting. Returns whether it succeeded."""
         if self.running + weight > self._max_running or self._queue:
             return False
         self.running += weight
@@ -54,13 +53,12 @@ class Bulkhead:
         except asyncio.CancelledError:
             if permit.done() and not permit.cancelled():
                 self.release(weight)  # granted at the moment of cancellation: pass it on
-            elif waiter in self._queue:  # otherwise _admit has already skipped it
+            elif waiter in self._queue:  # otherwise _wake_waiters has already skipped it
                 self._queue.remove(waiter)
                 self._wake_waiters()  # a lighter waiter behind it may now fit
             raise
 
     def release(self, weight: int = 1) -> None:
-        """Releases permits and admits waiters."""
         self.running -= weight
         assert self.running >= 0
         if self._queue:

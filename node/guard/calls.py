@@ -102,7 +102,7 @@ Outcome = bytes | HoldfastError | _PendingResponse
 
 
 class CallGroup(msgspec.Struct, Generic[T], eq=False):
-    """Concurrent calls created by Guard.start_call_group. `future` resolves to `made(answers)`.
+    """Concurrent calls to several targets that share one future, which resolves to `combine(answers)`.
 
     Each entry is a response, a HoldfastError or PENDING. `stand_in`, if given, converts the last two.
     """
@@ -111,7 +111,7 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
     path: str
     name: str
     row: InFlightCount
-    made: Callable[[tuple[bytes, ...]], T]
+    combine: Callable[[tuple[bytes, ...]], T]
     stand_in: Callable[[Outcome], bytes] | None
     began: float
     timeout_s: float
@@ -171,6 +171,6 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
         if self.good < len(answers) and self.stand_in is not None:
             answers = tuple(map(self.stand_in, answers))
         try:
-            self.future.set_result(self.made(answers))  # type: ignore[arg-type]  # all are bytes now
+            self.future.set_result(self.combine(answers))  # type: ignore[arg-type]  # all are bytes now
         except Exception as error:  # belongs to the caller, not to the last target that responded
             self.future.set_exception(error)

@@ -196,13 +196,13 @@ class Guard:
         name: str,
         policy: CallPolicy,
         sends: Sequence[tuple[CallTarget, Send] | HoldfastError],
-        made: Callable[[tuple[bytes, ...]], T],
+        combine: Callable[[tuple[bytes, ...]], T],
         *,
         stand_in: Callable[[Outcome], bytes] | None = None,
         late_s: float,
         deadline: float,
     ) -> asyncio.Future[T]:
-        """Makes one guarded attempt at each of several targets. The future resolves to `made(responses)`, in order.
+        """Makes one guarded attempt at each of several targets. The future resolves to `combine(responses)`, in order.
 
         Each item of `sends` is a target with its send function, or the error that prevents sending. A missing
         response is a HoldfastError, or PENDING if it lags the others by `late_s`; `stand_in` converts both.
@@ -214,7 +214,7 @@ class Guard:
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         answers: list[Outcome] = [PENDING] * len(sends)
         group = CallGroup(
-            self, path, name, row, made, stand_in, now, bound, blames, late_s, future, answers
+            self, path, name, row, combine, stand_in, now, bound, blames, late_s, future, answers
         )
         for index, item in enumerate(sends):
             try:

@@ -19,7 +19,6 @@ class RetryBudget:
         self.tokens = min(MAX_TOKENS, self.tokens + TOKENS_PER_CALL)
 
     def try_spend_token(self) -> bool:
-        """Takes a token for a retry. Returns False if none is available."""
         if self.tokens < 1.0:
             return False
         self.tokens -= 1.0

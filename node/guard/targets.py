@@ -12,7 +12,7 @@ from node.guard.retry import RetryBudget
 
 
 class CallTarget:
-    """A peer lane, drive or remote endpoint with its own circuit breaker. Created by Guard.get_target."""
+    """A peer connection, drive or remote endpoint with its own circuit breaker. Created by Guard.get_target."""
 
     __slots__ = ("breaker", "kind", "klass", "name", "waiting")
 

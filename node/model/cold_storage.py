@@ -83,7 +83,6 @@ def with_restore(record: Record, until_s: float) -> Record:
 
 
 def without_restore(record: Record) -> Record:
-    """Returns the record after its restored copy has expired."""
     headers = {name: text for name, text in record.headers.items() if name != RESTORE_HEADER}
     system = {name: text for name, text in record.system.items() if name != _UNTIL}
     return records.replace(record, parts=(), headers=headers, system=system)

@@ -34,7 +34,7 @@ class SseMethod(StrEnum):
 class EncryptionSettings:
     """How to encrypt an object: with a master key, or with `customer_key` (SSE-C; 32 bytes, never stored)."""
 
-    method: str  # a value of Method
+    method: str  # a value of SseMethod
     key_id: str = ""  # the master key; "" for the cluster's default key
     context: str = ""
     customer_key: bytes = field(default=b"", repr=False)

@@ -116,12 +116,10 @@ class NotificationEvent(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def name(self) -> tuple[str, str, str, str]:
-        """The unique identity of the event, which is equal for duplicates."""
         return self.target, self.bucket, self.key, self.order
 
     @property
     def message(self) -> bytes:
-        """The request body, in S3's format."""
         return f'{{"Records":[{self.record}]}}'.encode()
 
 
@@ -179,7 +177,6 @@ def removal_event_name(gone: Record, version: str = "") -> str:
 
 
 def is_removed_version(event: str, record: Record) -> bool:
-    """Returns whether `record` is a permanently deleted version, not a record that the request wrote."""
     return event == "ObjectRemoved:Delete" and record.kind != RecordKind.TOMBSTONE
 
 

@@ -116,7 +116,6 @@ def default_retention(settings: Mapping[str, str]) -> DefaultRetention | None:
 
 
 def protection_annotations(protection: ObjectLockState) -> dict[str, str]:
-    """Returns the annotations for the record of a new version or an upload."""
     return {_SYSTEM: str(protection)} if protection else {}
 
 

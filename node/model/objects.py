@@ -22,7 +22,7 @@ class BodyResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Body(Protocol):
-    """A request's payload, framing already removed. Its decoded size is always known.
+    """A request body without its chunked encoding. Its decoded size is always known.
 
     `readinto` fills `view` completely unless the body ends. The object layer then calls `update_digests` on the same
     bytes, in order, in a worker thread, and `finish` once at the end. `readinto` and `finish` raise ClientError

@@ -156,7 +156,6 @@ def _parse_filter(choice: Element) -> ReplicationFilter:
 
 
 def _check_filter_schema(element: Element, choice: Element) -> None:
-    """Checks the elements that a rule with a Filter requires."""
     for name in ("Priority", "DeleteMarkerReplication"):
         if element.find(f"{{*}}{name}") is None:
             raise _invalid_request(f"{name} must be specified for a rule with a Filter")
@@ -165,7 +164,6 @@ def _check_filter_schema(element: Element, choice: Element) -> None:
 
 
 def _find_condition_group(element: Element, name: str) -> Element:
-    """Returns the child `name` that groups several conditions, or else the element itself."""
     found = element.find(f"{{*}}{name}")
     return element if found is None else found
 
@@ -254,7 +252,6 @@ def with_states(record: Record, changes: Mapping[str, ReplicationState]) -> Reco
 
 
 def remote_ids(record: Record) -> dict[str, str]:
-    """Returns the version's id at each destination that assigned one of its own."""
     return dict(parse_qsl(record.system.get(_REMOTE_IDS, "")))
 
 
@@ -335,7 +332,6 @@ def replica_of(record: Record) -> ReplicaOrigin | None:
 
 
 def as_replica(record: Record, replica: ReplicaOrigin) -> Record:
-    """Returns the record to commit, with the id and time from the source."""
     system = {n: text for n, text in record.system.items() if n not in (_ARRIVING, NULL_SORT_KEY)}
     version_id = replica.version_id
     if replica.public_id == NULL:

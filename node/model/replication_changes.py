@@ -28,7 +28,7 @@ _CHANGES = "changes"  # key in a record's annotations
 class PendingChanges:
     """The metadata changes of a version that have not been replicated yet.
 
-    `aspects` are the changed subresources. Destinations in `behind` have the data but not these changes.
+    Destinations in `behind` have the data but not these changes.
     """
 
     count: int = 0
@@ -50,7 +50,6 @@ def pending_changes(record: Record) -> PendingChanges:
 
 
 def changed_subresources(before: Record, after: Record) -> set[Subresource]:
-    """Returns the replicated subresources that differ between two records of one version."""
     found = {Subresource.TAGS} if before.tags != after.tags else set()
     return found | ({Subresource.ACL} if before.system.get(ACL) != after.system.get(ACL) else set())
 

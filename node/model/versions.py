@@ -35,7 +35,6 @@ LAST = (1 << 64) - 1
 
 
 def timestamp_us(sort_key: str) -> int:
-    """Returns the logical timestamp, in microseconds, that a version id or sort key begins with."""
     return LAST - int(sort_key[:16], 16)
 
 
@@ -56,7 +55,6 @@ def is_native_id(version_id: str) -> bool:
 
 
 def is_source_id(version_id: str) -> bool:
-    """Returns whether the text can be an id that another server gave a version."""
     return not is_native_id(version_id) and _SOURCE_ID.fullmatch(version_id) is not None
 
 
@@ -84,7 +82,6 @@ def has_id(record: Record, version_id: str) -> bool:
 
 
 def is_version(record: Record | None) -> TypeGuard[Record]:
-    """Returns whether the record is an object or a delete marker."""
     return record is not None and record.kind in (RecordKind.OBJECT, RecordKind.MARKER)
 
 
@@ -105,5 +102,4 @@ def sort_key_of(record: Record) -> str:
 
 
 def oldest_first_key(record: Record) -> str:
-    """Returns a string that sorts the versions of a key oldest first."""
     return f"{timestamp_us(sort_key_of(record)):016x}{sort_key_of(record)[16:]}"

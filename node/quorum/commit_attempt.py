@@ -89,7 +89,6 @@ class CommitAttempt:
         self.pending = self._fan_out.pending  # nodes that have not responded yet
 
     def writable_slots(self, member: SetMember) -> tuple[int, ...]:
-        """Returns the member's slots that have the data for this commit."""
         if self._staged is None:
             return member.slots
         return tuple(slot for slot in member.slots if slot in self._staged)
@@ -111,7 +110,6 @@ class CommitAttempt:
             )
 
     def attach_lock_round(self, round_: Round) -> None:
-        """Passes past and future lock replies to `round_`."""
         self._round = round_
         self.process_responses()
 
@@ -173,7 +171,6 @@ class CommitAttempt:
         return drive_ops.encode(drive_ops.CommitCopy(key, record, self.source, view))
 
     def mark_sent(self, member: SetMember) -> None:
-        """Records that `encode_op` was sent to each of the member's slots."""
         self._record_request(member, member.slots)
 
     def mark_response_lost(self, node: str, error: BaseException) -> None:
@@ -183,7 +180,6 @@ class CommitAttempt:
     # ---- votes ---------------------------------------------------------------------------------------
 
     def has_responsive_pending(self, is_straggler: Callable[[str], bool]) -> bool:
-        """Returns whether a response is pending from a node that is not a straggler."""
         return not all(map(is_straggler, self._fan_out.pending))
 
     def survives_site_loss(self) -> bool:
@@ -324,7 +320,6 @@ class CommitAttempt:
         return self.uncertain if forgot else self.no
 
     def in_doubt_error(self) -> OutcomeUnknown:
-        """Returns the error for an attempt that is neither accepted nor refused."""
         message = (
             f"write outcome unknown: {len(self.yes)} drives confirmed, {self.quorum} needed "
             f"({self.describe_failure()})"

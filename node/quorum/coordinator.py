@@ -490,5 +490,4 @@ class WriteCoordinator:
 
 
 def _unless_tombstone(record: Record | None) -> Record | None:
-    """Returns the record as a condition sees it: None for a tombstone."""
     return None if record is None or record.kind == RecordKind.TOMBSTONE else record

@@ -61,7 +61,6 @@ class EpochCache:
         return PredictedBaseEpoch(base, kind, self._hit_rates.get(kind, 1.0) >= EPOCHS_GUESS_SHARE)
 
     def has_object(self, set_index: int, key: bytes) -> bool:
-        """Returns whether the key's last known write in this set stored an object."""
         written = self._written.get((set_index, key))
         return written is not None and written.is_object
 
@@ -86,7 +85,6 @@ class EpochCache:
         self._hit_rates[guess.kind] = share + ((1.0 if right else 0.0) - share) * _WEIGHT
 
     def record_floor(self, set_index: int, floor: bytes) -> None:
-        """Records the floor that a drive of the set reported."""
         if floor > self._floors.get(set_index, ep.ZERO):
             self._floors[set_index] = floor
 
@@ -95,7 +93,6 @@ class EpochCache:
         self._cache_write((set_index, key), _LastWrite(epoch, is_object, here=True))
 
     def observe_commit(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
-        """Records a commit notification from any coordinator."""
         known = self._written.get((set_index, key))
         if known is None or epoch > known.epoch:
             self._cache_write((set_index, key), _LastWrite(epoch, is_object, here=False))

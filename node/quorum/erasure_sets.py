@@ -65,7 +65,7 @@ class Reachability:
 
 
 class SetView:
-    """A snapshot of one erasure set, indexed for a coordinator.
+    """A snapshot of one erasure set's nodes, drives and geometry.
 
     A request keeps the view that it started with, and so the placement of that moment: `revision` and the previous
     sets of keys. Cluster.oldest_revision uses the live views to detect requests in flight.
@@ -117,13 +117,12 @@ class SetView:
         return self.system_geometry if bucket == SYSTEM_BUCKET else self.geometry
 
     def shard_at(self, slot: int, rotation_index: int) -> int:
-        """Returns the shard number at `slot` for a record with rotation `rotation_index`."""
         return self.shards[rotation_index % self.n][slot]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalState:
-    """Live state of this node that does not come from heartbeats. Sets of drives are bit masks."""
+    """Callbacks that report this node's own drives (as bit masks), slow peers and worker revisions."""
 
     online_drives: Callable[[], int]
     rebuilding_drives: Callable[[], int]
@@ -177,7 +176,6 @@ class Cluster:
         self._by_index = {view.index: view for view in self.views}
 
     def set_for_key(self, bucket: str, key: str) -> SetView:
-        """Returns the erasure set that owns a key."""
         if len(self.views) == 1:
             return self.views[0]
         return self._by_index[self.topology.set_for_key(bucket, key).index]
@@ -196,7 +194,6 @@ class Cluster:
         return min(own, self.worker_revisions()[1])
 
     def current_view_number(self, view: SetView) -> int:
-        """Returns the current number of drive replacements in a set, as far as this node knows."""
         return self._by_index.get(view.index, view).number
 
     def check_placement(self, highest: bytes, view: SetView) -> None:
@@ -227,7 +224,6 @@ class Cluster:
         return min([mine, *(versions.get(LEVEL, OLDEST) for versions in published)]) >= level
 
     def reachability(self, view: SetView) -> Reachability:
-        """Returns the members of a set that can be reached now."""
         known, changes = view.reach, self.membership.changes
         if known is None or known[0] != changes or known[1] is not self.topology:
             known = view.reach = changes, self.topology, self._compute_reachability(view)
@@ -283,7 +279,6 @@ class Cluster:
         return node != self.me and self.membership.is_quiet(node)
 
     def _deprioritized_nodes(self) -> frozenset[str]:
-        """Returns the nodes that reads avoid."""
         return self.latencies.slow.union(self.membership.quiet_peers(), self.avoided_for_reads())
 
     def deprioritized_slots(self, view: SetView) -> frozenset[int]:
@@ -310,16 +305,13 @@ class Cluster:
 
     @property
     def view_number(self) -> int:
-        """The number of drive replacements that this process knows of."""
         return sum(view.number for view in self.views)
 
     @property
     def node_view_number(self) -> int:
-        """The number of drive replacements that every process of this node knows of."""
         return min(self.view_number, self.worker_revisions()[0])
 
     def do_views_agree(self) -> bool:
-        """Returns whether every online node knows of every drive replacement that this one does."""
         if self.node_view_number < self.view_number:
             return False
         alive = set(self.membership.online_peers())

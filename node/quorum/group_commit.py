@@ -43,7 +43,7 @@ Name = tuple[str, str]  # bucket and key
 
 @dataclass(frozen=True, slots=True)
 class PlannedWrite:
-    """A record that is to replace the version at `base`. For `source`, see drive_ops.CommitCopy."""
+    """One write of a group commit, which supersedes epoch `base`. For `source`, see drive_ops.CommitCopy."""
 
     name: Name
     make: RecordFactory
@@ -66,7 +66,7 @@ class GroupCommitter:
     async def commit(
         self, view: SetView, writes: Sequence[PlannedWrite], *, deadline: float
     ) -> list[Outcome]:
-        """Returns for each write its record, Overtaken if it is permanently dead, or another error."""
+        """Returns for each write its record, ConcurrentWrite if it is permanently dead, or another error."""
         if not writes:
             return []
         attempts = [self._new_attempt(view, write) for write in writes]

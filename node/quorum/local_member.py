@@ -1,7 +1,7 @@
 """Executes the requests of local and remote coordinators on this node's drives and lock server.
 
 Once half of the drives have responded, the others get LATE_DRIVE_S more, so one slow drive never holds back the
-rest. Responses are futures without a task. `made` converts the drive replies into the future's result, which lets a
+rest. Responses are futures without a task. `combine` converts the drive replies into the future's result, which lets a
 peer handler encode them there.
 """
 
@@ -127,15 +127,19 @@ class LocalSetMember:
         return task
 
     def run_ops(
-        self, items: Sequence[tuple[bytes, bytes]], made: Callable[[Replies], T], *, deadline: float
+        self,
+        items: Sequence[tuple[bytes, bytes]],
+        combine: Callable[[Replies], T],
+        *,
+        deadline: float,
     ) -> asyncio.Future[T]:
         alike = len({op[1:2] for _, op in items}) == 1  # compares the type tags
         name = operation_name_from_tag(items[0][1]) if alike else None
         if name in _BATCHABLE and len(dict(items)) < len(items):
-            return self._run_batched(items, made, name, deadline)
+            return self._run_batched(items, combine, name, deadline)
         if name is not None:
-            return self._drives.call_group(items, made, operation=name, deadline=deadline)
-        task = asyncio.get_running_loop().create_task(self._run_mixed_ops(items, made, deadline))
+            return self._drives.call_group(items, combine, operation=name, deadline=deadline)
+        task = asyncio.get_running_loop().create_task(self._run_mixed_ops(items, combine, deadline))
         self._waiting.add(task)
         task.add_done_callback(self._waiting.discard)
         return task
@@ -143,11 +147,10 @@ class LocalSetMember:
     def _run_batched(
         self,
         items: Sequence[tuple[bytes, bytes]],
-        made: Callable[[Replies], T],
+        combine: Callable[[Replies], T],
         name: str,
         deadline: float,
     ) -> asyncio.Future[T]:
-        """Runs operations of one kind, with one message per drive."""
         places: dict[bytes, list[int]] = {}
         for index, (drive, _) in enumerate(items):
             places.setdefault(drive, []).append(index)
@@ -159,7 +162,7 @@ class LocalSetMember:
                 batch = reply.replies if isinstance(reply, drive_ops.BatchReply) else repeat(answer)
                 for index, one in zip(which, batch, strict=False):
                     found[index] = one
-            return made(tuple(found))
+            return combine(tuple(found))
 
         calls = [
             (
@@ -177,7 +180,7 @@ class LocalSetMember:
         )
 
     async def _run_mixed_ops(
-        self, items: Sequence[tuple[bytes, bytes]], made: Callable[[Replies], T], deadline: float
+        self, items: Sequence[tuple[bytes, bytes]], combine: Callable[[Replies], T], deadline: float
     ) -> T:
         """Runs operations of several kinds, each under its own timeout policy."""
         found = [_UNKNOWN_OP] * len(items)
@@ -195,7 +198,7 @@ class LocalSetMember:
         for which, answers in zip(kinds.values(), await asyncio.gather(*asked), strict=True):
             for index, answer in zip(which, answers, strict=True):
                 found[index] = answer
-        return made(tuple(found))
+        return combine(tuple(found))
 
     # ---- commit notifications --------------------------------------------------------------------
     def handle_notification(self, request: messages.CommitNotification, *, deadline: float) -> None:

@@ -97,7 +97,6 @@ class _Responses(msgspec.Struct):
     cleared: dict[int, bytes] = {}  # rule 0 of node.protocol.read_rules
 
     def add_replies(self, answers: Iterable[tuple[int, drive_ops.Reply]]) -> None:
-        """Adds (slot, reply) pairs."""
         for slot, state in answers:
             if not isinstance(state, drive_ops.KeyState):
                 continue
@@ -159,7 +158,7 @@ class QuorumLookup:
         self._cluster = cluster
         self._clock = cluster.clock
         self._took = partial(cluster.latencies.record_latency, RequestKind.READ)
-        self._forwarder = forwarder  # set later: the repairer needs this Lookup
+        self._forwarder = forwarder  # set later: the repairer needs this QuorumLookup
         self.hedged = hedged  # counts hedged reads
 
     async def find(
@@ -305,7 +304,6 @@ class QuorumLookup:
                 one.add_replies([(slot, state)])
 
     def _conclusive_results(self, every: Iterable[_Responses]) -> dict[bytes, LookupResult]:
-        """Returns the results of the keys whose responses are conclusive."""
         found: dict[bytes, LookupResult] = {}
         for collected in every:
             view, key = collected.view, collected.key

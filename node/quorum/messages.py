@@ -71,7 +71,7 @@ class ZeroCopyReplies(msgspec.Struct, array_like=True, frozen=True):
 
 
 class ShardWriteHeader(msgspec.Struct, array_like=True, frozen=True):
-    """Opens a shard upload, which carries one node's rows of every stripe, each as a frame (checksum + block).
+    """Opens a shard upload, which carries one node's blocks of every stripe, each preceded by its checksum.
 
     `rows` has (drive id, shard file header); a row with an empty drive id is sent but not written. Each stripe's
     rows arrive in this order. The data is `size` bytes in stripes of `stripe_bytes` over k data shards
@@ -86,7 +86,7 @@ class ShardWriteHeader(msgspec.Struct, array_like=True, frozen=True):
 
 
 class ShardReadHeader(msgspec.Struct, array_like=True, frozen=True):
-    """Opens a shard download: frames of stripes [first, last) from these drives."""
+    """Opens a shard download: the checksummed blocks of stripes [first, last) from these drives."""
 
     data_id: bytes
     size: int

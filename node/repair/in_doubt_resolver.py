@@ -52,7 +52,6 @@ class InDoubtResolver:
         self.status = ResolverStatus()
 
     async def run_once(self) -> None:
-        """Makes one pass over the in-doubt writes on this node's drives."""
         depth, oldest_s = 0, 0.0
         seen: set[tuple[bytes, bytes]] = set()
         for first in await self._pending.read_first_pages():

@@ -306,7 +306,6 @@ class KeyRepairer:
         plan: Mapping[int, drive_ops.DriveOp],
         answers: Mapping[int, drive_ops.Reply],
     ) -> RepairResult:
-        """Derives the result from the replies to a plan."""
         everyone = frozenset(missed)
         if found.record is None:
             kept = frozenset(s for s, reply in answers.items() if isinstance(reply, drive_ops.Done))

@@ -67,7 +67,6 @@ class SetRedundancy:
 
     @property
     def all_drives_responded(self) -> bool:
-        """Whether every drive responded to every request."""
         return not self.unresponsive
 
     @property
@@ -344,7 +343,6 @@ class RedundancyScanner:
 
     # ---- rechecking ------------------------------------------------------------------------------
     async def _recheck_degraded(self, view: SetView, scan: ScanProgress) -> None:
-        """Rechecks and counts the keys that appeared degraded."""
         suspects, scan.to_recheck = scan.to_recheck, []
         wait_s = scan.set_began + RECHECK_DELAY_S - self._clock.monotonic()
         if suspects and wait_s > 0:
@@ -427,7 +425,6 @@ def _try_decode_record(encoded: bytes) -> Record | None:
 
 
 def _is_missing_or_corrupt(reply: drive_ops.Reply | None) -> bool:
-    """Returns whether a drive reports the requested item as missing or corrupt."""
     return isinstance(reply, drive_ops.Failed) and reply.fault in _LOST
 
 

@@ -40,7 +40,6 @@ class _StagedCopy:
     stored: list[StoredBody] = field(default_factory=list)  # only parts that have data
 
     def inline_shards(self, n: int) -> dict[int, bytes]:
-        """Returns the inline shards by slot."""
         return (self.stored[0].shards or {}) if self.stored else dict.fromkeys(range(n), b"")
 
     def staged_slots(self) -> frozenset[int] | None:

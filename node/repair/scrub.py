@@ -75,7 +75,6 @@ class Scrubber:
         self._resume_at: dict[bytes, tuple[bytes, int]] = {}
 
     def request_scrub(self) -> None:
-        """Requests an immediate new pass over every drive of this node."""
         self._requested = {
             drive.drive_id for drive in self._drives.local_drives() if drive.drive_id
         }

@@ -122,7 +122,6 @@ class TombstoneCollector:
         return mine[: max(COLLECT_WAITING - len(progress.due_at), 0)]
 
     def _may_mask_old_copy(self, view: SetView, key: bytes) -> bool:
-        """Returns whether a tombstone may be masking a copy in the key's previous erasure set."""
         if not self._cluster.is_rebalancing:
             return False
         bucket, name = records.split_catalog_key(key)

@@ -188,7 +188,6 @@ class PeerClient:
         return ShardDownload(self.streams, link, target, header, deadline)
 
     def _send_breaker_probe(self, link: PeerLink, now: float) -> None:
-        """Sends an empty call as a circuit breaker probe."""
         policy = _POLICIES[RpcMethod.HELLO]
         deadline = now + policy.attempt_s
         self._guard.start_call(

@@ -57,7 +57,6 @@ def encode_error(error: BaseException) -> tuple[str, str]:
 
 
 def _to_valid_utf8(message: str) -> str:
-    """Returns the message as valid UTF-8, whatever path or key it quotes."""
     return message.encode("utf-8", "backslashreplace").decode()
 
 

@@ -205,7 +205,6 @@ class PeerLink:
         self._fail_pending_calls(TargetFailed("this node is stopping"))
 
     def retry_now(self) -> None:
-        """Ends the backoff, because the peer has responded."""
         if self._pause is not None and not self._pause.done():
             self._pause.set_result(None)
             if self.state is LinkState.PAUSING:

@@ -44,7 +44,7 @@ class TransferContext:
 
 
 class _Transfer:
-    """The base of Upload and Download: admission, the progress timeout and outcome reporting."""
+    """The base of ShardUpload and ShardDownload: admission, the progress timeout and outcome reporting."""
 
     name = ""
 
@@ -168,7 +168,6 @@ class _Transfer:
 
 
 def _retrieve_exception(answer: asyncio.Task[bytes | None]) -> None:
-    """Prevents asyncio from logging the error of a reply that is no longer awaited."""
     if not answer.cancelled():
         answer.exception()
 

@@ -35,7 +35,6 @@ class ActiveReads:
         return end
 
     def needs_renewal(self) -> bool:
-        """Returns whether a read has run long enough to need a renewal."""
         began, _, _ = next(iter(self._readings.values()), (float("inf"), 0, ()))
         return began <= self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S
 

@@ -242,7 +242,6 @@ class BodyWriter:
         return stripe
 
     def discard_staged(self, view: SetView, stored: StoredBody) -> None:
-        """Drops the staged files of a body that will not be committed."""
         if stored.staged:
             drop = drive_ops.StageDrop(stored.part.data_id)
             self._cluster.notify_slots(

@@ -35,7 +35,7 @@ _MESSAGE = struct.Struct("<IBBH")
 
 @dataclass(slots=True)
 class StripeFrames:
-    """One stream's frames of one stripe, in the stream's shard order. An unavailable frame is None."""
+    """The checksummed blocks (frames) of one stripe from one node, in request order. None marks a missing one."""
 
     stripe: int
     frames: list[bytes | memoryview | None]

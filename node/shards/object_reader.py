@@ -116,7 +116,6 @@ class ShardedObjectReader:
 
     @property
     def min_memory_bytes(self) -> int:
-        """The memory held while a slow client reads."""
         largest = max((min(p.size, p.stripe_bytes) for p in self.record.parts), default=0)
         return -(-largest // self.record.k)
 
@@ -197,7 +196,6 @@ class ShardedObjectReader:
             self._timer = loop.call_later(SLOW_ROW_S, self._on_slow_client)
 
     def _end_row(self) -> None:
-        """Ends the client's use of its current row."""
         self._row = None
         if self._timer is not None:
             self._timer.cancel()

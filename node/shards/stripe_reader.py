@@ -149,7 +149,6 @@ class StripeReader:
         return good, held
 
     def _undelivered_shards(self, good: dict[int, memoryview]) -> set[int]:
-        """Returns the chosen shards that delivered nothing for this stripe."""
         return {source.shard for source in self._plan.chosen} - good.keys()
 
     async def _collect_frames(

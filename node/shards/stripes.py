@@ -25,7 +25,6 @@ def row_views(buffer: memoryview, rows: int, frame_bytes: int) -> list[memoryvie
 
 
 def stripes_per_batch(layout: StripeLayout) -> int:
-    """Returns how many stripes a drive should read or write in one operation."""
     return max(1, min(STRIPE_BATCH, DRIVE_RUN_BYTES // layout.full_block_bytes))
 
 
@@ -72,7 +71,6 @@ def encode_inline_shards(
 def write_frame(
     target: memoryview, payload: memoryview, data_id: bytes, shard: int, stripe: int
 ) -> None:
-    """Writes `payload` and its checksum into the frame `target`."""
     target[CHECKSUM_BYTES:] = payload
     frame.write_checksum(target, data_id=data_id, shard=shard, block=stripe)
 

@@ -129,7 +129,6 @@ class ShardReceiver:
                 self._drop_staged_file(drive)
 
     def _try_allocate_buffer(self) -> bool:
-        """Allocates a slab for the next stripes without waiting. Returns whether it succeeded."""
         if self._stripe >= self._layout.stripes:
             raise TargetFailed("shard upload exceeded its declared size")
         run = _StripeBatch.from_layout(self._layout, self._stripe, stripes_per_batch(self._layout))
@@ -160,7 +159,6 @@ class ShardReceiver:
             starts = [at + size for at in starts]
 
     async def _flush_batch(self) -> None:
-        """Starts writing the full slab to the drives."""
         assert self._filling is not None
         (run, slab), self._filling = self._filling, None
         writing = asyncio.ensure_future(self._write_batch(run, slab, run.row_offset))

@@ -45,7 +45,6 @@ class Stripe:
     users: int = 0
 
     def byte_range(self, rows: Sequence[ShardAssignment]) -> tuple[int, int]:
-        """Returns the start and end offsets of consecutive rows in the slab."""
         return rows[0].row * self.frame_bytes, (rows[0].row + len(rows)) * self.frame_bytes
 
     def release(self) -> None:
@@ -56,7 +55,7 @@ class Stripe:
 
 @dataclass(frozen=True, slots=True)
 class ShardAssignment:
-    """One shard to write: its row in the stripe buffers, its shard number, its slot."""
+    """One shard to write: its position in the stripe buffer (`row`), its number and its drive (`slot`)."""
 
     row: int
     shard: int
