@@ -37,7 +37,6 @@ class ClusterHarness:
         return ",".join("{}:{}".format(*self.world.s3_address(n)) for n in nodes)
 
     def start_client(self, module: str, *argv: str) -> subprocess.Popen[str]:
-        """Starts `python -m chaos.<module>` on the clients' network."""
         return self.world.start_client(
             [sys.executable, "-P", "-m", f"chaos.{module}", *argv],
             cwd=ROOT,
@@ -57,7 +56,6 @@ class ClusterHarness:
         return self.start_client("ledger", command, *common, "--prefix", f"{journal}/", *argv)
 
     def wait_for_writes(self, nodes: list[int], writes: int = 50) -> None:
-        """Waits until `nodes` have acknowledged `writes` more writes."""
 
         def written() -> float:
             counts = (
@@ -145,7 +143,6 @@ class ClusterHarness:
         wait_for("repair has finished", self.is_repair_finished, REPAIR_S, step_s=0.5)
 
     def is_fully_redundant(self) -> bool:
-        """Runs a redundancy scan and returns whether every object has a shard on every drive of its set."""
         count = self.observer.run_redundancy_scan(self.powered_nodes()[0])
         return bool(count["complete"] and count["whole"]) and count["objects"] > 0
 

@@ -18,7 +18,6 @@ _LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 
 
 def parse_metric_samples(text: str, name: str) -> list[tuple[dict[str, str], float]]:
-    """Returns the labels and values of one metric from Prometheus text."""
     found = []
     for line in text.splitlines():
         if line.startswith(name) and (match := _SAMPLE.match(line)) and match[1] == name:
@@ -96,7 +95,6 @@ class ClusterProbe:
             return connection.request(method, target, headers, data)
 
     def login(self, node: int, timeout_s: float = 5.0) -> str:
-        """Logs in with the root credentials and returns the session cookie."""
         root = self.world.credentials
         keys = {"access_key": root.access_key, "secret_key": root.secret_key}
         response = self.request_console(node, "POST", "/api/login", keys, timeout_s)

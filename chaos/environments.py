@@ -74,7 +74,6 @@ class ClusterEnvironment(Protocol):
         signal_pids(self.pids(node), number)
 
     def client_network(self) -> contextlib.AbstractContextManager[None]:
-        """Returns the context in which a client must create its sockets."""
         return contextlib.nullcontext()
 
     def start_client(self, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
@@ -314,7 +313,6 @@ class LoopbackEnvironment(ClusterEnvironment):
         return cut
 
     def kill(self, node: int) -> None:
-        """Kills a node and waits until all its processes have exited."""
         process = self.processes.pop(node)
         pids = list_process_tree(process.pid)
         signal_pids(pids, signal.SIGKILL)

@@ -52,7 +52,6 @@ def _remount_writable(world: LabEnvironment, node: int, drive: int, _fault: Faul
 
 
 def _kill_worker(world: ClusterEnvironment, node: int) -> None:
-    """Kills a random worker of the node, which then starts a replacement."""
     there = find_worker_processes(world.pids(node))
     if not there:
         raise LabError(f"node {node} has no workers: start it with HOLDFAST_WORKERS=2 or more")
@@ -66,7 +65,6 @@ def _snapshot_path(drive: Path) -> Path:
 
 
 def _replace_contents(source: Path, target: Path) -> None:
-    """Replaces the contents of `target`, which may be a mount point, with those of `source`."""
     target.mkdir(exist_ok=True)
     for entry in target.iterdir():
         if entry.is_dir() and entry.name != "lost+found":
@@ -198,7 +196,6 @@ ACTIONS: Mapping[type[ClusterEnvironment], Actions[Any]] = {
 
 
 def unsupported_faults(world: type[ClusterEnvironment], faults: Sequence[Fault]) -> list[FaultKind]:
-    """Returns the fault types among `faults` that this environment does not support."""
     return sorted({fault.kind for fault in faults} - ACTIONS[world].keys())
 
 

@@ -184,7 +184,6 @@ def percentile(values: list[float], part: float) -> float:
 
 
 def summarize_second(done: list[OperationRecord], second: int) -> dict[str, Any]:
-    """Returns the counts and p99 latency of the operations that ended in one second."""
     took = sorted(op.end - op.start for op in done if op.failure is None)
     return {
         "s": second,
@@ -195,7 +194,6 @@ def summarize_second(done: list[OperationRecord], second: int) -> dict[str, Any]
 
 
 def summarize_run(done: list[OperationRecord], begin: float, end: float) -> dict[str, Any]:
-    """Returns the counts, latencies, gaps and per-second rows of a run."""
     good = [op for op in done if op.failure is None]
     bad = [op for op in done if op.failure is not None]
     latencies = sorted(op.end - op.start for op in good)

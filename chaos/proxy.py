@@ -175,7 +175,6 @@ class FaultProxy:
         self._update_selector(link)
 
     def _update_selector(self, link: ProxiedConnection) -> None:
-        """Registers each socket for exactly the events that it can handle now."""
         if link.frozen or link not in self._links:
             return
         for side in (link.client, link.server):

@@ -87,7 +87,6 @@ def _format_with_unit(name: str, value: float | None) -> str:
 
 
 def render_markdown(results: Sequence[ScenarioResult], description: str) -> str:
-    """Returns two Markdown tables: the overview, and each measurement with its limit and target."""
     lines = [f"Environment: {description}.", "", *render_overview(results), ""]
     lines += [
         "| scenario | measurement | value | limit | target |",
@@ -120,7 +119,6 @@ def build_plots(result: ScenarioResult) -> list[Plot]:
 
 
 def write_reports(results: Sequence[ScenarioResult], folder: Path, description: str) -> None:
-    """Creates `folder` and writes the three files into it."""
     folder.mkdir(parents=True, exist_ok=True)
     at = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime())
     run_info: dict[str, Any] = {"at": at, "machine": platform.machine(), "world": description}
@@ -157,7 +155,6 @@ def write_reports(results: Sequence[ScenarioResult], folder: Path, description: 
 
 
 def _fault_bands(result: ScenarioResult) -> list[tuple[float, float]]:
-    """Returns the x position and width of each fault in a plot."""
     scale = WIDTH / max(len(result.seconds), 1)
     ends = {text.removesuffix(" ends"): at for at, text in result.events if text.endswith(" ends")}
     spans = []

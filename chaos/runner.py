@@ -170,7 +170,6 @@ class ScenarioRunner:
         self.echo("  ".join([line, *self._collect_new_events()]))
 
     def _collect_new_events(self) -> list[str]:
-        """Records and returns the fault events since the previous call."""
         moments = []
         for done in self.injector.injected.values():
             moments.append((done.began, f"{done.fault.description} begins"))
@@ -222,7 +221,6 @@ class ScenarioRunner:
             self.result.figures["repaired_s"] = time.monotonic() - ended
 
     def _verify_writes(self) -> None:
-        """Reads every acknowledged write back, spread over all nodes."""
         if not self.scenario.load:
             self.result.figures.setdefault("lost", 0.0)
             return

@@ -61,7 +61,6 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     @property
     def affected_nodes(self) -> set[int]:
-        """Returns the nodes that a node-level fault affects at some time."""
         return {node for fault in self.fault if fault.kind in NODE_FAULTS for node in fault.nodes}
 
     @property
@@ -109,7 +108,6 @@ def read_scenario(name: str, decode: Callable[[bytes], str] = bytes.decode) -> S
 
 
 def _format_validation_error(text: str) -> str:
-    """Rewrites a msgspec error so that it starts with the location and suggests valid names."""
     message, _, location = text.partition(" - at `$")
     location = location.rstrip("`").replace("[...]", "").strip(".") or "the file"
     if "Invalid enum value" in message:

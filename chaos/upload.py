@@ -99,7 +99,6 @@ class LargeUpload:
         return response.headers["etag"]
 
     def upload_single(self) -> str:
-        """Uploads with a single PUT and returns the ETag."""
         with self.create_client() as s3:
             return self._put_blocks(s3, (), range(self.args.size_mb))
 
@@ -175,7 +174,6 @@ class LargeUpload:
         }
 
     def verify(self) -> dict[str, Any]:
-        """Downloads the object and compares each MiB with the generated body."""
         held, number, wrong = bytearray(), 0, 0
 
         def take(data: bytes) -> None:

@@ -72,7 +72,6 @@ class Codec:
 
     @property
     def backend(self) -> str:
-        """The library in use: "isa-l" or "zfec"."""
         return self._engine.name
 
     def encode(self, data: Sequence[Buffer], parity: Sequence[Buffer]) -> None:
@@ -246,7 +245,6 @@ def _common_row_length(rows: Sequence[Buffer]) -> int:
 
 @lru_cache(maxsize=1)
 def _load_isal() -> Any | None:
-    """Returns the first ISA-L library that loads and matches zfec, or None."""
     for name in _isal_candidates():
         try:
             library = _ffi.dlopen(name)

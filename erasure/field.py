@@ -42,8 +42,7 @@ def multiplication_table(factor: int) -> bytes:
     return b"\0" + bytes(_EXP[log + _LOG[value]] for value in range(1, 256))
 
 
-def inverse(value: int) -> int:
-    """Returns the multiplicative inverse of a nonzero value."""
+def invert_element(value: int) -> int:
     if value == 0:
         raise SingularMatrix("zero has no inverse")
     return _EXP[255 - _LOG[value]]
@@ -76,7 +75,9 @@ def invert(matrix: Matrix) -> Matrix:
         if pivot is None:
             raise SingularMatrix(f"no pivot in column {column} of {size}")
         rows[column], rows[pivot] = rows[pivot], rows[column]
-        rows[column] = rows[column].translate(multiplication_table(inverse(rows[column][column])))
+        rows[column] = rows[column].translate(
+            multiplication_table(invert_element(rows[column][column]))
+        )
         for i in range(size):
             if i != column and rows[i][column]:
                 rows[i] = add(
@@ -87,3 +88,4 @@ def invert(matrix: Matrix) -> Matrix:
 
 # Former names, kept for code that imports them.
 times = multiplication_table
+inverse = invert_element

@@ -167,17 +167,14 @@ def verify(frame: Buffer, *, data_id: bytes, shard: int, block: int) -> bool:
 
 
 def encode_inline(payload: Buffer, *, data_id: bytes, shard: int) -> bytes:
-    """Returns the frame (checksum and payload) of an inline shard, which is a single block 0."""
     return xxh3_128_digest(payload, seed=_checksum_seed(data_id, shard, 0)) + payload
 
 
 def verify_inline(frame: Buffer, *, data_id: bytes, shard: int) -> bool:
-    """Returns whether an inline shard's frame is intact and belongs to the given shard and data id."""
     return verify(frame, data_id=data_id, shard=shard, block=0)
 
 
 def encode_all_inline(payloads: Iterable[Buffer], *, data_id: bytes) -> list[bytes]:
-    """Applies `encode_inline` to the payloads as shards 0, 1, and so on."""
     _check_data_id(data_id)
     return [
         xxh3_128_digest(payload, xxh3_64_intdigest(_SEED.pack(data_id, shard, 0))) + payload

@@ -48,7 +48,6 @@ class Geometry:
 
     @property
     def write_quorum(self) -> int:
-        """The number of drives that must hold a write before it is acknowledged."""
         return max(self.k, self.n // 2 + 1)
 
     @property
@@ -62,7 +61,6 @@ class Geometry:
 
 
 def default_parity(nodes: int, drives_per_node_in_set: int) -> int:
-    """Returns the default parity of a set with `drives_per_node_in_set` drives on each of `nodes` nodes."""
     if nodes < 1 or drives_per_node_in_set < 1:
         raise GeometryError("a set needs at least one node and one drive")
     n = nodes * drives_per_node_in_set
@@ -119,22 +117,23 @@ class Tolerance:
 
     @property
     def usable_fraction(self) -> float:
-        """The fraction of raw capacity that holds data."""
         return self.geometry.k / self.geometry.n
 
     @property
-    def read_drives_dark(self) -> int:
-        """How many drives of a set may be offline with all data still readable."""
+    def max_offline_drives_for_reads(self) -> int:
         return self.geometry.m
 
     @property
-    def write_drives_dark(self) -> int:
-        """How many drives of a set may be offline with writes still possible."""
+    def max_offline_drives_for_writes(self) -> int:
         return self.geometry.n - self.geometry.write_quorum
 
     def usable_bytes(self, raw_bytes: int) -> int:
         """Returns the data capacity of `raw_bytes` of drives, before checksums and metadata."""
         return raw_bytes * self.geometry.k // self.geometry.n
+
+    # Former names, kept for code that calls them.
+    read_drives_dark = max_offline_drives_for_reads
+    write_drives_dark = max_offline_drives_for_writes
 
 
 def compute_tolerance(nodes: int, drives_per_node: int, parity: int | None = None) -> Tolerance:

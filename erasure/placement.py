@@ -33,11 +33,9 @@ class Placement:
     n: int
 
     def slot(self, shard: int) -> int:
-        """Returns the slot that holds `shard`."""
         return slot_of_shard(shard, self.rotation, self.drives_per_node, self.n)
 
     def shard(self, slot: int) -> int:
-        """Returns the shard that `slot` holds."""
         return shard_of_slot(slot, self.rotation, self.drives_per_node, self.n)
 
 
@@ -46,14 +44,14 @@ def place_key(
 ) -> Placement:
     """Returns a key's placement. `drives_per_node` is the number of drives that each node has in one set."""
     return Placement(
-        set_index=set_of(cluster_id, bucket, key, sets),
+        set_index=set_index_for_key(cluster_id, bucket, key, sets),
         rotation=compute_rotation(cluster_id, bucket, key, nodes_in_set),
         drives_per_node=drives_per_node,
         n=nodes_in_set * drives_per_node,
     )
 
 
-def pool_of(cluster_id: bytes, bucket: str, key: str, weights: Sequence[int]) -> int:
+def pool_index_for_key(cluster_id: bytes, bucket: str, key: str, weights: Sequence[int]) -> int:
     """Returns the index of a key's pool. A pool with weight 0 receives no keys.
 
     Starting with the newest, each pool takes its share of the keys that would go to the older pools. A new pool
@@ -74,8 +72,7 @@ def pool_of(cluster_id: bytes, bucket: str, key: str, weights: Sequence[int]) ->
     return 0
 
 
-def set_of(cluster_id: bytes, bucket: str, key: str, sets: int) -> int:
-    """Returns the index of a key's erasure set."""
+def set_index_for_key(cluster_id: bytes, bucket: str, key: str, sets: int) -> int:
     return _hash_key(cluster_id, bucket, key, _SET_PERSON) % _require_positive(sets, "sets")
 
 
@@ -87,14 +84,12 @@ def compute_rotation(cluster_id: bytes, bucket: str, key: str, nodes_in_set: int
 
 
 def slot_of_shard(shard: int, rotation: int, drives_per_node: int, n: int) -> int:
-    """Returns the slot that holds a shard, given a rotation in nodes."""
     if not 0 <= shard < n:
         raise GeometryError(f"shard {shard} of a set of {n}")
     return (shard + rotation * drives_per_node) % n
 
 
 def shard_of_slot(slot: int, rotation: int, drives_per_node: int, n: int) -> int:
-    """Returns the shard that a slot holds. This is the inverse of `slot_of_shard`."""
     if not 0 <= slot < n:
         raise GeometryError(f"slot {slot} of a set of {n}")
     return (slot - rotation * drives_per_node) % n
@@ -121,3 +116,5 @@ def _require_positive(count: int, what: str) -> int:
 # Former names, kept for code that imports them.
 place = place_key
 rotation = compute_rotation
+pool_of = pool_index_for_key
+set_of = set_index_for_key

@@ -46,7 +46,7 @@ class ReadPlan:
         return tuple(sorted(source.shard for source in self.chosen))
 
     @property
-    def missing_data(self) -> tuple[int, ...]:
+    def missing_data_shards(self) -> tuple[int, ...]:
         """Data shards that are not chosen and so must be reconstructed, ascending."""
         chosen = {source.shard for source in self.chosen}
         return tuple(shard for shard in range(self.k) if shard not in chosen)
@@ -57,6 +57,9 @@ class ReadPlan:
         for source in self.chosen:
             asked.setdefault(source.node, []).append(source.shard)
         return {node: tuple(sorted(shards)) for node, shards in asked.items()}
+
+    # Former names, kept for code that calls them.
+    missing_data = missing_data_shards
 
 
 def plan_read(available: Sequence[ShardSource], k: int) -> ReadPlan:
@@ -93,7 +96,6 @@ def pick_replacements(
 
 
 def _best_source_per_shard(sources: Iterable[ShardSource]) -> list[ShardSource]:
-    """Returns the best source for each shard, in shard order."""
     best: dict[int, ShardSource] = {}
     for source in sources:
         rival = best.get(source.shard)
@@ -128,7 +130,6 @@ def _choose_sources(
 
 
 def _best_shards(held: list[ShardSource], wanted: int, k: int) -> list[ShardSource]:
-    """Returns the best `wanted` of one node's shards: data shards first, then by cost."""
     return sorted(held, key=lambda s: (s.shard >= k, s.cost, s.shard))[:wanted]
 
 

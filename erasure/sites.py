@@ -53,7 +53,7 @@ def count_site_drives(drives_per_node: int, sites: Sequence[str]) -> dict[str, i
     return {site: found[site] for site in dict.fromkeys(sites)}
 
 
-def pool_parity(nodes: int, drives_per_node: int, sites: Sequence[str] = ()) -> int:
+def default_pool_parity(nodes: int, drives_per_node: int, sites: Sequence[str] = ()) -> int:
     """Returns a pool's default parity: enough to lose any two nodes, or any site with at most half of a set."""
     members = group_drives([drives_per_node] * nodes)[0]
     set_nodes = len({node for node, _ in members})
@@ -82,3 +82,4 @@ def compute_site_losses(
 dealt = interleave_sites
 losses = compute_site_losses
 site_drives = count_site_drives
+pool_parity = default_pool_parity

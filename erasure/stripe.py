@@ -62,7 +62,6 @@ class StripeLayout:
         return stripe * self.stripe_data_bytes
 
     def stripe_bytes(self, stripe: int) -> int:
-        """Returns the number of data bytes in a stripe."""
         return min(self.stripe_data_bytes, self.size_bytes - self.stripe_start(stripe))
 
     def block_bytes(self, stripe: int) -> int:
@@ -72,28 +71,25 @@ class StripeLayout:
         return -(-self.stripe_bytes(stripe) // self.k)
 
     def frame_bytes(self, stripe: int) -> int:
-        """Returns the length of a stripe's frame (checksum and payload) in each shard."""
         return CHECKSUM_BYTES + self.block_bytes(stripe)
 
     def frame_offset(self, stripe: int) -> int:
-        """Returns the offset of a stripe's frame in a shard file."""
         self._check_stripe_index(stripe)
         return HEADER_BYTES + stripe * (CHECKSUM_BYTES + self.full_block_bytes)
 
-    def stripes_for(self, start: int, end: int) -> range:
-        """Returns the stripes that hold bytes [start, end) of the object."""
+    def stripes_in_range(self, start: int, end: int) -> range:
         if not 0 <= start <= end <= self.size_bytes:
             raise LayoutError(f"bytes {start} to {end} of {self.size_bytes}")
         if start == end:
             return range(0)
         return range(start // self.stripe_data_bytes, (end - 1) // self.stripe_data_bytes + 1)
 
-    def data_slices(self, stripe: int) -> list[tuple[int, int]]:
+    def data_bytes_per_row(self, stripe: int) -> list[tuple[int, int]]:
         """Returns (row, data bytes) for each of the k rows. The rest of a row is padding."""
         carried, row_bytes = self.stripe_bytes(stripe), self.block_bytes(stripe)
         return [(row, min(max(carried - row * row_bytes, 0), row_bytes)) for row in range(self.k)]
 
-    def range_slices(self, stripe: int, start: int, end: int) -> list[tuple[int, int, int]]:
+    def row_slices_in_range(self, stripe: int, start: int, end: int) -> list[tuple[int, int, int]]:
         """Returns the parts of a stripe that lie within bytes [start, end) of the object, in order.
 
         Each is (row, start offset, end offset) within that row's payload; rows outside the range are omitted. The
@@ -101,7 +97,7 @@ class StripeLayout:
         """
         origin, row_bytes = self.stripe_start(stripe), self.block_bytes(stripe)
         slices = []
-        for row, carried in self.data_slices(stripe):
+        for row, carried in self.data_bytes_per_row(stripe):
             row_origin = origin + row * row_bytes
             first = max(start - row_origin, 0)
             past = min(end - row_origin, carried)
@@ -112,3 +108,8 @@ class StripeLayout:
     def _check_stripe_index(self, stripe: int) -> None:
         if not 0 <= stripe * self.stripe_data_bytes < self.size_bytes:
             raise LayoutError(f"stripe {stripe} of {self.stripes}")
+
+    # Former names, kept for code that calls them.
+    stripes_for = stripes_in_range
+    data_slices = data_bytes_per_row
+    range_slices = row_slices_in_range

@@ -39,9 +39,9 @@ def combine_tolerances(pools: Iterable[Shape]) -> ClusterTolerance:
     every = [compute_tolerance(*pool) for pool in pools]
     return ClusterTolerance(
         read_nodes=min(each.read_nodes_dark for each in every),
-        read_drives=min(each.read_drives_dark for each in every),
+        read_drives=min(each.max_offline_drives_for_reads for each in every),
         write_nodes=min(each.write_nodes_dark for each in every),
-        write_drives=min(each.write_drives_dark for each in every),
+        write_drives=min(each.max_offline_drives_for_writes for each in every),
     )
 
 

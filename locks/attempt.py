@@ -46,8 +46,8 @@ class LockService(Protocol):
 class RoundRunner:
     """Sends one round of lock requests to the servers, and waits up to `attempt_s` for a quorum of grants.
 
-    While queued at the gate server, it repeats the request halfway through each period. That restarts the period
-    and keeps its queue position, until `deadline_s`.
+    While queued at the gate (the first server asked), it repeats the request halfway through each period. That
+    restarts the period and keeps its queue position, until `deadline_s`.
     """
 
     def __init__(
@@ -79,7 +79,7 @@ class RoundRunner:
             self._send_to_new_targets()
             while self._should_repeat_request():
                 await self._wait_for_outcome(0.5)
-                if (gate := self.round.gate) is not None:
+                if (gate := self.round.gate_server) is not None:
                     self._until_s = self._compute_round_deadline()
                     self._send_acquire((gate,))
             await self._wait_for_outcome(1.0)
@@ -100,10 +100,9 @@ class RoundRunner:
         return min(service.clock.monotonic() + service.policy.attempt_s, self._deadline_s)
 
     def _should_repeat_request(self) -> bool:
-        return self.round.gate is not None and self._until_s < self._deadline_s
+        return self.round.gate_server is not None and self._until_s < self._deadline_s
 
     async def _wait_for_outcome(self, share: float) -> None:
-        """Waits for the outcome, for at most this fraction of the remaining time."""
         left_s = self._until_s - self._service.clock.monotonic()
         await asyncio.wait((self._finished,), timeout=max(0.0, left_s * share))
 
@@ -121,7 +120,7 @@ class RoundRunner:
         self._send_release(servers)
 
     def _send_to_new_targets(self) -> None:
-        if servers := self.round.take_targets():
+        if servers := self.round.take_servers_to_ask():
             self._send_acquire(servers)
 
     def _send_acquire(self, servers: tuple[str, ...]) -> None:
@@ -136,7 +135,7 @@ class RoundRunner:
         number = self._times_asked
 
         def answered(server: str, reply: Reply | None) -> None:
-            if server == self.round.gate:
+            if server == self.round.gate_server:
                 if isinstance(reply, Refused) and number < self._times_asked:
                     return  # a repeated request has superseded this one and is still queued
                 if isinstance(reply, Granted):
@@ -159,7 +158,7 @@ class RoundRunner:
         elif self._early_timeout is None and not self._queued and self.round.contended:
             late_s = self._service.policy.late_s
             self._early_timeout = asyncio.get_running_loop().call_later(late_s, self._end_early)
-        self._send_release(self.round.take_releases())
+        self._send_release(self.round.take_servers_to_release())
 
     def _send_release(self, servers: tuple[str, ...]) -> None:
         if servers:

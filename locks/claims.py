@@ -29,8 +29,7 @@ class LockIndex:
         self._deadlines: list[tuple[float, int, Waiter]] = []  # heap; may contain stale entries
         self._next_ticket = 1
 
-    def find(self, key: AttemptKey) -> Grant | None:
-        """Returns the grant for exactly this request, if any."""
+    def find_grant(self, key: AttemptKey) -> Grant | None:
         grants = self._grants.get(key[0].node)
         return grants.get(key) if grants is not None else None
 
@@ -41,8 +40,7 @@ class LockIndex:
         entry = self.entries.get(resource)
         return entry.held_by(owner) if entry is not None else None
 
-    def holds_all(self, grant: Grant) -> bool:
-        """Returns whether the grant still holds all its resources, none having been force-released."""
+    def is_grant_intact(self, grant: Grant) -> bool:
         entries = self.entries
         return all(r in entries and grant in entries[r].holders for r in grant.key[1])
 
@@ -70,12 +68,12 @@ class LockIndex:
             entry.holders[grant] = None
         self.size += len(resources)
 
-    def extend(self, grant: Grant, expires_s: float) -> None:
+    def extend_lease(self, grant: Grant, expires_s: float) -> None:
         """Extends a lease. `expires_s` must not be earlier than that of any other grant."""
         grant.expires_s = expires_s
         self._grants[grant.owner.node].move_to_end(grant.key)
 
-    def drop(self, grant: Grant) -> bool:
+    def drop_grant(self, grant: Grant) -> bool:
         """Ends a grant. Returns True if its resources have waiters, which the caller must then promote."""
         self._remove_grant(grant)
         waited_for = False
@@ -102,7 +100,7 @@ class LockIndex:
     def _remove_grant(self, grant: Grant) -> None:
         del self._grants[grant.owner.node][grant.key]
         if grant.waited_for:
-            self.graph.unmark(grant)
+            self.graph.clear_waited_for(grant)
 
     def has_waiters(self, grant: Grant) -> bool:
         for resource in grant.key[1]:
@@ -148,12 +146,11 @@ class LockIndex:
             del line[waiter]
         self.size -= len(waiter.resources)
 
-    def admit(self, waiter: Waiter, now_s: float, expires_s: float) -> None:
-        """Turns a waiter into a holder."""
+    def grant_to_waiter(self, waiter: Waiter, now_s: float, expires_s: float) -> None:
         self.dequeue(waiter)
         self.grant(waiter.key, waiter.mode, now_s, expires_s)
         for resource in waiter.resources:
-            self.graph.mark(self.entries[resource])
+            self.graph.mark_waited_for(self.entries[resource])
 
     def can_grant(self, waiter: Waiter) -> bool:
         """Returns whether the waiter is first in all its queues and conflicts with no holder."""
@@ -194,7 +191,7 @@ class LockIndex:
         return min(times, default=None)
 
     # Former names, kept for code that calls them.
-    whole = holds_all
+    whole = is_grant_intact
     blocker = find_blocker
     take = remove_resource
     wanted = has_waiters
@@ -204,6 +201,10 @@ class LockIndex:
     overdue = find_overdue_waiter
     expired = find_expired_grant
     next_end_s = next_expiry_s
+    find = find_grant
+    admit = grant_to_waiter
+    drop = drop_grant
+    extend = extend_lease
 
 
 # Former names, kept for code that imports them.

@@ -24,10 +24,9 @@ class WaitGraph:
         self.waited_for: dict[Owner, int] = {}  # number of each owner's grants that have waiters
 
     def add(self, waiter: Waiter) -> None:
-        """Registers a waiter that has joined its queues."""
         self._waiting.setdefault(waiter.owner, {})[waiter] = None
         for resource in waiter.resources:
-            self.mark(self._entries[resource])
+            self.mark_waited_for(self._entries[resource])
 
     def remove(self, waiter: Waiter) -> None:
         mine = self._waiting[waiter.owner]
@@ -35,7 +34,7 @@ class WaitGraph:
         if not mine:
             del self._waiting[waiter.owner]
 
-    def mark(self, entry: Entry) -> None:
+    def mark_waited_for(self, entry: Entry) -> None:
         """Marks the entry's holders as waited for if it has a queue."""
         if not entry.line:
             return
@@ -44,8 +43,7 @@ class WaitGraph:
                 grant.waited_for = True
                 self.waited_for[grant.owner] = self.waited_for.get(grant.owner, 0) + 1
 
-    def unmark(self, grant: Grant) -> None:
-        """Removes the mark of a grant that has ended."""
+    def clear_waited_for(self, grant: Grant) -> None:
         grant.waited_for = False
         left = self.waited_for[grant.owner] - 1
         if left:
@@ -79,7 +77,6 @@ class WaitGraph:
     def _find_blocking_owners(
         self, resource: str, owner: Owner, mode: LockMode, until: Waiter | None
     ) -> list[Owner]:
-        """Returns the owners that a request waits for at one resource: conflicting holders and earlier waiters."""
         entry = self._entries.get(resource)
         if entry is None:
             return []
@@ -92,3 +89,5 @@ class WaitGraph:
 
     # Former names, kept for code that calls them.
     closes_circle = would_deadlock
+    mark = mark_waited_for
+    unmark = clear_waited_for

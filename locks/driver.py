@@ -21,8 +21,8 @@ from locks.messages import (
     Release,
     Reply,
     Request,
+    normalize_resources,
     resource_class,
-    resource_set,
 )
 from locks.policy import LockPolicy
 from locks.ports import LockClock, LockObserver, LockRng, LockTransport, call_with_timeout
@@ -55,7 +55,6 @@ class HeldLock:
         self._released = False
 
     def valid(self) -> bool:
-        """Returns whether the holder may still act under the lock."""
         return not self._released and self._keeper.valid(self._service.clock.monotonic())
 
     def check(self) -> None:
@@ -94,7 +93,7 @@ class LockService:
         policy: LockPolicy | None = None,
         doubtful: Callable[[str], bool] = lambda server: False,
     ) -> None:
-        """`doubtful` reports whether a failure detector considers a server unresponsive; see `suspect`."""
+        """`doubtful` reports whether a failure detector considers a server unresponsive; see `set_suspected`."""
         self.clock = clock
         self.policy = policy if policy is not None else LockPolicy()
         self.servers = servers
@@ -128,7 +127,7 @@ class LockService:
         `taken` means that the lock was just found held, so the request queues immediately.
         `lock_class` labels errors and metrics, and defaults to the first resource's class.
         """
-        wanted = resource_set(resources)
+        wanted = normalize_resources(resources)
         assert wanted, "nothing to lock"
         named = lock_class if lock_class is not None else resource_class(wanted[0])
         begun_s = self.clock.monotonic()
@@ -151,7 +150,7 @@ class LockService:
             await self.clock.sleep(delay_s)
         raise AssertionError("the last attempt returns or raises")
 
-    def suspect(self, server: str, is_suspected: bool) -> None:
+    def set_suspected(self, server: str, is_suspected: bool) -> None:
         """Marks a server as suspect. It still receives requests but is the last choice for the gate."""
         (self._suspects.add if is_suspected else self._suspects.discard)(server)
 
@@ -183,7 +182,7 @@ class LockService:
 
         def answered(task: asyncio.Task[Reply]) -> None:
             failed = task.cancelled() or task.exception() is not None
-            self.suspect(server, failed)
+            self.set_suspected(server, failed)
             then(server, None if failed else task.result())
 
         call = call_with_timeout(self._transport, server, message, timeout_s)
@@ -277,6 +276,9 @@ class LockService:
         self._stop_refreshing(held)
         held.lost.set()
         self._observer.on_lost(held.lock_class)
+
+    # Former names, kept for code that calls them.
+    suspect = set_suspected
 
 
 def _build_error(attempt: Attempt, lock_class: str, attempts: int) -> LockFailure:

@@ -10,13 +10,13 @@ AttemptKey: TypeAlias = tuple[Owner, tuple[str, ...]]  # owner and resources
 
 
 class Queued(NamedTuple):
-    """The request was queued. A `WaitResult` with the same ticket follows."""
+    """A lock request was queued. A `WaitResult` with the same ticket follows."""
 
     ticket: int
 
 
 class WaitResult(NamedTuple):
-    """The outcome of a queued request."""
+    """The outcome of a queued lock request: granted or refused."""
 
     ticket: int
     owner: Owner

@@ -47,7 +47,7 @@ class Owner(msgspec.Struct, array_like=True, frozen=True, order=True):
 
 
 class Acquire(msgspec.Struct, array_like=True, frozen=True, tag=1):
-    """Requests all of `resources` (see `resource_set`) or none.
+    """Requests all of `resources` (see `normalize_resources`) or none.
 
     `deadline_s` is how many more seconds the caller waits; nothing is granted after that.
     With `wait`, a request for a held lock is queued instead of refused.
@@ -154,8 +154,7 @@ def decode(data: bytes) -> Message:
         raise LockMessageError(str(error)) from error
 
 
-def resource_set(names: Iterable[str]) -> tuple[str, ...]:
-    """Returns the canonical form of a set of resources: sorted and without duplicates."""
+def normalize_resources(names: Iterable[str]) -> tuple[str, ...]:
     return tuple(sorted(set(names)))
 
 
@@ -165,3 +164,4 @@ def resource_class(resource: str) -> str:
 
 # Former names, kept for code that imports them.
 TellTable = GetTable
+resource_set = normalize_resources

@@ -48,7 +48,6 @@ class Recovery:
         return asked_s >= self._settled_s
 
     def record_table(self, peer: str) -> None:
-        """Records that a peer has sent its complete table."""
         if peer in self._peers:
             self._reported.add(peer)
 

@@ -48,6 +48,8 @@ class RoundState(StrEnum):
 
 
 class LossCause(StrEnum):
+    """Why a round of lock requests did not get a quorum of grants."""
+
     TAKEN = "taken"  # enough servers reported that others hold it
     OVERLOADED = "overloaded"  # the lock servers are at a limit
     STALE = "stale"  # a newer process of this node has superseded this one
@@ -77,7 +79,7 @@ _CAUSE_PRIORITY = (
 class Round:
     """Counts the grants and refusals of one lock request until it has a quorum or cannot get one.
 
-    The caller reports events, reads `state` and sends to the servers from `take_targets`.
+    The caller reports events, reads `state` and sends to the servers from `take_servers_to_ask`.
     `servers` lists all lock servers in an order that all clients share. See the module docstring for `queued`.
     """
 
@@ -113,7 +115,7 @@ class Round:
         self._asked = 0
         self._to_release: list[str] = []
 
-    def take_targets(self) -> tuple[str, ...]:
+    def take_servers_to_ask(self) -> tuple[str, ...]:
         """Returns the servers to send the request to now. Each is returned once."""
         asking = self._to_ask
         if asking:
@@ -146,17 +148,17 @@ class Round:
         return self.state
 
     def close(self) -> tuple[str, ...]:
-        """Ends the round and returns the servers to release, including those pending in `take_releases`.
-        Grants that arrive later appear in `take_releases`.
+        """Ends the round and returns the servers to release, including those pending in `take_servers_to_release`.
+        Grants that arrive later appear in `take_servers_to_release`.
         """
         if self.state is RoundState.PENDING:
             self._mark_lost()
         elif self.state is RoundState.WON and not self._closed:
             self._closed = True
             self._to_release.extend(self._possible_grantors())
-        return self.take_releases()
+        return self.take_servers_to_release()
 
-    def take_releases(self) -> tuple[str, ...]:
+    def take_servers_to_release(self) -> tuple[str, ...]:
         """Returns the servers that may hold an unwanted grant. Each is returned once, and again if its grant
         arrives afterwards, because the release may have overtaken the request.
         """
@@ -165,14 +167,13 @@ class Round:
         return releases
 
     @property
-    def gate(self) -> str | None:
+    def gate_server(self) -> str | None:
         """The server at which this round is queued before it asks the others."""
         at_gate = self._queued and self.state is RoundState.PENDING and not self.granted
         return self.servers[self._asked - 1] if at_gate and self._asked else None
 
     @property
     def contended(self) -> bool:
-        """Whether any server reported that others hold the lock."""
         return any(
             _CAUSES[refusal.reason] is LossCause.TAKEN for refusal in self._refusals.values()
         )
@@ -185,7 +186,6 @@ class Round:
 
     @property
     def holder(self) -> Owner | None:
-        """One of the lock's holders, if a server named one."""
         return next((r.holder for r in self._refusals.values() if r.holder is not None), None)
 
     def _on_granted(self, server: str, lease_s: float) -> RoundState:
@@ -232,4 +232,6 @@ class Round:
         ]
 
     # Former names, kept for code that calls them.
-    to_ask = take_targets
+    to_ask = take_servers_to_ask
+    gate = gate_server
+    take_releases = take_servers_to_release

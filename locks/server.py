@@ -1,6 +1,6 @@
 """Dispatches lock requests to a `LockTable` and delivers the responses through callbacks.
 
-Like the table, it does no I/O. The caller must call `tick` by `wake_at_s`, which is in the past whenever an
+Like the table, it does no I/O. The caller must call `tick` by `next_tick_s`, which is in the past whenever an
 operation has left results pending.
 """
 

@@ -35,7 +35,7 @@ class LockServerDriver:
         self.server.handle(message, answer, self._clock.monotonic())
         if not answers:
             future = asyncio.get_running_loop().create_future()
-        if self._timer is None or future is not None or self.server.table.has_results:
+        if self._timer is None or future is not None or self.server.table.has_wait_results:
             self._schedule_timer()
         return answers[0] if future is None else future
 
@@ -91,8 +91,7 @@ class LockServerDriver:
         self._tick()
 
     def _schedule_timer(self) -> None:
-        """Moves the timer forward if the table's next event is earlier."""
-        wake_s = self.server.table.wake_at_s()
+        wake_s = self.server.table.next_tick_s()
         if wake_s is None or (self._timer is not None and self._timer_s <= wake_s):
             return
         if self._timer is not None:

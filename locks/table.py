@@ -127,8 +127,8 @@ class LockTable:
         """Releases a grant or cancels a queued request. Returns the outcomes of affected waiters."""
         key = (msg.owner, msg.resources)
         known = True
-        if (grant := self.claims.find(key)) is not None:
-            if self.claims.drop(grant):
+        if (grant := self.claims.find_grant(key)) is not None:
+            if self.claims.drop_grant(grant):
                 self._promote_waiters(msg.resources, now_s)
         elif (waiter := self.claims.waiters.get(key)) is not None:
             self._refuse_waiter(waiter, now_s, _RELEASED)
@@ -154,7 +154,7 @@ class LockTable:
             if grant is None or grant.expires_s <= now_s:
                 lost.append(resource)
             elif grant.expires_s < now_s + self.lease_s:
-                self.claims.extend(grant, now_s + self.lease_s)
+                self.claims.extend_lease(grant, now_s + self.lease_s)
         if lost and self._recovery is not None and not self._try_end_recovery(now_s):
             lost = self._adopt_lock(owner, msg.mode, tuple(lost), now_s)
         return Refreshed(False, tuple(lost)) if lost else _REFRESHED
@@ -185,7 +185,7 @@ class LockTable:
             early.popitem(last=False)
         return self._take_results()
 
-    def wake_at_s(self) -> float | None:
+    def next_tick_s(self) -> float | None:
         """Returns when `tick` next has work, possibly in the past, or None if nothing is scheduled."""
         if self._results:
             return float("-inf")
@@ -199,8 +199,7 @@ class LockTable:
         return min(times, default=None)
 
     @property
-    def has_results(self) -> bool:
-        """Whether waiters' outcomes are pending for the next `tick`."""
+    def has_wait_results(self) -> bool:
         return bool(self._results)
 
     def set_incarnation(self, node: str, incarnation: int, now_s: float) -> list[WaitResult]:
@@ -256,8 +255,7 @@ class LockTable:
         """Ends recovery because all lock servers have new incarnations, so no earlier lock has a quorum."""
         self._recovery = None
 
-    def open_now(self) -> None:
-        """Ends recovery unconditionally, at an operator's request."""
+    def force_end_recovery(self) -> None:
         self._recovery = None
 
     @property
@@ -266,7 +264,6 @@ class LockTable:
         return self._recovery is not None
 
     def export_table(self, now_s: float, *, max_entries: int = 50_000) -> Locks:
-        """Returns this server's grants for a peer that has restarted."""
         complete = self.claims.size <= max_entries and self._recovery is None
         return Locks(tuple(self.snapshot(now_s, limit=max_entries)), complete)
 
@@ -300,13 +297,13 @@ class LockTable:
     ) -> Granted | Refused | Queued:
         owner, resources = key
         claims = self.claims
-        if (mine := claims.find(key)) is not None:
-            if mine.mode is msg.mode and mine.expires_s > now_s and claims.holds_all(mine):
+        if (mine := claims.find_grant(key)) is not None:
+            if mine.mode is msg.mode and mine.expires_s > now_s and claims.is_grant_intact(mine):
                 if blocker := claims.find_blocker(owner, msg.mode, resources):
                     # Both were adopted from peers, and only one can have had a quorum. It could be either, so
                     # neither is renewed and neither is dropped.
                     return _build_held_refusal(blocker, now_s)
-                claims.extend(mine, now_s + self.lease_s)  # a repeated request
+                claims.extend_lease(mine, now_s + self.lease_s)  # a repeated request
                 return self._granted
             self._drop_grant(mine, now_s)
         if (waiter := claims.waiters.get(key)) is not None:
@@ -363,7 +360,7 @@ class LockTable:
             return []
         key = (owner, unknown)
         too_many = self.claims.size + len(unknown) > self._max_entries
-        if too_many or self.claims.find(key) is not None:
+        if too_many or self.claims.find_grant(key) is not None:
             return list(unknown)
         self._grant(key, mode, now_s)
         return []
@@ -375,11 +372,10 @@ class LockTable:
 
     def _drop_grant(self, grant: Grant, now_s: float) -> None:
         """Ends a grant and promotes the waiters for its resources."""
-        if self.claims.drop(grant):
+        if self.claims.drop_grant(grant):
             self._promote_waiters(grant.key[1], now_s)
 
     def _revoke_grant(self, grant: Grant, now_s: float) -> None:
-        """Revokes a grant whose holder has restarted, is suspect or has let the lease expire."""
         self.broken += 1
         self._drop_grant(grant, now_s)
 
@@ -416,7 +412,7 @@ class LockTable:
                     del entries[resource]
 
     def _grant_to_waiter(self, waiter: Waiter, now_s: float) -> None:
-        self.claims.admit(waiter, now_s, now_s + self.lease_s)
+        self.claims.grant_to_waiter(waiter, now_s, now_s + self.lease_s)
         self._results.append(
             WaitResult(waiter.ticket, waiter.owner, waiter.resources, self._granted)
         )
@@ -464,6 +460,9 @@ class LockTable:
     all_fresh = skip_recovery
     tell = export_table
     by_name = list_by_name
+    open_now = force_end_recovery
+    wake_at_s = next_tick_s
+    has_results = has_wait_results
 
 
 def _list_holders(resource: str, entry: Entry, now_s: float) -> Iterator[LockEntry]:

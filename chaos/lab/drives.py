@@ -157,7 +157,6 @@ class VirtualDrives:
 
     @with_locked_state
     def fail_writes(self, node: int, drive: int, count: int = 1) -> None:
-        """Fails the next `count` block writes with EIO."""
         self._add_faults(node, drive, fail_writes=count)
         self.context.state.faults[self._state_key(node, drive)].pop("fail_writes")
 
@@ -175,7 +174,6 @@ class VirtualDrives:
 
     @with_locked_state
     def discard_writes(self, node: int, drive: int) -> None:
-        """Makes the drive acknowledge writes but discard them."""
         self._add_faults(node, drive, lie=True)
 
     @with_locked_state
@@ -305,7 +303,6 @@ class VirtualDrives:
         self._add_faults(node, drive, bad=known + bad)
 
     def read_stats(self, node: int, drive: int) -> dict[str, int]:
-        """Returns the block request counters: read, write, fsync and errors."""
         return dict(
             self._call_drive_server(node, do="stats")["stats"][str(self._fuse_dir(node, drive))]
         )

@@ -40,7 +40,6 @@ ROOT = HERE.parents[1]  # contains the `chaos` package, which the reaper process
 
 
 def find_missing_requirement() -> str | None:
-    """Returns the reason why the laboratory cannot run on this machine, or None if it can."""
     if sys.platform != "linux":
         return "the laboratory needs Linux"
     if os.geteuid():
@@ -61,7 +60,7 @@ def find_missing_requirement() -> str | None:
 
 
 class Lab:
-    """A set of virtual hosts, numbered from 1, with their network (`fabric`) and virtual `drives`.
+    """A set of virtual hosts, numbered from 1, with their virtual network and drives.
 
     Leaving the `with` block, `down()` or the exit of the owning process (which a reaper process watches) removes
     processes, mounts, loop devices and namespaces. The next `up()` with the same name removes anything that a crash
@@ -209,7 +208,6 @@ class Lab:
         return self.context.log_path(host)
 
     def enter_netns(self, host: int | str) -> contextlib.AbstractContextManager[None]:
-        """Returns a context in which the calling thread creates its sockets on `host`."""
         return enter_netns(self.context.netns_name(host))
 
     def popen(self, host: int | str, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
@@ -227,7 +225,6 @@ class Lab:
         return pids_in_netns(self.context.netns_name(node))
 
     def wait_for_port(self, node: int, port: int, timeout: float = 20) -> None:
-        """Waits until node:port accepts a TCP connection from the client host."""
 
         def attempt() -> bool:
             with self.enter_netns("client"), contextlib.suppress(OSError):

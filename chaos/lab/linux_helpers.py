@@ -54,7 +54,6 @@ def wait_until(test: Callable[[], T], timeout_s: float, what: str, step_s: float
 
 
 def pids_in_netns(netns: str) -> list[int]:
-    """Returns the processes in the namespace, all of which the laboratory started."""
 
     def key(path: str) -> tuple[int, int]:
         info = os.stat(path)

@@ -43,7 +43,6 @@ class LabNetwork:
         self.add_host("client")
 
     def add_host(self, host: int | str) -> None:
-        """Creates the host's namespace with fixed MAC and IP addresses and connects it to the bridge."""
         context, netns, port = self.context, self.context.netns_name(host), _bridge_port_name(host)
         slow = context.state.slow.pop(str(host), None)  # the power-off stopped its relay
         number = 100 if host == "client" else 10 + int(host)

@@ -17,7 +17,6 @@ from pathlib import Path
 
 
 def relay_frames(tap_a: str, tap_b: str, config: str) -> None:
-    """Copies frames between two tap devices with delay, jitter, loss and a rate limit."""
     taps = []
     for name in (tap_a, tap_b):
         fd = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)

@@ -135,7 +135,6 @@ class FuseDisk(threading.Thread):
 
 
 def serve_control_socket(sock_path: str) -> None:
-    """Serves control requests on a Unix socket, one JSON request per connection."""
     libc.prctl(57, 1, 0, 0, 0)  # PR_SET_IO_FLUSHER: never wait for our own writeback
     listener = socket.socket(socket.AF_UNIX)
     listener.bind(f"{sock_path}.new")

@@ -12,7 +12,7 @@ import typer
 
 from erasure.errors import ErasureError
 from erasure.geometry import Tolerance, compute_tolerance
-from erasure.sites import SiteLoss, compute_site_losses, pool_parity
+from erasure.sites import SiteLoss, compute_site_losses, default_pool_parity
 from node.cli.admin_requests import add_commands
 from node.cli.client import probe_http_status
 from node.cli.declare import commands
@@ -149,7 +149,7 @@ def plan_capacity(
         if volumes is not None:
             nodes, drives, node_sites = _parse_topology(volumes)
         size = parse_drive_size(drive_size)
-        default = compute_tolerance(nodes, drives, pool_parity(nodes, drives, node_sites))
+        default = compute_tolerance(nodes, drives, default_pool_parity(nodes, drives, node_sites))
         chosen = [parity] if parity is not None else _list_parity_choices(default)
         rows = [compute_tolerance(nodes, drives, m) for m in chosen]
     except (ErasureError, ValueError) as error:
@@ -172,8 +172,12 @@ def plan_capacity(
         shown.add_row(
             f"{row.geometry.k}+{m}",
             f"{format_bytes(row.usable_bytes(raw))} ({row.usable_fraction:.0%})",
-            _format_tolerance(row.read_nodes_dark, row.read_spare_drives, row.read_drives_dark),
-            _format_tolerance(row.write_nodes_dark, row.write_spare_drives, row.write_drives_dark),
+            _format_tolerance(
+                row.read_nodes_dark, row.read_spare_drives, row.max_offline_drives_for_reads
+            ),
+            _format_tolerance(
+                row.write_nodes_dark, row.write_spare_drives, row.max_offline_drives_for_writes
+            ),
             *(
                 [_describe_worst_site_loss(compute_site_losses(row.geometry, drives, node_sites))]
                 if node_sites

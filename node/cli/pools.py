@@ -8,7 +8,7 @@ import typer
 from rich.console import Console
 
 from erasure.errors import ErasureError
-from erasure.sites import pool_parity
+from erasure.sites import default_pool_parity
 from erasure.survival import combine_tolerances
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json
 from node.cli.status_output import format_bytes, format_duration
@@ -76,7 +76,7 @@ def _check_tolerance(pools: list[dict[str, Any]], parity: int | None, *, weaker:
 
 def _get_topology(pool: dict[str, Any], parity: int | None = None) -> tuple[int, int, int]:
     nodes, drives = len(pool["nodes"]), pool["drives_per_node"]
-    return nodes, drives, parity or pool.get("parity") or pool_parity(nodes, drives)
+    return nodes, drives, parity or pool.get("parity") or default_pool_parity(nodes, drives)
 
 
 def _drain_pool(

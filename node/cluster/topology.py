@@ -10,8 +10,8 @@ from hashlib import blake2b
 import msgspec
 
 from erasure.geometry import Geometry, group_drives
-from erasure.placement import pool_of, set_of
-from erasure.sites import pool_parity
+from erasure.placement import pool_index_for_key, set_index_for_key
+from erasure.sites import default_pool_parity
 from node.config.settings import ConfiguredPool, Settings
 from node.config.volumes import sites_by_node
 from node.drives.format_file import DriveFormat, Pool
@@ -77,9 +77,9 @@ class Topology:
         return None if found.index == self.set_for_key(bucket, key).index else found
 
     def _place_key(self, bucket: str, key: str, weights: tuple[int, ...]) -> ErasureSet:
-        pool = pool_of(self.cluster_id, bucket, key, weights)
+        pool = pool_index_for_key(self.cluster_id, bucket, key, weights)
         sets = self._sets_by_pool[pool]
-        return sets[set_of(self.cluster_id, bucket, key, len(sets))]
+        return sets[set_index_for_key(self.cluster_id, bucket, key, len(sets))]
 
     @cached_property
     def _sets_by_pool(self) -> dict[int, tuple[ErasureSet, ...]]:
@@ -173,7 +173,7 @@ def choose_parity(pool: ConfiguredPool, configured: int | None) -> int:
     """Returns the parity for a new pool: the configured value, or the default for its geometry."""
     if configured is not None:
         return configured
-    return pool_parity(len(pool.nodes), pool.drives_per_node, pool.sites)
+    return default_pool_parity(len(pool.nodes), pool.drives_per_node, pool.sites)
 
 
 # ---- handshake -----------------------------------------------------------------------------------

@@ -13,7 +13,7 @@ from typing import Any, Literal, cast
 
 from erasure.errors import ErasureError
 from erasure.geometry import group_drives
-from erasure.sites import interleave_sites, pool_parity
+from erasure.sites import default_pool_parity, interleave_sites
 from node.config import feature_levels
 from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
 from node.config.options import BY_NAME, Address, OpenIdLogin, RemoteTargetConfig, Secret
@@ -300,7 +300,7 @@ def check_pool_geometry(
         problems.append(
             f"HOLDFAST_PARITY={parity} is not valid for stripes of {drives} drives: use 1 to "
             f"{drives // 2}, or unset it for the default of "
-            f"{pool_parity(len(names), counts[0], sites)}"
+            f"{default_pool_parity(len(names), counts[0], sites)}"
             if drives > 1
             else f"HOLDFAST_PARITY={parity}: a single drive has no parity; unset it"
         )

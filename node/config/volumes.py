@@ -193,9 +193,9 @@ def _require_nonempty_pool(volumes: list[Volume], pool: int) -> None:
 
 
 def _reject_multi_pool_nodes(volumes: list[Volume]) -> None:
-    pool_of: dict[str, int] = {}
+    pool_index_for_key: dict[str, int] = {}
     for volume in volumes:
-        if pool_of.setdefault(volume.node, volume.pool) != volume.pool:
+        if pool_index_for_key.setdefault(volume.node, volume.pool) != volume.pool:
             raise ConfigError(
                 f"{volume.node} is listed in two pools: all drives of a node must be in one "
                 "pool. Add new nodes to expand a cluster"

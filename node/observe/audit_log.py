@@ -88,7 +88,6 @@ class AuditOutbox:
         return data[: data.rfind(b"\n") + 1] or b"\n"
 
     def delete_oldest(self) -> None:
-        """Deletes the oldest segment after its delivery."""
         oldest = self.list_segments()[0]
         self.waiting_bytes -= oldest.stat().st_size
         oldest.unlink()
@@ -198,7 +197,6 @@ class AuditLog:
         self._size_bytes += len(line)
 
     async def run(self) -> None:
-        """Stores and delivers lines until cancelled."""
         await asyncio.gather(self._flush_loop(), self._deliver_loop())
 
     async def stop(self) -> None:
@@ -265,7 +263,6 @@ class AuditLog:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
     def _log_problem(self, problem: str) -> None:
-        """Logs the start and the end of a problem, once each."""
         if problem and not self._problem:
             self._log.warning("audit log blocked", reason=problem)
         elif self._problem and not problem:

@@ -29,7 +29,6 @@ class CascadePattern:
 
     @property
     def name(self) -> str:
-        """The value of the metric label `pattern`."""
         return f"{self.cause}_to_{self.effect}"
 
 

@@ -69,7 +69,6 @@ class HealthStats:
 
     @property
     def reason(self) -> str:
-        """The most significant cause of a poor score, as text."""
         if self.warned:
             return "SMART predicts a failure"
         if self.errors / ERROR_ALARM >= max(self.level / AVOID_WRITES_AT, self.drift / DRIFT_ALARM):
@@ -103,7 +102,6 @@ class FailurePredictor:
             self.close_window()
 
     def record_error(self, name: str, weight: float = 1.0) -> None:
-        """Records an error, such as a hang or a corrupt block."""
         member = self.get_member(name)
         member.errors += weight
         _update_rating(member)

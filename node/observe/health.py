@@ -119,14 +119,12 @@ class HealthChecks:
         return True, {"status": "live", "node": self._snapshot().me}
 
     def check_ready(self) -> HealthResult:
-        """Checks that this node can serve reads."""
         snapshot = self._snapshot()
         return _build_result(
             "ready", snapshot, _local_problems(snapshot) + _read_quorum_problems(snapshot)
         )
 
     def check_write_ready(self) -> HealthResult:
-        """Checks that this node reaches a write quorum of every erasure set and of the lock servers."""
         snapshot = self._snapshot()
         return _build_result(
             "ready", snapshot, _local_problems(snapshot) + _write_quorum_problems(snapshot, ())
@@ -140,7 +138,6 @@ class HealthChecks:
         return _build_result("healthy", snapshot, reasons, without)
 
     def check_cluster_read(self) -> HealthResult:
-        """Checks that every erasure set has a read quorum."""
         snapshot = self._snapshot()
         return _build_result(
             "healthy", snapshot, _bootstrap_problems(snapshot) + _read_quorum_problems(snapshot)

@@ -59,12 +59,10 @@ class Log(Protocol):
 
 
 def get_logger(name: str) -> Log:
-    """Returns a structlog logger whose lines carry `logger: name`."""
     return cast(Log, structlog.get_logger(name))
 
 
 def configure(level: str = "info", stream: TextIO | None = None, *, node: str = "") -> None:
-    """Sets up logging for this process. `node` is the node name that each line carries."""
     if level not in LEVELS:
         raise ValueError(f"log level {level!r} must be one of {', '.join(LEVELS)}")
     out = stream if stream is not None else sys.stderr

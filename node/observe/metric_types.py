@@ -60,7 +60,6 @@ class HistogramCell:
             self.sum += value
 
     def cumulative_counts(self) -> list[tuple[str, float]]:
-        """Returns (upper bound, cumulative count) for each bucket, ending with +Inf."""
         bounds = (*map(floatToGoString, self.bounds), "+Inf")
         return list(zip(bounds, map(float, accumulate(self.counts)), strict=True))
 

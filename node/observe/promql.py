@@ -137,7 +137,6 @@ class PromQuery:
         raise ValueError(f"unsupported PromQL function {name}")
 
     def _parse_selector(self, metric: str) -> Callable[[Vector], Vector]:
-        """Parses optional label matchers, and returns the filter that applies them."""
         self.lookback_s.setdefault(metric, 0.0)
         matchers: list[tuple[str, str, bool]] = []
         if self._accept_token("{"):

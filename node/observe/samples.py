@@ -25,7 +25,7 @@ def collect_samples(registry: CollectorRegistry, names: Iterable[str]) -> Sample
 
 
 class SampleWindow:
-    """A sliding window of samples. Only the metrics in `long` are kept for more than FINE_S."""
+    """A sliding window of samples. Metrics are kept for FINE_S seconds, or longer if listed in `long`."""
 
     def __init__(self, long: Iterable[str] = ()) -> None:
         self.time_s = 0.0

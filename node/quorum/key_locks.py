@@ -245,7 +245,7 @@ def new_lock_round(reach: Reachability) -> Round:
     """Returns a lock round in which offline lock servers already count as failed."""
     round_ = Round(reach.all_lock_servers, LockMode.WRITE)
     online_members = {member.node for member in reach.lock_servers}
-    for node in round_.take_targets():
+    for node in round_.take_servers_to_ask():
         if node not in online_members:
             round_.on_error(node)
     return round_

@@ -206,7 +206,7 @@ class BodyWriter:
                     share=SlabQuota.CLIENT,
                 )
                 rows = stripes.row_views(slab.view, layout.k, frame_bytes)
-                for row, carried in layout.data_slices(index):
+                for row, carried in layout.data_bytes_per_row(index):
                     if carried:
                         await body.readinto(rows[row][:carried])
                 if encoding is not None:

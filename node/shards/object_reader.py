@@ -131,8 +131,8 @@ class ShardedObjectReader:
                 layout = StripeLayout(
                     part_slice.part.size, self.record.k, part_slice.part.stripe_bytes
                 )
-                for stripe in layout.stripes_for(part_slice.start, part_slice.end):
-                    rows = layout.range_slices(stripe, part_slice.start, part_slice.end)
+                for stripe in layout.stripes_in_range(part_slice.start, part_slice.end):
+                    rows = layout.row_slices_in_range(stripe, part_slice.start, part_slice.end)
                     await self._read_stripe(part_slice, layout, stripe, [row for row, _, _ in rows])
                     for row, first, past in rows:
                         payload = self._rows.get(row)
@@ -163,7 +163,7 @@ class ShardedObjectReader:
     ) -> None:
         """Reads all rows of a stripe, if memory allows."""
         if self._ahead is None:
-            wanted = layout.stripes_for(part_slice.start, part_slice.end)
+            wanted = layout.stripes_in_range(part_slice.start, part_slice.end)
             short = part_slice.end - part_slice.start <= layout.full_block_bytes
             if short or not self._speed.is_fast():
                 return

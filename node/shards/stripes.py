@@ -39,7 +39,7 @@ def encode_stripe(
     """Hashes the data rows, zeroes the padding, computes parity and checksums all n frames in place."""
     k, frame_bytes = layout.k, layout.frame_bytes(stripe)
     rows = row_views(buffer, n, frame_bytes)
-    for row, carried in layout.data_slices(stripe):
+    for row, carried in layout.data_bytes_per_row(stripe):
         if digest is not None and carried:
             digest(rows[row][:carried])
         padding = len(rows[row]) - carried

@@ -97,7 +97,7 @@ class Client:
 
         def ask() -> None:
             left_s = max(0.0, ATTEMPT_S - (self.clock() - begun_s)) * 0.9
-            for server in round_.take_targets():
+            for server in round_.take_servers_to_ask():
                 message = Acquire(resources, round_.mode, owner, left_s, queued)
                 cluster.send(server, message, partial(answered, server))
 
@@ -108,7 +108,7 @@ class Client:
 
         def decide() -> None:
             nonlocal over
-            release(round_.take_releases())
+            release(round_.take_servers_to_release())
             if over or round_.state is RoundState.PENDING:
                 return
             over = True

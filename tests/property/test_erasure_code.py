@@ -82,7 +82,7 @@ def store(content: bytes, k: int, n: int, stripe_data_bytes: int) -> Stored:
         frame_bytes = layout.frame_bytes(stripe)
         frames = [memoryview(bytearray(frame_bytes)) for _ in range(n)]
         taken = layout.stripe_start(stripe)
-        for row, count in layout.data_slices(stripe):
+        for row, count in layout.data_bytes_per_row(stripe):
             payload = frames[row][CHECKSUM_BYTES:]
             payload[:count] = content[taken : taken + count]
             taken += count
@@ -99,14 +99,14 @@ def store(content: bytes, k: int, n: int, stripe_data_bytes: int) -> Stored:
 def read(stored: Stored, shards: list[int], start: int, end: int) -> bytes:
     """Returns the bytes [start, end), read from the given shards only."""
     layout, found = stored.layout, bytearray()
-    for stripe in layout.stripes_for(start, end):
+    for stripe in layout.stripes_in_range(start, end):
         at, block = layout.frame_offset(stripe), layout.block_bytes(stripe)
         payloads: dict[int, memoryview] = {}
         for shard in shards:
             frame = memoryview(stored.files[shard])[at : at + layout.frame_bytes(stripe)]
             assert verify(frame, data_id=DATA_ID, shard=shard, block=stripe)
             payloads[shard] = frame[CHECKSUM_BYTES:]
-        for row, first, past in layout.range_slices(stripe, start, end):
+        for row, first, past in layout.row_slices_in_range(stripe, start, end):
             if row not in payloads:
                 out = memoryview(bytearray(block))
                 get_codec(layout.k, stored.n).reconstruct(payloads, [row], [out])
@@ -142,11 +142,11 @@ def test_layout_arithmetic(geometry: tuple[int, int], size: int, stripe_data_byt
     last = layout.stripes - 1
     assert layout.stripe_start(last) + layout.stripe_bytes(last) == size
     for stripe in {0, last // 2, last}:
-        slices = layout.data_slices(stripe)
+        slices = layout.data_bytes_per_row(stripe)
         assert [row for row, _ in slices] == list(range(layout.k))
         assert sum(count for _, count in slices) == layout.stripe_bytes(stripe)
         assert 0 < layout.block_bytes(stripe) <= layout.full_block_bytes
-        whole = layout.range_slices(stripe, 0, size)
+        whole = layout.row_slices_in_range(stripe, 0, size)
         assert whole == [(row, 0, count) for row, count in slices if count]
 
 

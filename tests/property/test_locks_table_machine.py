@@ -16,12 +16,12 @@ from locks.messages import (
     Refresh,
     Refused,
     Release,
-    resource_set,
+    normalize_resources,
 )
 from locks.table import LockTable
 
 _NAMES = st.lists(st.sampled_from("abc"), min_size=1, max_size=3).map(
-    lambda names: resource_set(f"object:{name}" for name in names)
+    lambda names: normalize_resources(f"object:{name}" for name in names)
 )
 _NODES = st.sampled_from(["n1", "n2", "n3"])
 _MODES = st.sampled_from(list(LockMode))
@@ -105,7 +105,7 @@ class TableMachine(RuleBasedStateMachine):
     @rule(seconds=st.sampled_from([0.1, 0.5, 2.0, 5.0]))
     def time(self, seconds: float) -> None:
         self.now_s += seconds
-        wake_s = self.table.wake_at_s()
+        wake_s = self.table.next_tick_s()
         busy = self.table.size > 0
         self._late(self.table.tick(self.now_s))
         assert wake_s is not None or not busy

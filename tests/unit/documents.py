@@ -121,8 +121,8 @@ def _geometry_row(found: Tolerance, parity: int | None) -> str:
         f"| {found.nodes} x {found.drives_per_node} "
         f"| {found.geometry.k}+{found.geometry.m}{sets} "
         f"| {found.usable_fraction:.0%} "
-        f"| {_lost(found.read_nodes_dark, found.read_spare_drives, found.read_drives_dark)} "
-        f"| {_lost(found.write_nodes_dark, found.write_spare_drives, found.write_drives_dark)} "
+        f"| {_lost(found.read_nodes_dark, found.read_spare_drives, found.max_offline_drives_for_reads)} "
+        f"| {_lost(found.write_nodes_dark, found.write_spare_drives, found.max_offline_drives_for_writes)} "
         f"| {choice} |"
     )
 

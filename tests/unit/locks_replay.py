@@ -21,7 +21,7 @@ from locks.messages import (
     Refresh,
     Refused,
     Release,
-    resource_set,
+    normalize_resources,
 )
 from locks.table import LockTable
 
@@ -66,7 +66,7 @@ class LockReplayer:
     def _acquire(self, now_s: float, words: list[str], named: dict[str, str]) -> list[str]:
         wait_s = float(named.get("wait", "0"))
         message = Acquire(
-            resource_set(words[2:]),
+            normalize_resources(words[2:]),
             LockMode[words[1].upper()],
             _owner(words[0]),
             float(named.get("deadline", wait_s or 1.0)),
@@ -75,11 +75,13 @@ class LockReplayer:
         return [_reply(self._table.acquire(message, now_s))]
 
     def _release(self, now_s: float, words: list[str], named: dict[str, str]) -> list[str]:
-        late = self._table.release(Release(resource_set(words[1:]), _owner(words[0])), now_s)
+        late = self._table.release(Release(normalize_resources(words[1:]), _owner(words[0])), now_s)
         return ["released", *map(_late, late)]
 
     def _refresh(self, now_s: float, words: list[str], named: dict[str, str]) -> list[str]:
-        reply = self._table.refresh(Refresh(resource_set(words[1:]), _owner(words[0])), now_s)
+        reply = self._table.refresh(
+            Refresh(normalize_resources(words[1:]), _owner(words[0])), now_s
+        )
         return ["refreshed" if reply.ok else f"lost {' '.join(reply.lost)}"]
 
     def _force(self, now_s: float, words: list[str], named: dict[str, str]) -> list[str]:

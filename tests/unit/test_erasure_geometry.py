@@ -63,7 +63,7 @@ def test_default_parity_tolerates_node_failures_from_four_nodes_on() -> None:
             figures = compute_tolerance(nodes, drives)
             assert figures.read_nodes_dark >= 2
             assert figures.write_nodes_dark >= 1
-            spare = figures.write_drives_dark - drives
+            spare = figures.max_offline_drives_for_writes - drives
             # Four single-drive nodes need a majority of three, so they tolerate only one failure.
             assert spare >= (1 if nodes * drives > 4 else 0), "one node and further drives offline"
 

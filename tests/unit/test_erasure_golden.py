@@ -11,7 +11,7 @@ import pytest
 
 from erasure.codec import Backend, Codec, backend_name
 from erasure.frame import ShardHeader, encode_inline, verify, verify_inline, write_checksum
-from erasure.placement import compute_rotation, pool_of, set_of
+from erasure.placement import compute_rotation, pool_index_for_key, set_index_for_key
 from erasure.stripe import StripeLayout
 
 GOLDEN = Path(__file__).parent.parent / "golden" / "erasure"
@@ -64,9 +64,11 @@ def test_golden_placement() -> None:
     golden = load("placement.json")
     cluster_id = bytes.fromhex(golden["cluster_id"])
     for row in golden["placements"]:
-        assert set_of(cluster_id, row["bucket"], row["key"], row["sets"]) == row["set"]
+        assert set_index_for_key(cluster_id, row["bucket"], row["key"], row["sets"]) == row["set"]
         assert (
             compute_rotation(cluster_id, row["bucket"], row["key"], row["nodes"]) == row["rotation"]
         )
     for row in golden["pools"]:
-        assert pool_of(cluster_id, row["bucket"], row["key"], row["weights"]) == row["pool"]
+        assert (
+            pool_index_for_key(cluster_id, row["bucket"], row["key"], row["weights"]) == row["pool"]
+        )

@@ -10,8 +10,8 @@ from erasure.placement import (
     Placement,
     compute_rotation,
     place_key,
-    pool_of,
-    set_of,
+    pool_index_for_key,
+    set_index_for_key,
     shard_of_slot,
     slot_of_shard,
 )
@@ -42,7 +42,7 @@ def test_slot_and_shard_are_inverse() -> None:
 def test_place_combines_set_and_rotation() -> None:
     placement = place_key(CLUSTER, "b", "k", sets=7, nodes_in_set=8, drives_per_node=2)
     assert placement == Placement(
-        set_index=set_of(CLUSTER, "b", "k", 7),
+        set_index=set_index_for_key(CLUSTER, "b", "k", 7),
         rotation=compute_rotation(CLUSTER, "b", "k", 8),
         drives_per_node=2,
         n=16,
@@ -52,7 +52,9 @@ def test_place_combines_set_and_rotation() -> None:
 
 def test_keys_spread_evenly_and_set_and_rotation_are_independent() -> None:
     keys = [f"prefix/{i:06d}" for i in range(8000)]
-    both = Counter((set_of(CLUSTER, "b", k, 4), compute_rotation(CLUSTER, "b", k, 4)) for k in keys)
+    both = Counter(
+        (set_index_for_key(CLUSTER, "b", k, 4), compute_rotation(CLUSTER, "b", k, 4)) for k in keys
+    )
     assert len(both) == 16
     assert min(both.values()) > 400
     assert max(both.values()) < 600
@@ -61,10 +63,10 @@ def test_keys_spread_evenly_and_set_and_rotation_are_independent() -> None:
 def test_the_hash_depends_on_cluster_bucket_and_key() -> None:
     sets = 1 << 32
     places = {
-        set_of(CLUSTER, "a", "b/c", sets),
-        set_of(CLUSTER, "ab", "/c", sets),
-        set_of(CLUSTER, "a", "b/d", sets),
-        set_of(CLUSTER[::-1], "a", "b/c", sets),
+        set_index_for_key(CLUSTER, "a", "b/c", sets),
+        set_index_for_key(CLUSTER, "ab", "/c", sets),
+        set_index_for_key(CLUSTER, "a", "b/d", sets),
+        set_index_for_key(CLUSTER[::-1], "a", "b/c", sets),
         compute_rotation(CLUSTER, "a", "b/c", sets),
     }
     assert len(places) == 5
@@ -74,7 +76,7 @@ def test_pools_take_their_share_and_a_change_moves_no_other_keys() -> None:
     keys = [f"key{number}" for number in range(4000)]
 
     def pools(*weights: int) -> list[int]:
-        return [pool_of(CLUSTER, "b", key, weights) for key in keys]
+        return [pool_index_for_key(CLUSTER, "b", key, weights) for key in keys]
 
     assert set(pools(7)) == {0}
     before, after = pools(100, 100), pools(100, 100, 200)
@@ -96,7 +98,7 @@ def test_positions_that_do_not_exist() -> None:
     with pytest.raises(GeometryError):
         shard_of_slot(-1, 0, 4, 16)
     with pytest.raises(GeometryError):
-        set_of(CLUSTER, "a", "b", 0)
+        set_index_for_key(CLUSTER, "a", "b", 0)
     for weights in ((), (0, 0), (3, -1)):
         with pytest.raises(GeometryError):
-            pool_of(CLUSTER, "b", "k", weights)
+            pool_index_for_key(CLUSTER, "b", "k", weights)

@@ -32,7 +32,7 @@ def asked(plan: ReadPlan) -> dict[object, tuple[int, ...]]:
 def test_local_data_and_one_peer() -> None:
     plan = plan_read(sources(), 8)
     assert asked(plan) == {0: (0, 1, 2, 3), 1: (4, 5, 6, 7)}
-    assert plan.missing_data == ()
+    assert plan.missing_data_shards == ()
 
 
 def test_data_peers_are_preferred_over_parity_peers() -> None:
@@ -43,7 +43,7 @@ def test_data_peers_are_preferred_over_parity_peers() -> None:
 def test_local_parity_saves_a_peer() -> None:
     plan = plan_read(sources(me=3), 8)
     assert asked(plan) == {3: (12, 13, 14, 15), 0: (0, 1, 2, 3)}
-    assert plan.missing_data == (4, 5, 6, 7)
+    assert plan.missing_data_shards == (4, 5, 6, 7)
 
 
 def test_one_parity_peer_is_preferred_over_two_peers() -> None:
@@ -53,7 +53,7 @@ def test_one_parity_peer_is_preferred_over_two_peers() -> None:
 def test_a_lost_local_shard_costs_one_shard_of_a_second_peer() -> None:
     plan = plan_read(sources(lost=[2]), 8)
     assert asked(plan) == {0: (0, 1, 3), 1: (4, 5, 6, 7), 2: (8,)}
-    assert plan.missing_data == (2,)
+    assert plan.missing_data_shards == (2,)
 
 
 def test_slow_peers_come_last_even_if_they_have_the_data() -> None:

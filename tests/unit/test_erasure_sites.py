@@ -8,7 +8,12 @@ from collections import Counter
 import pytest
 
 from erasure.geometry import Geometry, compute_tolerance, group_drives
-from erasure.sites import compute_site_losses, count_site_drives, interleave_sites, pool_parity
+from erasure.sites import (
+    compute_site_losses,
+    count_site_drives,
+    default_pool_parity,
+    interleave_sites,
+)
 
 
 def equal(nodes: int, sites: int) -> tuple[str, ...]:
@@ -19,7 +24,7 @@ def test_order_and_parity_are_unchanged_without_sites() -> None:
     for nodes, drives in itertools.product((1, 2, 3, 4, 6, 8, 16, 20, 32), (1, 2, 4)):
         if nodes * drives > 1:
             assert interleave_sites(range(nodes), ()) == tuple(range(nodes))
-            assert pool_parity(nodes, drives) == compute_tolerance(nodes, drives).geometry.m
+            assert default_pool_parity(nodes, drives) == compute_tolerance(nodes, drives).geometry.m
 
 
 def test_sets_that_span_all_nodes_keep_their_order() -> None:
@@ -59,7 +64,7 @@ def test_every_set_of_a_large_cluster_has_an_even_share_of_each_site(
 def test_default_parity_tolerates_site_loss_where_possible(
     sites: str, drives: int, parity: int, readable: str, writable: str
 ) -> None:
-    assert pool_parity(len(sites), drives, sites) == parity
+    assert default_pool_parity(len(sites), drives, sites) == parity
     n = len(group_drives([drives] * len(sites))[0])
     found = compute_site_losses(Geometry(k=n - parity, n=n), drives, sites)
     assert "".join(loss.site for loss in found if loss.readable) == readable

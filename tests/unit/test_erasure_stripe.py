@@ -21,7 +21,7 @@ def test_a_large_object_over_eight_rows() -> None:
 def test_blocks_are_rounded_up_to_64_and_the_last_row_padded() -> None:
     layout = StripeLayout(3 * MIB, 12, MIB)
     assert layout.full_block_bytes == 87_424
-    slices = layout.data_slices(0)
+    slices = layout.data_bytes_per_row(0)
     assert slices[:11] == [(row, 87_424) for row in range(11)]
     assert slices[11] == (11, MIB - 11 * 87_424)
     assert layout.block_bytes(2) == 87_382, "the last stripe is as long as its data needs"
@@ -30,7 +30,16 @@ def test_blocks_are_rounded_up_to_64_and_the_last_row_padded() -> None:
 def test_rows_beyond_a_short_stripe_are_padding() -> None:
     layout = StripeLayout(9, 8, MIB)
     assert layout.block_bytes(0) == 2
-    assert layout.data_slices(0) == [(0, 2), (1, 2), (2, 2), (3, 2), (4, 1), (5, 0), (6, 0), (7, 0)]
+    assert layout.data_bytes_per_row(0) == [
+        (0, 2),
+        (1, 2),
+        (2, 2),
+        (3, 2),
+        (4, 1),
+        (5, 0),
+        (6, 0),
+        (7, 0),
+    ]
 
 
 @pytest.mark.parametrize("size", [1, 7, 8, 9, 100_000])
@@ -45,24 +54,24 @@ def test_an_empty_object_is_a_header() -> None:
     layout = StripeLayout(0, 8, MIB)
     assert layout.stripes == 0
     assert layout.shard_file_bytes == HEADER_BYTES
-    assert layout.stripes_for(0, 0) == range(0)
+    assert layout.stripes_in_range(0, 0) == range(0)
     with pytest.raises(LayoutError, match="stripe 0 of 0"):
         layout.block_bytes(0)
 
 
 def test_stripes_for_ranges() -> None:
     layout = StripeLayout(2 * MIB + 1000, 8, MIB)
-    assert layout.stripes_for(0, 1) == range(1)
-    assert layout.stripes_for(MIB - 1, MIB + 1) == range(2)
-    assert layout.stripes_for(MIB, 2 * MIB) == range(1, 2)
-    assert layout.stripes_for(0, layout.size_bytes) == range(3)
-    assert list(layout.stripes_for(5, 5)) == []
+    assert layout.stripes_in_range(0, 1) == range(1)
+    assert layout.stripes_in_range(MIB - 1, MIB + 1) == range(2)
+    assert layout.stripes_in_range(MIB, 2 * MIB) == range(1, 2)
+    assert layout.stripes_in_range(0, layout.size_bytes) == range(3)
+    assert list(layout.stripes_in_range(5, 5)) == []
 
 
 @pytest.mark.parametrize(("start", "end"), [(-1, 4), (5, 4), (0, 11), (11, 11)])
 def test_ranges_outside_the_object(start: int, end: int) -> None:
     with pytest.raises(LayoutError):
-        StripeLayout(10, 2, 4).stripes_for(start, end)
+        StripeLayout(10, 2, 4).stripes_in_range(start, end)
 
 
 @pytest.mark.parametrize("figures", [(-1, 1, 1), (1, 0, 1), (1, 1, 0), (1 << 63, 1, 1)])

@@ -52,7 +52,7 @@ ALIASES = {
     "locks.recovery:Recovery.counts": "locks.recovery:Recovery.accepts_table",
     "locks.recovery:Recovery.over": "locks.recovery:Recovery.is_over",
     "locks.recovery:Recovery.told": "locks.recovery:Recovery.record_table",
-    "locks.round:Round.to_ask": "locks.round:Round.take_targets",
+    "locks.round:Round.to_ask": "locks.round:Round.take_servers_to_ask",
     "locks.server:LockServer.node_incarnation": "locks.server:LockServer.set_incarnation",
     "locks.server:LockServer.suspected": "locks.server:LockServer.set_suspected",
     "locks.server_driver:LockServerDriver.node_incarnation": "locks.server_driver:LockServerDriver.set_incarnation",

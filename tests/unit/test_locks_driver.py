@@ -382,7 +382,7 @@ def test_waiters_take_over_from_a_suspect_holder() -> None:
         assert not waiting.done()
         for server in world.names[1:]:
             world.drivers[server].set_suspected("n1", True)
-        alive.suspect("n1", True)
+        alive.set_suspected("n1", True)
         await waiting
         assert seen.acquired_s[0] < 3.5
         assert held.valid()  # unaware so far; the drives' base check keeps this safe

@@ -23,8 +23,8 @@ from locks.messages import (
     Released,
     decode,
     encode,
+    normalize_resources,
     resource_class,
-    resource_set,
 )
 
 _OWNER = Owner("node1:9002", 3, 77)
@@ -86,5 +86,8 @@ def test_invalid_messages_are_refused(data: bytes) -> None:
 
 
 def test_resources_are_normalized_and_have_a_class() -> None:
-    assert resource_set(["object:b/z", "object:b/a", "object:b/z"]) == ("object:b/a", "object:b/z")
+    assert normalize_resources(["object:b/z", "object:b/a", "object:b/z"]) == (
+        "object:b/a",
+        "object:b/z",
+    )
     assert resource_class("object:b/with:colon") == "object"

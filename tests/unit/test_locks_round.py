@@ -14,8 +14,8 @@ _RECOVERING = Refused(RefusalReason.RECOVERING)
 
 def _direct(mode: LockMode = LockMode.WRITE, servers: tuple[str, ...] = _FOUR) -> Round:
     round_ = Round(servers, mode)
-    assert round_.take_targets() == servers
-    assert round_.take_targets() == ()
+    assert round_.take_servers_to_ask() == servers
+    assert round_.take_servers_to_ask() == ()
     return round_
 
 
@@ -41,7 +41,7 @@ def test_late_grant_after_the_win_is_released_with_the_others() -> None:
     round_ = _direct()
     for server in _FOUR:
         round_.on_reply(server, _YES)
-    assert round_.take_releases() == ()
+    assert round_.take_servers_to_release() == ()
     assert sorted(round_.close()) == ["a", "b", "c", "d"]
     assert round_.close() == ()
 
@@ -52,8 +52,8 @@ def test_unresponsive_server_is_released_again_after_a_late_grant() -> None:
         round_.on_reply(server, _YES)
     assert sorted(round_.close()) == ["a", "b", "c", "d"]
     round_.on_reply("d", _YES)
-    assert round_.take_releases() == ("d",)
-    assert round_.take_releases() == ()
+    assert round_.take_servers_to_release() == ("d",)
+    assert round_.take_servers_to_release() == ()
 
 
 def test_is_lost_as_soon_as_no_quorum_is_left_and_late_grants_are_released() -> None:
@@ -63,9 +63,9 @@ def test_is_lost_as_soon_as_no_quorum_is_left_and_late_grants_are_released() -> 
     assert round_.on_reply("c", _TAKEN) is RoundState.LOST
     assert round_.cause is LossCause.TAKEN
     assert round_.holder == _OTHER
-    assert sorted(round_.take_releases()) == ["a", "d"]
+    assert sorted(round_.take_servers_to_release()) == ["a", "d"]
     assert round_.on_reply("d", _YES) is RoundState.LOST
-    assert round_.take_releases() == ("d",)
+    assert round_.take_servers_to_release() == ("d",)
 
 
 def test_an_error_may_hide_a_grant() -> None:
@@ -75,7 +75,7 @@ def test_an_error_may_hide_a_grant() -> None:
     assert round_.state is RoundState.PENDING
     assert round_.on_error("b") is RoundState.LOST
     assert round_.cause is LossCause.UNREACHABLE
-    assert sorted(round_.take_releases()) == ["a", "b", "c", "d"]
+    assert sorted(round_.take_servers_to_release()) == ["a", "b", "c", "d"]
 
 
 def test_response_after_an_error_counts() -> None:
@@ -91,7 +91,7 @@ def test_timeout_loses_a_pending_round() -> None:
     round_ = _direct()
     round_.on_reply("a", _YES)
     assert round_.on_timeout() is RoundState.LOST
-    assert sorted(round_.take_releases()) == ["a", "b", "c", "d"]
+    assert sorted(round_.take_servers_to_release()) == ["a", "b", "c", "d"]
     won = _direct(servers=("a",))
     won.on_reply("a", _YES)
     assert won.on_timeout() is RoundState.WON
@@ -132,41 +132,41 @@ def test_loss_cause_precedence(reasons: str, cause: LossCause) -> None:
 class TestQueued:
     def test_gate_server_is_called_first(self) -> None:
         round_ = Round(_FOUR, LockMode.WRITE, queued=True)
-        assert round_.take_targets() == ("a",)
-        assert round_.take_targets() == ()
+        assert round_.take_servers_to_ask() == ("a",)
+        assert round_.take_servers_to_ask() == ()
         round_.on_reply("a", _YES)
-        assert round_.take_targets() == ("b", "c", "d")
+        assert round_.take_servers_to_ask() == ("b", "c", "d")
         round_.on_reply("b", _YES)
         assert round_.on_reply("d", _YES) is RoundState.WON
 
     def test_a_gate_that_fails_or_recovers_is_replaced(self) -> None:
         round_ = Round(_FOUR, LockMode.WRITE, queued=True)
-        round_.take_targets()
+        round_.take_servers_to_ask()
         round_.on_error("a")
-        assert round_.take_targets() == ("b",)
+        assert round_.take_servers_to_ask() == ("b",)
         round_.on_reply("b", _YES)
-        assert round_.take_targets() == ("c", "d")
+        assert round_.take_servers_to_ask() == ("c", "d")
         other = Round(_FOUR, LockMode.WRITE, queued=True)
-        other.take_targets()
+        other.take_servers_to_ask()
         other.on_reply("a", _RECOVERING)
-        assert other.take_targets() == ("b",)
+        assert other.take_servers_to_ask() == ("b",)
         assert other.on_reply("b", _RECOVERING) is RoundState.LOST
-        assert other.take_targets() == ()
+        assert other.take_servers_to_ask() == ()
 
     def test_held_gate_ends_the_round_without_releases(self) -> None:
         round_ = Round(_FOUR, LockMode.WRITE, queued=True)
-        round_.take_targets()
+        round_.take_servers_to_ask()
         assert round_.on_reply("a", _TAKEN) is RoundState.LOST
         assert round_.close() == ()
 
     def test_only_called_servers_are_released(self) -> None:
         round_ = Round(_FOUR, LockMode.WRITE, queued=True)
-        round_.take_targets()
+        round_.take_servers_to_ask()
         round_.on_timeout()
         assert round_.close() == ("a",)
 
     def test_one_server_is_gate_and_quorum(self) -> None:
         round_ = Round(("a",), LockMode.WRITE, queued=True)
-        round_.take_targets()
+        round_.take_servers_to_ask()
         assert round_.on_reply("a", _YES) is RoundState.WON
-        assert round_.take_targets() == ()
+        assert round_.take_servers_to_ask() == ()

@@ -17,7 +17,7 @@ from locks.messages import (
     RefusalReason,
     Refused,
     Release,
-    resource_set,
+    normalize_resources,
 )
 from locks.server import LockServer
 from locks.table import LockTable
@@ -40,7 +40,9 @@ def _owner(attempt: int, node: str = "n1") -> Owner:
 def _ask(
     attempt: int, *names: str, mode: LockMode = _W, wait_s: float = 0.0, node: str = "n1"
 ) -> Acquire:
-    return Acquire(resource_set(names), mode, _owner(attempt, node), wait_s or 1.0, wait_s > 0)
+    return Acquire(
+        normalize_resources(names), mode, _owner(attempt, node), wait_s or 1.0, wait_s > 0
+    )
 
 
 def test_a_step_does_not_touch_the_other_locks() -> None:
@@ -69,14 +71,14 @@ def test_leases_of_one_node_end_in_order_of_their_refresh() -> None:
     for number in range(4):
         table.acquire(_ask(number, f"object:b/{number}"), float(number))
     table.refresh(Refresh(("object:b/0",), _owner(0)), 4.0)
-    assert table.wake_at_s() == 10.0
+    assert table.next_tick_s() == 10.0
     table.tick(10.0)
     assert [e.resource for e in table.snapshot(10.0)] == ["object:b/0", "object:b/2", "object:b/3"]
     table.tick(12.0)
     assert [e.resource for e in table.snapshot(12.0)] == ["object:b/0"]
     table.tick(13.0)
     assert table.size == 0
-    assert table.wake_at_s() is None
+    assert table.next_tick_s() is None
 
 
 def test_by_name_no_page_is_short_before_the_last_one() -> None:

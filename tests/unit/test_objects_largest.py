@@ -74,7 +74,9 @@ def test_last_bytes_are_in_the_last_part() -> None:
         MAX_OBJECT_BYTES,
     )
     layout = StripeLayout(MAX_PART_BYTES, 2, MIB)
-    assert layout.stripes_for(MAX_PART_BYTES - 1, MAX_PART_BYTES) == range(5 * 1024 - 1, 5 * 1024)
+    assert layout.stripes_in_range(MAX_PART_BYTES - 1, MAX_PART_BYTES) == range(
+        5 * 1024 - 1, 5 * 1024
+    )
 
 
 @pytest.mark.parametrize("algorithm", ["CRC32", "CRC32C", "CRC64NVME"])

@@ -54,16 +54,13 @@ class Metrics:
         self.process = ProcessMetrics(r, clock)
 
     def render(self) -> bytes:
-        """Returns all metrics in the Prometheus text format."""
         return generate_latest(self.registry)
 
     def list_families(self) -> list[MetricFamily[Any]]:
-        """Returns the counters, gauges and histograms of all subsystems."""
         members = (each for subsystem in vars(self).values() for each in vars(subsystem).values())
         return [each for each in members if isinstance(each, MetricFamily)]
 
     def list_warnings(self) -> list[str]:
-        """Returns warnings about degraded drives and peers and about cascading failures, for the console."""
         cascades = (
             f"cascading failure: {name.replace('_', ' ')}"
             for name in self.cascades.active_patterns()

@@ -67,7 +67,6 @@ class CallMetrics:
         )
 
     def record_outcome(self, path: str, name: str, outcome: str, *seconds: float) -> None:
-        """Records the durations of calls with the same outcome."""
         cells = self._cells.get((path, name, outcome))
         if cells is None:
             latency = None if outcome in INSTANT_OUTCOMES else self.seconds.cell(path, name)

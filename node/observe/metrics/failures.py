@@ -13,7 +13,7 @@ from node.runtime.interfaces import Clock
 
 
 class CascadeMetrics:
-    """Feeds failure events to the cascade correlator and exports the patterns that it recognizes."""
+    """Feeds failure events to the cascade detector and exports the patterns that it recognizes."""
 
     def __init__(self, r: CollectorRegistry, clock: Clock | None) -> None:
         self._clock = clock
@@ -55,11 +55,9 @@ class HealthScoreMetrics:
         )
 
     def peers_avoided_at(self, step: AvoidanceLevel) -> list[str]:
-        """Returns the peers whose condition is `step` or worse."""
         return [name for name, peer in self.peers.members.items() if peer.step >= step]
 
     def drive_avoidance(self, drive: str) -> AvoidanceLevel:
-        """Returns the condition of the local drive with the path `drive`."""
         member = self.drives.members.get(drive)
         return AvoidanceLevel.PREFERRED if member is None else member.step
 

@@ -12,7 +12,7 @@ _MARGIN_BOUNDS = (0.0, 1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 7.0, 8.0, 12.0, 16.0)
 
 
 class QuorumMetrics:
-    """Records the failure tolerance of erasure sets, the spare shards (margin) of writes, and peer latency."""
+    """Records the failure tolerance of erasure sets, the spare shards of writes, and peer latency."""
 
     def __init__(self, r: CollectorRegistry) -> None:
         self._margin_wanted: dict[int, int] = {}
@@ -59,7 +59,7 @@ class QuorumMetrics:
         self._write_tolerance.cell(name).value = float(write_tolerance)
 
     def set_required_spares(self, wanted: Mapping[int, int]) -> None:
-        """Sets, per erasure set, the number of spare shards below which a write counts as thin."""
+        """Sets, per erasure set, the number of spare shards below which a write counts as at risk."""
         self._margin_wanted = dict(wanted)
         for set_index in wanted:
             self._thin_writes.cell(str(set_index))
