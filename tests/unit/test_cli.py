@@ -142,7 +142,7 @@ async def run(settings, ending, *_):
     print("stopped")
     {statement}
 
-process.run = run
+process.run_until_shutdown = run
 process.serve(None)
 """
     done = subprocess.run(
@@ -162,7 +162,7 @@ async def run(settings, ending, *_):
     subprocess.Popen(["sh", "-c", "sleep 0.5; echo closed >{tmp_path}/drive"])
     return 0
 
-process.run = run
+process.run_until_shutdown = run
 process.serve(None)
 """
     subprocess.run([sys.executable, "-c", program], timeout=60, check=True)
@@ -180,10 +180,10 @@ async def run(settings, ending, *_):
     starts = Path({str(starts)!r})
     before = starts.read_text() if starts.exists() else ""
     starts.write_text(f"{{before}}{{os.getpid()}} {{sys.argv[1:]}} {{os.environ['OF_NODE']}}\\n")
-    ending.ask(restart=not before)
+    ending.request(restart=not before)
     return 0
 
-process.run = run
+process.run_until_shutdown = run
 process.serve(None)
 """
     command, environment = [sys.executable, "-c", program, "a", "b c"], {"OF_NODE": "1"}

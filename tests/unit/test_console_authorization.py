@@ -144,7 +144,7 @@ async def test_user_without_permissions_is_denied_on_every_route(console: Consol
 def test_console_ports_offer_no_way_to_bypass_authorization() -> None:
     """A handler that reads an object or a user without authorization fails the type check."""
     for port, members in (
-        (interfaces.BucketAdmin, {"list_buckets", "usage", "configure_bucket", "resync"}),
+        (interfaces.BucketAdmin, {"list_buckets", "get_usage", "configure_bucket", "resync"}),
         (interfaces.ClusterDirectory, {"accounts", "master_keys"}),
         (
             interfaces.AccountAndKeyAdmin,

@@ -27,7 +27,7 @@ class Cpu:
 
 def test_a_node_starts_without_the_console() -> None:
     parts = "{'jinja2', 'node.status.cluster_view', 'node.console.app', 'node.admin_api.models'}"
-    asked = f"import sys, node.app.compose; print({parts} & sys.modules.keys())"
+    asked = f"import sys, node.app.storage_node; print({parts} & sys.modules.keys())"
     done = subprocess.run(
         [sys.executable, "-c", asked], capture_output=True, text=True, timeout=100
     )
