@@ -14,7 +14,7 @@ import msgspec
 from .directory import (
     MAX_ACCESS_KEYS,
     USER_NAME,
-    check_key,
+    check_access_key,
     check_limit,
     check_name,
     next_version,
@@ -41,20 +41,19 @@ MAX_CLIENTS = 100
 _URL = re.compile(r"https?://[A-Za-z0-9.\-]+(:[0-9]{1,5})?(/[A-Za-z0-9._~\-]+)*")
 
 
-def account_id(name: str) -> str:
+def derive_account_id(name: str) -> str:
     """Returns the 12-digit id for an account name. It is deterministic and never that of the default account."""
     digest = hashlib.sha256(b"holdfast-account:" + name.encode()).digest()
     return str(10**11 + int.from_bytes(digest[:8], "big") % (9 * 10**11))
 
 
 def add_account(directory: Directory, name: str, key: AccessKey, *, now_s: float) -> Directory:
-    """Adds an account with one access key and no identities."""
     check_name(USER_NAME, "account", name)
-    identifier = account_id(name)
-    if name in directory.owner_names or identifier in directory.identities:
+    identifier = derive_account_id(name)
+    if name in directory.owner_names or identifier in directory.directories_by_account:
         raise AccountExists(name)
     check_limit("account", name, len(directory.accounts), MAX_ACCOUNTS)
-    check_key(key)
+    check_access_key(key)
     if key.id in directory.all_key_ids:
         raise AccessKeyExists(key.id)
     account = Account(
@@ -78,7 +77,7 @@ def remove_account(directory: Directory, name: str) -> Directory:
     return next_version(directory, accounts=tuple(a for a in directory.accounts if a.name != name))
 
 
-def change_keys(
+def change_account_keys(
     directory: Directory,
     account: str,
     change: Callable[[tuple[AccessKey, ...]], tuple[AccessKey, ...]],
@@ -125,7 +124,7 @@ def _apply_to_account(
 
 def set_alias(directory: Directory, account: str, alias: str) -> Directory:
     """Sets an account's alias, or removes it if `alias` is ""."""
-    if alias and any(alias == each.alias for each in directory.identities.values()):
+    if alias and any(alias == each.alias for each in directory.directories_by_account.values()):
         raise AccountExists(alias)
     return modify_account(directory, account, lambda inside: next_version(inside, alias=alias))
 
@@ -150,7 +149,6 @@ def add_provider(directory: Directory, provider: Provider) -> Directory:
 
 
 def change_provider(directory: Directory, provider: Provider) -> Directory:
-    """Replaces the client IDs and thumbprints of an existing provider."""
     find_provider(directory, provider.name)
     _check_client_count(provider)
     return next_version(directory, providers=replace_by_name(directory.providers, provider))
@@ -177,3 +175,5 @@ def _check_client_count(provider: Provider) -> None:
 
 # Former names, kept for code that imports them.
 within = modify_account
+account_id = derive_account_id
+change_keys = change_account_keys

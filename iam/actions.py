@@ -124,7 +124,6 @@ _SIMILARITY_CUTOFF = 0.75  # difflib similarity cutoff; "GetObjekt" scores 0.9 a
 
 
 def policy_warnings(document: Document) -> tuple[str, ...]:
-    """Returns one warning for each unknown action in the policy."""
     named = {action for statement in document.statements for action in statement.actions}
     if document.minio:
         named = {each for each in named if not _is_minio_action(each)}
@@ -154,10 +153,9 @@ def new_policy_warnings(before: Directory, after: Directory) -> dict[str, tuple[
 
 
 def _iter_policy_texts(directory: Directory) -> Iterator[tuple[str, str]]:
-    """Yields the name and text of the managed and inline policies of all accounts."""
     for policy in directory.policies:
         yield policy.name, policy.document
-    for holder in directory.holders:
+    for holder in directory.policy_holders:
         for inline in holder.inline:
             yield f"{holder.name}/{inline.name}", inline.document
     for account in directory.accounts:

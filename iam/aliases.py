@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
-from .patterns import glob, parse_wildcards
+from .patterns import compile_glob, parse_wildcards
 
 # The AWS equivalents of admin API actions. The others concern the cluster and have no AWS name.
 STANDS_FOR: Mapping[str, tuple[str, ...]] = {
@@ -71,7 +71,7 @@ def add_policy_aliases(operator: str, key: str, values: Sequence[str]) -> Sequen
 def _matches_policy(value: str, arns: tuple[str, str], wild: bool) -> bool:
     if not wild:
         return value in arns
-    return any(map(glob(parse_wildcards(value)), arns))
+    return any(map(compile_glob(parse_wildcards(value)), arns))
 
 
 # Former names, kept for code that imports them.

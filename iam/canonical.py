@@ -105,7 +105,6 @@ def string_to_sign(amz_date: str, scope: str, canonical: bytes) -> str:
 # keys only for the current date and their own region, so an attacker cannot evict entries.
 @lru_cache(maxsize=SIGNING_KEYS_KEPT)
 def signing_key(secret_key: str, date: str, region: str, service: str) -> bytes:
-    """Returns the 32-byte signing key for a secret, day, region and service."""
     key = hmac.digest(b"AWS4" + secret_key.encode(), date.encode(), "sha256")
     key = hmac.digest(key, region.encode(), "sha256")
     key = hmac.digest(key, service.encode(), "sha256")

@@ -149,7 +149,6 @@ def _parse_header(
 
 
 def _parse_authorization(value: str) -> dict[str, str]:
-    """Returns the Credential, SignedHeaders and Signature of an Authorization header."""
     if not value:
         raise AuthError("AccessDenied", "The Authorization header is empty")
     if len(value) > MAX_AUTHORIZATION_BYTES:
@@ -248,7 +247,6 @@ def _parse_date_header(value: str) -> str:
 
 
 def _extract_auth_parameters(raw_query: bytes) -> dict[str, str]:
-    """Returns a query's decoded authentication parameters, or an empty dict."""
     if not (b"Amz-" in raw_query or b"Signature=" in raw_query or b"AWSAccessKeyId" in raw_query):
         return {}
     found: dict[str, str] = {}

@@ -18,8 +18,6 @@ from .patterns import normalize_key
 
 
 class KeySource(StrEnum):
-    """The component that sets a condition key."""
-
     DECISION = "iam.decide"  # the principal and the resource's owner
     FACES = "node.s3.authorization.condition_keys, node.iam_api.api"  # any request
     S3 = "node.s3.authorization.condition_keys"
@@ -78,7 +76,6 @@ def is_known_key(key: str) -> bool:
 
 
 def find_key_source(key: str) -> KeySource | None:
-    """Returns the component that sets the key, or None if the key is unknown."""
     head, slash, tag = normalize_key(key).partition("/")
     if not slash or tag:
         found = CONDITION_KEYS.get(head + slash)

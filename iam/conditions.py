@@ -41,6 +41,8 @@ Maker: TypeAlias = Callable[[Sequence[str], bool], Test]
 
 
 class Quantifier(StrEnum):
+    """The prefix of a condition operator that says how it applies to a key with several values."""
+
     NONE = ""
     FOR_ALL = "ForAllValues"
     FOR_ANY = "ForAnyValue"

@@ -33,7 +33,7 @@ from .evaluate import (
     evaluate_minio_permissions,
     load_policy,
 )
-from .ids import load_trust
+from .ids import load_trust_policy
 from .minio.requests import REQUEST_DETAILS
 from .model import (
     ANONYMOUS,
@@ -108,7 +108,7 @@ def authorize(
     found = _get_cached_policies(directory, principal)
     if found is None:
         return Decision.IMPLICIT_DENY
-    account = directory.account_of(owner) if owner else principal.account
+    account = directory.get_account_id(owner) if owner else principal.account
     same_account = account == principal.account
     if principal.kind is PrincipalKind.OWNER and request.action in POLICY_ACTIONS and same_account:
         return Decision.ALLOW
@@ -132,7 +132,6 @@ def authorize(
 
 
 def has_minio_policy(directory: Directory, principal: Principal) -> bool:
-    """Returns whether a policy of the principal or of its access key is in MinIO's dialect."""
     found = _get_cached_policies(directory, principal)
     return found is not None and _has_minio_policy(principal, found)
 
@@ -181,7 +180,7 @@ def lacks_second_factor(principal: Principal, action: str) -> bool:
     return by_own_key and action.lower().startswith(IDENTITY_ACTIONS)
 
 
-def may_assume(
+def may_assume_role(
     directory: Directory,
     principal: Principal,
     account: str,
@@ -204,7 +203,7 @@ def may_assume(
     resolved = _add_principal_keys(principal, request, found.keys, account)
     if not _key_policy_allows(principal, resolved):
         return False
-    trust = [load_trust(role.trust, role.principals or ())]
+    trust = [load_trust_policy(role.trust, role.principals or ())]
     if evaluate(trust, resolved) is not Decision.ALLOW:
         return False
     own = authorize(directory, principal, request)
@@ -220,8 +219,7 @@ def may_assume(
     return evaluate(trust, replace(resolved, direct=True)) is Decision.ALLOW
 
 
-def is_public(resource_policy: AnyPolicy, request: Request) -> bool:
-    """Returns whether the bucket policy alone allows this request from an anonymous caller."""
+def allows_anonymous_request(resource_policy: AnyPolicy, request: Request) -> bool:
     decision = authorize(Directory(), ANONYMOUS, request, resource_policy=resource_policy)
     return decision is Decision.ALLOW
 
@@ -290,7 +288,7 @@ def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPo
     kind = principal.kind
     if kind is PrincipalKind.ANONYMOUS:
         return PrincipalPolicies((), {"aws:PrincipalType": kind.value, **_BY_NO_SERVICE})
-    identities = directory.identities.get(principal.account)
+    identities = directory.directories_by_account.get(principal.account)
     if identities is None:
         return None
     keys: dict[str, ContextValue] = {
@@ -353,7 +351,6 @@ def _names_principal_directly(resource: Sequence[AnyPolicy], resolved: Request) 
 
 
 def _key_policy_allows(principal: Principal, resolved: Request) -> bool:
-    """Returns whether the access key's own policy, if it has one, allows the request."""
     text = principal.key_policy
     return not text or evaluate([load_policy(text)], resolved) is Decision.ALLOW
 
@@ -361,7 +358,6 @@ def _key_policy_allows(principal: Principal, resolved: Request) -> bool:
 def _collect_restrictions(
     directory: Directory, principal: Principal, own: PrincipalPolicies
 ) -> list[Sequence[CompiledPolicy]]:
-    """Returns the sets of policies that must each allow a request: the boundary and the session policies."""
     limits: list[Sequence[CompiledPolicy]] = [own.boundary] if own.boundary else []
     session = principal.session
     if session is not None and session.has_policies:
@@ -372,7 +368,7 @@ def _collect_restrictions(
 def _load_session_policies(
     directory: Directory, principal: Principal, session: Session
 ) -> list[CompiledPolicy]:
-    index = directory.identities[principal.account].policy_index
+    index = directory.directories_by_account[principal.account].policy_index
     texts = [index[name].document for name in session.policies if name in index]
     return [load_policy(text) for text in (session.policy, *texts) if text]
 
@@ -380,3 +376,5 @@ def _load_session_policies(
 # Former names, kept for code that imports them.
 Own = PrincipalPolicies
 lookup = find_credential
+may_assume = may_assume_role
+is_public = allows_anonymous_request

@@ -1,7 +1,7 @@
 """Operations on the users, access keys, groups and roles of an immutable `Directory`.
 
 Each returns a new directory or raises an IamError. They act on one account (see ``accounts.modify_account``).
-Policy operations are in ``policies`` and MFA devices in ``mfa``.
+Policy operations are in ``policies`` and MFA devices in ``mfa``. A holder is a user, group or role.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ from .model import (
     Tags,
     User,
 )
-from .strict_validation import parse_new
+from .strict_validation import parse_submitted_policy
 
 MAX_USERS = 10_000
 MAX_GROUPS = 1_000
@@ -100,7 +100,7 @@ def remove_user(directory: Directory, name: str) -> Directory:
     )
 
 
-def move_user(directory: Directory, name: str, path: str) -> Directory:
+def set_user_path(directory: Directory, name: str, path: str) -> Directory:
     check_path(path)
     return update_holder(directory, get_user(directory, name), path=path)
 
@@ -136,7 +136,7 @@ def set_user_enabled(directory: Directory, name: str, enabled: bool) -> Director
 
 
 def add_access_key(directory: Directory, user_name: str, key: AccessKey) -> Directory:
-    check_key(key)
+    check_access_key(key)
     if key.id in directory.all_key_ids:
         raise AccessKeyExists(key.id)
     user = get_user(directory, user_name)
@@ -151,8 +151,7 @@ def remove_access_key(directory: Directory, access_key_id: str) -> Directory:
 
 
 def change_access_key(directory: Directory, key: AccessKey) -> Directory:
-    """Replaces the access key that has the same id, for example to change its secret, policy or expiry."""
-    check_key(key)
+    check_access_key(key)
     return _replace_key(directory, key)
 
 
@@ -178,16 +177,15 @@ def add_role(directory: Directory, role: Role) -> Directory:
         raise RoleExists(role.name)
     check_limit("role", role.name, len(directory.roles), MAX_ROLES)
     check_path(role.path)
-    parse_new(role.trust, PolicyKind.TRUST)
+    parse_submitted_policy(role.trust, PolicyKind.TRUST)
     return next_version(directory, roles=(*directory.roles, role))
 
 
 def change_role(directory: Directory, role: Role) -> Directory:
-    """Replaces the role of the same name, to change its trust policy, description or maximum session duration."""
     old = get_role(directory, role.name)
     check_path(role.path)
     if role.trust != old.trust:
-        parse_new(role.trust, PolicyKind.TRUST)
+        parse_submitted_policy(role.trust, PolicyKind.TRUST)
         role = msgspec.structs.replace(role, principals=None)
     return next_version(directory, roles=replace_by_name(directory.roles, role))
 
@@ -214,7 +212,6 @@ def add_group(directory: Directory, name: str, *, now_s: float, path: str = "/")
 
 
 def change_group(directory: Directory, name: str, *, new: str, path: str) -> Directory:
-    """Renames or moves a group, keeping its members and policies."""
     group = get_group(directory, name)
     check_name(OTHER_NAME, "group", new)
     check_path(path)
@@ -253,7 +250,6 @@ def remove_member(directory: Directory, group_name: str, user_name: str) -> Dire
 
 
 def next_version(directory: Directory, **fields: object) -> Directory:
-    """Returns the next version of the directory with the given fields replaced. Its indexes are rebuilt."""
     return msgspec.structs.replace(directory, version=directory.version + 1, **fields)
 
 
@@ -269,14 +265,14 @@ def check_path(path: str) -> None:
         )
 
 
-def check_key(key: AccessKey) -> None:
+def check_access_key(key: AccessKey) -> None:
     check_name(_KEY_ID, "access key", key.id)
     if not _SECRET.fullmatch(key.secret):
         raise InvalidName(
             "access key", key.id, "a secret key must have 8 to 128 visible ASCII characters"
         )
     if key.policy:
-        parse_new(key.policy)
+        parse_submitted_policy(key.policy)
 
 
 def _is_taken(name: str, others: Iterable[str]) -> bool:
@@ -358,3 +354,5 @@ holder_of = get_holder
 with_holder = update_holder
 replaced = replace_by_name
 without = remove_name
+check_key = check_access_key
+move_user = set_user_path

@@ -21,7 +21,7 @@ from typing import Any, TypeGuard
 from .condition_keys import is_known_key
 from .conditions import compile_condition
 from .errors import MalformedPolicy
-from .patterns import Pattern, glob, parse_tokens, parse_wildcards
+from .patterns import Pattern, compile_glob, parse_tokens, parse_wildcards
 
 MAX_DOCUMENT_BYTES = 20 * 1024
 VERSIONS = ("2012-10-17", "2008-10-17")
@@ -209,7 +209,6 @@ def _check_elements(found: dict[str, object], allowed: Iterable[str], where: str
 
 
 def _parse_strings(value: object, where: str) -> tuple[str, ...]:
-    """Validates a string or a non-empty list of strings, and returns it as a tuple."""
     listed: list[Any] = value if isinstance(value, list) else [value]
     if not listed:
         raise MalformedPolicy("must not be empty", where)
@@ -326,7 +325,7 @@ def _check_bucket_resources(statements: Iterable[Statement], bucket: str, minio:
         for resource in statement.resources:
             name = resource.removeprefix(_S3_ARN).partition("/")[0]
             # MinIO also accepts the bucket's name followed by "?".
-            fits = glob(parse_wildcards(name))(bucket) or (minio and name == f"{bucket}?")
+            fits = compile_glob(parse_wildcards(name))(bucket) or (minio and name == f"{bucket}?")
             if not (resource.startswith(_S3_ARN) and fits):
                 raise MalformedPolicy(
                     f"Policy has invalid resource {resource!r}: it must be {_S3_ARN}{bucket} or below",

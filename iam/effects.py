@@ -1,4 +1,4 @@
-"""Re-exports `parse_new` from its former location, for backward compatibility."""
+"""Keeps the former import path of `iam.strict_validation.parse_submitted_policy` working."""
 
 from iam.strict_validation import parse_new
 

@@ -25,7 +25,7 @@ from .patterns import (
     Matcher,
     Pattern,
     Wildcard,
-    glob,
+    compile_glob,
     parse_tokens,
     parse_wildcards,
 )
@@ -82,7 +82,7 @@ class PatternSet:
             elif wild == [Wildcard.ANY] and tokens[-1] is Wildcard.ANY:
                 prefixes.append(literal)
             else:
-                globs.append(glob(tokens))
+                globs.append(compile_glob(tokens))
         self._everything = "" in prefixes
         self._exact = frozenset(exact)
         self._prefixes = tuple(prefixes)

@@ -14,7 +14,7 @@ from .errors import MalformedPolicy
 from .minio.actions import is_administrative, is_supported
 from .minio.requests import S3_ARN
 from .minio.statements import VARIABLE, is_variable, limits_kms_keys
-from .strict_validation import parse_new
+from .strict_validation import parse_submitted_policy
 
 _MARK = f'"{DIALECT}":"{MINIO}",'
 _NOT_SERVED = (
@@ -62,13 +62,13 @@ def as_list(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [value]
 
 
-def is_empty(document: Any) -> bool:
+def is_empty_policy(document: Any) -> bool:
     return not document or (isinstance(document, dict) and not document.get("Statement"))
 
 
 def inherits_user_policy(document: Any) -> bool:
     """Returns whether a new key with this policy has its user's rights. With a version and no statement it has none."""
-    return is_empty(document) and not (document and document.get("Version"))
+    return is_empty_policy(document) and not (document and document.get("Version"))
 
 
 def translate_policy(document: Any) -> TranslatedPolicy:
@@ -80,7 +80,9 @@ def translate_policy(document: Any) -> TranslatedPolicy:
         nothing = {"Effect": "Allow", "NotAction": ["*"], "Resource": [f"{S3_ARN}*"]}
         document = {**document, "Statement": [nothing]}
     text = _add_dialect_marker(drop_empty_fields(document))
-    return TranslatedPolicy(text, tuple(dict.fromkeys(_find_unsupported(parse_new(text)))))
+    return TranslatedPolicy(
+        text, tuple(dict.fromkeys(_find_unsupported(parse_submitted_policy(text))))
+    )
 
 
 def translate_policy_text(source: str) -> TranslatedPolicy:
@@ -94,9 +96,8 @@ def translate_policy_text(source: str) -> TranslatedPolicy:
 
 
 def encode_native_policy(document: Any) -> TranslatedPolicy:
-    """Returns the stored form of a policy that Holdfast has exported."""
     text = json.dumps(document, separators=(",", ":"))
-    parse_new(text)
+    parse_submitted_policy(text)
     return TranslatedPolicy(text, ())
 
 
@@ -139,7 +140,7 @@ def translate_bucket_policy(
     if not statements:
         return TranslatedPolicy("", tuple(lost))
     text = _add_dialect_marker({**document, "Statement": statements})
-    parsed = parse_new(text, PolicyKind.RESOURCE, bucket=into or bucket)
+    parsed = parse_submitted_policy(text, PolicyKind.RESOURCE, bucket=into or bucket)
     if any(
         e.effect is Effect.DENY and "s3:DeleteObjectVersion" in e.actions for e in parsed.statements
     ):
@@ -248,3 +249,4 @@ plain = drop_empty_fields
 translated = translate_policy
 as_written = encode_native_policy
 Translated = TranslatedPolicy
+is_empty = is_empty_policy

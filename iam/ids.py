@@ -67,7 +67,7 @@ def _iter_principals(document: Document) -> Iterator[tuple[str, str]]:
 def _find_principal_id(directory: Directory, kind: str, text: str) -> str | None:
     """Returns a principal's id, "" if it is always matched by name (accounts, services), or None if it is unknown."""
     if kind == "CanonicalUser":
-        name = directory.canonical_index.get(text)
+        name = directory.names_by_canonical_id.get(text)
         user = directory.user_index.get(name or "")
         if user is None or canonical_id(user.stable_name) != text:
             return None if name is None else ""
@@ -75,17 +75,17 @@ def _find_principal_id(directory: Directory, kind: str, text: str) -> str | None
     if kind != "AWS" or text == "*":
         return ""
     if account := parse_account_principal(text):
-        return "" if account in directory.identities else None
+        return "" if account in directory.directories_by_account else None
     if found := _HOLDER.fullmatch(text):
         account, what, name = found.groups()
-        identities = directory.identities.get(account, _EMPTY)
+        identities = directory.directories_by_account.get(account, _EMPTY)
         index = identities.user_index if what == "user" else identities.role_index
         holder = index.get(name)
         existing = holder is not None and iam_arn(account, what, name, holder.path) == text
         return principal_id(account, holder) if holder is not None and existing else None
     if found := _SESSION.fullmatch(text):
         account, name, session = found.groups()
-        role = directory.identities.get(account, _EMPTY).role_index.get(name)
+        role = directory.directories_by_account.get(account, _EMPTY).role_index.get(name)
         return None if role is None else f"{principal_id(account, role)}:{session}"
     return None
 
@@ -93,17 +93,16 @@ def _find_principal_id(directory: Directory, kind: str, text: str) -> str | None
 _EMPTY = Directory()
 
 
-def role_id(directory: Directory, arn: str) -> str:
+def find_role_id(directory: Directory, arn: str) -> str:
     """Returns the id of the role with this ARN, or "" if there is none."""
     return (_find_principal_id(directory, "AWS", arn) or "") if ":role/" in arn else ""
 
 
 def role_by_id(directory: Directory, identifier: str) -> tuple[str, Role] | None:
-    """Returns the account id and the role for a role id, or None."""
-    found = _HOLDER.fullmatch(directory.principal_index.get(identifier, ""))
+    found = _HOLDER.fullmatch(directory.arns_by_principal_id.get(identifier, ""))
     if found is None or found[2] != "role":
         return None
-    return found[1], directory.identities[found[1]].role_index[found[3]]
+    return found[1], directory.directories_by_account[found[1]].role_index[found[3]]
 
 
 def bind_principal_ids(document: Document, ids: Ids) -> Document:
@@ -117,7 +116,7 @@ def bind_principal_ids(document: Document, ids: Ids) -> Document:
 
 
 @lru_cache(maxsize=LOADED_KEPT)
-def load_trust(text: str, ids: Ids) -> CompiledPolicy:
+def load_trust_policy(text: str, ids: Ids) -> CompiledPolicy:
     return compile_policy(bind_principal_ids(parse(text, PolicyKind.TRUST), ids))
 
 
@@ -128,7 +127,7 @@ def bind_trust_policies(directory: Directory, *, refuse: bool = False) -> Direct
     """
     changed = {
         account: identities
-        for account, old in directory.identities.items()
+        for account, old in directory.directories_by_account.items()
         if (identities := _bind_account_roles(directory, old, refuse)) is not old
     }
     if not changed:
@@ -149,13 +148,13 @@ def _bind_account_roles(directory: Directory, identities: Directory, refuse: boo
     for role in new:
         named = resolve_principals(directory, parse(role.trust, PolicyKind.TRUST))
         if refuse and named.missing:
-            raise invalid_principal(named.missing[0])
+            raise invalid_principal_error(named.missing[0])
         found[role.name] = msgspec.structs.replace(role, principals=named.ids)
     roles = tuple(found.get(role.name, role) for role in identities.roles)
     return msgspec.structs.replace(identities, roles=roles)
 
 
-def invalid_principal(text: str) -> MalformedPolicy:
+def invalid_principal_error(text: str) -> MalformedPolicy:
     return MalformedPolicy(f"Invalid principal in policy: {text!r} does not exist")
 
 
@@ -198,7 +197,7 @@ def refresh_principal_names(directory: Directory, text: str, ids: Ids) -> str:
 
 def _find_current_name(directory: Directory, old: str, identifier: str) -> str:
     whole, _, session = identifier.partition(":")
-    arn = directory.principal_index.get(whole)
+    arn = directory.arns_by_principal_id.get(whole)
     if arn is None:
         return identifier
     return old if session or not old.startswith("arn:") else arn
@@ -211,3 +210,6 @@ named_in = resolve_principals
 roles_by_id = bind_trust_policies
 shown = refresh_principal_names
 with_ids = bind_principal_ids
+role_id = find_role_id
+load_trust = load_trust_policy
+invalid_principal = invalid_principal_error

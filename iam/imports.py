@@ -22,7 +22,7 @@ from .directory import (
     MAX_USERS,
     OTHER_NAME,
     USER_NAME,
-    check_key,
+    check_access_key,
     check_limit,
     check_name,
     next_version,
@@ -79,7 +79,7 @@ class ForeignKey:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IamExport:
-    """All identities of another server, by name. `attached` and `groups_have` list users' and groups' policies."""
+    """Another server's identities. `attached` has the policy names of each user, `groups_have` of each group."""
 
     policies: Mapping[str, Any]
     users: Mapping[str, ForeignUser]
@@ -148,8 +148,6 @@ def plan_import(
 
 
 class _ImportPlanner:
-    """Builds an import plan, holding the directory's new entities by name."""
-
     def __init__(
         self, directory: Directory, export: IamExport, root: str, root_key: str, now_s: float
     ) -> None:
@@ -249,7 +247,6 @@ class _ImportPlanner:
         return are_equivalent(stored, translate_legacy(document))
 
     def _map_policy_names(self, names: tuple[str, ...]) -> tuple[str, ...]:
-        """Returns the local names of the policies that were imported."""
         return tuple(
             dict.fromkeys(self._local_names[name] for name in names if name in self._local_names)
         )
@@ -444,7 +441,7 @@ class _ImportPlanner:
                 f"{what}: {owner.name!r} already has the maximum of {MAX_ACCESS_KEYS} access keys"
             )
             return
-        if self._passes_check(what, lambda: check_key(key)):
+        if self._passes_check(what, lambda: check_access_key(key)):
             self._taken_keys.add(identifier)
             keys = (*owner.access_keys, key)
             self._users[owner.name] = msgspec.structs.replace(owner, access_keys=keys)
@@ -511,7 +508,7 @@ class _ImportPlanner:
 def _check_user(name: str, key: AccessKey) -> None:
     check_name(USER_NAME, "user", name)
     if key.secret:
-        check_key(key)
+        check_access_key(key)
 
 
 def _is_same_group(existing: Group, exported: ForeignGroup, policies: tuple[str, ...]) -> bool:

@@ -97,7 +97,6 @@ def enable(
 def resync(
     directory: Directory, name: str, user: str, codes: tuple[str, str], *, now_s: float
 ) -> Directory:
-    """Measures the device's clock offset from two consecutive codes."""
     return _replace_device(
         directory, _synchronize_clock(get_device(directory, name, user), codes, now_s)
     )

@@ -5,6 +5,8 @@ per version, and are not part of its value.
 
 The top-level directory is the default account's, and each other account has a nested one. Buckets and objects are
 owned by a name: "root", the owner name of a user in the default account, or an account name.
+
+A holder is an identity that can have policies: a user, group or role.
 """
 
 from __future__ import annotations
@@ -56,8 +58,6 @@ Ids: TypeAlias = tuple[tuple[str, str], ...]  # principals as a policy names the
 
 
 class InlinePolicy(msgspec.Struct, frozen=True, kw_only=True):
-    """A policy embedded in a user, group or role."""
-
     name: str
     document: str
 
@@ -115,8 +115,6 @@ class MfaDevice(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Role(msgspec.Struct, frozen=True, kw_only=True):
-    """An IAM role, which the principals in its ``trust`` policy may assume temporarily."""
-
     name: str
     trust: str  # a trust policy, JSON as it was written
     policies: tuple[str, ...] = ()
@@ -134,7 +132,7 @@ class Role(msgspec.Struct, frozen=True, kw_only=True):
 Holder: TypeAlias = User | Group | Role
 
 
-def unique_id(prefix: str, account: str, name: str, created_s: float) -> str:
+def derive_unique_id(prefix: str, account: str, name: str, created_s: float) -> str:
     """Returns an id that differs from that of any later entity with the same name."""
     seed = f"{prefix} {account} {name} {created_s!r}".encode()
     return prefix + base64.b32encode(hashlib.sha256(seed).digest()).decode("ascii")[:17]
@@ -144,7 +142,7 @@ def principal_id(account: str, holder: Holder) -> str:
     """Returns the unique id of a user, group or role, which a rename does not change."""
     prefix = {User: "AIDA", Group: "AGPA", Role: "AROA"}[type(holder)]
     name = holder.name if isinstance(holder, Role) else holder.stable_name
-    return unique_id(prefix, account, name, holder.created_s)
+    return derive_unique_id(prefix, account, name, holder.created_s)
 
 
 class PolicyVersion(msgspec.Struct, frozen=True, kw_only=True):
@@ -229,8 +227,7 @@ def canonical_id(name: str) -> str:
 
 
 def unique_owner_name(user: User) -> str:
-    """Returns an owner name that no earlier or later user of the same name has."""
-    return unique_id(f"{user.name}{_OWNER_SEPARATOR}", ACCOUNT_ID, user.name, user.created_s)
+    return derive_unique_id(f"{user.name}{_OWNER_SEPARATOR}", ACCOUNT_ID, user.name, user.created_s)
 
 
 def owner_display_name(owner: str) -> str:
@@ -328,15 +325,13 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return {user.name: user for user in self.users}
 
     @cached_property
-    def canonical_index(self) -> Mapping[str, str]:
-        """Names of users, and of the root, by canonical id."""
+    def names_by_canonical_id(self) -> Mapping[str, str]:
         users = {canonical_id(user.stable_name): user.name for user in self.users}
         others = (ROOT.name, *self.account_index)
         return users | {canonical_id(name): name for name in others}
 
     @cached_property
     def owner_names(self) -> frozenset[str]:
-        """All owner names and user names."""
         firsts = (user.stable_name for user in self.users)
         return frozenset((ROOT.name, *self.user_index, *firsts, *self.account_index))
 
@@ -349,8 +344,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return {role.name: role for role in self.roles}
 
     @property
-    def holders(self) -> tuple[Holder, ...]:
-        """All users, groups and roles."""
+    def policy_holders(self) -> tuple[Holder, ...]:
         return (*self.users, *self.groups, *self.roles)
 
     @cached_property
@@ -372,28 +366,24 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return {account.name: account for account in self.accounts}
 
     @cached_property
-    def identities(self) -> Mapping[str, Directory]:
-        """The directory of each account by its id."""
+    def directories_by_account(self) -> Mapping[str, Directory]:
         return {self.account: self} | {each.id: each.identities for each in self.accounts}
 
     @cached_property
-    def principal_index(self) -> Mapping[str, str]:
-        """The ARNs of the users and roles of every account by their ids."""
+    def arns_by_principal_id(self) -> Mapping[str, str]:
         return {
             principal_id(account, holder): iam_arn(account, kind, holder.name, holder.path)
-            for account, each in self.identities.items()
+            for account, each in self.directories_by_account.items()
             for kind, holders in (("user", each.users), ("role", each.roles))
             for holder in holders
         }
 
-    def account_of(self, owner: str) -> str:
-        """Returns the id of the account that an owner belongs to."""
+    def get_account_id(self, owner: str) -> str:
         found = self.account_index.get(owner)
         return self.account if found is None else found.id
 
     @cached_property
     def all_key_ids(self) -> frozenset[str]:
-        """The ids of all access keys, of every account."""
         return frozenset(self.key_index).union(
             *(account.identities.key_index for account in self.accounts),
             *((key.id for key in account.access_keys) for account in self.accounts),
@@ -448,7 +438,6 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def principal_cache(self) -> dict[str, Any]:
-        """The per-principal cache of ``iam.decide``."""
         return {}
 
     @cached_property
@@ -472,6 +461,11 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return found
 
     # Former names.
+    account_of = get_account_id
+    identities = property(lambda self: self.directories_by_account)
+    holders = property(lambda self: self.policy_holders)
+    principal_index = property(lambda self: self.arns_by_principal_id)
+    canonical_index = property(lambda self: self.names_by_canonical_id)
     own_facts = property(lambda self: self.principal_cache)
     taken_keys = property(lambda self: self.all_key_ids)
     groups_of = property(lambda self: self.groups_by_user)
@@ -480,3 +474,4 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 # Former names, kept for code that imports them.
 owner_of_its_own = unique_owner_name
 owner_shown = owner_display_name
+unique_id = derive_unique_id

@@ -128,8 +128,7 @@ def _parse_variable(body: str, text: str) -> Token:
     return Variable(normalize_key(found[1]), found[2])
 
 
-def glob(tokens: Sequence[str | Wildcard]) -> Matcher:
-    """Returns a function that matches an entire value against literals and wildcards."""
+def compile_glob(tokens: Sequence[str | Wildcard]) -> Matcher:
     if all(isinstance(token, str) for token in tokens):
         return "".join(str(token) for token in tokens).__eq__
     segments: list[list[str | Wildcard]] = [[]]
@@ -201,7 +200,7 @@ def _compile_regex_segments(segments: Sequence[Sequence[str | Wildcard]]) -> Mat
     return matches
 
 
-_resolved_glob = lru_cache(maxsize=RESOLVED_KEPT)(glob)
+_resolved_glob = lru_cache(maxsize=RESOLVED_KEPT)(compile_glob)
 
 
 class Pattern:
@@ -212,7 +211,7 @@ class Pattern:
     def __init__(self, tokens: tuple[Token, ...]) -> None:
         self._tokens = tokens
         plain = [token for token in tokens if not isinstance(token, Variable)]
-        self._static = glob(plain) if len(plain) == len(tokens) else None
+        self._static = compile_glob(plain) if len(plain) == len(tokens) else None
 
     @property
     def has_variables(self) -> bool:
@@ -265,3 +264,4 @@ class Pattern:
 # Former names, kept for code that imports them.
 normal_key = normalize_key
 Wild = Wildcard
+glob = compile_glob

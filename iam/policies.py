@@ -27,7 +27,7 @@ from .errors import (
     PolicyIsBuiltIn,
 )
 from .model import Directory, Group, Holder, InlinePolicy, Policy, Role, User
-from .strict_validation import parse_new
+from .strict_validation import parse_submitted_policy
 
 MAX_POLICIES = 2_000
 MAX_VERSIONS = 5  # per policy
@@ -38,7 +38,7 @@ MAX_INLINE = 20  # per user, group or role
 def put_policy(directory: Directory, name: str, document: str | bytes) -> Directory:
     """Creates or replaces a managed policy. Raises MalformedPolicy for an invalid document."""
     check_name(OTHER_NAME, "policy", name)
-    text = parse_new(document).text
+    text = parse_submitted_policy(document).text
     if name in directory.policy_index:
         old = get_custom_policy(directory, name)
         return replace_policy(directory, msgspec.structs.replace(old, document=text))
@@ -55,7 +55,6 @@ def add_policy(directory: Directory, policy: Policy) -> Directory:
 
 
 def replace_policy(directory: Directory, policy: Policy) -> Directory:
-    """Replaces the stored policy of the same name, after validating its new documents."""
     _check_policy(policy, get_custom_policy(directory, policy.name))
     return next_version(directory, policies=replace_by_name(directory.policies, policy))
 
@@ -65,7 +64,7 @@ def _check_policy(policy: Policy, old: Policy | None = None) -> None:
     known = () if old is None else _version_documents(old)
     for document in _version_documents(policy):
         if document not in known:
-            parse_new(document)
+            parse_submitted_policy(document)
 
 
 def _version_documents(policy: Policy) -> tuple[str, ...]:
@@ -113,15 +112,17 @@ def detach(
     return update_holder(directory, holder, policies=remove_name(holder.policies, policy))
 
 
-def put_inline(directory: Directory, holder: Holder, name: str, document: str | bytes) -> Directory:
+def put_inline_policy(
+    directory: Directory, holder: Holder, name: str, document: str | bytes
+) -> Directory:
     check_name(OTHER_NAME, "policy", name)
     others = tuple(policy for policy in holder.inline if policy.name != name)
     check_limit("inline policy", holder.name, len(others), MAX_INLINE)
-    policy = InlinePolicy(name=name, document=parse_new(document).text)
+    policy = InlinePolicy(name=name, document=parse_submitted_policy(document).text)
     return update_holder(directory, holder, inline=(*others, policy))
 
 
-def remove_inline(directory: Directory, holder: Holder, name: str) -> Directory:
+def remove_inline_policy(directory: Directory, holder: Holder, name: str) -> Directory:
     others = tuple(policy for policy in holder.inline if policy.name != name)
     if len(others) == len(holder.inline):
         raise NoSuchInlinePolicy(name, holder.name)
@@ -148,3 +149,5 @@ def get_custom_policy(directory: Directory, name: str) -> Policy:
 # Former names, kept for code that imports them.
 with_policy = replace_policy
 stored_policy = get_custom_policy
+put_inline = put_inline_policy
+remove_inline = remove_inline_policy

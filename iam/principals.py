@@ -48,7 +48,7 @@ class CompiledPrincipals:
         names |= {("AWS", f"arn:aws:iam::{account}:root") for account in accounts}
         if principals.negated:
             below = [text for text in named if not parse_account_principal(text)]
-            accounts -= {account_of(text) for text in below}
+            accounts -= {account_id_from_arn(text) for text in below}
             for role in [text for text in below if _has_listed_session(text, below)]:
                 names.discard(("AWS", role))
                 ids.pop(role, None)
@@ -73,10 +73,10 @@ class CompiledPrincipals:
             return True
         if request.principal_type != "AWS" or request.direct:
             return False
-        return account_of(request.principal) in self._accounts
+        return account_id_from_arn(request.principal) in self._accounts
 
 
-def account_of(arn: str) -> str:
+def account_id_from_arn(arn: str) -> str:
     parts = arn.split(":", 5)
     return parts[4] if len(parts) == 6 else ""
 
@@ -85,14 +85,15 @@ def parse_account_principal(text: str) -> str:
     """Returns the account id if the entry names an entire account, otherwise ""."""
     if text.isdigit():
         return text
-    return account_of(text) if text.startswith("arn:") and text.endswith(":root") else ""
+    return account_id_from_arn(text) if text.startswith("arn:") and text.endswith(":root") else ""
 
 
 def _has_listed_session(role: str, named: Iterable[str]) -> bool:
     _, is_role, path = role.partition(":role/")
-    session = f":{account_of(role)}:assumed-role/{path.rpartition('/')[2]}/"
+    session = f":{account_id_from_arn(role)}:assumed-role/{path.rpartition('/')[2]}/"
     return bool(is_role) and any(session in text for text in named)
 
 
 # Former names, kept for code that imports them.
 whole_account = parse_account_principal
+account_of = account_id_from_arn

@@ -102,14 +102,14 @@ ACCESS_KEY_ID_RANDOM_BYTES = 12
 SECRET_KEY_RANDOM_BYTES = 32
 
 
-def access_key_id(random: bytes) -> str:
+def generate_access_key_id(random: bytes) -> str:
     """Returns an access key id, "HF" and 18 characters from A-Z and 2-7, made from 12 random bytes."""
     if len(random) != ACCESS_KEY_ID_RANDOM_BYTES:
         raise ValueError(f"an access key id needs {ACCESS_KEY_ID_RANDOM_BYTES} random bytes")
     return "HF" + base64.b32encode(random).decode("ascii")[: ACCESS_KEY_ID_CHARS - 2]
 
 
-def secret_key(random: bytes) -> str:
+def generate_secret_key(random: bytes) -> str:
     """Returns a secret key of 40 letters and digits (238 bits), made from 32 random bytes.
 
     It avoids base64's "+" and "/", which cause problems in shells, URLs and configuration files.
@@ -122,3 +122,8 @@ def secret_key(random: bytes) -> str:
         number, digit = divmod(number, len(_BASE62))
         characters.append(_BASE62[digit])
     return "".join(characters)
+
+
+# Former names, kept for code that imports them.
+access_key_id = generate_access_key_id
+secret_key = generate_secret_key

@@ -53,7 +53,6 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def compute_parent_mac(parent_secret: str, access_key_id: str) -> bytes:
-    """Returns a MAC that binds a session to the secret of the access key that requested it."""
     return hmac.digest(parent_secret.encode(), b"session " + access_key_id.encode(), "sha256")[:16]
 
 

@@ -20,7 +20,6 @@ from .canonical import (
 
 
 def encode_pairs(query: Sequence[tuple[str, str]]) -> str:
-    """Returns the canonical query string for decoded name-value pairs."""
     encoded = sorted((encode_query(n.encode()), encode_query(v.encode())) for n, v in query)
     return "&".join(f"{name}={value}" for name, value in encoded)
 

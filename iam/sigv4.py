@@ -127,7 +127,6 @@ def verify(
 
 
 def _signs_payload(auth: Authentication, parts: RequestParts) -> bool:
-    """Returns whether the signer of a presigned URL stated the payload's hash or form."""
     return _CONTENT_SHA256 in auth.signed_headers or any(
         pair.startswith((b"X-Amz-Content-Sha256=", b"X-Amz-Content-SHA256="))
         for pair in parts.raw_query.split(b"&")

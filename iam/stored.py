@@ -39,10 +39,9 @@ def encode(directory: Directory) -> bytes:
 
 
 def required_format(directory: Directory) -> int:
-    """Returns the oldest format that can represent the directory."""
-    if any(_has_minio_policies(each) for each in directory.identities.values()):
+    if any(_has_minio_policies(each) for each in directory.directories_by_account.values()):
         return 4
-    if any(_has_extended_keys(each) for each in directory.identities.values()):
+    if any(_has_extended_keys(each) for each in directory.directories_by_account.values()):
         return 3
     if directory.roles or directory.providers or directory.accounts or directory.master_keys:
         return 2
@@ -60,7 +59,7 @@ def required_format(directory: Directory) -> int:
 def _has_minio_policies(directory: Directory) -> bool:
     texts = [each.document for policy in directory.policies for each in policy.others]
     texts += [policy.document for policy in directory.policies]
-    texts += [each.document for holder in directory.holders for each in holder.inline]
+    texts += [each.document for holder in directory.policy_holders for each in holder.inline]
     texts += [key.policy for user in directory.users for key in user.access_keys]
     # JSON can spell the element's name with escapes.
     return any(DIALECT in json.loads(text) for text in texts if DIALECT in text or "\\u" in text)
@@ -86,11 +85,11 @@ def decode(raw: bytes) -> Directory:
         directory = msgspec.msgpack.decode(stored.directory, type=Directory)
     except (msgspec.DecodeError, RecursionError) as error:
         raise CorruptDirectory(f"the identity data cannot be read: {error}") from None
-    for each in directory.identities.values():
+    for each in directory.directories_by_account.values():
         _check_invariants(each)
     _check_unique("account", (account.name for account in directory.accounts))
     _check_unique("account id", (directory.account, *(each.id for each in directory.accounts)))
-    keys = [key.id for each in directory.identities.values() for user in each.users
+    keys = [key.id for each in directory.directories_by_account.values() for user in each.users
             for key in user.access_keys]  # fmt: skip
     keys += [key.id for account in directory.accounts for key in account.access_keys]
     _check_unique("access key", keys)
@@ -98,7 +97,6 @@ def decode(raw: bytes) -> Directory:
 
 
 def _check_invariants(directory: Directory) -> None:
-    """Checks the invariants that directory operations maintain."""
     _check_unique("user", (user.name for user in directory.users))
     _check_unique("group", (group.name for group in directory.groups))
     _check_unique("role", (role.name for role in directory.roles))
@@ -108,7 +106,7 @@ def _check_invariants(directory: Directory) -> None:
         if policy.built_in:
             raise CorruptDirectory(f"the stored policy {policy.name!r} is marked as built in")
         _check_document(policy.name, policy.document)
-    for holder in directory.holders:
+    for holder in directory.policy_holders:
         boundary = "" if isinstance(holder, Group) else holder.boundary
         for name in (*holder.policies, *filter(None, (boundary,))):
             if name not in directory.policy_index:

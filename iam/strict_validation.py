@@ -19,7 +19,7 @@ _INAPPLICABLE_SETTERS = {
 }
 
 
-def parse_new(
+def parse_submitted_policy(
     source: bytes | str, kind: PolicyKind = PolicyKind.IDENTITY, *, bucket: str = ""
 ) -> Document:
     """Like ``iam.document.parse``, with the extra checks for a policy that is being submitted."""
@@ -52,3 +52,7 @@ def _reject_ineffective_deny(condition: Condition, document: Document, where: st
             f"no request has the condition key {condition.key!r} here, so this Deny would never apply",
             where,
         )
+
+
+# Former names, kept for code that imports them.
+parse_new = parse_submitted_policy

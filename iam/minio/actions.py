@@ -133,7 +133,6 @@ def is_administrative(action: str) -> bool:
 
 
 def equivalent_actions(action: str) -> tuple[str, ...]:
-    """Returns the actions of Holdfast that an administrative action stands for."""
     service = service_prefix(action)
     if action.partition(":")[2] == "*":
         return _EVERYTHING.get(service, ())
@@ -143,7 +142,6 @@ def equivalent_actions(action: str) -> tuple[str, ...]:
 
 
 def is_supported(action: str) -> bool:
-    """Returns whether an administrative action permits anything here."""
     return bool(equivalent_actions(action)) or any(fnmatchcase(a, action.lower()) for a in _SERVED)
 
 

@@ -79,7 +79,6 @@ _INCLUDED = {
 
 
 def required_permissions(request: Request) -> Alternatives:
-    """Returns what MinIO requires where AWS requires the request's action."""
     if request.action.startswith("s3:"):
         return _required_s3_permissions(request)
     call = _context_value(request, OPERATION)
@@ -179,7 +178,6 @@ class MinioContext(Context):
         return inner.get(key)
 
     def _is_unset_in_minio(self, key: str) -> bool:
-        """Returns whether AWS has a value for the key in this operation, and MinIO has none."""
         operation = _context_value(self._request, OPERATION)
         if key == "s3:prefix":
             return _is_existence_check(self._request)

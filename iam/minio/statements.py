@@ -16,7 +16,7 @@ from ..patterns import (
     Context,
     Matcher,
     Wildcard,
-    glob,
+    compile_glob,
     normalize_key,
     parse_wildcards,
 )
@@ -38,7 +38,6 @@ def is_variable(name: str) -> bool:
 
 
 def limits_kms_keys(statement: Statement) -> bool:
-    """Returns whether the statement allows KMS actions on some keys only, which Holdfast cannot enforce."""
     keys = {each for each in statement.resources if each.startswith(_KMS_ARN)}
     return statement.effect is Effect.ALLOW and bool(keys) and f"{_KMS_ARN}*" not in keys
 
@@ -139,13 +138,12 @@ def _is_holdfast_action(action: str) -> bool:
 
 
 def _compile_holdfast_actions(actions: Iterable[str]) -> Matcher:
-    """Returns a matcher for Holdfast's actions in lower case, with their other names."""
     named = [each.lower() for each in actions]
     return _compile_patterns((*named, *expand_admin_actions(_compile_patterns(named))))
 
 
 def _compile_patterns(patterns: Iterable[str]) -> Matcher:
-    matchers = [glob(parse_wildcards(each)) for each in patterns]
+    matchers = [compile_glob(parse_wildcards(each)) for each in patterns]
     return lambda value: any(matches(value) for matches in matchers)
 
 
@@ -161,7 +159,7 @@ def _compile_segments(pieces: tuple[tuple[str, bool], ...]) -> Matcher:
         tokens += (
             [_one_char_per_byte(text)] if is_value else parse_wildcards(_one_char_per_byte(text))
         )
-    return glob(tokens)
+    return compile_glob(tokens)
 
 
 class _PatternWithVariables:

@@ -59,7 +59,6 @@ def _action(
 
 
 def _policy_actions(kind: str) -> tuple[ActionSpec, ...]:
-    """Returns the actions on the policies of a user, group or role."""
     on = f"{kind}Name"
     return (
         _action(f"Attach{kind}Policy", policies.attach_policy, f"{on}! PolicyArn!"),

@@ -50,15 +50,11 @@ _HEADERS = (
 
 @dataclass(slots=True)
 class _ActionName:
-    """The action that a request names, for its response and metrics."""
-
     name: str = "Unknown"
     service: str = "iam"
 
 
 class IamApi:
-    """Serves the requests of the AWS IAM and STS APIs, which arrive on the S3 port."""
-
     def __init__(
         self,
         identity: Callable[[], IdentityService],
@@ -159,7 +155,9 @@ class IamApi:
         audit.set_action(f"{row.service}:{row.name}", given)
         call = IamRequest(
             caller=caller,
-            params=_match_name_case(given, directory.identities.get(caller.principal.account)),
+            params=_match_name_case(
+                given, directory.directories_by_account.get(caller.principal.account)
+            ),
             identity=self._identity(),
             issuers=self._issuers,
             directory=directory,
@@ -219,7 +217,6 @@ async def read_body(receive: Receive, max_bytes: int) -> bytes | None:
 
 
 def _pop_action(form: dict[str, Any]) -> ActionSpec:
-    """Removes Action and Version from the form and returns the action that they name."""
     name, version = form.pop("Action", ""), form.pop("Version", "")
     if not isinstance(name, str) or not name:
         raise IamApiError("MissingAction", "The request must contain the parameter Action.")

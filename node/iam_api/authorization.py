@@ -44,7 +44,6 @@ class Permission(NamedTuple):
 def request_condition_keys(
     scope: Scope, trusted_proxies: tuple[str, ...], now_s: float
 ) -> dict[str, str]:
-    """Returns the condition keys for the request's origin, transport and time."""
     address, scheme = resolve_client_origin(scope, trusted_proxies)
     return {
         "aws:SourceIp": address,
@@ -62,7 +61,6 @@ def request_condition_keys(
 
 
 def find_denied_permission(call: IamRequest, row: ActionSpec) -> Permission | None:
-    """Returns the first required permission that the caller does not have."""
     context = {**call.context, **action_condition_keys(call, row)}
     for permission in required_permissions(call, row):
         if not call.identity.is_allowed(
@@ -85,12 +83,10 @@ def required_permissions(call: IamRequest, row: ActionSpec) -> Iterator[Permissi
 
 
 def _path_from_arn(arn: str) -> str:
-    """Returns the path in the ARN of a user or group."""
     return f"/{arn.partition('/')[2]}".rpartition("/")[0] + "/"
 
 
 def action_condition_keys(call: IamRequest, row: ActionSpec) -> dict[str, Any]:
-    """Returns the condition keys for the request's parameters and for the user or role that it targets."""
     found: dict[str, Any] = {}
     if call.get("PolicyArn"):
         found["iam:PolicyARN"] = call["PolicyArn"]

@@ -42,7 +42,6 @@ class AuthorizedDirectory:
         return self._call.identities
 
     def is_allowed(self, action: str, **given: str) -> bool:
-        """Returns whether the caller is also allowed another action."""
         return _is_action_allowed(self._call, action, given)
 
     def require_allowed(self, action: str, **given: str) -> None:
@@ -68,7 +67,6 @@ class LocalIamClient:
         trusted_proxies: tuple[str, ...],
         logins: OpenIdLoginFlow | None = None,
     ) -> None:
-        """`logins` handles OpenID Connect sign-in from browsers."""
         self.logins = logins
         self._identity = identity
         self._issuers = issuers

@@ -23,7 +23,7 @@ _MAX_DEPTH = 6
 
 
 def parse_nested_form(encoded: bytes) -> dict[str, Any]:
-    """Parses a form into nested dictionaries. Raises Refused if it is malformed or repeats a name."""
+    """Parses a form into nested dictionaries. Raises IamApiError if it is malformed or repeats a name."""
     try:
         pairs = parse_qsl(
             encoded.decode("ascii"),

@@ -17,9 +17,9 @@ from iam.model import (
     Role,
     Tags,
     User,
+    derive_unique_id,
     iam_arn,
     principal_id,
-    unique_id,
 )
 from node.xml_writer import Content, element, fields, replace_illegal_characters
 
@@ -61,7 +61,6 @@ def format_timestamp(seconds: float) -> str:
 
 
 def encode_policy(text: str) -> str:
-    """Percent-encodes a policy document, as IAM responses require."""
     return quote(text, safe="")
 
 
@@ -128,14 +127,16 @@ def policy_arn(directory: Directory, found: Policy) -> str:
 def render_policy(directory: Directory, found: Policy) -> Element:
     return {
         "PolicyName": found.name,
-        "PolicyId": unique_id("ANPA", directory.account, found.name, found.created_s),
+        "PolicyId": derive_unique_id("ANPA", directory.account, found.name, found.created_s),
         "Arn": policy_arn(directory, found),
         "Path": found.path,
         "DefaultVersionId": f"v{found.number}",
-        "AttachmentCount": sum(found.name in holder.policies for holder in directory.holders),
+        "AttachmentCount": sum(
+            found.name in holder.policies for holder in directory.policy_holders
+        ),
         "PermissionsBoundaryUsageCount": sum(
             not isinstance(holder, Group) and holder.boundary == found.name
-            for holder in directory.holders
+            for holder in directory.policy_holders
         ),
         "IsAttachable": True,
         "Description": found.description or None,

@@ -44,11 +44,13 @@ class IamRequest:
     @property
     def identities(self) -> Directory:
         """The identities of the caller's account when the request arrived."""
-        return self.directory.identities.get(self.account) or Directory(account=self.account)
+        return self.directory.directories_by_account.get(self.account) or Directory(
+            account=self.account
+        )
 
     @property
     def tags(self) -> Tags:
-        """The Tags parameter. Raises Refused if a key is empty or repeated."""
+        """The Tags parameter. Raises IamApiError if a key is empty or repeated."""
         found: dict[str, str] = {}
         for tag in self.get("Tags") or ():
             name = tag.get("Key", "")
@@ -75,7 +77,6 @@ class IamRequest:
         return self.paginate(matching, lambda item: item.name)
 
     async def update_directory(self, modify: Callable[[Directory], Directory]) -> Directory:
-        """Modifies the identities of the caller's account and returns the new state."""
         return await self.identity.changes.modify_account(
             self.account, modify, deadline=self.deadline
         )
@@ -110,13 +111,11 @@ def find_holder(directory: Directory, kind: str, name: str) -> Holder | None:
 def request_tag_keys(
     tags: Mapping[str, str | tuple[str, ...]],
 ) -> Mapping[str, str | tuple[str, ...]]:
-    """Returns the condition keys for the tags that a request sets."""
     named = {f"aws:RequestTag/{name}": value for name, value in tags.items()}
     return {**named, "aws:TagKeys": tuple(tags)} if tags else {}
 
 
 def resource_tag_keys(tags: Tags) -> Mapping[str, str]:
-    """Returns the condition keys for the tags of the user or role that a request targets."""
     return {
         f"{service}:ResourceTag/{name}": value for name, value in tags for service in ("aws", "iam")
     }

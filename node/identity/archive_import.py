@@ -17,8 +17,6 @@ _MAX_LISTED = 20  # problems listed in one error message
 
 
 class AuthorizedDirectory(Protocol):
-    """Gives access to the identities of the caller's account and checks the caller's permissions on them."""
-
     now_s: float
     root_key: str
 

@@ -27,7 +27,6 @@ class Caller:
 
     @property
     def is_owner(self) -> bool:
-        """Whether the caller is the owner itself rather than a user or role in the owner's account."""
         return self.principal.is_owner
 
 

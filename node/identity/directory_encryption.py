@@ -111,8 +111,6 @@ def kek_id(kek: bytes) -> bytes:
 
 
 class DirectoryCipher:
-    """Encrypts and decrypts the IAM directory of one cluster."""
-
     def __init__(self, keks: KeyEncryptionKeys, cluster_id: bytes, rng: Rng) -> None:
         self._own = {kek_id(kek): kek for kek in keks.own}
         self._all = dict(self._own)
@@ -133,7 +131,6 @@ class DirectoryCipher:
                 self._first = None
 
     async def derive_key_for_copy(self, data: bytes) -> None:
-        """Derives the root password's KEK if the local copy needs it."""
         with contextlib.suppress(CorruptDirectory):
             await self.derive_key_for(_decode_copy(data).document)
 
@@ -173,7 +170,6 @@ class DirectoryCipher:
         return msgspec.msgpack.encode(_StoredDirectory(format=FORMAT, wraps=wraps, sealed=sealed))
 
     def encode_local_copy(self, document: bytes, version: int, data_key: bytes) -> bytes:
-        """Returns the local copy of an encrypted document, with its authenticated version."""
         mac = self._compute_copy_mac(document, version, data_key)
         return msgspec.msgpack.encode(
             _StoredDriveCopy(format=FORMAT, version=version, document=document, mac=mac)

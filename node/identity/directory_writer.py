@@ -11,15 +11,15 @@ from iam.secrets import (
     ACCESS_KEY_ID_RANDOM_BYTES,
     KEY_BYTES,
     SECRET_KEY_RANDOM_BYTES,
-    access_key_id,
-    secret_key,
+    generate_access_key_id,
+    generate_secret_key,
 )
 from node.identity.replica import DirectoryReplica
 from node.runtime.interfaces import Clock, Rng
 
 
 class DirectoryWriter:
-    """Changes the IAM directory, returning once a quorum has applied the change. Raises like `DirectoryReplica`."""
+    """Changes the IAM directory, returning once a quorum has applied the change. See `DirectoryReplica.update`."""
 
     def __init__(self, root_key: str, replica: DirectoryReplica, clock: Clock, rng: Rng) -> None:
         self.root_key = root_key
@@ -28,12 +28,11 @@ class DirectoryWriter:
         self._rng = rng
 
     def new_access_key(self, access_key: str = "", secret: str = "") -> AccessKey:
-        """Builds an access key without storing it."""
         if access_key == self.root_key:
             raise AccessKeyExists(access_key)
         return AccessKey(
-            id=access_key or access_key_id(self._rng.bytes(ACCESS_KEY_ID_RANDOM_BYTES)),
-            secret=secret or secret_key(self._rng.bytes(SECRET_KEY_RANDOM_BYTES)),
+            id=access_key or generate_access_key_id(self._rng.bytes(ACCESS_KEY_ID_RANDOM_BYTES)),
+            secret=secret or generate_secret_key(self._rng.bytes(SECRET_KEY_RANDOM_BYTES)),
             created_s=self._clock.now(),
         )
 
@@ -82,14 +81,14 @@ class DirectoryWriter:
         deadline: float,
     ) -> None:
         await self._replica.update(
-            lambda directory: accounts.change_keys(directory, account, change), deadline=deadline
+            lambda directory: accounts.change_account_keys(directory, account, change),
+            deadline=deadline,
         )
 
     async def modify_account(
         self, account: str, modify: Callable[[Directory], Directory], *, deadline: float
     ) -> Directory:
-        """Applies `modify` to one account's identities and returns the result."""
         changed = await self._replica.update(
             lambda directory: accounts.modify_account(directory, account, modify), deadline=deadline
         )
-        return changed.identities[account]
+        return changed.directories_by_account[account]

@@ -51,7 +51,6 @@ class KeyUsageTracker:
         return self._persisted | self._find_unsaved(1)
 
     def needs_flush(self) -> bool:
-        """Returns whether this node has seen uses that are missing from its copy of the document."""
         return bool(self._find_unsaved(KEY_USE_RESOLUTION_S))
 
     async def flush(self, keys: Collection[str], *, deadline: float) -> None:

@@ -17,8 +17,6 @@ IDENTITY_COPY_TIMEOUT_S = 3.0  # timeout for reading or writing one drive's copy
 
 
 class LocalDirectoryCopies:
-    """Reads and writes the copies of the encrypted IAM directory on this node's drives."""
-
     def __init__(self, gate: DriveDispatcher, clock: Clock) -> None:
         self._gate = gate
         self._clock = clock

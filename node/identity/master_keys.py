@@ -23,8 +23,6 @@ DEFAULT_KEY_NAME = "holdfast"
 
 
 class MasterKeyRing:
-    """Wraps and unwraps object keys with the master keys in the IAM directory."""
-
     def __init__(self, identity: Callable[[], IdentityService], clock: Clock, rng: Rng) -> None:
         self._identity = identity
         self._clock = clock

@@ -15,8 +15,6 @@ MAX_TRACKED_DEVICES = 10_000  # devices whose failures a node counts
 
 
 class MfaVerifier:
-    """Verifies MFA codes and counts consecutive failures per device."""
-
     def __init__(self, replica: DirectoryReplica, clock: Clock) -> None:
         self._replica = replica
         self._clock = clock
@@ -31,7 +29,8 @@ class MfaVerifier:
         """
         now_s = self._clock.now()
         key = account, device
-        known = (await self._replica.get_current(deadline=deadline)).directory.identities[account]
+        snapshot = await self._replica.get_current(deadline=deadline)
+        known = snapshot.directory.directories_by_account[account]
         stored = mfa.get_device(known, device, user)
         count, last_s = self._failures.get(key, (0, 0.0))
         if count >= limits.MAX_MFA_FAILURES and self._clock.monotonic() < last_s + MFA_BACKOFF_S:

@@ -187,7 +187,6 @@ class OpenIdLoginFlow:
         ticket: bytes,
         deadline: float,
     ) -> str:
-        """Exchanges the single-use authorization code for an ID token."""
         discovery = await self._get_configuration(login.issuer, deadline)
         form = {
             "grant_type": "authorization_code",

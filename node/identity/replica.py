@@ -61,8 +61,6 @@ class DirectorySnapshot:
 
 
 class DirectoryReplica:
-    """This node's in-memory replica of the IAM directory."""
-
     def __init__(
         self,
         nodes: int,
@@ -409,7 +407,6 @@ class DirectoryReplica:
 
 
 def encode_announcement(version: int) -> bytes:
-    """Encodes a version, both to announce a change and to confirm that it was applied."""
     return msgspec.msgpack.encode(version)
 
 

@@ -88,7 +88,6 @@ class IdentityService:
         self.replica.nodes = nodes
 
     async def handle_announcement(self, payload: bytes) -> bytes:
-        """Handles a peer's change notification (Method.IDENTITY)."""
         return await self.replica.handle_announcement(payload)
 
     # ---- authentication -------------------------------------------------------------------------------
@@ -188,7 +187,6 @@ class IdentityService:
             self.key_usage.record_use(caller.access_key, service, region)
 
     async def flush_key_usage(self, *, deadline: float) -> None:
-        """Stores the times at which keys were last used on this node. Runs as a background job."""
         directory = await self.get_directory(deadline=deadline)
         await self.key_usage.flush(directory.all_key_ids, deadline=deadline)
 
@@ -241,7 +239,7 @@ class IdentityService:
         self.replica.require_feature_level(MINIO_POLICIES)
 
     def get_account_id(self, owner: str) -> str:
-        return self._directory.account_of(owner)
+        return self._directory.get_account_id(owner)
 
     @property
     def _directory(self) -> Directory:
@@ -265,15 +263,14 @@ class IdentityService:
         return found
 
     def render_policy(self, text: str, principals: Ids) -> str:
-        """Returns the policy with the current names of its principals."""
         return ids.refresh_principal_names(self._directory, text, principals)
 
     async def get_owner_name(self, canonical_id: str, *, deadline: float) -> str:
         """Returns the name for a canonical id, or "". Raises Unavailable if the directory cannot be read."""
         snapshot = await self.replica.get_current(deadline=deadline)
-        if canonical_id not in snapshot.directory.canonical_index:
+        if canonical_id not in snapshot.directory.names_by_canonical_id:
             snapshot = await self.replica.read_latest(deadline=deadline)
-        return snapshot.directory.canonical_index.get(canonical_id, "")
+        return snapshot.directory.names_by_canonical_id.get(canonical_id, "")
 
     # ---- sessions -------------------------------------------------------------------------------------
     def derive_session_keys(self, purpose: str) -> tuple[bytes, ...]:
@@ -312,7 +309,7 @@ _EMPTY = Directory()
 async def derive_node_keks(
     settings: Settings, cluster_id: bytes, cpu: CpuExecutor, snapshot: tuple[bytes, ...] = ()
 ) -> KeyEncryptionKeys:
-    """Derives the keys that `create_identity` needs. `snapshot` come from another process of this node."""
+    """Derives the keys that `create_identity` needs. `snapshot` has those that another local process derived."""
     secrets = settings.cluster_secret, settings.previous_cluster_secret
     current, previous = (secret.value if secret else None for secret in secrets)
     return await derive_keks(

@@ -21,10 +21,10 @@ class ServiceRoles:
     async def find_role_id(self, arn: str, *, deadline: float) -> str:
         """Returns the id of the role with this ARN, or "". Raises AccessDenied if the role does not trust S3."""
         snapshot = await self._replica.get_current(deadline=deadline)
-        identifier = ids.role_id(snapshot.directory, arn)
+        identifier = ids.find_role_id(snapshot.directory, arn)
         if not identifier:  # another node may have just created it
             snapshot = await self._replica.read_latest(deadline=deadline)
-            identifier = ids.role_id(snapshot.directory, arn)
+            identifier = ids.find_role_id(snapshot.directory, arn)
         if identifier and _build_role_principal(snapshot.directory, identifier) is None:
             raise AuthError("AccessDenied", f"The role {arn} does not trust {S3}")
         return identifier
@@ -43,9 +43,9 @@ def _build_role_principal(directory: Directory, identifier: str) -> Principal | 
     if found is None:
         return None
     account, role = found
-    arn = directory.principal_index[identifier]
+    arn = directory.arns_by_principal_id[identifier]
     request = Request("sts:AssumeRole", arn, principal=S3, principal_type="Service")
-    trust = ids.load_trust(role.trust, role.principals or ())
+    trust = ids.load_trust_policy(role.trust, role.principals or ())
     if evaluate([trust], request) is not Decision.ALLOW:
         return None
     session = Session(

@@ -20,8 +20,8 @@ from iam.secrets import (
     ACCESS_KEY_ID_RANDOM_BYTES,
     NONCE_BYTES,
     SECRET_KEY_RANDOM_BYTES,
-    access_key_id,
-    secret_key,
+    generate_access_key_id,
+    generate_secret_key,
 )
 from iam.session import Session, compute_parent_mac, open_session, seal_session
 from node.identity.callers import Caller, Credential
@@ -75,7 +75,6 @@ class SessionTokenService:
         mfa_s: float = 0.0,
         transitive: tuple[str, ...] = (),
     ) -> tuple[Session, str]:
-        """Issues a session for a role, optionally restricted by inline and managed session policies."""
         return self._issue_token(
             self._new_session(duration_s),
             account=account,
@@ -92,8 +91,9 @@ class SessionTokenService:
     def _new_session(self, duration_s: int) -> Session:
         now_s = self._clock.now()
         return Session(
-            access_key_id="HT" + access_key_id(self._rng.bytes(ACCESS_KEY_ID_RANDOM_BYTES))[2:],
-            secret=secret_key(self._rng.bytes(SECRET_KEY_RANDOM_BYTES)),
+            access_key_id="HT"
+            + generate_access_key_id(self._rng.bytes(ACCESS_KEY_ID_RANDOM_BYTES))[2:],
+            secret=generate_secret_key(self._rng.bytes(SECRET_KEY_RANDOM_BYTES)),
             issued_s=now_s,
             expires_s=now_s + duration_s,
         )
@@ -155,7 +155,7 @@ def _invalid_token_error() -> AuthError:
 
 def _find_role_principal(directory: Directory, session: Session) -> Principal | None:
     """Returns the principal of a role session, or None if the role no longer exists."""
-    identities = directory.identities.get(session.account)
+    identities = directory.directories_by_account.get(session.account)
     role = identities.role_index.get(session.role) if identities is not None else None
     if identities is None or role is None or role.created_s != session.role_created_s:
         return None

@@ -11,7 +11,12 @@ import msgspec
 from iam import directory as ops
 from iam.canonical import format_iso_date
 from iam.errors import NoSuchAccessKey
-from iam.foreign_policies import as_list, inherits_user_policy, is_empty, strip_dialect_marker
+from iam.foreign_policies import (
+    as_list,
+    inherits_user_policy,
+    is_empty_policy,
+    strip_dialect_marker,
+)
 from iam.model import AccessKey, Directory, Holder, KeyStatus, PrincipalKind, User
 from node.iam_api.local_client import AuthorizedDirectory
 from node.minio_admin.policies import to_minio_document, to_stored_document
@@ -106,7 +111,7 @@ async def update_key(call: MinioAdminRequest) -> None:
     if bytes(wanted.new_policy):
         document = msgspec.json.decode(wanted.new_policy)
         # As at MinIO, a policy with a version and no statement leaves the key's policy as it is.
-        if inherits_user_policy(document) or not is_empty(document):
+        if inherits_user_policy(document) or not is_empty_policy(document):
             change["policy"] = _parse_key_policy(wanted.new_policy)
 
     def modify(directory: Directory) -> Directory:

@@ -26,7 +26,7 @@ from iam.errors import MalformedPolicy
 from iam.evaluate import Decision
 from iam.evaluate import Request as Asked
 from iam.patterns import normalize_key
-from iam.strict_validation import parse_new
+from iam.strict_validation import parse_submitted_policy
 from node.runtime.tls import CertificateStore
 from tests.fakes.certificate_authority import CertAuthority
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, error_of, serve_s3
@@ -166,11 +166,15 @@ def test_deny_on_unsupported_key_is_rejected() -> None:
     assert "aws:sourcevpc" in never
     for key in never:
         with pytest.raises(MalformedPolicy, match=key):
-            parse_new(policy("Deny", "StringEquals", key))
-        parse_new(policy("Deny", "StringNotEquals", key))  # denies all requests, as in AWS
-        parse_new(policy("Allow", "StringEquals", key))  # allows no request
+            parse_submitted_policy(policy("Deny", "StringEquals", key))
+        parse_submitted_policy(
+            policy("Deny", "StringNotEquals", key)
+        )  # denies all requests, as in AWS
+        parse_submitted_policy(policy("Allow", "StringEquals", key))  # allows no request
     with pytest.raises(MalformedPolicy, match="iam:PolicyARN"):
-        parse_new(policy("Deny", "ArnLike", "iam:PolicyARN", Principal="*"), PolicyKind.RESOURCE)
+        parse_submitted_policy(
+            policy("Deny", "ArnLike", "iam:PolicyARN", Principal="*"), PolicyKind.RESOURCE
+        )
 
 
 @pytest.mark.parametrize(

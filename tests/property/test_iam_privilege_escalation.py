@@ -136,7 +136,7 @@ def abilities(directory: Directory, shared: CompiledPolicy) -> dict[str, set[tup
             (action, principal_id(ACCOUNT_ID, user))
             for action in ("iam:AttachUserPolicy", "iam:PutUserPolicy")
         ]
-    arns = directory.principal_index
+    arns = directory.arns_by_principal_id
     return {
         principal_id(ACCOUNT_ID, user): {
             (action, what)
@@ -205,13 +205,13 @@ def start(having: tuple[set[int], ...], bounded: bool) -> tuple[Directory, Compi
     )
     directory = ops.add_group(directory, "all", now_s=1.0)
     group = directory.group_index["all"]
-    directory = policies.put_inline(directory, group, "common", document(*COMMON))
+    directory = policies.put_inline_policy(directory, group, "common", document(*COMMON))
     for name, numbers in zip(PEOPLE, having, strict=True):
         directory = ops.add_user(directory, name, now_s=1.0)
         key = AccessKey(id=f"HF{name}", secret=SECRET, created_s=1.0)
         directory = ops.add_access_key(directory, name, key)
         own = document(*(OWN[number] for number in sorted(numbers)), *COMMON)
-        directory = policies.put_inline(directory, directory.user_index[name], "own", own)
+        directory = policies.put_inline_policy(directory, directory.user_index[name], "own", own)
     if bounded:
         directory = policies.set_boundary(directory, directory.user_index["ann"], "limit")
     named = {

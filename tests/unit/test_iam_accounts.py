@@ -12,7 +12,7 @@ import pytest
 
 from iam import accounts, policies, stored
 from iam import directory as ops
-from iam.decide import authorize, find_credential, may_assume
+from iam.decide import authorize, find_credential, may_assume_role
 from iam.document import PolicyKind
 from iam.errors import (
     AccessKeyExists,
@@ -80,7 +80,7 @@ def world() -> Directory:
     def fill(inside: Directory) -> Directory:
         inside = ops.add_user(inside, "ann", now_s=1.0)
         inside = ops.add_access_key(inside, "ann", key("REDANN"))
-        return policies.put_inline(
+        return policies.put_inline_policy(
             inside, ops.get_holder(inside, user="ann"), "all", policy("Allow", "*")
         )
 
@@ -123,7 +123,7 @@ def test_other_accounts_cannot_administer_the_cluster() -> None:
 def test_invalid_account_operations_are_rejected() -> None:
     directory = world()
     red = directory.account_index["red"].id
-    assert red == accounts.account_id("red") != ACCOUNT_ID and len(red) == 12
+    assert red == accounts.derive_account_id("red") != ACCOUNT_ID and len(red) == 12
     for name in ("red", "ann", "root"):
         with pytest.raises(AccountExists):
             accounts.add_account(directory, name, key("NEW"), now_s=1.0)
@@ -150,7 +150,7 @@ def test_invalid_account_operations_are_rejected() -> None:
 def with_role(trusted: object) -> tuple[Directory, Role]:
     directory = ops.add_role(world(), Role(name="writer", trust=trust(trusted), created_s=5.0))
     holder = ops.get_holder(directory, role="writer")
-    directory = policies.put_inline(directory, holder, "s3", policy("Allow", "s3:*"))
+    directory = policies.put_inline_policy(directory, holder, "s3", policy("Allow", "s3:*"))
     return directory, directory.role_index["writer"]
 
 
@@ -206,7 +206,7 @@ def test_permissions_boundary_limits_and_grants_nothing() -> None:
     user = Principal(kind=PrincipalKind.USER, name="ann", arn=ANN, owner="ann")
     directory = policies.set_boundary(directory, ann, "readonly")
     assert authorize(directory, user, GET) is NOTHING, "a boundary grants nothing"
-    directory = policies.put_inline(
+    directory = policies.put_inline_policy(
         directory, directory.user_index["ann"], "s3", policy("Allow", "s3:*")
     )
     assert [authorize(directory, user, each) for each in (GET, PUT)] == [ALLOW, NOTHING]
@@ -233,11 +233,11 @@ def test_permissions_boundary_applies_to_assume_role() -> None:
     def may(trusted: object, boundary: str) -> bool:
         directory, role = with_role(trusted)
         ann = directory.user_index["ann"]
-        directory = policies.put_inline(directory, ann, "all", policy("Allow", "*"))
+        directory = policies.put_inline_policy(directory, ann, "all", policy("Allow", "*"))
         directory = policies.put_policy(directory, "no", policy("Deny", "sts:*"))
         directory = policies.set_boundary(directory, directory.user_index["ann"], boundary)
         user = Principal(kind=PrincipalKind.USER, name="ann", arn=ANN, owner="ann")
-        return may_assume(directory, user, ACCOUNT_ID, role, {})
+        return may_assume_role(directory, user, ACCOUNT_ID, role, {})
 
     account = {"AWS": ACCOUNT_ID}
     assert may(account, "admin") and not may(account, "readonly")
@@ -249,7 +249,9 @@ def test_role_session_matches_the_role_arn_and_ends_with_the_role() -> None:
     denied = bucket_policy("Deny", {"AWS": f"arn:aws:iam::{ACCOUNT_ID}:role/writer"})
     assert authorize(directory, assumed(), GET, resource_policy=denied) is DENY
     later = {"DateLessThan": {"aws:TokenIssueTime": "1970-01-01T00:00:11Z"}}
-    revoked = policies.put_inline(directory, role, "stop", policy("Deny", "*", Condition=later))
+    revoked = policies.put_inline_policy(
+        directory, role, "stop", policy("Deny", "*", Condition=later)
+    )
     assert authorize(revoked, assumed(), GET) is DENY
     without = ops.remove_role(directory, "writer")
     assert authorize(without, assumed(), GET) is NOTHING
@@ -263,19 +265,21 @@ def test_assume_role_permissions() -> None:
     def may(trusted: object, key_id: str = "HFANN", own: str = "") -> bool:
         directory, role = with_role(trusted)
         if own:
-            directory = policies.put_inline(directory, directory.user_index["ann"], "own", own)
-        return may_assume(directory, who(directory, key_id), ACCOUNT_ID, role, {})
+            directory = policies.put_inline_policy(
+                directory, directory.user_index["ann"], "own", own
+            )
+        return may_assume_role(directory, who(directory, key_id), ACCOUNT_ID, role, {})
 
     allowed = policy("Allow", "sts:AssumeRole")
     assert may({"AWS": ann}) and not may({"AWS": ann + "a"})
     assert not may({"AWS": ACCOUNT_ID}) and may({"AWS": ACCOUNT_ID}, own=allowed)
     assert not may({"AWS": ann + "a"}, own=allowed), "own policies do not open a role"
     assert not may({"AWS": ann}, own=policy("Deny", "sts:*"))
-    red = accounts.account_id("red")
+    red = accounts.derive_account_id("red")
     assert may({"AWS": red}, "HFREDANN") and may({"AWS": red}, "HFRED")
     assert not may({"AWS": ACCOUNT_ID}, "HFREDANN")
     directory, role = with_role({"AWS": ann})
-    assert may_assume(directory, ROOT, ACCOUNT_ID, role, {})
+    assert may_assume_role(directory, ROOT, ACCOUNT_ID, role, {})
 
 
 def test_session_token_opens_only_with_its_key() -> None:
@@ -320,7 +324,7 @@ def test_format_2_is_written_once_it_is_needed_and_read_back() -> None:
         with_role("*")[0],
         ops.add_user(plain, "bob", now_s=1.0, path="/staff/"),
         ops.add_user(plain, "bob", now_s=1.0, boundary="readonly"),
-        policies.put_inline(plain, plain.user_index[ann], "own", policy("Deny", "*")),
+        policies.put_inline_policy(plain, plain.user_index[ann], "own", policy("Deny", "*")),
         policies.add_policy(plain, Policy(name="p", document=policy("Deny", "*"), description="d")),
         accounts.add_provider(plain, Provider(url=url, clients=("web",), created_s=1.0)),
     )
@@ -337,7 +341,9 @@ def test_identity_providers_of_other_accounts_require_https() -> None:
     assert accounts.add_provider(Directory(), plain).providers == (plain,)
     with pytest.raises(InvalidName):
         accounts.modify_account(
-            world(), accounts.account_id("red"), lambda inside: accounts.add_provider(inside, plain)
+            world(),
+            accounts.derive_account_id("red"),
+            lambda inside: accounts.add_provider(inside, plain),
         )
 
 

@@ -36,7 +36,7 @@ def user(directory: Directory, name: str, *own: str, boundary: str = "") -> Dire
     directory = ops.add_access_key(directory, name, key)
     for number, text in enumerate(own):
         holder = directory.user_index[name]
-        directory = policies.put_inline(directory, holder, f"p{number}", text)
+        directory = policies.put_inline_policy(directory, holder, f"p{number}", text)
     if boundary:
         directory = policies.put_policy(directory, f"limit-{name}", boundary)
         directory = policies.set_boundary(directory, directory.user_index[name], f"limit-{name}")
@@ -125,7 +125,7 @@ def test_principal_in_a_resource_policy_determines_whether_a_boundary_applies() 
 def test_between_accounts_both_sides_have_to_allow() -> None:
     key = AccessKey(id="HFred", secret="s" * 40, created_s=1.0)
     directory = accounts.add_account(Directory(), "red", key, now_s=1.0)
-    red = accounts.account_id("red")
+    red = accounts.derive_account_id("red")
     reads = document({"Action": "s3:GetObject", "Resource": "arn:aws:s3:::prod/*"})
     directory = accounts.modify_account(
         directory, red, lambda inside: user(user(inside, "dev", reads), "guest")
@@ -284,7 +284,7 @@ def test_ids_of_principals_in_conditions() -> None:
     directory = user(Directory(), "ann", document({"Action": "s3:*"}))
     ann = who(directory, "ann")
     get = asked("s3:GetObject", "arn:aws:s3:::b/k")
-    identifier = next(name for name in directory.principal_index if name.startswith("AIDA"))
+    identifier = next(name for name in directory.arns_by_principal_id if name.startswith("AIDA"))
     for value, decision in ((identifier, DENY), ("ann", ALLOW)):
         policy = on_bucket(
             directory,

@@ -10,7 +10,7 @@ import pytest
 
 from iam import directory as ops
 from iam import policies, stored
-from iam.decide import authorize, find_credential, is_public
+from iam.decide import allows_anonymous_request, authorize, find_credential
 from iam.document import PolicyKind, parse
 from iam.errors import (
     AccessKeyExists,
@@ -209,8 +209,8 @@ def test_bucket_policies_are_evaluated() -> None:
     assert decide(ann, bucket_policy("Deny", {"AWS": ann.arn})) is Decision.EXPLICIT_DENY
     assert decide(bob, bucket_policy("Allow", {"AWS": bob.arn})) is Decision.ALLOW
     assert decide(ANONYMOUS, bucket_policy("Allow", {"AWS": bob.arn})) is Decision.IMPLICIT_DENY
-    assert is_public(public, GET)  # type: ignore[arg-type]
-    assert not is_public(bucket_policy("Allow", {"AWS": bob.arn}), GET)  # type: ignore[arg-type]
+    assert allows_anonymous_request(public, GET)  # type: ignore[arg-type]
+    assert not allows_anonymous_request(bucket_policy("Allow", {"AWS": bob.arn}), GET)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(

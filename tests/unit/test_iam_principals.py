@@ -8,7 +8,7 @@ import pytest
 
 from iam import accounts, ids, stored
 from iam import directory as ops
-from iam.decide import authorize, find_credential, may_assume
+from iam.decide import authorize, find_credential, may_assume_role
 from iam.document import PolicyKind, parse
 from iam.errors import MalformedPolicy
 from iam.evaluate import CompiledPolicy, Decision, Request, compile_policy
@@ -110,7 +110,7 @@ def test_renamed_or_moved_user_keeps_grants() -> None:
     directory = with_users("ann", "bob")
     document = text("Allow", "Principal", {"AWS": f"{HOME}:user/ann"})
     allowed = by_id(directory, document)
-    renamed = ops.rename_user(ops.move_user(directory, "ann", "/staff/"), "ann", "eve")
+    renamed = ops.rename_user(ops.set_user_path(directory, "ann", "/staff/"), "ann", "eve")
     assert authorize(renamed, who(renamed, "ann"), GET, resource_policy=allowed) is ALLOW
     assert authorize(renamed, who(renamed, "bob"), GET, resource_policy=allowed) is NOTHING
     found = ids.resolve_principals(directory, parse(document, PolicyKind.RESOURCE)).ids
@@ -132,12 +132,12 @@ def test_trust_policy_stored_by_name_is_resolved_when_read() -> None:
     role = Role(name="backup", trust=trusting("ann"), created_s=1.0)
     raw = stored.encode(with_role(role))  # as the previous version stored it
     read = ids.bind_trust_policies(stored.decode(raw))
-    assert may_assume(read, who(read, "ann"), ACCOUNT_ID, read.role_index["backup"], {})
+    assert may_assume_role(read, who(read, "ann"), ACCOUNT_ID, read.role_index["backup"], {})
     assert ids.bind_trust_policies(read) is read
     again = ops.add_user(ops.remove_user(read, "ann"), "ann", now_s=2.0)
     again = ops.add_access_key(again, "ann", AccessKey(id="HFann", secret="s" * 40, created_s=2.0))
     again = ids.bind_trust_policies(stored.decode(stored.encode(again)))
-    assert not may_assume(again, who(again, "ann"), ACCOUNT_ID, again.role_index["backup"], {})
+    assert not may_assume_role(again, who(again, "ann"), ACCOUNT_ID, again.role_index["backup"], {})
 
 
 def test_trust_policy_rejects_unknown_principals() -> None:
@@ -157,7 +157,7 @@ def test_trust_policy_rejects_unknown_principals() -> None:
 # ---- owners -----------------------------------------------------------------------------------------
 def test_recreated_user_inherits_no_ownership() -> None:
     stored_before = with_users("ann", "bob")  # users from the previous version own by name
-    moved = ops.move_user(stored_before, "ann", "/staff/")
+    moved = ops.set_user_path(stored_before, "ann", "/staff/")
     assert ids.assign_owner_names(stored_before, moved) == moved
     owners = {who(stored_before, "ann").owner}
     directory = stored_before
@@ -168,9 +168,9 @@ def test_recreated_user_inherits_no_ownership() -> None:
         directory = ids.assign_owner_names(made, ops.add_access_key(made, "ann", key))
         owner = who(directory, "ann").owner
         assert owner not in owners and owner_display_name(owner) == "ann"
-        assert directory.account_of(owner) == ACCOUNT_ID
-        assert directory.canonical_index[canonical_id(owner)] == "ann"
-        assert not directory.canonical_index.keys() & {canonical_id(each) for each in owners}
+        assert directory.get_account_id(owner) == ACCOUNT_ID
+        assert directory.names_by_canonical_id[canonical_id(owner)] == "ann"
+        assert not directory.names_by_canonical_id.keys() & {canonical_id(each) for each in owners}
         owners.add(owner)
     assert who(directory, "bob").owner == "bob"
 
@@ -183,7 +183,7 @@ def test_an_owner_stays_the_same_through_renames_and_storage() -> None:
         renamed = ids.assign_owner_names(directory, ops.rename_user(directory, name, new))
         directory = stored.decode(stored.encode(renamed))
         assert directory.user_index[new].stable_name == owner
-        assert directory.canonical_index[canonical_id(owner)] == new
+        assert directory.names_by_canonical_id[canonical_id(owner)] == new
     # A renamed user's old name can be reused, and the user keeps what they own.
     renamed = ops.rename_user(directory, "ann", "eve")
     again = ids.assign_owner_names(renamed, ops.add_user(renamed, "ann", now_s=3.0))

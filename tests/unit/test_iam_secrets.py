@@ -69,17 +69,17 @@ def test_lengths_are_checked() -> None:
         lambda: secrets.seal(DATA_KEY, b"", b"short", b""),
         lambda: secrets.open_sealed(b"short", b"", b""),
         lambda: secrets.wrap_key(DATA_KEY, b"short", NONCE),
-        lambda: secrets.access_key_id(b"short"),
-        lambda: secrets.secret_key(b"short"),
+        lambda: secrets.generate_access_key_id(b"short"),
+        lambda: secrets.generate_secret_key(b"short"),
     ):
         with pytest.raises(ValueError, match=r"bytes"):
             call()
 
 
 def test_access_keys_have_the_aws_format() -> None:
-    ids = {secrets.access_key_id(bytes([n]) * 12) for n in range(256)}
+    ids = {secrets.generate_access_key_id(bytes([n]) * 12) for n in range(256)}
     assert len(ids) == 256
     assert all(re.fullmatch(r"HF[A-Z2-7]{18}", one) for one in ids)
-    keys = {secrets.secret_key(bytes([n]) * 32) for n in range(256)}
+    keys = {secrets.generate_secret_key(bytes([n]) * 32) for n in range(256)}
     assert len(keys) == 256
     assert all(re.fullmatch(r"[0-9A-Za-z]{40}", one) for one in keys)

@@ -13,7 +13,7 @@ import pytest
 
 from iam import directory as ops
 from iam import policies, stored
-from iam.decide import authorize, find_credential, may_assume
+from iam.decide import authorize, find_credential, may_assume_role
 from iam.document import PolicyKind, parse
 from iam.errors import LimitExceeded, MalformedPolicy
 from iam.evaluate import Decision, Request
@@ -279,9 +279,9 @@ def test_key_policy_limits_the_access_key() -> None:
         "Action": "sts:AssumeRole",
     }
     role = Role(name="r", trust=json.dumps({"Statement": trust}), created_s=1.0)
-    assert not may_assume(new, found.principal, new.account, role, {})
+    assert not may_assume_role(new, found.principal, new.account, role, {})
     other = find_credential(new, "carla")
-    assert other is not None and may_assume(new, other.principal, new.account, role, {})
+    assert other is not None and may_assume_role(new, other.principal, new.account, role, {})
 
 
 def test_restricted_keys_use_a_format_that_older_nodes_refuse() -> None:
@@ -342,7 +342,7 @@ def test_the_dialect_is_stored_so_that_older_nodes_refuse_it() -> None:
     for directory in (
         policies.put_policy(plain, "p", text),
         policies.put_policy(plain, "p", text.replace("Dialect", "\\u0044ialect")),
-        policies.put_inline(plain, plain.users[0], "p", text),
+        policies.put_inline_policy(plain, plain.users[0], "p", text),
         ops.add_access_key(plain, "ann", own),
     ):
         assert stored.required_format(directory) == 4

@@ -36,7 +36,7 @@ ALIASES = {
     "iam.actions:new_doubts": "iam.actions:new_policy_warnings",
     "iam.decide:Own": "iam.decide:PrincipalPolicies",
     "iam.directory:check_room": "iam.directory:check_limit",
-    "iam.effects:parse_new": "iam.strict_validation:parse_new",
+    "iam.effects:parse_new": "iam.strict_validation:parse_submitted_policy",
     "iam.evaluate:Names": "iam.evaluate:PatternSet",
     "iam.ids:Named": "iam.ids:ResolvedPrincipals",
     "iam.ids:owners_apart": "iam.ids:assign_owner_names",

@@ -7,7 +7,7 @@ from fastapi import APIRouter, Request
 from iam.actions import KNOWN, text_warnings
 from iam.condition_keys import WRITTEN
 from iam.model import iam_arn
-from iam.strict_validation import parse_new
+from iam.strict_validation import parse_submitted_policy
 from node.admin_api import models
 from node.admin_api.access_control import AccessControl
 from node.admin_api.routes.identities import serialize_policy
@@ -47,7 +47,7 @@ def add_policy_editor_routes(
         """Validates a policy without saving it, and warns about unknown actions."""
         await access.authorize_iam(request, "iam:ListPolicies")
         text = serialize_policy(body.document)
-        parse_new(text)
+        parse_submitted_policy(text)
         return models.PolicyWarnings(doubts=text_warnings(text))
 
     @router.post("/policies/simulate")

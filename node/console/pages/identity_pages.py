@@ -172,7 +172,7 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         allowed = await access.authorize_iam(request, "iam:ListPolicies")
         directory = allowed.directory
         holders = {
-            name: sum(name in holder.policies for holder in directory.holders)
+            name: sum(name in holder.policies for holder in directory.policy_holders)
             for name in directory.policy_index
         }
         return pages.render(

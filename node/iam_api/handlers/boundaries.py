@@ -10,7 +10,6 @@ from node.iam_api.types import IamRequest
 
 
 def requested_boundary(call: IamRequest, directory: Directory) -> str:
-    """Returns the name of the policy in the PermissionsBoundary parameter, or "" if there is none."""
     arn = call.get("PermissionsBoundary")
     return policy_by_arn(directory, arn).name if arn else ""
 

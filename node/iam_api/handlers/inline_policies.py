@@ -14,7 +14,6 @@ from node.iam_api.types import IamRequest
 
 
 def holder_lookup_kwargs(call: IamRequest) -> dict[str, Any]:
-    """Returns the keyword argument by which iam.directory looks up the user, group or role that the request names."""
     kinds = (("UserName", "user"), ("GroupName", "group"), ("RoleName", "role"))
     return {kind: call[name] for name, kind in kinds if name in call.params}
 
@@ -25,7 +24,7 @@ def get_target_holder(call: IamRequest, directory: Directory) -> Holder:
 
 async def put_inline_policy(call: IamRequest) -> None:
     await call.update_directory(
-        lambda directory: policies.put_inline(
+        lambda directory: policies.put_inline_policy(
             directory,
             get_target_holder(call, directory),
             call["PolicyName"],
@@ -46,7 +45,7 @@ async def get_inline_policy(call: IamRequest) -> Element:
 
 async def delete_inline_policy(call: IamRequest) -> None:
     await call.update_directory(
-        lambda directory: policies.remove_inline(
+        lambda directory: policies.remove_inline_policy(
             directory, get_target_holder(call, directory), call["PolicyName"]
         )
     )

@@ -15,7 +15,6 @@ from node.iam_api.types import IamRequest
 
 
 def get_device_name(call: IamRequest) -> str:
-    """Returns the name of the device whose ARN is the SerialNumber parameter."""
     serial: str = call["SerialNumber"]
     name = serial.rpartition("/")[2]
     for device in call.identities.mfa_devices:

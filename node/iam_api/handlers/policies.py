@@ -51,7 +51,7 @@ async def list_policies(call: IamRequest) -> Element:
     ]
     usage = call.get("PolicyUsageFilter")
     if usage or call.get("OnlyAttached", False):
-        used = {name for each in directory.holders for name in _filter_by_usage(each, usage)}
+        used = {name for each in directory.policy_holders for name in _filter_by_usage(each, usage)}
         listed = [policy for policy in listed if policy.name in used]
     found, rest = call.paginate_by_path(listed)
     return {"Policies": [responses.render_policy(directory, policy) for policy in found], **rest}
@@ -208,7 +208,6 @@ def _filter_by_usage(by: Holder, usage: str) -> tuple[str, ...]:
 
 
 async def list_entities(call: IamRequest) -> Element:
-    """Lists the users, then the groups, then the roles that use a policy, with pagination across all three."""
     directory = call.identities
     policy, prefix = policy_by_arn(directory, call["PolicyArn"]), call.get("PathPrefix")
     wanted = call.get("EntityFilter")

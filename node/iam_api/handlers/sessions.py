@@ -9,7 +9,7 @@ from iam.document import PolicyKind
 from iam.evaluate import Decision, Request, evaluate, load_policy
 from iam.model import Directory, PrincipalKind, Role, iam_arn, principal_id
 from iam.session import MAX_TOKEN_BYTES, Session
-from iam.strict_validation import parse_new
+from iam.strict_validation import parse_submitted_policy
 from node.iam_api import responses
 from node.iam_api.errors import IamApiError
 from node.iam_api.handlers import mfa
@@ -60,7 +60,7 @@ async def assume_role(call: IamRequest) -> Element:
     if mfa_s:
         principal = msgspec.structs.replace(principal, mfa_s=mfa_s)
     if role is None or not all(
-        decide.may_assume(call.directory, principal, account, role, context, action)
+        decide.may_assume_role(call.directory, principal, account, role, context, action)
         for action in _required_actions("sts:AssumeRole", tags)
     ):
         # The error does not reveal whether the role exists, since it may belong to another account.
@@ -77,7 +77,7 @@ async def assume_role(call: IamRequest) -> Element:
 
 async def assume_role_with_web_identity(call: IamRequest) -> Element:
     account, role = _find_role(call)
-    identities = call.directory.identities.get(account)
+    identities = call.directory.directories_by_account.get(account)
     token = await call.issuers.verify(
         call["WebIdentityToken"],
         identities.provider_index if identities is not None else {},
@@ -111,10 +111,9 @@ async def assume_role_with_web_identity(call: IamRequest) -> Element:
 
 
 def _find_role(call: IamRequest) -> tuple[str, Role | None]:
-    """Returns the account and the role that RoleArn names."""
     arn: str = call["RoleArn"]
     account = arn.split(":")[4] if arn.count(":") >= 5 else ""
-    identities = call.directory.identities.get(account)
+    identities = call.directory.directories_by_account.get(account)
     role = identities.role_index.get(arn.rpartition("/")[2]) if identities is not None else None
     if role is not None and iam_arn(account, "role", role.name, role.path) != arn:
         role = None
@@ -180,9 +179,9 @@ def _issue_role_session(
             "ValidationError",
             "The requested DurationSeconds exceeds the MaxSessionDuration set for this role.",
         )
-    identities, policy = call.directory.identities[account], call.get("Policy")
+    identities, policy = call.directory.directories_by_account[account], call.get("Policy")
     if policy:
-        parse_new(policy)
+        parse_submitted_policy(policy)
     named = tuple(
         policy_by_arn(identities, each.get("arn", "")).name for each in call.get("PolicyArns") or ()
     )

@@ -19,7 +19,6 @@ async def simulate_custom_policy(call: IamRequest) -> Element:
 
 
 async def simulate_principal_policy(call: IamRequest) -> Element:
-    """Simulates the policies of a user (including their groups), group or role in the caller's account."""
     arn, directory = call["PolicySourceArn"], call.identities
     holder = _get_holder_by_arn(directory, arn)
     if isinstance(holder, Group):

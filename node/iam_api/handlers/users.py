@@ -56,7 +56,7 @@ async def update_user(call: IamRequest) -> None:
 
     def change(directory: Directory) -> Directory:
         path = ops.get_user(directory, name).path
-        directory = ops.move_user(directory, name, call.get("NewPath") or path)
+        directory = ops.set_user_path(directory, name, call.get("NewPath") or path)
         return ops.rename_user(directory, name, call.get("NewUserName") or name)
 
     await call.update_directory(change)
@@ -111,7 +111,6 @@ async def get_account_summary(call: IamRequest) -> Element:
 
 
 async def create_alias(call: IamRequest) -> None:
-    """Sets the account's alias, replacing any previous one."""
     await call.identity.changes.set_account_alias(
         call.account, call["AccountAlias"], deadline=call.deadline
     )

@@ -5,9 +5,9 @@ from __future__ import annotations
 from iam.actions import policy_warnings
 from iam.document import PolicyKind
 from iam.errors import AuthError, MalformedPolicy, NodesTooOld
-from iam.ids import invalid_principal
+from iam.ids import invalid_principal_error
 from iam.public import is_public
-from iam.strict_validation import parse_new
+from iam.strict_validation import parse_submitted_policy
 from node.errors import CodedError
 from node.observe.log import get_logger
 from node.s3.authorization import acl, principal_ids
@@ -33,14 +33,16 @@ async def get_policy(request: Request) -> Reply:
 
 async def put_policy(request: Request) -> Reply:
     try:
-        document = parse_new(request.document, PolicyKind.RESOURCE, bucket=request.bucket)
+        document = parse_submitted_policy(
+            request.document, PolicyKind.RESOURCE, bucket=request.bucket
+        )
         if document.minio:
             request.services.identity.require_minio_policy_support()
         named = await request.services.identity.resolve_principals(
             document, deadline=request.deadline
         )
         if named.missing:
-            raise invalid_principal(named.missing[0])
+            raise invalid_principal_error(named.missing[0])
     except MalformedPolicy as error:
         raise CodedError("MalformedPolicy", str(error)) from None
     except NodesTooOld as error:
