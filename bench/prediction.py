@@ -74,11 +74,11 @@ def simulate_group(rng: random.Random, days: int, outcome: Outcome) -> None:
         load = 1.0 + math.sin(2 * math.pi * now / DAY) + rng.gauss(0, 0.3)
         for number, drive in enumerate(drives):
             seconds, errors = drive.latency(now, load)
-            member = group.get_member(str(number))
+            member = group.get_or_create_stats(str(number))
             member.total, member.count = math.log2(seconds), 1
             if errors:
                 group.record_error(str(number))
-        group.close_window()
+        group.end_sampling_window()
         for number in range(4):
             failing = group.members[str(number)].failing
             signs = number == 3 and doomed.onset and now > end - doomed.onset

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from chaos.cluster_probe import CLOSED, ClusterProbe, parse_metric_samples, wait_for
-from chaos.environments import ROOT, ClusterEnvironment, root_s3_client
+from chaos.environments import ROOT, ClusterEnvironment, create_root_s3_client
 from chaos.http_client import TransportError
 from chaos.lab import LabError
 from chaos.ledger import expected_body
@@ -36,7 +36,7 @@ class ClusterHarness:
     def format_endpoints(self, nodes: list[int]) -> str:
         return ",".join("{}:{}".format(*self.world.s3_address(n)) for n in nodes)
 
-    def start_client(self, module: str, *argv: str) -> subprocess.Popen[str]:
+    def start_client_program(self, module: str, *argv: str) -> subprocess.Popen[str]:
         return self.world.start_client(
             [sys.executable, "-P", "-m", f"chaos.{module}", *argv],
             cwd=ROOT,
@@ -46,14 +46,16 @@ class ClusterHarness:
             text=True,
         )
 
-    def run_ledger(self, command: str, nodes: list[int], journal: str, *argv: str) -> Any:
-        return wait_for_client_result(self.start_ledger(command, nodes, journal, *argv))
+    def run_verifying_client(self, command: str, nodes: list[int], journal: str, *argv: str) -> Any:
+        return wait_for_client_result(self.start_verifying_client(command, nodes, journal, *argv))
 
-    def start_ledger(
+    def start_verifying_client(
         self, command: str, nodes: list[int], journal: str, *argv: str
     ) -> subprocess.Popen[str]:
         common = ["--endpoints", self.format_endpoints(nodes), "--journal", str(self.tmp / journal)]
-        return self.start_client("ledger", command, *common, "--prefix", f"{journal}/", *argv)
+        return self.start_client_program(
+            "ledger", command, *common, "--prefix", f"{journal}/", *argv
+        )
 
     def wait_for_writes(self, nodes: list[int], writes: int = 50) -> None:
 
@@ -68,15 +70,17 @@ class ClusterHarness:
         wanted = written() + writes
         wait_for(f"{writes} more writes", lambda: written() >= wanted, START_S, 0.3)
 
-    def verify_journal(self, nodes: list[int], journal: str) -> None:
+    def verify_acknowledged_writes(self, nodes: list[int], journal: str) -> None:
         """Asserts that every acknowledged write in the journal reads back unchanged through `nodes`."""
-        result = self.run_ledger("verify", nodes, journal, "--conns", "6", "--timeout", "30")
+        result = self.run_verifying_client(
+            "verify", nodes, journal, "--conns", "6", "--timeout", "30"
+        )
         assert result["keys"] > 0
         assert result["wrong"] == [] and result["failures"] == [], result
 
     def put_object(self, node: int, key: str, version: int, size: int = 4096) -> int:
         """Writes one value and returns the HTTP status, or 0 if there was no response."""
-        with root_s3_client(self.world, node) as s3:
+        with create_root_s3_client(self.world, node) as s3:
             try:
                 path = f"/{BUCKET}/{key}"
                 return s3.request("PUT", path, body=expected_body(key, version, size)).status
@@ -84,14 +88,14 @@ class ClusterHarness:
                 return 0
 
     def get_object(self, node: int, key: str, timeout_s: float = 15.0) -> tuple[int, bytes]:
-        with root_s3_client(self.world, node, timeout_s) as s3:
+        with create_root_s3_client(self.world, node, timeout_s) as s3:
             try:
                 response = s3.request("GET", f"/{BUCKET}/{key}")
             except TransportError as error:
                 return 0, str(error).encode()
             return response.status, response.body
 
-    def is_ready(self) -> bool:
+    def all_nodes_accept_writes(self) -> bool:
         now = time.monotonic()
         missing = [n for n in self.powered_nodes() if not self.world.is_running(n)]
         self.missing_since = {n: self.missing_since.get(n, now) for n in missing}
@@ -99,9 +103,9 @@ class ClusterHarness:
             if now - since > 5.0:  # a process that was just started may not be visible yet
                 output = self.world.log_path(node).read_text(errors="replace")[-3000:]
                 raise LabError(f"the server of node {node} exited; its log ends with:\n{output}")
-        return all(self.observer.is_healthy(n) for n in self.world.nodes)
+        return all(self.observer.passes_health_check(n) for n in self.world.nodes)
 
-    def locks_are_redundant(self) -> bool:
+    def all_lock_servers_ready(self) -> bool:
         """Returns whether all lock servers are in service. A restarted node accepts writes a few seconds earlier."""
         try:
             output = [
@@ -135,8 +139,8 @@ class ClusterHarness:
         for node in self.world.nodes:
             if not self.world.is_powered(node):
                 self.world.poweron(node)
-        wait_for("all nodes accept writes", self.is_ready, START_S)
-        wait_for("all lock servers are in service", self.locks_are_redundant, START_S)
+        wait_for("all nodes accept writes", self.all_nodes_accept_writes, START_S)
+        wait_for("all lock servers are in service", self.all_lock_servers_ready, START_S)
         for peer in self.world.nodes:
             closed = partial(self.all_breakers_in_state, peer, CLOSED)
             wait_for(f"breakers of node {peer} are closed", closed, 30)

@@ -25,8 +25,8 @@ def parse_metric_samples(text: str, name: str) -> list[tuple[dict[str, str], flo
     return found
 
 
-def require_response(response: Response, fine: bool) -> None:
-    if not fine:
+def raise_if_unexpected(response: Response, is_expected: bool) -> None:
+    if not is_expected:
         raise UnexpectedResponse(str(response))
 
 
@@ -44,7 +44,7 @@ class ClusterProbe:
         with self._connect(self.world.s3_address(node), timeout_s) as connection:
             return connection.request("GET", target)
 
-    def is_healthy(self, node: int, what: str = "ready/write") -> bool:
+    def passes_health_check(self, node: int, what: str = "ready/write") -> bool:
         try:
             return self.get_from_s3_port(node, f"/health/{what}", 3.0).status == 200
         except TransportError:
@@ -52,7 +52,7 @@ class ClusterProbe:
 
     def fetch_metrics(self, node: int) -> str:
         response = self.get_from_s3_port(node, "/metrics")
-        require_response(response, response.status == 200)
+        raise_if_unexpected(response, response.status == 200)
         return response.body.decode()
 
     def fetch_breaker_states(self, node: int, peer: int) -> dict[str, int]:
@@ -98,9 +98,9 @@ class ClusterProbe:
         root = self.world.credentials
         keys = {"access_key": root.access_key, "secret_key": root.secret_key}
         response = self.request_console(node, "POST", "/api/login", keys, timeout_s)
-        require_response(response, response.status in (200, 204))
+        raise_if_unexpected(response, response.status in (200, 204))
         cookie = response.headers.get("set-cookie", "").partition(";")[0]
-        require_response(response, bool(cookie))
+        raise_if_unexpected(response, bool(cookie))
         return cookie
 
     def fetch_console_json(self, node: int, target: str, timeout_s: float = 5.0) -> Any:
@@ -113,7 +113,7 @@ class ClusterProbe:
             response = self.request_console(
                 node, "GET", target, None, timeout_s, self.cookies[node]
             )
-        require_response(response, response.status == 200)
+        raise_if_unexpected(response, response.status == 200)
         return json.loads(response.body)
 
     def run_redundancy_scan(self, node: int) -> dict[str, Any]:

@@ -261,7 +261,7 @@ class LoopbackEnvironment(ClusterEnvironment):
 
     def tear_down(self) -> None:
         for node in list(self.processes):
-            self.kill(node)
+            self.kill_and_wait(node)
         for client in self.clients:
             if client.poll() is None:
                 client.kill()
@@ -309,10 +309,10 @@ class LoopbackEnvironment(ClusterEnvironment):
             self.proxy.freeze_node(node, list_tcp_ports(self.pids(node)))
         cut = time.monotonic()
         for node in nodes:
-            self.kill(node)
+            self.kill_and_wait(node)
         return cut
 
-    def kill(self, node: int) -> None:
+    def kill_and_wait(self, node: int) -> None:
         process = self.processes.pop(node)
         pids = list_process_tree(process.pid)
         signal_pids(pids, signal.SIGKILL)
@@ -342,7 +342,9 @@ def choose_environment(name: str = LAB_NAME) -> tuple[ClusterEnvironment, str]:
     return LoopbackEnvironment(), f"{LoopbackEnvironment.description} ({reason})"
 
 
-def root_s3_client(world: ClusterEnvironment, node: int, timeout_s: float = 15.0) -> S3Client:
+def create_root_s3_client(
+    world: ClusterEnvironment, node: int, timeout_s: float = 15.0
+) -> S3Client:
     return S3Client(
         world.s3_address(node), world.credentials, timeout_s=timeout_s, network=world.client_network
     )

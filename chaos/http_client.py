@@ -135,7 +135,7 @@ class Connection:
         deadline: float,
         on_data: Callable[[bytes], None] | None,
     ) -> Response:
-        def more(limit: int = 262144) -> bytes:
+        def receive_more(limit: int = 262144) -> bytes:
             self._set_timeout(sock, deadline)
             data = sock.recv(limit)
             if not data:
@@ -145,7 +145,7 @@ class Connection:
         status, buffer = 100, b""
         while status == 100:
             while (end := buffer.find(b"\r\n\r\n")) < 0:
-                buffer += more()
+                buffer += receive_more()
             first, *rest = buffer[:end].decode("latin-1").split("\r\n")
             buffer = buffer[end + 4 :]
             status = int(first.split(" ", 2)[1])
@@ -154,7 +154,7 @@ class Connection:
             return Response(status=status, headers=headers, body=b"")
         sink = on_data if on_data and status < 300 else None
         if headers.get("transfer-encoding", "").lower() == "chunked":
-            body = self._read_chunked(buffer, more)
+            body = self._read_chunked(buffer, receive_more)
             if sink:
                 sink(body)
             return Response(status=status, headers=headers, body=b"" if sink else body)
@@ -163,7 +163,7 @@ class Connection:
         if sink and buffer:
             sink(buffer)
         while left > 0:
-            data = more(min(left, 262144))
+            data = receive_more(min(left, 262144))
             left -= len(data)
             if sink:
                 sink(data)
@@ -172,14 +172,14 @@ class Connection:
         return Response(status=status, headers=headers, body=b"" if sink else b"".join(parts))
 
     @staticmethod
-    def _read_chunked(buffer: bytes, more: Callable[[], bytes]) -> bytes:
+    def _read_chunked(buffer: bytes, receive_more: Callable[[], bytes]) -> bytes:
         out = []
         while True:
             while (end := buffer.find(b"\r\n")) < 0:
-                buffer += more()
+                buffer += receive_more()
             size = int(buffer[:end].split(b";")[0], 16)
             while len(buffer) < end + 4 + size:
-                buffer += more()
+                buffer += receive_more()
             out.append(buffer[end + 2 : end + 2 + size])
             buffer = buffer[end + 4 + size :]
             if not size:
@@ -255,7 +255,7 @@ class S3Client:
             on_sent=on_sent,
         )
 
-    def request_checked(
+    def request_expecting_status(
         self, method: str, path: str, query: Query = (), body: bytes = b"", ok: int = 200
     ) -> Response:
         """Sends a request and raises UnexpectedResponse unless its status is `ok`."""

@@ -32,26 +32,26 @@ Action = Callable[[E, Fault], object]
 Actions = Mapping[FaultKind, tuple[Action[E], Action[E]]]  # how to inject and to revert each fault
 
 
-def _for_each_node(act: Callable[[E, int], object]) -> Action[E]:
+def _build_per_node_action(act: Callable[[E, int], object]) -> Action[E]:
     return lambda world, fault: [act(world, node) for node in fault.nodes]
 
 
-def _for_each_drive(act: Callable[[E, int, int, Fault], object]) -> Action[E]:
+def _build_per_drive_action(act: Callable[[E, int, int, Fault], object]) -> Action[E]:
     return lambda world, f: [act(world, node, drive, f) for node in f.nodes for drive in f.drives]
 
 
-def _signal_drive(world: ClusterEnvironment, node: int, drive: int, number: int) -> None:
+def _signal_drive_process(world: ClusterEnvironment, node: int, drive: int, number: int) -> None:
     with contextlib.suppress(ProcessLookupError):  # the node may have killed an unresponsive one
         os.kill(find_drive_process(world.pids(node), world.drive_path(node, drive)), number)
 
 
 def _remount_writable(world: LabEnvironment, node: int, drive: int, _fault: Fault) -> None:
     """Kills the drive process so that it releases the aborted file system, then remounts. The node restarts it."""
-    _signal_drive(world, node, drive, signal.SIGKILL)
+    _signal_drive_process(world, node, drive, signal.SIGKILL)
     world.lab.drives.clear_faults(node, drive)
 
 
-def _kill_worker(world: ClusterEnvironment, node: int) -> None:
+def _kill_random_worker(world: ClusterEnvironment, node: int) -> None:
     there = find_worker_processes(world.pids(node))
     if not there:
         raise LabError(f"node {node} has no workers: start it with HOLDFAST_WORKERS=2 or more")
@@ -64,7 +64,7 @@ def _snapshot_path(drive: Path) -> Path:
     return Path(tempfile.gettempdir()) / f"holdfast-older-{drive.parent.name}-{drive.name}"
 
 
-def _replace_contents(source: Path, target: Path) -> None:
+def _replace_directory_contents(source: Path, target: Path) -> None:
     target.mkdir(exist_ok=True)
     for entry in target.iterdir():
         if entry.is_dir() and entry.name != "lost+found":
@@ -77,23 +77,23 @@ def _replace_contents(source: Path, target: Path) -> None:
 @contextlib.contextmanager
 def _kill_temporarily(world: LabEnvironment | LoopbackEnvironment, node: int) -> Iterator[None]:
     """Kills a node, waits for its processes to exit, and restarts it afterwards. The page cache is kept."""
-    (world.lab.kill if isinstance(world, LabEnvironment) else world.kill)(node)
+    (world.lab.kill if isinstance(world, LabEnvironment) else world.kill_and_wait)(node)
     yield
     (world.lab.start if isinstance(world, LabEnvironment) else world.poweron)(node)
 
 
-def _take_snapshot(world: LabEnvironment | LoopbackEnvironment, fault: Fault) -> None:
+def _snapshot_drives(world: LabEnvironment | LoopbackEnvironment, fault: Fault) -> None:
     for node in fault.nodes:
         with _kill_temporarily(world, node):
             for path in (world.drive_path(node, drive) for drive in fault.drives):
-                _replace_contents(path, _snapshot_path(path))
+                _replace_directory_contents(path, _snapshot_path(path))
 
 
-def _restore_snapshot(world: LabEnvironment | LoopbackEnvironment, fault: Fault) -> None:
+def _restore_drive_snapshots(world: LabEnvironment | LoopbackEnvironment, fault: Fault) -> None:
     for node in fault.nodes:
         with _kill_temporarily(world, node):
             for path in (world.drive_path(node, drive) for drive in fault.drives):
-                _replace_contents(_snapshot_path(path), path)
+                _replace_directory_contents(_snapshot_path(path), path)
                 shutil.rmtree(_snapshot_path(path))
 
 
@@ -103,87 +103,95 @@ def _drop_outgoing_packets(world: LabEnvironment, node: int) -> None:
 
 
 _DEV: Actions[ClusterEnvironment] = {
-    FaultKind.KILL: (lambda w, f: w.poweroff(*f.nodes), _for_each_node(lambda w, n: w.poweron(n))),
+    FaultKind.KILL: (
+        lambda w, f: w.poweroff(*f.nodes),
+        _build_per_node_action(lambda w, n: w.poweron(n)),
+    ),
     FaultKind.FREEZE: (
-        _for_each_node(lambda w, n: w.send_signal(n, signal.SIGSTOP)),
-        _for_each_node(lambda w, n: w.send_signal(n, signal.SIGCONT)),
+        _build_per_node_action(lambda w, n: w.send_signal(n, signal.SIGSTOP)),
+        _build_per_node_action(lambda w, n: w.send_signal(n, signal.SIGCONT)),
     ),
     FaultKind.DRIVE_STOP: (
-        _for_each_drive(lambda w, n, d, _: _signal_drive(w, n, d, signal.SIGSTOP)),
-        _for_each_drive(lambda w, n, d, _: _signal_drive(w, n, d, signal.SIGCONT)),
+        _build_per_drive_action(lambda w, n, d, _: _signal_drive_process(w, n, d, signal.SIGSTOP)),
+        _build_per_drive_action(lambda w, n, d, _: _signal_drive_process(w, n, d, signal.SIGCONT)),
     ),
 }
 _COMPOSE: Actions[ComposeCluster] = {
     FaultKind.KILL: _DEV[FaultKind.KILL],
     FaultKind.FREEZE: (
-        _for_each_node(lambda w, n: w.pause(n)),
-        _for_each_node(lambda w, n: w.unpause(n)),
+        _build_per_node_action(lambda w, n: w.pause(n)),
+        _build_per_node_action(lambda w, n: w.unpause(n)),
     ),
 }
 # For both environments that start their own cluster.
 _COMMON: Actions[LabEnvironment | LoopbackEnvironment] = {
     **_DEV,
     FaultKind.POWER_OFF: _DEV[FaultKind.KILL],
-    FaultKind.DRIVE_OLDER: (_take_snapshot, _restore_snapshot),
-    FaultKind.KILL_WORKER: (_for_each_node(_kill_worker), lambda _w, _f: None),
+    FaultKind.DRIVE_OLDER: (_snapshot_drives, _restore_drive_snapshots),
+    FaultKind.KILL_WORKER: (_build_per_node_action(_kill_random_worker), lambda _w, _f: None),
 }
 _LOOPBACK: Actions[LoopbackEnvironment] = {
     **_COMMON,
     FaultKind.KILL: (
-        _for_each_node(lambda w, n: w.kill(n)),
-        _for_each_node(lambda w, n: w.poweron(n)),
+        _build_per_node_action(lambda w, n: w.kill_and_wait(n)),
+        _build_per_node_action(lambda w, n: w.poweron(n)),
     ),
 }
-_DRIVE_OK: Action[LabEnvironment] = _for_each_drive(
+_DRIVE_OK: Action[LabEnvironment] = _build_per_drive_action(
     lambda w, n, d, _: w.lab.drives.clear_faults(n, d)
 )
 _LAB: Actions[LabEnvironment] = {
     **_COMMON,
     FaultKind.KILL: (
-        _for_each_node(lambda w, n: w.lab.kill(n)),
-        _for_each_node(lambda w, n: w.lab.start(n)),
+        _build_per_node_action(lambda w, n: w.lab.kill(n)),
+        _build_per_node_action(lambda w, n: w.lab.start(n)),
     ),
     FaultKind.FREEZE: (
-        _for_each_node(lambda w, n: w.lab.hang(n)),
-        _for_each_node(lambda w, n: w.lab.resume(n)),
+        _build_per_node_action(lambda w, n: w.lab.hang(n)),
+        _build_per_node_action(lambda w, n: w.lab.resume(n)),
     ),
     FaultKind.FREEZE_HOST: (
-        _for_each_node(lambda w, n: w.lab.hang(n, host=True)),
-        _for_each_node(lambda w, n: w.lab.resume(n)),
+        _build_per_node_action(lambda w, n: w.lab.hang(n, host=True)),
+        _build_per_node_action(lambda w, n: w.lab.resume(n)),
     ),
     FaultKind.UNPLUG: (
-        _for_each_node(lambda w, n: w.lab.fabric.unplug(n)),
-        _for_each_node(lambda w, n: w.lab.fabric.plug(n)),
+        _build_per_node_action(lambda w, n: w.lab.fabric.unplug(n)),
+        _build_per_node_action(lambda w, n: w.lab.fabric.plug(n)),
     ),
     FaultKind.MUTE: (
-        _for_each_node(_drop_outgoing_packets),
+        _build_per_node_action(_drop_outgoing_packets),
         lambda w, _: w.lab.fabric.clear_partitions(),
     ),
     FaultKind.SLOW_LINK: (
         lambda w, f: [
             w.lab.fabric.degrade_link(n, delay=f.delay_ms, loss=f.loss_percent) for n in f.nodes
         ],
-        _for_each_node(lambda w, n: w.lab.fabric.restore_link(n)),
+        _build_per_node_action(lambda w, n: w.lab.fabric.restore_link(n)),
     ),
-    FaultKind.DRIVE_HANG: (_for_each_drive(lambda w, n, d, _: w.lab.drives.hang(n, d)), _DRIVE_OK),
+    FaultKind.DRIVE_HANG: (
+        _build_per_drive_action(lambda w, n, d, _: w.lab.drives.hang(n, d)),
+        _DRIVE_OK,
+    ),
     FaultKind.DRIVE_FAIL: (
-        _for_each_drive(lambda w, n, d, _: w.lab.drives.fail_io(n, d)),
+        _build_per_drive_action(lambda w, n, d, _: w.lab.drives.fail_io(n, d)),
         _DRIVE_OK,
     ),
     FaultKind.DRIVE_SLOW: (
-        _for_each_drive(lambda w, n, d, f: w.lab.drives.delay_io(n, d, ms=f.delay_ms)),
+        _build_per_drive_action(lambda w, n, d, f: w.lab.drives.delay_io(n, d, ms=f.delay_ms)),
         _DRIVE_OK,
     ),
     FaultKind.DRIVE_FULL: (
-        _for_each_drive(lambda w, n, d, _: w.lab.drives.fill_space(n, d, leave=4 * MIB)),
-        _for_each_drive(lambda w, n, d, _: w.lab.drives.free_space(n, d)),
+        _build_per_drive_action(
+            lambda w, n, d, _: w.lab.drives.fill_with_filler_file(n, d, leave=4 * MIB)
+        ),
+        _build_per_drive_action(lambda w, n, d, _: w.lab.drives.remove_filler_file(n, d)),
     ),
     FaultKind.DRIVE_READONLY: (
-        _for_each_drive(lambda w, n, d, _: w.lab.drives.make_read_only(n, d)),
-        _for_each_drive(_remount_writable),
+        _build_per_drive_action(lambda w, n, d, _: w.lab.drives.make_read_only(n, d)),
+        _build_per_drive_action(_remount_writable),
     ),
     FaultKind.DRIVE_REPLACE: (
-        _for_each_drive(lambda w, n, d, _: w.lab.drives.replace(n, d)),
+        _build_per_drive_action(lambda w, n, d, _: w.lab.drives.replace(n, d)),
         lambda _w, _f: None,
     ),
 }
@@ -195,7 +203,9 @@ ACTIONS: Mapping[type[ClusterEnvironment], Actions[Any]] = {
 }
 
 
-def unsupported_faults(world: type[ClusterEnvironment], faults: Sequence[Fault]) -> list[FaultKind]:
+def find_unsupported_faults(
+    world: type[ClusterEnvironment], faults: Sequence[Fault]
+) -> list[FaultKind]:
     return sorted({fault.kind for fault in faults} - ACTIONS[world].keys())
 
 

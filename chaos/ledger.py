@@ -67,7 +67,7 @@ class KeyState:
         self.record_ack(version)
         return True
 
-    def check_read(self, status: int, body: bytes) -> str | None:
+    def find_read_error(self, status: int, body: bytes) -> str | None:
         """Returns a description of the error in a read's response, or None if the response is correct."""
         if status == 404:
             return (
@@ -168,22 +168,26 @@ class LoadThread(threading.Thread):
 
     def read_key(self, slot: KeyState) -> None:
         response, _ = self._send_with_failover("get", "GET", slot, b"", {200, 404})
-        if response is not None and (complaint := slot.check_read(response.status, response.body)):
+        if response is not None and (
+            complaint := slot.find_read_error(response.status, response.body)
+        ):
             self.wrong.append(f"{time.monotonic():.3f} {slot.key}: {complaint}")
 
 
-def longest_gap(times: list[float], begin: float, end: float) -> tuple[float, float]:
+def longest_gap_between_successes(
+    times: list[float], begin: float, end: float
+) -> tuple[float, float]:
     """Returns the length and start of the longest interval without a success between `begin` and `end`."""
     points = [begin, *sorted(times), end]
     pairs = itertools.pairwise(points)
     return max(((b - a, a) for a, b in pairs), default=(0.0, begin))
 
 
-def percentile(values: list[float], part: float) -> float:
-    return values[min(len(values) - 1, int(len(values) * part))] if values else 0.0
+def percentile(values: list[float], fraction: float) -> float:
+    return values[min(len(values) - 1, int(len(values) * fraction))] if values else 0.0
 
 
-def summarize_second(done: list[OperationRecord], second: int) -> dict[str, Any]:
+def summarize_one_second(done: list[OperationRecord], second: int) -> dict[str, Any]:
     took = sorted(op.end - op.start for op in done if op.failure is None)
     return {
         "s": second,
@@ -197,7 +201,7 @@ def summarize_run(done: list[OperationRecord], begin: float, end: float) -> dict
     good = [op for op in done if op.failure is None]
     bad = [op for op in done if op.failure is not None]
     latencies = sorted(op.end - op.start for op in good)
-    gap_s, gap_at = longest_gap([op.end for op in good], begin, end)
+    gap_s, gap_at = longest_gap_between_successes([op.end for op in good], begin, end)
     slowest = sorted(done, key=lambda op: op.start - op.end)[:5]
     seconds: dict[int, list[OperationRecord]] = {s: [] for s in range(int(end - begin) + 1)}
     for op in done:
@@ -221,7 +225,7 @@ def summarize_run(done: list[OperationRecord], begin: float, end: float) -> dict
             for op in slowest
         ],
         "operations": [[op.start, op.end, op.kind, op.failure is None] for op in done],
-        "seconds": [summarize_second(seconds[s], s) for s in seconds],
+        "seconds": [summarize_one_second(seconds[s], s) for s in seconds],
     }
 
 
@@ -248,7 +252,7 @@ def run_load(args: argparse.Namespace) -> dict[str, Any]:
         if stop.wait(max(0.0, low + 1 - time.monotonic())):
             break
         ended = [op for w in workers for op in list(w.done) if low <= op.end < low + 1]
-        print(json.dumps(summarize_second(ended, second)), flush=True)
+        print(json.dumps(summarize_one_second(ended, second)), flush=True)
         second += 1
     stop.wait(max(0.0, begin + args.seconds - time.monotonic()))
     stop.set()
@@ -288,7 +292,7 @@ def verify_journal(args: argparse.Namespace) -> dict[str, Any]:
                 if response.status not in (200, 404):
                     failure = f"{response.status} {response.body[:200].decode(errors='replace')}"
                     failed.append(f"{slot.key} through {address[0]}: {failure}")
-                elif complaint := slot.check_read(response.status, response.body):
+                elif complaint := slot.find_read_error(response.status, response.body):
                     wrong.append(f"{slot.key}: {complaint}")
 
     with ThreadPoolExecutor(args.conns) as pool:

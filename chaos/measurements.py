@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from chaos.ledger import longest_gap, percentile
+from chaos.ledger import longest_gap_between_successes, percentile
 
 # After this time the cluster has detected a fault, and latency should be near normal.
 SETTLED_S = 3.0
@@ -65,7 +65,7 @@ def measure_operations(
         "failed": float(len(bad)),
         "failed_reads": float(sum(op[2] == "get" for op in bad)),
         "stall_s": max((op[1] - op[0] for op in operations), default=0.0),
-        "gap_s": longest_gap([op[1] for op in good], begin, end)[0],
+        "gap_s": longest_gap_between_successes([op[1] for op in good], begin, end)[0],
     }
     if before:
         found["p99_before_ms"] = percentile(before, 0.99) * 1e3

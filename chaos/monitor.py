@@ -51,7 +51,7 @@ class ClusterMonitor:
         for thread in self._threads:
             thread.join(30)
 
-    def detection_time_s(self, faults: Iterable[InjectedFault]) -> float | None:
+    def fault_detection_time_s(self, faults: Iterable[InjectedFault]) -> float | None:
         """Returns the longest time from a fault until all survivors opened their breakers, or None if one did not."""
         slowest = 0.0
         for done in faults:
@@ -77,12 +77,12 @@ class ClusterMonitor:
                     found += [
                         v for _, v in parse_metric_samples(text, f"holdfast_set_{kind}_tolerance")
                     ]
-                self._record_breakers(node, text)
+                self._record_open_breakers(node, text)
             if tolerances["read"] and tolerances["write"]:
                 reads, writes = (int(min(found)) for found in tolerances.values())
                 self.tolerances.append(FailureTolerance(time.monotonic(), reads, writes))
 
-    def _record_breakers(self, node: int, text: str) -> None:
+    def _record_open_breakers(self, node: int, text: str) -> None:
         states: dict[str, set[float]] = {}
         for labels, state in parse_metric_samples(text, "holdfast_breaker_state"):
             if "peer" in labels:

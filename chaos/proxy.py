@@ -172,9 +172,9 @@ class FaultProxy:
             link.frozen.add(route.node)
             return
         onward.connect_ex(route.target)
-        self._update_selector(link)
+        self._update_selector_events(link)
 
-    def _update_selector(self, link: ProxiedConnection) -> None:
+    def _update_selector_events(self, link: ProxiedConnection) -> None:
         if link.frozen or link not in self._links:
             return
         for side in (link.client, link.server):
@@ -208,7 +208,7 @@ class FaultProxy:
             self._close_connection(link, reset=True)
             return
         if any(each.read_open or each.out for each in (link.client, link.server)):
-            self._update_selector(link)
+            self._update_selector_events(link)
         else:
             self._close_connection(link, reset=False)
 

@@ -68,7 +68,7 @@ OVERVIEW = {
 }
 
 
-def render_overview(results: Sequence[ScenarioResult]) -> list[str]:
+def render_overview_table(results: Sequence[ScenarioResult]) -> list[str]:
     heads = ["scenario", *OVERVIEW.values(), "result"]
     lines = [f"| {' | '.join(heads)} |", f"| {' | '.join(['---'] * len(heads))} |"]
     for result in results:
@@ -87,7 +87,7 @@ def _format_with_unit(name: str, value: float | None) -> str:
 
 
 def render_markdown(results: Sequence[ScenarioResult], description: str) -> str:
-    lines = [f"Environment: {description}.", "", *render_overview(results), ""]
+    lines = [f"Environment: {description}.", "", *render_overview_table(results), ""]
     lines += [
         "| scenario | measurement | value | limit | target |",
         "| --- | --- | --- | --- | --- |",
@@ -144,7 +144,7 @@ def write_reports(results: Sequence[ScenarioResult], folder: Path, description: 
             "result": result,
             "plots": build_plots(result),
             "rows": build_measurement_rows([result]),
-            "spans": _fault_bands(result),
+            "spans": _compute_fault_plot_spans(result),
         }
         for result in results
     ]
@@ -154,7 +154,7 @@ def write_reports(results: Sequence[ScenarioResult], folder: Path, description: 
     (folder / "report.html").write_text(page)
 
 
-def _fault_bands(result: ScenarioResult) -> list[tuple[float, float]]:
+def _compute_fault_plot_spans(result: ScenarioResult) -> list[tuple[float, float]]:
     scale = WIDTH / max(len(result.seconds), 1)
     ends = {text.removesuffix(" ends"): at for at, text in result.events if text.endswith(" ends")}
     spans = []

@@ -13,7 +13,7 @@ from typing import Any
 
 from chaos.cluster import BUCKET, REPAIR_S, START_S, ClusterHarness, wait_for_client_result
 from chaos.cluster_probe import CLOSED, wait_for
-from chaos.environments import root_s3_client
+from chaos.environments import create_root_s3_client
 from chaos.faults import UNREACHABLE_FAULTS
 from chaos.injector import FaultInjector
 from chaos.lab import LabError
@@ -62,7 +62,7 @@ class ScenarioRunner:
     def run(self) -> ScenarioResult:
         """Returns the result. Raises OSError or LabError if the cluster is unhealthy or a fault cannot be injected."""
         self.cluster.wait_until_healthy()
-        with root_s3_client(self.cluster.world, self.cluster.world.nodes[0]) as s3:
+        with create_root_s3_client(self.cluster.world, self.cluster.world.nodes[0]) as s3:
             if s3.request("PUT", f"/{BUCKET}").status not in (200, 409):
                 raise LabError(f"cannot create bucket {BUCKET}")
         self.echo(HEADER)
@@ -76,7 +76,7 @@ class ScenarioRunner:
             if self.scenario.load:
                 self._run_load(self.scenario.load)
             else:
-                self._wait_without_load()
+                self._run_without_load()
             if upload and uploader:
                 self._finish_upload(upload, uploader)
         finally:
@@ -84,10 +84,10 @@ class ScenarioRunner:
                 self.injector.finish()
             finally:
                 self.monitor.stop()
-        self._print_events()
-        self._record_monitor()
+        self._print_fault_events()
+        self._record_monitor_results()
         self._wait_for_repair()
-        self._verify_writes()
+        self._verify_acknowledged_writes()
         self._check_limits()
         return self.result
 
@@ -105,7 +105,7 @@ class ScenarioRunner:
         if load.failover:
             argv.append("--failover")
         nodes = list(load.nodes) or scenario.unaffected_nodes or list(self.cluster.world.nodes)
-        process = self.cluster.start_ledger("write", nodes, self.journal, *argv)
+        process = self.cluster.start_verifying_client("write", nodes, self.journal, *argv)
         assert process.stdout is not None
         bound = threading.Timer(scenario.seconds + load.timeout_s * len(nodes) + 30, process.kill)
         bound.start()
@@ -116,14 +116,14 @@ class ScenarioRunner:
                 if "operations" in row:
                     figures = row
                 else:
-                    self._print_row(row)
+                    self._print_progress_row(row)
         finally:
             bound.cancel()
         if process.wait() or not figures:
             raise LabError(f"the load generator exited with code {process.returncode}")
-        self._record_load(figures)
+        self._record_load_results(figures)
 
-    def _record_load(self, figures: dict[str, Any]) -> None:
+    def _record_load_results(self, figures: dict[str, Any]) -> None:
         begin, end = figures["begin"], figures["end"]
         spans = self.injector.fault_intervals(end)
         self.result.figures |= measure_operations(figures["operations"], begin, end, spans)
@@ -135,11 +135,11 @@ class ScenarioRunner:
             known = [m for m in margins if m.at < begin + row["s"] + 1]
             self.result.seconds.append(row | {"margin": known[-1].reads if known else None})
 
-    def _wait_without_load(self) -> None:
+    def _run_without_load(self) -> None:
         for second in range(int(self.scenario.seconds)):
             time.sleep(max(0.0, self.began + second + 1 - time.monotonic()))
             row = {"s": second, "ok": 0, "failed": 0, "p99_ms": 0.0}
-            self._print_row(row)
+            self._print_progress_row(row)
             last = self.monitor.tolerances[-1:]
             self.result.seconds.append(row | {"margin": last[0].reads if last else None})
 
@@ -148,7 +148,7 @@ class ScenarioRunner:
     ) -> subprocess.Popen[str]:
         argv = ["--endpoint", self.cluster.format_endpoints([node])]
         argv += ["--size-mb", str(upload.size_mb), "--key", self.journal]
-        return self.cluster.start_client("upload", command, *argv)
+        return self.cluster.start_client_program("upload", command, *argv)
 
     def _finish_upload(self, upload: UploadSettings, process: subprocess.Popen[str]) -> None:
         sent = wait_for_client_result(process, 900)
@@ -164,12 +164,12 @@ class ScenarioRunner:
 
     # -- progress output
 
-    def _print_row(self, row: dict[str, Any]) -> None:
+    def _print_progress_row(self, row: dict[str, Any]) -> None:
         margin = _format_tolerance(self.monitor.tolerances[-1:])
         line = f"{row['s']:>4} {row['ok']:>7} {row['p99_ms']:>8.1f} {row['failed']:>7}  {margin:>6}"
-        self.echo("  ".join([line, *self._collect_new_events()]))
+        self.echo("  ".join([line, *self._collect_new_fault_events()]))
 
-    def _collect_new_events(self) -> list[str]:
+    def _collect_new_fault_events(self) -> list[str]:
         moments = []
         for done in self.injector.injected.values():
             moments.append((done.began, f"{done.fault.description} begins"))
@@ -180,20 +180,20 @@ class ScenarioRunner:
         self.result.events += [(round(at - self.began, 1), text) for at, text in new]
         return [text for _, text in new]
 
-    def _print_events(self) -> None:
-        for text in self._collect_new_events():
+    def _print_fault_events(self) -> None:
+        for text in self._collect_new_fault_events():
             self.echo(f"{'':>37}  {text}")
 
     # -- evaluation
 
-    def _record_monitor(self) -> None:
+    def _record_monitor_results(self) -> None:
         figures, monitor = self.result.figures, self.monitor
         unreachable = [
             done
             for done in self.injector.injected.values()
             if done.fault.kind in UNREACHABLE_FAULTS
         ]
-        if detected_s := monitor.detection_time_s(unreachable):
+        if detected_s := monitor.fault_detection_time_s(unreachable):
             figures["detected_s"] = detected_s
         if monitor.console_s and monitor.login_s:
             figures["console_s"], figures["login_s"] = max(monitor.console_s), max(monitor.login_s)
@@ -203,7 +203,7 @@ class ScenarioRunner:
         self.injector.all_ended.wait()
         ended, cluster = time.monotonic(), self.cluster
         try:
-            wait_for("all nodes accept writes", cluster.is_ready, START_S)
+            wait_for("all nodes accept writes", cluster.all_nodes_accept_writes, START_S)
             for peer in cluster.world.nodes:
                 closed = partial(cluster.all_breakers_in_state, peer, CLOSED)
                 wait_for(f"the breakers of node {peer} are closed", closed, START_S)
@@ -220,12 +220,12 @@ class ScenarioRunner:
             wait_for("every object is fully redundant", whole, REPAIR_S, 0.5)
             self.result.figures["repaired_s"] = time.monotonic() - ended
 
-    def _verify_writes(self) -> None:
+    def _verify_acknowledged_writes(self) -> None:
         if not self.scenario.load:
             self.result.figures.setdefault("lost", 0.0)
             return
         nodes = list(self.cluster.world.nodes)
-        back = self.cluster.run_ledger("verify", nodes, self.journal, "--conns", "8")
+        back = self.cluster.run_verifying_client("verify", nodes, self.journal, "--conns", "8")
         self.result.figures["lost"] += len(back["wrong"]) + back["failed"]
         self.result.problems += [*back["wrong"], *back["failures"]][:5]
 

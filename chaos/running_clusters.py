@@ -51,15 +51,15 @@ class RunningDevCluster(ClusterEnvironment):
             self.send_signal(node, signal.SIGCONT)
             self.poweron(node)
 
-    def _address(self, node: int, what: str) -> tuple[str, int]:
+    def _endpoint_address(self, node: int, what: str) -> tuple[str, int]:
         parts = urlsplit(self._members[node - 1][what])
         return parts.hostname or "", parts.port or 0
 
     def s3_address(self, node: int) -> tuple[str, int]:
-        return self._address(node, "s3")
+        return self._endpoint_address(node, "s3")
 
     def console_address(self, node: int) -> tuple[str, int]:
-        return self._address(node, "console")
+        return self._endpoint_address(node, "console")
 
     def peer_name(self, node: int) -> str:
         return self._members[node - 1]["peer"]

@@ -102,7 +102,11 @@ def read_scenario(name: str, decode: Callable[[bytes], str] = bytes.decode) -> S
         raise InvalidScenario(name, [_format_validation_error(str(error))]) from None
     except (OSError, ValueError) as error:
         raise InvalidScenario(name, [f"cannot read the file: {error}"]) from None
-    if problems := [*_check_times(made), *_check_faults(made), *_check_measurements(made)]:
+    if problems := [
+        *_find_timing_errors(made),
+        *_find_fault_errors(made),
+        *_find_unknown_measurements(made),
+    ]:
         raise InvalidScenario(name, problems)
     return made
 
@@ -123,7 +127,7 @@ def _format_validation_error(text: str) -> str:
     return f"{location}: {message[:1].lower()}{message[1:]}"
 
 
-def _check_times(scenario: Scenario) -> list[str]:
+def _find_timing_errors(scenario: Scenario) -> list[str]:
     problems = []
     if not 1 <= scenario.seconds <= MAX_SECONDS:
         problems.append(f"seconds: must be from 1 to {MAX_SECONDS}")
@@ -139,7 +143,7 @@ def _check_times(scenario: Scenario) -> list[str]:
     return problems
 
 
-def _check_faults(scenario: Scenario) -> list[str]:
+def _find_fault_errors(scenario: Scenario) -> list[str]:
     problems = []
     for number, fault in enumerate(scenario.fault, 1):
         name = f"fault {number} ({fault.kind})"
@@ -163,7 +167,7 @@ def _check_faults(scenario: Scenario) -> list[str]:
     return problems
 
 
-def _check_measurements(scenario: Scenario) -> list[str]:
+def _find_unknown_measurements(scenario: Scenario) -> list[str]:
     named = [("limits", name) for name in scenario.limits] + [("aims", n) for n in scenario.aims]
     known = ", ".join(MEASUREMENTS)
     return [

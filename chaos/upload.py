@@ -35,7 +35,7 @@ from chaos.signer import Query
 MIB = 1 << 20
 
 
-def generate_block(base: bytes, number: int) -> bytes:
+def generate_numbered_block(base: bytes, number: int) -> bytes:
     return number.to_bytes(16, "big") + base[16:]
 
 
@@ -84,7 +84,7 @@ class LargeUpload:
 
         def body() -> Iterator[bytes]:
             for number in numbers:
-                block = generate_block(self.base, number)
+                block = generate_numbered_block(self.base, number)
                 digest.update(block)
                 yield block
 
@@ -98,14 +98,14 @@ class LargeUpload:
             raise TransportError(f"{what}wrong ETag {response.headers['etag']}")
         return response.headers["etag"]
 
-    def upload_single(self) -> str:
+    def upload_with_single_put(self) -> str:
         with self.create_client() as s3:
             return self._put_blocks(s3, (), range(self.args.size_mb))
 
     def upload_multipart(self) -> str:
         """Uploads parts over several connections, without retries, and returns the object's ETag."""
         with self.create_client() as s3:
-            started = s3.request_checked("POST", self.path, [("uploads", "")])
+            started = s3.request_expecting_status("POST", self.path, [("uploads", "")])
             found = re.search(rb"<UploadId>([^<]+)</UploadId>", started.body)
             if not found:
                 raise UnexpectedResponse(f"no upload id in {started.body!r}")
@@ -126,7 +126,9 @@ class LargeUpload:
                 for n in sorted(self.etags)
             )
             text = f"<CompleteMultipartUpload>{rows}</CompleteMultipartUpload>"
-            ended = s3.request_checked("POST", self.path, [("uploadId", upload_id)], text.encode())
+            ended = s3.request_expecting_status(
+                "POST", self.path, [("uploadId", upload_id)], text.encode()
+            )
         self.progress.record_progress()
         if b"<Error>" in ended.body:  # S3 can report an error in a 200 response
             raise TransportError(ended.body[:300].decode())
@@ -154,10 +156,10 @@ class LargeUpload:
         self.etags[number] = self._put_blocks(s3, query, blocks, f"part {number}: ")
         self.progress.record_progress()
 
-    def put(self) -> dict[str, Any]:
+    def upload_and_measure(self) -> dict[str, Any]:
         failure = etag = None
         try:
-            etag = self.upload_single() if self.args.streamed else self.upload_multipart()
+            etag = self.upload_with_single_put() if self.args.streamed else self.upload_multipart()
         except OSError as error:
             failure = str(error)
         progress = self.progress
@@ -173,14 +175,14 @@ class LargeUpload:
             "end": progress.last,
         }
 
-    def verify(self) -> dict[str, Any]:
+    def download_and_verify(self) -> dict[str, Any]:
         held, number, wrong = bytearray(), 0, 0
 
         def take(data: bytes) -> None:
             nonlocal number, wrong
             held.extend(data)
             while len(held) >= MIB:
-                wrong += held[:MIB] != generate_block(self.base, number)
+                wrong += held[:MIB] != generate_numbered_block(self.base, number)
                 del held[:MIB]
                 number += 1
 
@@ -216,7 +218,12 @@ def main(argv: list[str] | None = None) -> int:
     top.add_argument("--timeout", type=float, default=900, help="seconds per request")
     args = top.parse_args(argv)
     upload = LargeUpload(args)
-    print(json.dumps(upload.put() if args.command == "put" else upload.verify()), flush=True)
+    print(
+        json.dumps(
+            upload.upload_and_measure() if args.command == "put" else upload.download_and_verify()
+        ),
+        flush=True,
+    )
     return 0
 
 

@@ -193,12 +193,12 @@ class _IsaL:
         self._k = k
         self._library = library
         self._matrix = generator_matrix(k, n)
-        self._encode_tables = self._build_tables(self._matrix[k:]) if n > k else None
+        self._encode_tables = self._build_multiplication_tables(self._matrix[k:]) if n > k else None
         # Decorating the method with lru_cache would share one size limit between all codecs.
         self._decode_tables = lru_cache(maxsize=_PATTERNS)(self._build_decode_tables)
 
     def encode(self, data: Sequence[Buffer], parity: Sequence[Buffer], row_bytes: int) -> None:
-        self._apply_tables(self._encode_tables, data, parity, row_bytes)
+        self._multiply_rows(self._encode_tables, data, parity, row_bytes)
 
     def reconstruct(
         self,
@@ -208,20 +208,22 @@ class _IsaL:
         out: Sequence[Buffer],
         row_bytes: int,
     ) -> None:
-        self._apply_tables(self._decode_tables(chosen, want), rows, out, row_bytes)
+        self._multiply_rows(self._decode_tables(chosen, want), rows, out, row_bytes)
 
     def _build_decode_tables(self, chosen: tuple[int, ...], want: tuple[int, ...]) -> Any:
         # shards = G * data; so data = inverse(G[chosen]) * chosen, and wanted = G[want] * data.
         to_data = invert(tuple(self._matrix[shard] for shard in chosen))
-        return self._build_tables(multiply(tuple(self._matrix[shard] for shard in want), to_data))
+        return self._build_multiplication_tables(
+            multiply(tuple(self._matrix[shard] for shard in want), to_data)
+        )
 
-    def _build_tables(self, coefficients: Matrix) -> Any:
+    def _build_multiplication_tables(self, coefficients: Matrix) -> Any:
         tables = _ffi.new("unsigned char[]", _TABLE_BYTES * self._k * len(coefficients))
         flat = _ffi.new("unsigned char[]", b"".join(coefficients))
         self._library.ec_init_tables(self._k, len(coefficients), flat, tables)
         return tables
 
-    def _apply_tables(
+    def _multiply_rows(
         self, tables: Any, source: Sequence[Buffer], target: Sequence[Buffer], row_bytes: int
     ) -> None:
         # The from_buffer objects pin the buffers; they must outlive the call.
@@ -245,7 +247,7 @@ def _common_row_length(rows: Sequence[Buffer]) -> int:
 
 @lru_cache(maxsize=1)
 def _load_isal() -> Any | None:
-    for name in _isal_candidates():
+    for name in _isal_library_candidates():
         try:
             library = _ffi.dlopen(name)
             if _agrees_with_zfec(library):
@@ -255,7 +257,7 @@ def _load_isal() -> Any | None:
     return None
 
 
-def _isal_candidates() -> Iterator[str]:
+def _isal_library_candidates() -> Iterator[str]:
     try:
         files = importlib.metadata.files("pyeclib") or []
     except importlib.metadata.PackageNotFoundError:

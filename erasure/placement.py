@@ -65,8 +65,8 @@ def pool_index_for_key(cluster_id: bytes, bucket: str, key: str, weights: Sequen
         if weight == total:
             return pool
         if weight:
-            person = _POOL_PERSON + pool.to_bytes(2, "little")
-            if _hash_key(cluster_id, bucket, key, person) * total < weight * _HASH_RANGE:
+            personalization = _POOL_PERSON + pool.to_bytes(2, "little")
+            if _hash_key(cluster_id, bucket, key, personalization) * total < weight * _HASH_RANGE:
                 return pool
             total -= weight
     return 0
@@ -95,14 +95,14 @@ def shard_of_slot(slot: int, rotation: int, drives_per_node: int, n: int) -> int
     return (slot - rotation * drives_per_node) % n
 
 
-def _hash_key(cluster_id: bytes, bucket: str, key: str, person: bytes) -> int:
+def _hash_key(cluster_id: bytes, bucket: str, key: str, personalization: bytes) -> int:
     # The length prefix distinguishes ("a", "b/c") from ("ab", "/c").
     name = bucket.encode("utf-8", "surrogatepass")
     digest = blake2b(
         len(name).to_bytes(4, "little") + name + key.encode("utf-8", "surrogatepass"),
         digest_size=_HASH_BYTES,
         key=cluster_id,
-        person=person,
+        person=personalization,
     )
     return int.from_bytes(digest.digest(), "little")
 

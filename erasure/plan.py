@@ -121,22 +121,27 @@ def _choose_sources(
     for group_key in sorted(groups):
         nodes = groups[group_key]
         while nodes and len(chosen) < count:
-            wanted = count - len(chosen)
-            offers = {node: _best_shards(held, wanted, k) for node, held in nodes.items()}
-            best = min(offers, key=lambda node: _node_rank(offers[node], k))
+            count_needed = count - len(chosen)
+            offers = {
+                node: _pick_best_node_shards(node_sources, count_needed, k)
+                for node, node_sources in nodes.items()
+            }
+            best = min(offers, key=lambda node: _node_preference_key(offers[node], k))
             chosen += offers[best]
             del nodes[best]
     return tuple(chosen)
 
 
-def _best_shards(held: list[ShardSource], wanted: int, k: int) -> list[ShardSource]:
-    return sorted(held, key=lambda s: (s.shard >= k, s.cost, s.shard))[:wanted]
+def _pick_best_node_shards(
+    node_sources: list[ShardSource], count_needed: int, k: int
+) -> list[ShardSource]:
+    return sorted(node_sources, key=lambda s: (s.shard >= k, s.cost, s.shard))[:count_needed]
 
 
-def _node_rank(offer: list[ShardSource], k: int) -> tuple[int, int, float, int]:
-    data = sum(source.shard < k for source in offer)
-    cost = sum(source.cost for source in offer)
-    return (-len(offer), -data, cost, min(source.shard for source in offer))
+def _node_preference_key(offered_sources: list[ShardSource], k: int) -> tuple[int, int, float, int]:
+    data = sum(source.shard < k for source in offered_sources)
+    cost = sum(source.cost for source in offered_sources)
+    return (-len(offered_sources), -data, cost, min(source.shard for source in offered_sources))
 
 
 # Former names, kept for code that imports them.

@@ -14,10 +14,10 @@ import msgspec
 from .directory import (
     MAX_ACCESS_KEYS,
     USER_NAME,
+    build_next_version,
     check_access_key,
     check_limit,
     check_name,
-    next_version,
     replace_by_name,
 )
 from .errors import (
@@ -54,7 +54,7 @@ def add_account(directory: Directory, name: str, key: AccessKey, *, now_s: float
         raise AccountExists(name)
     check_limit("account", name, len(directory.accounts), MAX_ACCOUNTS)
     check_access_key(key)
-    if key.id in directory.all_key_ids:
+    if key.id in directory.all_access_key_ids:
         raise AccessKeyExists(key.id)
     account = Account(
         id=identifier,
@@ -63,7 +63,7 @@ def add_account(directory: Directory, name: str, key: AccessKey, *, now_s: float
         created_s=now_s,
         identities=Directory(account=identifier, owner=name),
     )
-    return next_version(directory, accounts=(*directory.accounts, account))
+    return build_next_version(directory, accounts=(*directory.accounts, account))
 
 
 def remove_account(directory: Directory, name: str) -> Directory:
@@ -74,7 +74,9 @@ def remove_account(directory: Directory, name: str) -> Directory:
     inside = account.identities
     if inside.users or inside.groups or inside.roles or inside.policies:
         raise AccountInUse(name)
-    return next_version(directory, accounts=tuple(a for a in directory.accounts if a.name != name))
+    return build_next_version(
+        directory, accounts=tuple(a for a in directory.accounts if a.name != name)
+    )
 
 
 def change_account_keys(
@@ -90,10 +92,10 @@ def change_account_keys(
     if len(keys) > MAX_ACCESS_KEYS:
         raise LimitExceeded("access key", found.name, MAX_ACCESS_KEYS)
     for added in {key.id for key in keys} - {key.id for key in found.access_keys}:
-        if added in directory.all_key_ids:
+        if added in directory.all_access_key_ids:
             raise AccessKeyExists(added)
     new = msgspec.structs.replace(found, access_keys=keys)
-    return next_version(directory, accounts=replace_by_name(directory.accounts, new))
+    return build_next_version(directory, accounts=replace_by_name(directory.accounts, new))
 
 
 def modify_account(
@@ -103,10 +105,10 @@ def modify_account(
 
     Raises MalformedPolicy if a new trust policy names a principal that does not exist.
     """
-    return bind_trust_policies(_apply_to_account(directory, account, modify), refuse=True)
+    return bind_trust_policies(_modify_account_directory(directory, account, modify), refuse=True)
 
 
-def _apply_to_account(
+def _modify_account_directory(
     directory: Directory, account: str, modify: Callable[[Directory], Directory]
 ) -> Directory:
     if account == directory.account:
@@ -116,17 +118,19 @@ def _apply_to_account(
     if inside is found.identities:
         return directory
     for key in inside.key_index.keys() - found.identities.key_index.keys():
-        if key in directory.all_key_ids:
+        if key in directory.all_access_key_ids:
             raise AccessKeyExists(key)
     new = msgspec.structs.replace(found, identities=inside)
-    return next_version(directory, accounts=replace_by_name(directory.accounts, new))
+    return build_next_version(directory, accounts=replace_by_name(directory.accounts, new))
 
 
 def set_alias(directory: Directory, account: str, alias: str) -> Directory:
     """Sets an account's alias, or removes it if `alias` is ""."""
     if alias and any(alias == each.alias for each in directory.directories_by_account.values()):
         raise AccountExists(alias)
-    return modify_account(directory, account, lambda inside: next_version(inside, alias=alias))
+    return modify_account(
+        directory, account, lambda inside: build_next_version(inside, alias=alias)
+    )
 
 
 def _get_account_by_id(directory: Directory, identifier: str) -> Account:
@@ -144,19 +148,19 @@ def add_provider(directory: Directory, provider: Provider) -> Directory:
     if provider.name in directory.provider_index:
         raise ProviderExists(provider.name)
     check_limit("provider", provider.name, len(directory.providers), MAX_PROVIDERS)
-    _check_client_count(provider)
-    return next_version(directory, providers=(*directory.providers, provider))
+    _check_client_id_count(provider)
+    return build_next_version(directory, providers=(*directory.providers, provider))
 
 
 def change_provider(directory: Directory, provider: Provider) -> Directory:
     find_provider(directory, provider.name)
-    _check_client_count(provider)
-    return next_version(directory, providers=replace_by_name(directory.providers, provider))
+    _check_client_id_count(provider)
+    return build_next_version(directory, providers=replace_by_name(directory.providers, provider))
 
 
 def remove_provider(directory: Directory, name: str) -> Directory:
     find_provider(directory, name)
-    return next_version(
+    return build_next_version(
         directory, providers=tuple(p for p in directory.providers if p.name != name)
     )
 
@@ -168,7 +172,7 @@ def find_provider(directory: Directory, name: str) -> Provider:
     return provider
 
 
-def _check_client_count(provider: Provider) -> None:
+def _check_client_id_count(provider: Provider) -> None:
     if len(provider.clients) > MAX_CLIENTS:
         raise LimitExceeded("client id", provider.name, MAX_CLIENTS)
 

@@ -135,7 +135,7 @@ def _is_minio_action(action: str) -> bool:
     return is_administrative(action) or any(fnmatchcase(each, pattern) for each in S3_ACTIONS)
 
 
-def text_warnings(text: str) -> tuple[str, ...]:
+def policy_text_warnings(text: str) -> tuple[str, ...]:
     """Like `policy_warnings`, for a policy's text. A malformed policy gives none; it is rejected elsewhere."""
     try:
         return policy_warnings(parse(text))
@@ -143,11 +143,13 @@ def text_warnings(text: str) -> tuple[str, ...]:
         return ()
 
 
-def new_policy_warnings(before: Directory, after: Directory) -> dict[str, tuple[str, ...]]:
+def changed_policy_warnings(before: Directory, after: Directory) -> dict[str, tuple[str, ...]]:
     """Returns the warnings for policies that a directory change added or modified, by policy name."""
     known = {text for _, text in _iter_policy_texts(before)}
     found = {
-        name: text_warnings(text) for name, text in _iter_policy_texts(after) if text not in known
+        name: policy_text_warnings(text)
+        for name, text in _iter_policy_texts(after)
+        if text not in known
     }
     return {name: warnings for name, warnings in found.items() if warnings}
 
@@ -176,5 +178,5 @@ def _unknown_action_warning(action: str) -> str:
 
 # Former names, kept for code that imports them.
 doubts = policy_warnings
-doubts_of = text_warnings
-new_doubts = new_policy_warnings
+doubts_of = policy_text_warnings
+new_doubts = changed_policy_warnings

@@ -58,18 +58,18 @@ def add_policy_aliases(operator: str, key: str, values: Sequence[str]) -> Sequen
     """Returns a condition's values, adding both ARNs of each built-in policy that one of them matches."""
     if key.lower() not in _POLICY_KEYS:
         return values
-    wild = "Like" in operator or "Arn" in operator
+    wildcards = "Like" in operator or "Arn" in operator
     more = [
         arn
         for both in _SAME_ARNS
-        if any(_matches_policy(v, both, wild) for v in values)
+        if any(_matches_policy_arns(v, both, wildcards) for v in values)
         for arn in both
     ]
     return (*values, *more)
 
 
-def _matches_policy(value: str, arns: tuple[str, str], wild: bool) -> bool:
-    if not wild:
+def _matches_policy_arns(value: str, arns: tuple[str, str], wildcards: bool) -> bool:
+    if not wildcards:
         return value in arns
     return any(map(compile_glob(parse_wildcards(value)), arns))
 

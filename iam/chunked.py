@@ -183,7 +183,7 @@ class ChunkedDecoder:
             return position + len(self._line) - before
         line = bytes(self._line[:found])
         self._line.clear()
-        self._on_line(line)
+        self._process_line(line)
         return position + found + 2 - before
 
     def _check_partial_line(self, limit: int) -> None:
@@ -197,20 +197,20 @@ class ChunkedDecoder:
         elif self._state is _DecoderState.HEADER and b"\n" in self._line:
             raise _framing_error("a chunk header does not end in CRLF")
 
-    def _on_line(self, line: bytes) -> None:
+    def _process_line(self, line: bytes) -> None:
         if self._state is _DecoderState.HEADER:
-            self._on_header(line)
+            self._process_chunk_header(line)
         elif self._state is _DecoderState.TRAILER:
-            self._on_trailer(line)
+            self._process_trailer_line(line)
         elif line:
             raise _framing_error("a chunk is not followed by CRLF")
         elif self._state is _DecoderState.DATA_END:
-            self._verify_chunk()
+            self._verify_chunk_signature()
             self._state = _DecoderState.HEADER
         else:
             self._state = _DecoderState.DONE
 
-    def _on_header(self, line: bytes) -> None:
+    def _process_chunk_header(self, line: bytes) -> None:
         match = (_SIGNED_HEADER if self._signed else _PLAIN_HEADER).fullmatch(line)
         if match is None:
             raise _framing_error("a chunk header does not match the declared payload type")
@@ -225,12 +225,12 @@ class ChunkedDecoder:
             self._left = size
             self._state = _DecoderState.DATA
             return
-        self._verify_chunk()
+        self._verify_chunk_signature()
         if self._received != self._length:
             raise _incomplete_error(f"the chunks hold {self._received} of {self._length} bytes")
         self._state = _DecoderState.TRAILER if self._has_trailer else _DecoderState.LAST
 
-    def _on_trailer(self, line: bytes) -> None:
+    def _process_trailer_line(self, line: bytes) -> None:
         if not line:
             self._check_trailers()
             self._state = _DecoderState.DONE
@@ -241,9 +241,9 @@ class ChunkedDecoder:
         if line.endswith(b"\n"):  # the published form, see above
             line = line[:-1]
         for one in line.split(b"\n"):
-            self._on_trailer_field(one)
+            self._process_trailer_field(one)
 
-    def _on_trailer_field(self, line: bytes) -> None:
+    def _process_trailer_field(self, line: bytes) -> None:
         if self._trailer_signature:
             raise _trailer_error(f"there are lines after {TRAILER_SIGNATURE}")
         raw_name, colon, raw_value = line.partition(b":")
@@ -271,9 +271,9 @@ class ChunkedDecoder:
             return
         digest = hashlib.sha256(self._trailer_text).hexdigest()
         text = f"{ALGORITHM}-TRAILER\n{self._context}\n{self._previous}\n{digest}"
-        self._check_signature(sign_string(self._key, text), self._trailer_signature)
+        self._compare_signatures(sign_string(self._key, text), self._trailer_signature)
 
-    def _verify_chunk(self) -> None:
+    def _verify_chunk_signature(self) -> None:
         if not self._signed:
             return
         text = (
@@ -281,11 +281,11 @@ class ChunkedDecoder:
             f"{self._hash.hexdigest()}"
         )
         expected = sign_string(self._key, text)
-        self._check_signature(expected, self._chunk_signature)
+        self._compare_signatures(expected, self._chunk_signature)
         self._previous = expected
         self._hash = hashlib.sha256()
 
-    def _check_signature(self, expected: str, given: str) -> None:
+    def _compare_signatures(self, expected: str, given: str) -> None:
         if not hmac.compare_digest(expected, given):
             raise AuthError(
                 "SignatureDoesNotMatch",

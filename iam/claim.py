@@ -108,7 +108,7 @@ class Authentication(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
-def signature_mismatch(auth: Authentication, text: str, **details: str) -> AuthError:
+def signature_mismatch_error(auth: Authentication, text: str, **details: str) -> AuthError:
     """Returns the error for a wrong signature. ``text`` is the string to sign."""
     return AuthError(
         "SignatureDoesNotMatch",

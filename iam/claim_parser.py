@@ -65,9 +65,9 @@ def parse(parts: RequestParts) -> Authentication:
                 "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, "
                 "Signature query string parameter or the Authorization header should be specified",
             )
-        return _parse_header(authorization, content_sha256, amz_date, date, token)
+        return _parse_header_auth(authorization, content_sha256, amz_date, date, token)
     if query:
-        return _parse_query(query, _decode_header(content_sha256))
+        return _parse_sigv4_query(query, _decode_header(content_sha256))
     if parts.method == "POST" and content_type[:19].lower() == b"multipart/form-data":
         return Authentication(kind=AuthKind.POST_POLICY)
     kind, digest = (
@@ -102,7 +102,7 @@ def _parse_payload_hash(value: str) -> tuple[PayloadKind, str]:
     )
 
 
-def header_error(message: str, details: Mapping[str, str] | None = None) -> AuthError:
+def malformed_header_error(message: str, details: Mapping[str, str] | None = None) -> AuthError:
     return AuthError(
         "AuthorizationHeaderMalformed",
         f"The authorization header is malformed; {message}",
@@ -110,21 +110,23 @@ def header_error(message: str, details: Mapping[str, str] | None = None) -> Auth
     )
 
 
-def query_error(message: str, details: Mapping[str, str] | None = None) -> AuthError:
+def malformed_query_error(message: str, details: Mapping[str, str] | None = None) -> AuthError:
     return AuthError("AuthorizationQueryParametersError", message, details or {})
 
 
-def _parse_header(
+def _parse_header_auth(
     authorization: bytes, content_sha256: bytes, amz_date: bytes, date: bytes, token: bytes
 ) -> Authentication:
-    fields = _parse_authorization(_decode_header(authorization))
-    access_key, scope_date, region, service = _parse_credential(fields["Credential"], header_error)
+    fields = _split_authorization_header(_decode_header(authorization))
+    access_key, scope_date, region, service = _parse_credential(
+        fields["Credential"], malformed_header_error
+    )
     when = (
         _check_amz_date(_decode_header(amz_date))
         if amz_date
         else _parse_date_header(_decode_header(date))
     )
-    _check_scope_date(scope_date, when, header_error)
+    _check_scope_date(scope_date, when, malformed_header_error)
     if content_sha256:
         payload, digest = _parse_payload_hash(_decode_header(content_sha256))
     elif service == "s3":
@@ -139,7 +141,7 @@ def _parse_header(
         date=scope_date,
         region=region,
         service=service,
-        signed_headers=_parse_signed_headers(fields["SignedHeaders"], header_error),
+        signed_headers=_parse_signed_headers(fields["SignedHeaders"], malformed_header_error),
         signature=fields["Signature"],
         amz_date=when,
         payload=payload,
@@ -148,11 +150,11 @@ def _parse_header(
     )
 
 
-def _parse_authorization(value: str) -> dict[str, str]:
+def _split_authorization_header(value: str) -> dict[str, str]:
     if not value:
         raise AuthError("AccessDenied", "The Authorization header is empty")
     if len(value) > MAX_AUTHORIZATION_BYTES:
-        raise header_error(f"it is longer than {MAX_AUTHORIZATION_BYTES} bytes.")
+        raise malformed_header_error(f"it is longer than {MAX_AUTHORIZATION_BYTES} bytes.")
     algorithm, _, rest = value.partition(" ")
     if algorithm != ALGORITHM:
         if algorithm == "AWS":
@@ -172,13 +174,13 @@ def _parse_authorization(value: str) -> dict[str, str]:
     for field in rest.split(","):
         name, _, text = field.strip().partition("=")
         if name in fields or name not in ("Credential", "SignedHeaders", "Signature"):
-            raise header_error(
+            raise malformed_header_error(
                 "it must have Credential, SignedHeaders and Signature, each of them once."
             )
         fields[name] = text
     for name in ("Credential", "SignedHeaders", "Signature"):
         if not fields.get(name):
-            raise header_error(f"{name} is missing.")
+            raise malformed_header_error(f"{name} is missing.")
     return fields
 
 
@@ -257,7 +259,7 @@ def _extract_auth_parameters(raw_query: bytes) -> dict[str, str]:
         name = raw_name.decode("utf-8", "replace")
         if name.startswith("X-Amz-") or name in _QUERY_FIELDS_V2:
             if name in found:
-                raise query_error(f"The query parameter {name} must appear only once")
+                raise malformed_query_error(f"The query parameter {name} must appear only once")
             found[name] = raw_value.decode("utf-8", "replace")
     if "Signature" in found or "AWSAccessKeyId" in found:
         if "X-Amz-Algorithm" in found:
@@ -269,7 +271,7 @@ def _extract_auth_parameters(raw_query: bytes) -> dict[str, str]:
     return {}
 
 
-def _parse_query_v2(query: dict[str, str], header_sha256: str) -> Authentication:
+def _parse_sigv2_query(query: dict[str, str], header_sha256: str) -> Authentication:
     expires = query.get("Expires", "")
     if not (query.get("AWSAccessKeyId") and query.get("Signature") and expires):
         raise AuthError(
@@ -292,24 +294,28 @@ def _parse_query_v2(query: dict[str, str], header_sha256: str) -> Authentication
     )
 
 
-def _parse_query(query: dict[str, str], header_sha256: str) -> Authentication:
+def _parse_sigv4_query(query: dict[str, str], header_sha256: str) -> Authentication:
     if "AWSAccessKeyId" in query or "Signature" in query:
-        return _parse_query_v2(query, header_sha256)
+        return _parse_sigv2_query(query, header_sha256)
     for name in _QUERY_FIELDS:
         if not query.get(name):
-            raise query_error(_QUERY_INCOMPLETE)
+            raise malformed_query_error(_QUERY_INCOMPLETE)
     if query["X-Amz-Algorithm"] != ALGORITHM:
-        raise query_error(f'X-Amz-Algorithm only supports "{ALGORITHM}"')
+        raise malformed_query_error(f'X-Amz-Algorithm only supports "{ALGORITHM}"')
 
     def bad_credential(message: str, details: Mapping[str, str] | None) -> AuthError:
-        return query_error(f"Error parsing the X-Amz-Credential parameter; {message}", details)
+        return malformed_query_error(
+            f"Error parsing the X-Amz-Credential parameter; {message}", details
+        )
 
     access_key, scope_date, region, service = _parse_credential(
         query["X-Amz-Credential"], bad_credential
     )
     when = query["X-Amz-Date"]
     if not _ISO_BASIC.fullmatch(when):
-        raise query_error("X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\"")
+        raise malformed_query_error(
+            "X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\""
+        )
     _check_scope_date(scope_date, when, bad_credential)
     stated = query.get("X-Amz-Content-Sha256") or query.get("X-Amz-Content-SHA256")
     payload, digest = _parse_payload_hash(stated or header_sha256 or UNSIGNED_PAYLOAD)
@@ -319,7 +325,7 @@ def _parse_query(query: dict[str, str], header_sha256: str) -> Authentication:
         date=scope_date,
         region=region,
         service=service,
-        signed_headers=_parse_signed_headers(query["X-Amz-SignedHeaders"], query_error),
+        signed_headers=_parse_signed_headers(query["X-Amz-SignedHeaders"], malformed_query_error),
         signature=query["X-Amz-Signature"],
         amz_date=when,
         payload=payload,
@@ -332,20 +338,20 @@ def _parse_query(query: dict[str, str], header_sha256: str) -> Authentication:
 def _parse_expires(value: str) -> int:
     digits = value[1:] if value.startswith("-") else value
     if not digits or len(digits) > 18 or not (digits.isascii() and digits.isdigit()):
-        raise query_error("X-Amz-Expires should be a number")
+        raise malformed_query_error("X-Amz-Expires should be a number")
     expires_s = int(value)
     if expires_s < 0:
-        raise query_error("X-Amz-Expires must be non-negative")
+        raise malformed_query_error("X-Amz-Expires must be non-negative")
     if expires_s > MAX_EXPIRES_S:
-        raise query_error(
+        raise malformed_query_error(
             "X-Amz-Expires must be less than a week (in seconds); that is, the given "
             f"X-Amz-Expires must be less than {MAX_EXPIRES_S} seconds"
         )
     if expires_s == 0:
-        raise query_error(f"X-Amz-Expires must be between 1 and {MAX_EXPIRES_S}")
+        raise malformed_query_error(f"X-Amz-Expires must be between 1 and {MAX_EXPIRES_S}")
     return expires_s
 
 
 # Former names, kept for code that imports them.
-malformed = header_error
-bad_query = query_error
+malformed = malformed_header_error
+bad_query = malformed_query_error

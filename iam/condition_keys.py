@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import StrEnum
 
-from .patterns import normalize_key
+from .patterns import normalize_condition_key
 
 
 class KeySource(StrEnum):
@@ -76,7 +76,7 @@ def is_known_key(key: str) -> bool:
 
 
 def find_key_source(key: str) -> KeySource | None:
-    head, slash, tag = normalize_key(key).partition("/")
+    head, slash, tag = normalize_condition_key(key).partition("/")
     if not slash or tag:
         found = CONDITION_KEYS.get(head + slash)
         if found is not None:

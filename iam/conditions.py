@@ -31,7 +31,15 @@ from enum import StrEnum
 from typing import TypeAlias
 
 from .errors import MalformedPolicy
-from .patterns import UNVERIFIED, Context, Pattern, Token, Variable, normalize_key, parse_tokens
+from .patterns import (
+    UNVERIFIED,
+    Context,
+    Pattern,
+    Token,
+    Variable,
+    normalize_condition_key,
+    parse_tokens,
+)
 
 _NUMBER = re.compile(r"[+-]?[0-9]{1,40}(?:\.[0-9]{1,40})?(?:[eE][+-]?[0-9]{1,3})?")
 
@@ -51,7 +59,7 @@ class Quantifier(StrEnum):
 # ---- tests --------------------------------------------------------------------------------------
 
 
-def _string_compiler(wildcards: bool) -> Maker:
+def _make_string_test_compiler(wildcards: bool) -> Maker:
     def make(values: Sequence[str], variables: bool) -> Test:
         patterns = [
             Pattern(parse_tokens(value, wildcards=wildcards, variables=variables))
@@ -76,7 +84,7 @@ def _matches_any(patterns: Sequence[Pattern], value: str, context: Context) -> b
     return outcome
 
 
-def _compile_ignore_case(values: Sequence[str], variables: bool) -> Test:
+def _compile_ignore_case_test(values: Sequence[str], variables: bool) -> Test:
     parsed = (parse_tokens(value, wildcards=False, variables=variables) for value in values)
     patterns = [Pattern(tuple(map(_casefold_token, tokens))) for tokens in parsed]
     if not any(pattern.has_variables for pattern in patterns):
@@ -175,7 +183,7 @@ def parse_date(text: str) -> float:
     return (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
 
 
-def _comparison_compiler(
+def _make_comparison_test_compiler(
     parse: Callable[[str], float], compare: Callable[[float, float], bool], what: str
 ) -> Maker:
     def make(values: Sequence[str], variables: bool) -> Test:
@@ -254,12 +262,12 @@ _COMPARISONS: tuple[tuple[str, bool, Callable[[float, float], bool]], ...] = (
     ("GreaterThanEquals", False, operator.ge),
 )
 _OPERATORS: dict[str, tuple[Maker, bool]] = {
-    "StringEquals": (_string_compiler(False), False),
-    "StringNotEquals": (_string_compiler(False), True),
-    "StringEqualsIgnoreCase": (_compile_ignore_case, False),
-    "StringNotEqualsIgnoreCase": (_compile_ignore_case, True),
-    "StringLike": (_string_compiler(True), False),
-    "StringNotLike": (_string_compiler(True), True),
+    "StringEquals": (_make_string_test_compiler(False), False),
+    "StringNotEquals": (_make_string_test_compiler(False), True),
+    "StringEqualsIgnoreCase": (_compile_ignore_case_test, False),
+    "StringNotEqualsIgnoreCase": (_compile_ignore_case_test, True),
+    "StringLike": (_make_string_test_compiler(True), False),
+    "StringNotLike": (_make_string_test_compiler(True), True),
     "ArnEquals": (_compile_arn_test, False),
     "ArnLike": (_compile_arn_test, False),
     "ArnNotEquals": (_compile_arn_test, True),
@@ -269,11 +277,11 @@ _OPERATORS: dict[str, tuple[Maker, bool]] = {
     "IpAddress": (_compile_ip_test, False),
     "NotIpAddress": (_compile_ip_test, True),
     **{
-        f"Numeric{name}": (_comparison_compiler(parse_number, compare, _NUMERIC), negated)
+        f"Numeric{name}": (_make_comparison_test_compiler(parse_number, compare, _NUMERIC), negated)
         for name, negated, compare in _COMPARISONS
     },
     **{
-        f"Date{name}": (_comparison_compiler(parse_date, compare, _DATES), negated)
+        f"Date{name}": (_make_comparison_test_compiler(parse_date, compare, _DATES), negated)
         for name, negated, compare in _COMPARISONS
     },
 }
@@ -328,7 +336,7 @@ def compile_condition(
         raise MalformedPolicy(f"unknown condition operator {name!r}")
     if base == "Null" and not colon:
         return CompiledCondition(
-            key=normalize_key(key),
+            key=normalize_condition_key(key),
             quantifier=quantifier,
             if_exists=False,
             negated=False,
@@ -341,7 +349,7 @@ def compile_condition(
         raise MalformedPolicy(f"unknown condition operator {name!r}")
     maker, negated = found
     return CompiledCondition(
-        key=normalize_key(key),
+        key=normalize_condition_key(key),
         quantifier=quantifier,
         if_exists=if_exists,
         negated=negated,

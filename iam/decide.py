@@ -112,9 +112,9 @@ def authorize(
     same_account = account == principal.account
     if principal.kind is PrincipalKind.OWNER and request.action in POLICY_ACTIONS and same_account:
         return Decision.ALLOW
-    resolved = _add_principal_keys(principal, request, found.keys, account)
+    resolved = _add_principal_condition_keys(principal, request, found.keys, account)
     resource = [] if resource_policy is None else [resource_policy]
-    limits = _collect_restrictions(directory, principal, found)
+    limits = _collect_restricting_policies(directory, principal, found)
 
     def decide(asked: Request) -> Decision:
         return _evaluate_policies(
@@ -122,7 +122,7 @@ def authorize(
         )
 
     others = (each for policies in (resource, *limits) for each in policies)
-    if not _has_minio_policy(principal, found) and not any(each.minio for each in others):
+    if not _any_policy_is_minio(principal, found) and not any(each.minio for each in others):
         return decide(resolved)
     # All policies must allow the same MinIO permission.
     details = {name: request.context[name] for name in REQUEST_DETAILS if name in request.context}
@@ -133,10 +133,10 @@ def authorize(
 
 def has_minio_policy(directory: Directory, principal: Principal) -> bool:
     found = _get_cached_policies(directory, principal)
-    return found is not None and _has_minio_policy(principal, found)
+    return found is not None and _any_policy_is_minio(principal, found)
 
 
-def _has_minio_policy(principal: Principal, own: PrincipalPolicies) -> bool:
+def _any_policy_is_minio(principal: Principal, own: PrincipalPolicies) -> bool:
     of_key = bool(principal.key_policy) and load_policy(principal.key_policy).minio
     return of_key or any(policy.minio for policy in own.policies)
 
@@ -150,7 +150,7 @@ def _evaluate_policies(
     resource: Sequence[AnyPolicy],
     same_account: bool,
 ) -> Decision:
-    if not _key_policy_allows(principal, resolved):
+    if not _access_key_policy_allows(principal, resolved):
         return Decision.EXPLICIT_DENY  # neither an ACL nor a bucket policy can override this
     limited = [evaluate(limit, resolved) for limit in limits]
     if Decision.EXPLICIT_DENY in limited:
@@ -200,8 +200,8 @@ def may_assume_role(
         return False
     arn = iam_arn(account, "role", role.name, role.path)
     request = Request(action, arn, context)
-    resolved = _add_principal_keys(principal, request, found.keys, account)
-    if not _key_policy_allows(principal, resolved):
+    resolved = _add_principal_condition_keys(principal, request, found.keys, account)
+    if not _access_key_policy_allows(principal, resolved):
         return False
     trust = [load_trust_policy(role.trust, role.principals or ())]
     if evaluate(trust, resolved) is not Decision.ALLOW:
@@ -213,7 +213,7 @@ def may_assume_role(
         return False
     if any(
         evaluate(each, resolved) is not Decision.ALLOW
-        for each in _collect_restrictions(directory, principal, found)
+        for each in _collect_restricting_policies(directory, principal, found)
     ):
         return _names_principal_directly(trust, resolved)
     return evaluate(trust, replace(resolved, direct=True)) is Decision.ALLOW
@@ -227,7 +227,7 @@ def allows_anonymous_request(resource_policy: AnyPolicy, request: Request) -> bo
 # ---- helpers ------------------------------------------------------------------------------------
 
 
-def _add_principal_keys(
+def _add_principal_condition_keys(
     principal: Principal, request: Request, own: dict[str, ContextValue], account: str
 ) -> Request:
     """Returns the request with the principal's condition keys, replacing any it had. ``account`` owns the resource."""
@@ -274,13 +274,13 @@ def _get_cached_policies(directory: Directory, principal: Principal) -> Principa
     """
     session = principal.session
     name = principal.arn if session is None else session.access_key_id
-    found: PrincipalPolicies | None = directory.principal_cache.get(name)
+    found: PrincipalPolicies | None = directory.principal_policies_cache.get(name)
     if found is None:
         found = _collect_policies(directory, principal)
         if found is not None:
-            if len(directory.principal_cache) >= OWN_KEPT:
-                directory.principal_cache.clear()
-            directory.principal_cache[name] = found
+            if len(directory.principal_policies_cache) >= OWN_KEPT:
+                directory.principal_policies_cache.clear()
+            directory.principal_policies_cache[name] = found
     return found
 
 
@@ -310,7 +310,7 @@ def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPo
             **_tag_condition_keys(user.tags),
         }
         return PrincipalPolicies(
-            identities.compiled_policies(user), keys, _load_boundary(identities, user)
+            identities.compiled_policies(user), keys, _load_permissions_boundary(identities, user)
         )
     if kind is PrincipalKind.OWNER:
         keys |= {"aws:PrincipalType": "Account", "aws:userid": principal.account}
@@ -326,11 +326,13 @@ def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPo
         **session.claims,
     }
     return PrincipalPolicies(
-        identities.compiled_policies(role), keys, _load_boundary(identities, role)
+        identities.compiled_policies(role), keys, _load_permissions_boundary(identities, role)
     )
 
 
-def _load_boundary(identities: Directory, holder: User | Role) -> tuple[CompiledPolicy, ...]:
+def _load_permissions_boundary(
+    identities: Directory, holder: User | Role
+) -> tuple[CompiledPolicy, ...]:
     name = holder.boundary
     return (load_policy(identities.policy_index[name].document),) if name else ()
 
@@ -350,17 +352,17 @@ def _names_principal_directly(resource: Sequence[AnyPolicy], resolved: Request) 
     return evaluate(resource, replace(named, principal="", principal_id="")) is not Decision.ALLOW
 
 
-def _key_policy_allows(principal: Principal, resolved: Request) -> bool:
+def _access_key_policy_allows(principal: Principal, resolved: Request) -> bool:
     text = principal.key_policy
     return not text or evaluate([load_policy(text)], resolved) is Decision.ALLOW
 
 
-def _collect_restrictions(
+def _collect_restricting_policies(
     directory: Directory, principal: Principal, own: PrincipalPolicies
 ) -> list[Sequence[CompiledPolicy]]:
     limits: list[Sequence[CompiledPolicy]] = [own.boundary] if own.boundary else []
     session = principal.session
-    if session is not None and session.has_policies:
+    if session is not None and session.has_session_policies:
         limits.append(_load_session_policies(directory, principal, session))
     return limits
 

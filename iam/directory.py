@@ -76,11 +76,11 @@ def add_user(
     check_name(USER_NAME, "user", name)
     check_path(path)
     # Users of the default account are owners themselves, so they share a namespace with accounts.
-    if _is_taken(name, directory.owner_names):
+    if _is_name_taken(name, directory.owner_names):
         raise UserExists(name)
     check_limit("user", name, len(directory.users), MAX_USERS)
     user = User(name=name, created_s=now_s, path=path, tags=tags, boundary=boundary)
-    return next_version(directory, users=(*directory.users, user))
+    return build_next_version(directory, users=(*directory.users, user))
 
 
 def remove_user(directory: Directory, name: str) -> Directory:
@@ -92,7 +92,7 @@ def remove_user(directory: Directory, name: str) -> Directory:
         else group
         for group in directory.groups
     )
-    return next_version(
+    return build_next_version(
         directory,
         users=tuple(user for user in directory.users if user.name != name),
         groups=groups,
@@ -111,11 +111,11 @@ def rename_user(directory: Directory, name: str, new: str) -> Directory:
     if new == name:
         return directory
     check_name(USER_NAME, "user", new)
-    if _is_taken(new, directory.owner_names - {name, user.stable_name}):
+    if _is_name_taken(new, directory.owner_names - {name, user.stable_name}):
         raise UserExists(new)
     made_as = "" if new == user.stable_name else user.stable_name
     renamed = msgspec.structs.replace(user, name=new, made_as=made_as)
-    return next_version(
+    return build_next_version(
         directory,
         users=tuple(renamed if each is user else each for each in directory.users),
         groups=tuple(
@@ -137,7 +137,7 @@ def set_user_enabled(directory: Directory, name: str, enabled: bool) -> Director
 
 def add_access_key(directory: Directory, user_name: str, key: AccessKey) -> Directory:
     check_access_key(key)
-    if key.id in directory.all_key_ids:
+    if key.id in directory.all_access_key_ids:
         raise AccessKeyExists(key.id)
     user = get_user(directory, user_name)
     check_limit("access key", user_name, len(user.access_keys), MAX_ACCESS_KEYS)
@@ -145,26 +145,26 @@ def add_access_key(directory: Directory, user_name: str, key: AccessKey) -> Dire
 
 
 def remove_access_key(directory: Directory, access_key_id: str) -> Directory:
-    user, key = _get_key(directory, access_key_id)
+    user, key = _get_user_and_key(directory, access_key_id)
     keys = tuple(each for each in user.access_keys if each is not key)
     return update_holder(directory, user, access_keys=keys)
 
 
 def change_access_key(directory: Directory, key: AccessKey) -> Directory:
     check_access_key(key)
-    return _replace_key(directory, key)
+    return _replace_access_key(directory, key)
 
 
 def set_access_key_status(directory: Directory, access_key_id: str, status: KeyStatus) -> Directory:
-    _, key = _get_key(directory, access_key_id)
-    return _replace_key(directory, msgspec.structs.replace(key, status=status))
+    _, key = _get_user_and_key(directory, access_key_id)
+    return _replace_access_key(directory, msgspec.structs.replace(key, status=status))
 
 
 def set_tags(directory: Directory, holder: User | Role | Policy, tags: Tags) -> Directory:
     check_limit("tag", holder.name, len(tags) - 1, MAX_TAGS)
     tagged = msgspec.structs.replace(holder, tags=tags)
     if isinstance(tagged, Policy):
-        return next_version(directory, policies=replace_by_name(directory.policies, tagged))
+        return build_next_version(directory, policies=replace_by_name(directory.policies, tagged))
     return update_holder(directory, tagged)
 
 
@@ -173,12 +173,12 @@ def set_tags(directory: Directory, holder: User | Role | Policy, tags: Tags) -> 
 
 def add_role(directory: Directory, role: Role) -> Directory:
     check_name(USER_NAME, "role", role.name)
-    if _is_taken(role.name, directory.role_index):
+    if _is_name_taken(role.name, directory.role_index):
         raise RoleExists(role.name)
     check_limit("role", role.name, len(directory.roles), MAX_ROLES)
     check_path(role.path)
     parse_submitted_policy(role.trust, PolicyKind.TRUST)
-    return next_version(directory, roles=(*directory.roles, role))
+    return build_next_version(directory, roles=(*directory.roles, role))
 
 
 def change_role(directory: Directory, role: Role) -> Directory:
@@ -187,13 +187,13 @@ def change_role(directory: Directory, role: Role) -> Directory:
     if role.trust != old.trust:
         parse_submitted_policy(role.trust, PolicyKind.TRUST)
         role = msgspec.structs.replace(role, principals=None)
-    return next_version(directory, roles=replace_by_name(directory.roles, role))
+    return build_next_version(directory, roles=replace_by_name(directory.roles, role))
 
 
 def remove_role(directory: Directory, name: str) -> Directory:
     """Removes a role, which also invalidates its sessions."""
     get_role(directory, name)
-    return next_version(
+    return build_next_version(
         directory, roles=tuple(role for role in directory.roles if role.name != name)
     )
 
@@ -204,30 +204,32 @@ def remove_role(directory: Directory, name: str) -> Directory:
 def add_group(directory: Directory, name: str, *, now_s: float, path: str = "/") -> Directory:
     check_name(OTHER_NAME, "group", name)
     check_path(path)
-    if _is_taken(name, directory.group_index):
+    if _is_name_taken(name, directory.group_index):
         raise GroupExists(name)
     check_limit("group", name, len(directory.groups), MAX_GROUPS)
     group = Group(name=name, created_s=now_s, path=path)
-    return next_version(directory, groups=(*directory.groups, group))
+    return build_next_version(directory, groups=(*directory.groups, group))
 
 
 def change_group(directory: Directory, name: str, *, new: str, path: str) -> Directory:
     group = get_group(directory, name)
     check_name(OTHER_NAME, "group", new)
     check_path(path)
-    if _is_taken(new, directory.group_index.keys() - {name}):
+    if _is_name_taken(new, directory.group_index.keys() - {name}):
         raise GroupExists(new)
     made_as = "" if new == group.stable_name else group.stable_name
     moved = msgspec.structs.replace(group, name=new, path=path, made_as=made_as)
     groups = tuple(moved if each is group else each for each in directory.groups)
-    return next_version(directory, groups=groups)
+    return build_next_version(directory, groups=groups)
 
 
 def remove_group(directory: Directory, name: str) -> Directory:
     group = get_group(directory, name)
     if group.members:
         raise GroupInUse(name, group.members)
-    return next_version(directory, groups=tuple(g for g in directory.groups if g.name != name))
+    return build_next_version(
+        directory, groups=tuple(g for g in directory.groups if g.name != name)
+    )
 
 
 def add_member(directory: Directory, group_name: str, user_name: str) -> Directory:
@@ -249,7 +251,7 @@ def remove_member(directory: Directory, group_name: str, user_name: str) -> Dire
 # ---- helpers ------------------------------------------------------------------------------------
 
 
-def next_version(directory: Directory, **fields: object) -> Directory:
+def build_next_version(directory: Directory, **fields: object) -> Directory:
     return msgspec.structs.replace(directory, version=directory.version + 1, **fields)
 
 
@@ -275,7 +277,7 @@ def check_access_key(key: AccessKey) -> None:
         parse_submitted_policy(key.policy)
 
 
-def _is_taken(name: str, others: Iterable[str]) -> bool:
+def _is_name_taken(name: str, others: Iterable[str]) -> bool:
     """Returns whether the name is in use, ignoring case."""
     return name.lower() in {other.lower() for other in others}
 
@@ -320,21 +322,21 @@ def update_holder(directory: Directory, holder: Holder, **fields: object) -> Dir
     """Stores a user, group or role, with the given fields changed, in place of the one of the same name."""
     holder = msgspec.structs.replace(holder, **fields)
     if isinstance(holder, User):
-        return next_version(directory, users=replace_by_name(directory.users, holder))
+        return build_next_version(directory, users=replace_by_name(directory.users, holder))
     if isinstance(holder, Group):
-        return next_version(directory, groups=replace_by_name(directory.groups, holder))
-    return next_version(directory, roles=replace_by_name(directory.roles, holder))
+        return build_next_version(directory, groups=replace_by_name(directory.groups, holder))
+    return build_next_version(directory, roles=replace_by_name(directory.roles, holder))
 
 
-def _get_key(directory: Directory, access_key_id: str) -> tuple[User, AccessKey]:
+def _get_user_and_key(directory: Directory, access_key_id: str) -> tuple[User, AccessKey]:
     found = directory.key_index.get(access_key_id)
     if found is None:
         raise NoSuchAccessKey(access_key_id)
     return found
 
 
-def _replace_key(directory: Directory, key: AccessKey) -> Directory:
-    user, old = _get_key(directory, key.id)
+def _replace_access_key(directory: Directory, key: AccessKey) -> Directory:
+    user, old = _get_user_and_key(directory, key.id)
     keys = tuple(key if each is old else each for each in user.access_keys)
     return update_holder(directory, user, access_keys=keys)
 
@@ -349,7 +351,7 @@ def remove_name(names: tuple[str, ...], name: str) -> tuple[str, ...]:
 
 # Former names, kept for code that imports them.
 check_room = check_limit
-changed = next_version
+changed = build_next_version
 holder_of = get_holder
 with_holder = update_holder
 replaced = replace_by_name

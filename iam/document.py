@@ -107,11 +107,13 @@ def parse(
     For a resource policy, ``bucket`` is the target bucket, and the policy must not refer to any other.
     """
     text = _decode_text(source)
-    top = _require_object(_parse_json(text), "")
+    top = _require_json_object(_parse_json(text), "")
     minio = DIALECT in top
     if minio and (top[DIALECT] != MINIO or kind is PolicyKind.TRUST):
         raise MalformedPolicy(f"must be {MINIO}, and is not allowed in a trust policy", DIALECT)
-    _check_elements(top, ("Version", "Id", "Statement", *((DIALECT, "ID") if minio else ())), "")
+    _reject_unknown_elements(
+        top, ("Version", "Id", "Statement", *((DIALECT, "ID") if minio else ())), ""
+    )
     version = top.get("Version", VERSIONS[1])
     if version not in VERSIONS:
         raise MalformedPolicy(f"must be {VERSIONS[0]} or {VERSIONS[1]}", "Version")
@@ -122,7 +124,7 @@ def parse(
         raise MalformedPolicy("at least one statement is required", "Statement")
     statements = tuple(
         _parse_statement(
-            _require_object(raw, f"Statement[{n}]"), kind, variables, minio, f"Statement[{n}]"
+            _require_json_object(raw, f"Statement[{n}]"), kind, variables, minio, f"Statement[{n}]"
         )
         for n, raw in enumerate(raw_statements)
     )
@@ -132,7 +134,7 @@ def parse(
     if bucket:
         _check_bucket_resources(statements, bucket, minio)
     identifier = top.get("Id", "")
-    if not _is_text(identifier):
+    if not _is_json_string(identifier):
         raise MalformedPolicy("must be a string", "Id")
     return Document(
         text=text,
@@ -153,7 +155,7 @@ class _NumberLiteral(str):
     __slots__ = ()
 
 
-def _is_text(value: object) -> TypeGuard[str]:
+def _is_json_string(value: object) -> TypeGuard[str]:
     return isinstance(value, str) and not isinstance(value, _NumberLiteral)
 
 
@@ -184,26 +186,28 @@ def _parse_json(text: str) -> object:
 
 
 def _reject_duplicate_keys(pairs: list[tuple[str, object]]) -> dict[str, object]:
-    found = dict(pairs)
-    if len(found) != len(pairs):
+    elements = dict(pairs)
+    if len(elements) != len(pairs):
         names = [name for name, _ in pairs]
         twice = next(name for name in names if names.count(name) > 1)
         raise MalformedPolicy(f"duplicate key {twice!r}")
-    return found
+    return elements
 
 
 def _reject_json_constant(name: str) -> object:
     raise MalformedPolicy(f"{name} is not JSON")
 
 
-def _require_object(value: object, where: str) -> dict[str, object]:
+def _require_json_object(value: object, where: str) -> dict[str, object]:
     if not isinstance(value, dict):
         raise MalformedPolicy("must be an object", where or "the document")
     return value
 
 
-def _check_elements(found: dict[str, object], allowed: Iterable[str], where: str) -> None:
-    for name in found:
+def _reject_unknown_elements(
+    elements: dict[str, object], allowed: Iterable[str], where: str
+) -> None:
+    for name in elements:
         if name not in allowed:
             raise MalformedPolicy(f"unknown element {name!r}", where)
 
@@ -213,7 +217,7 @@ def _parse_strings(value: object, where: str) -> tuple[str, ...]:
     if not listed:
         raise MalformedPolicy("must not be empty", where)
     for one in listed:
-        if not _is_text(one):
+        if not _is_json_string(one):
             raise MalformedPolicy("must be a string or a list of strings", where)
     return tuple(listed)
 
@@ -236,9 +240,9 @@ _ELEMENTS = (
 def _parse_statement(
     raw: dict[str, object], kind: PolicyKind, variables: bool, minio: bool, where: str
 ) -> Statement:
-    _check_elements(raw, _ELEMENTS, where)
+    _reject_unknown_elements(raw, _ELEMENTS, where)
     sid = raw.get("Sid", "")
-    if not _is_text(sid):
+    if not _is_json_string(sid):
         raise MalformedPolicy("must be a string", f"{where}.Sid")
     effect = raw.get("Effect")
     if effect not in ("Allow", "Deny"):
@@ -252,7 +256,7 @@ def _parse_statement(
             'principal must be "*"',
             where,
         )
-    actions, not_action = _parse_negatable(raw, "Action", "NotAction", where)
+    actions, not_action = _parse_negatable_element(raw, "Action", "NotAction", where)
     for action in actions:
         _check_action(action, kind, f"{where}.{'NotAction' if not_action else 'Action'}")
     resources: tuple[str, ...] = ()
@@ -265,7 +269,7 @@ def _parse_statement(
         or {"Resource", "NotResource"} & raw.keys()
         or _has_s3_actions(actions, not_action)
     ):
-        resources, not_resource = _parse_negatable(raw, "Resource", "NotResource", where)
+        resources, not_resource = _parse_negatable_element(raw, "Resource", "NotResource", where)
     for resource in resources:
         element = f"{where}.{'NotResource' if not_resource else 'Resource'}"
         _check_resource(resource, variables, element)
@@ -287,7 +291,7 @@ def _has_s3_actions(actions: Iterable[str], not_action: bool) -> bool:
     return not_action or any(each == "*" or each.lower().startswith("s3:") for each in actions)
 
 
-def _parse_negatable(
+def _parse_negatable_element(
     raw: dict[str, object], plain: str, negated: str, where: str
 ) -> tuple[tuple[str, ...], bool]:
     if (plain in raw) == (negated in raw):
@@ -350,8 +354,8 @@ def _parse_principals(raw: dict[str, object], kind: PolicyKind, where: str) -> P
     if value == "*":
         return Principals(negated=name != "Principal", everyone=True, entries=())
     entries = []
-    mapping = _require_object(value, inside)
-    _check_elements(mapping, _PRINCIPAL_KINDS, inside)
+    mapping = _require_json_object(value, inside)
+    _reject_unknown_elements(mapping, _PRINCIPAL_KINDS, inside)
     for key, listed in mapping.items():
         for text in _parse_strings(listed, f"{inside}.{key}"):
             _check_principal(key, text, inside)
@@ -378,11 +382,11 @@ def _check_principal(kind: str, text: str, where: str) -> None:
 def _parse_conditions(
     raw: object, variables: bool, minio: bool, where: str
 ) -> tuple[Condition, ...]:
-    found = []
-    for name, pairs in _require_object(raw, where).items():
+    elements = []
+    for name, pairs in _require_json_object(raw, where).items():
         inside = f"{where}.{name}"
         seen: set[str] = set()
-        for key, listed in _require_object(pairs, inside).items():
+        for key, listed in _require_json_object(pairs, inside).items():
             values = _parse_condition_values(listed, f"{inside}.{key}")
             if not is_known_key(key) and not (minio and _MINIO_KEY.fullmatch(key)):
                 raise MalformedPolicy(f"unknown condition key {key!r}", f"{inside}.{key}")
@@ -390,10 +394,10 @@ def _parse_conditions(
             if key.lower() in seen and "/" not in key:
                 raise MalformedPolicy(f"duplicate key {key!r}", inside)
             seen.add(key.lower())
-            found.append(Condition(operator=name, key=key, values=values))
+            elements.append(Condition(operator=name, key=key, values=values))
         if not seen:
             raise MalformedPolicy("must not be empty", inside)
-    return tuple(found)
+    return tuple(elements)
 
 
 def _parse_condition_values(raw: object, where: str) -> tuple[str, ...]:

@@ -11,9 +11,9 @@ from typing import Any, NamedTuple
 
 from .document import DIALECT, MINIO, VERSIONS, Document, Effect, PolicyKind, parse
 from .errors import MalformedPolicy
-from .minio.actions import is_administrative, is_supported
+from .minio.actions import is_admin_action_supported, is_administrative
 from .minio.requests import S3_ARN
-from .minio.statements import VARIABLE, is_variable, limits_kms_keys
+from .minio.statements import VARIABLE, allows_only_some_kms_keys, is_minio_policy_variable
 from .strict_validation import parse_submitted_policy
 
 _MARK = f'"{DIALECT}":"{MINIO}",'
@@ -81,7 +81,7 @@ def translate_policy(document: Any) -> TranslatedPolicy:
         document = {**document, "Statement": [nothing]}
     text = _add_dialect_marker(drop_empty_fields(document))
     return TranslatedPolicy(
-        text, tuple(dict.fromkeys(_find_unsupported(parse_submitted_policy(text))))
+        text, tuple(dict.fromkeys(_describe_unsupported_parts(parse_submitted_policy(text))))
     )
 
 
@@ -109,7 +109,7 @@ def strip_dialect_marker(text: str) -> str:
     return json.dumps(document) if document.pop(DIALECT, None) else text
 
 
-def render_built_in(text: str) -> str:
+def render_built_in_policy(text: str) -> str:
     """Returns a built-in policy in MinIO's grammar, which lacks the resource "*"."""
     document = json.loads(text)
     (statement,) = document["Statement"]
@@ -145,10 +145,10 @@ def translate_bucket_policy(
         e.effect is Effect.DENY and "s3:DeleteObjectVersion" in e.actions for e in parsed.statements
     ):
         lost.append("its Deny of s3:DeleteObjectVersion is enforced here; MinIO ignores it")
-    return TranslatedPolicy(text, (*lost, *dict.fromkeys(_find_unsupported(parsed))))
+    return TranslatedPolicy(text, (*lost, *dict.fromkeys(_describe_unsupported_parts(parsed))))
 
 
-def list_differences(text: str) -> tuple[str, ...]:
+def list_minio_differences(text: str) -> tuple[str, ...]:
     """Returns what a stored policy allows in MinIO but not here, in addition to its `lost` parts."""
     document = parse(text)
     found = []
@@ -158,7 +158,7 @@ def list_differences(text: str) -> tuple[str, ...]:
         actions, everywhere = statement.actions, f"{S3_ARN}*" in statement.resources
         if statement.not_action:
             if "*" not in actions and (
-                statement.not_resource or _matches_admin_resource(statement.resources)
+                statement.not_resource or _matches_minio_admin_resource(statement.resources)
             ):
                 found.append(
                     "NotAction allows S3 actions only; at MinIO it also allows administration"
@@ -214,7 +214,7 @@ def _add_dialect_marker(document: dict[str, Any]) -> str:
     return json.dumps(whole, separators=(",", ":"), ensure_ascii=False)
 
 
-def _matches_admin_resource(resources: tuple[str, ...]) -> bool:
+def _matches_minio_admin_resource(resources: tuple[str, ...]) -> bool:
     """MinIO matches an administration request as the resource "/"."""
     return any(not each.removeprefix(S3_ARN).strip("*?/") for each in resources)
 
@@ -229,18 +229,18 @@ def _rename_bucket(statement: dict[str, Any], old: str, new: str) -> dict[str, A
     return statement | {name: [*map(moved, as_list(statement[name]))] for name in names}
 
 
-def _find_unsupported(document: Document) -> Iterator[str]:
+def _describe_unsupported_parts(document: Document) -> Iterator[str]:
     for statement in document.statements:
         if statement.effect is Effect.ALLOW and not statement.not_action:
             for action in statement.actions:
-                if is_administrative(action) and not is_supported(action):
+                if is_administrative(action) and not is_admin_action_supported(action):
                     yield f"Holdfast does not serve {action}"
-        if limits_kms_keys(statement):
+        if allows_only_some_kms_keys(statement):
             yield "KMS actions cannot be allowed on single keys"
         values = (value for condition in statement.conditions for value in condition.values)
         for text in (*statement.resources, *values):
             for name in VARIABLE.findall(text):
-                if not is_variable(name):
+                if not is_minio_policy_variable(name):
                     yield f"${{{name}}} is not a variable of MinIO and is matched as text"
 
 

@@ -128,7 +128,7 @@ def bind_trust_policies(directory: Directory, *, refuse: bool = False) -> Direct
     changed = {
         account: identities
         for account, old in directory.directories_by_account.items()
-        if (identities := _bind_account_roles(directory, old, refuse)) is not old
+        if (identities := _bind_account_trust_policies(directory, old, refuse)) is not old
     }
     if not changed:
         return directory
@@ -140,7 +140,9 @@ def bind_trust_policies(directory: Directory, *, refuse: bool = False) -> Direct
     return msgspec.structs.replace(directory, roles=roles, accounts=accounts)
 
 
-def _bind_account_roles(directory: Directory, identities: Directory, refuse: bool) -> Directory:
+def _bind_account_trust_policies(
+    directory: Directory, identities: Directory, refuse: bool
+) -> Directory:
     new = [role for role in identities.roles if role.principals is None]
     if not new:
         return identities
@@ -177,7 +179,7 @@ def assign_owner_names(old: Directory, new: Directory) -> Directory:
 
 def refresh_principal_names(directory: Directory, text: str, ids: Ids) -> str:
     """Returns the policy with its principals' current names, and with ids for those that were deleted."""
-    names = {old: _find_current_name(directory, old, each) for old, each in ids if each}
+    names = {old: _find_current_principal_name(directory, old, each) for old, each in ids if each}
     names = {old: name for old, name in names.items() if name != old}
     if not names:
         return text
@@ -195,7 +197,7 @@ def refresh_principal_names(directory: Directory, text: str, ids: Ids) -> str:
     return json.dumps(document)
 
 
-def _find_current_name(directory: Directory, old: str, identifier: str) -> str:
+def _find_current_principal_name(directory: Directory, old: str, identifier: str) -> str:
     whole, _, session = identifier.partition(":")
     arn = directory.arns_by_principal_id.get(whole)
     if arn is None:

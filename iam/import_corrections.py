@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import msgspec
 
-from .directory import next_version
+from .directory import build_next_version
 from .imports import IamExport, ImportPlan, ImportStep, plan_import
 from .model import AccessKey, Directory, Policy
 
@@ -39,7 +39,7 @@ def plan_corrections(
         return old if outdated is None else edit(old, document=outdated.text, changed_s=now_s)
 
     users = (edit(u, access_keys=tuple(map(correct_key, u.access_keys))) for u in directory.users)
-    new = next_version(
+    new = build_next_version(
         directory, policies=tuple(map(correct_policy, directory.policies)), users=tuple(users)
     )
     return replace(

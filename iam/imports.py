@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from .actions import text_warnings
+from .actions import policy_text_warnings
 from .directory import (
     MAX_ACCESS_KEYS,
     MAX_GROUPS,
@@ -22,10 +22,10 @@ from .directory import (
     MAX_USERS,
     OTHER_NAME,
     USER_NAME,
+    build_next_version,
     check_access_key,
     check_limit,
     check_name,
-    next_version,
 )
 from .errors import IamError, MalformedPolicy
 from .foreign_policies import (
@@ -34,10 +34,10 @@ from .foreign_policies import (
     GENERAL_DIFFERENCES,
     are_equivalent,
     encode_native_policy,
-    list_differences,
+    list_minio_differences,
     translate_policy,
 )
-from .legacy_translation import translate_legacy
+from .legacy_translation import reproduce_legacy_translation
 from .model import BUILT_IN_POLICIES, AccessKey, Directory, Group, KeyStatus, Policy, User
 from .policies import MAX_ATTACHED, MAX_POLICIES
 
@@ -130,7 +130,7 @@ def plan_import(
     planner.import_policies()
     planner.find_users_to_disable()
     planner.import_users()
-    planner.import_keys()
+    planner.import_access_keys()
     planner.import_groups()
     for name in export.others:
         planner.lost.append(
@@ -159,7 +159,7 @@ class _ImportPlanner:
         self._users = dict(directory.user_index)
         self._groups = dict(directory.group_index)
         self._policies = {policy.name: policy for policy in directory.policies}
-        self._taken_keys = {*directory.all_key_ids, root_key}
+        self._taken_keys = {*directory.all_access_key_ids, root_key}
         self._named = {name.lower(): name for name in directory.owner_names}
         self._groups_named = {name.lower(): name for name in directory.group_index}
         self._local_names: dict[str, str] = {}  # local name of each imported policy
@@ -175,7 +175,7 @@ class _ImportPlanner:
     def build_directory(self) -> Directory:
         if not self.steps:
             return self._before
-        return next_version(
+        return build_next_version(
             self._before,
             users=tuple(self._users.values()),
             groups=tuple(self._groups.values()),
@@ -209,7 +209,7 @@ class _ImportPlanner:
             self.lost.append(f"the policy {name!r}, which is attached but not in the archive")
 
     def _import_policy(self, name: str, document: Any) -> None:
-        if _is_unchanged_built_in(name, document):
+        if _is_unchanged_built_in_policy(name, document):
             self._local_names[name] = SAME.get(name, name)
             return
         try:
@@ -226,9 +226,11 @@ class _ImportPlanner:
             f"the policy {name!r}", lambda: check_name(OTHER_NAME, "policy", ours)
         ):
             return
-        lost = (*lost, *text_warnings(text))
+        lost = (*lost, *policy_text_warnings(text))
         self.lost += [f"a part of the policy {name!r}: {each}" for each in lost]
-        self.differences += [f"the policy {name!r}: {each}" for each in list_differences(text)]
+        self.differences += [
+            f"the policy {name!r}: {each}" for each in list_minio_differences(text)
+        ]
         self._local_names[name] = ours
         existing = self._policies.get(ours)
         if existing is None:
@@ -236,22 +238,22 @@ class _ImportPlanner:
             self._policies[ours] = Policy(name=ours, document=text, created_s=self._now_s)
             called = f" as {ours}" if ours != name else ""
             self._add_step(f"policy {name}{called}", "CreatePolicy", PolicyName=ours)
-        elif self._is_outdated(existing.document, document):
+        elif self._is_legacy_translation(existing.document, document):
             self.outdated.append(OutdatedPolicy(ours, text))
         elif not are_equivalent(existing.document, text):
             self.conflicts.append(f"the policy {ours!r} already exists with a different document")
 
-    def _is_outdated(self, stored: str, document: Any) -> bool:
+    def _is_legacy_translation(self, stored: str, document: Any) -> bool:
         if self._export.ours or document is None:
             return False
-        return are_equivalent(stored, translate_legacy(document))
+        return are_equivalent(stored, reproduce_legacy_translation(document))
 
     def _map_policy_names(self, names: tuple[str, ...]) -> tuple[str, ...]:
         return tuple(
             dict.fromkeys(self._local_names[name] for name in names if name in self._local_names)
         )
 
-    def _may_deny(self, policy: str) -> bool:
+    def _may_contain_deny(self, policy: str) -> bool:
         document = self._export.policies.get(policy)
         return document is None or '"Deny"' in json.dumps(document)
 
@@ -261,7 +263,7 @@ class _ImportPlanner:
         export = self._export
         for name, policies in export.attached.items():
             for policy in policies:
-                if policy not in self._local_names and self._may_deny(policy):
+                if policy not in self._local_names and self._may_contain_deny(policy):
                     self._blocked[name] = f"the policy {policy!r} is not imported and may deny"
         for name, group in export.groups.items():
             reason = (
@@ -270,7 +272,7 @@ class _ImportPlanner:
             for policy in export.groups_have.get(name, ()):
                 if not (
                     policy in self._local_names and OTHER_NAME.fullmatch(name)
-                ) and self._may_deny(policy):
+                ) and self._may_contain_deny(policy):
                     reason = (
                         f"the policy {policy!r} of the group {name!r} is not imported and may deny"
                     )
@@ -317,7 +319,7 @@ class _ImportPlanner:
                 f"the access key {name!r} already exists and belongs to another user"
             )
             return False
-        if not self._passes_check(f"the user {name!r}", lambda: _check_user(name, key)):
+        if not self._passes_check(f"the user {name!r}", lambda: _check_name_and_key(name, key)):
             return False
         self._add_user(
             name, (key,) if user.secret else (), user.enabled and name not in self._blocked
@@ -342,9 +344,9 @@ class _ImportPlanner:
         off = "" if enabled else ", disabled"
         self._add_step(f"user {name}{off}", "CreateUser", UserName=name)
         if keys:
-            self._add_key_step(name, name)
+            self._add_create_key_step(name, name)
 
-    def _add_key_step(self, key: str, user: str) -> None:
+    def _add_create_key_step(self, key: str, user: str) -> None:
         description = f"access key {key} of {user}"
         self._add_step(description, "CreateAccessKey", UserName=user, AccessKeyId=key)
 
@@ -359,12 +361,12 @@ class _ImportPlanner:
             )
 
     # ---- service accounts -----------------------------------------------------------------------
-    def import_keys(self) -> None:
+    def import_access_keys(self) -> None:
         for identifier, key in self._export.keys.items():
             owner = key.owner
             if owner in self._export.users:
                 if owner in self._users:
-                    self._import_key(identifier, key)
+                    self._import_access_key(identifier, key)
                 else:
                     self.lost.append(
                         f"the access key {identifier!r} of {owner!r}, who is not imported"
@@ -375,7 +377,7 @@ class _ImportPlanner:
                     "archive: if that is the source's root user, specify it as root"
                 )
             elif self._ensure_root_user():
-                self._import_key(identifier, key)
+                self._import_access_key(identifier, key)
 
     def _ensure_root_user(self) -> bool:
         """Creates the source's root as an administrator if necessary, and returns whether it now exists as one."""
@@ -394,7 +396,7 @@ class _ImportPlanner:
             return False
         return True
 
-    def _import_key(self, identifier: str, exported: ForeignKey) -> None:
+    def _import_access_key(self, identifier: str, exported: ForeignKey) -> None:
         what, policy = f"the access key {identifier!r}", ""
         owner = self._users[exported.owner]
         existing = next((each for each in owner.access_keys if each.id == identifier), None)
@@ -408,7 +410,7 @@ class _ImportPlanner:
                 return
             self.lost += [f"a part of the policy of {what}: {each}" for each in lost]
             self.differences += [
-                f"the policy of {what}: {each}" for each in list_differences(policy)
+                f"the policy of {what}: {each}" for each in list_minio_differences(policy)
             ]
             if owner.name not in self._export.users and "aws:principaltype" in policy:
                 self.lost.append(
@@ -426,7 +428,7 @@ class _ImportPlanner:
             description=exported.description,
         )
         if existing is not None:
-            if existing.secret == key.secret and self._is_outdated(
+            if existing.secret == key.secret and self._is_legacy_translation(
                 existing.policy, exported.policy
             ):
                 self.outdated.append(OutdatedPolicy(identifier, policy, owner.name))
@@ -445,7 +447,7 @@ class _ImportPlanner:
             self._taken_keys.add(identifier)
             keys = (*owner.access_keys, key)
             self._users[owner.name] = msgspec.structs.replace(owner, access_keys=keys)
-            self._add_key_step(identifier, owner.name)
+            self._add_create_key_step(identifier, owner.name)
 
     # ---- groups ---------------------------------------------------------------------------------
     def import_groups(self) -> None:
@@ -505,7 +507,7 @@ class _ImportPlanner:
         self._groups[name] = existing
 
 
-def _check_user(name: str, key: AccessKey) -> None:
+def _check_name_and_key(name: str, key: AccessKey) -> None:
     check_name(USER_NAME, "user", name)
     if key.secret:
         check_access_key(key)
@@ -520,7 +522,7 @@ def _is_same_group(existing: Group, exported: ForeignGroup, policies: tuple[str,
     return bool(existing.members) and {*existing.members} <= {*exported.members}
 
 
-def _is_unchanged_built_in(name: str, document: Any) -> bool:
+def _is_unchanged_built_in_policy(name: str, document: Any) -> bool:
     """MinIO lets administrators overwrite its built-in policies, so the name alone proves nothing."""
     try:
         return any(

@@ -10,10 +10,10 @@ from typing import Any
 
 from .actions import KNOWN
 from .foreign_policies import as_list, drop_empty_fields
-from .minio.actions import equivalent_actions, is_administrative, service_prefix
+from .minio.actions import equivalent_holdfast_actions, is_administrative, service_prefix
 
 
-def translate_legacy(document: dict[str, Any]) -> str:
+def reproduce_legacy_translation(document: dict[str, Any]) -> str:
     """Returns the text that was stored for a valid policy, or "" if none was."""
     if not document.get("Statement"):
         return ""
@@ -39,7 +39,7 @@ def _translate_statement(raw: dict[str, Any]) -> list[dict[str, Any]]:
         elif service_prefix(action) not in ("admin", "kms"):
             others.append(action)
         elif is_administrative(action):
-            of_cluster += equivalent_actions(action)
+            of_cluster += equivalent_holdfast_actions(action)
         elif action.lower() in KNOWN:
             of_cluster.append(action)
     found = (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from .directory import check_limit, next_version, replace_by_name
+from .directory import build_next_version, check_limit, replace_by_name
 from .errors import InvalidName, NoSuchMasterKey
 from .model import Directory, MasterKey
 
@@ -28,7 +28,7 @@ def create(directory: Directory, name: str, key: bytes) -> Directory:
         return directory
     check_limit("master keys", "directory", len(directory.master_keys), MAX_MASTER_KEYS)
     new = MasterKey(name=name, versions=(key,))
-    return next_version(directory, master_keys=(*directory.master_keys, new))
+    return build_next_version(directory, master_keys=(*directory.master_keys, new))
 
 
 def rotate(directory: Directory, name: str, key: bytes) -> Directory:
@@ -38,4 +38,6 @@ def rotate(directory: Directory, name: str, key: bytes) -> Directory:
         raise NoSuchMasterKey(name)
     check_limit("versions", f"master key {name}", len(existing.versions), MAX_VERSIONS)
     rotated = MasterKey(name=name, versions=(*existing.versions, key))
-    return next_version(directory, master_keys=replace_by_name(directory.master_keys, rotated))
+    return build_next_version(
+        directory, master_keys=replace_by_name(directory.master_keys, rotated)
+    )

@@ -16,11 +16,11 @@ from cryptography.hazmat.primitives.twofactor.hotp import HOTP
 
 from .directory import (
     OTHER_NAME,
+    build_next_version,
     check_limit,
     check_name,
     check_path,
     get_user,
-    next_version,
     replace_by_name,
 )
 from .errors import MfaDeviceExists, MfaDeviceInUse, NoSuchMfaDevice, WrongCode
@@ -67,14 +67,14 @@ def add_device(directory: Directory, device: MfaDevice) -> Directory:
     if any(device.name.lower() == each.name.lower() for each in directory.mfa_devices):
         raise MfaDeviceExists(device.name)
     check_limit("MFA device", device.name, len(directory.mfa_devices), MAX_DEVICES)
-    return next_version(directory, mfa_devices=(*directory.mfa_devices, device))
+    return build_next_version(directory, mfa_devices=(*directory.mfa_devices, device))
 
 
 def remove_device(directory: Directory, name: str) -> Directory:
     device = get_device(directory, name)
     if device.user:
         raise MfaDeviceInUse(name, device.user)
-    return next_version(
+    return build_next_version(
         directory, mfa_devices=tuple(each for each in directory.mfa_devices if each != device)
     )
 
@@ -91,14 +91,14 @@ def enable(
         "MFA device", user, sum(each.user == user for each in directory.mfa_devices), MAX_OF_USER
     )
     given = msgspec.structs.replace(device, user=user, enabled_s=now_s)
-    return _replace_device(directory, _synchronize_clock(given, codes, now_s))
+    return _replace_device(directory, _update_clock_offset(given, codes, now_s))
 
 
 def resync(
     directory: Directory, name: str, user: str, codes: tuple[str, str], *, now_s: float
 ) -> Directory:
     return _replace_device(
-        directory, _synchronize_clock(get_device(directory, name, user), codes, now_s)
+        directory, _update_clock_offset(get_device(directory, name, user), codes, now_s)
     )
 
 
@@ -115,7 +115,7 @@ def use_code(directory: Directory, name: str, user: str, code: str, *, now_s: fl
     return _replace_device(directory, msgspec.structs.replace(device, used_step=used_step))
 
 
-def _synchronize_clock(device: MfaDevice, codes: tuple[str, str], now_s: float) -> MfaDevice:
+def _update_clock_offset(device: MfaDevice, codes: tuple[str, str], now_s: float) -> MfaDevice:
     now = int(now_s // STEP_S)
     for ahead in sorted(range(-SEARCHED_STEPS, SEARCHED_STEPS + 1), key=abs):
         step = now + ahead
@@ -127,7 +127,7 @@ def _synchronize_clock(device: MfaDevice, codes: tuple[str, str], now_s: float) 
 
 
 def _replace_device(directory: Directory, device: MfaDevice) -> Directory:
-    return next_version(directory, mfa_devices=replace_by_name(directory.mfa_devices, device))
+    return build_next_version(directory, mfa_devices=replace_by_name(directory.mfa_devices, device))
 
 
 # Former names, kept for code that imports them.

@@ -252,13 +252,13 @@ class Principal(msgspec.Struct, frozen=True, kw_only=True):
         return self.kind is PrincipalKind.ROOT
 
     @property
-    def is_owner(self) -> bool:
+    def owns_created_objects(self) -> bool:
         """Whether it is ``owner`` itself, rather than a user or role that creates objects on an account's behalf."""
         if self.kind is PrincipalKind.USER:
             return self.account == ACCOUNT_ID
         return self.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER)
 
-    speaks_for_owner = is_owner  # former name
+    speaks_for_owner = owns_created_objects  # former name
 
 
 ROOT = Principal(
@@ -383,7 +383,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return self.account if found is None else found.id
 
     @cached_property
-    def all_key_ids(self) -> frozenset[str]:
+    def all_access_key_ids(self) -> frozenset[str]:
         return frozenset(self.key_index).union(
             *(account.identities.key_index for account in self.accounts),
             *((key.id for key in account.access_keys) for account in self.accounts),
@@ -437,17 +437,17 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return {name: tuple(groups) for name, groups in found.items()}
 
     @cached_property
-    def principal_cache(self) -> dict[str, Any]:
+    def principal_policies_cache(self) -> dict[str, Any]:
         return {}
 
     @cached_property
-    def _compiled_cache(self) -> dict[str, tuple[CompiledPolicy, ...]]:
+    def _compiled_policies_cache(self) -> dict[str, tuple[CompiledPolicy, ...]]:
         return {}
 
     def compiled_policies(self, holder: User | Role) -> tuple[CompiledPolicy, ...]:
         """Returns the policies of a user or role, including those of the user's groups."""
         key = f"{type(holder).__name__}/{holder.name}"
-        found = self._compiled_cache.get(key)
+        found = self._compiled_policies_cache.get(key)
         if found is None:
             holders: list[Holder] = [holder]
             if isinstance(holder, User):
@@ -455,7 +455,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             names = dict.fromkeys(name for each in holders for name in each.policies)
             documents = [self.policy_index[name].document for name in names]
             documents += [policy.document for each in holders for policy in each.inline]
-            found = self._compiled_cache[key] = tuple(
+            found = self._compiled_policies_cache[key] = tuple(
                 load_policy(document) for document in documents
             )
         return found
@@ -466,8 +466,8 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     holders = property(lambda self: self.policy_holders)
     principal_index = property(lambda self: self.arns_by_principal_id)
     canonical_index = property(lambda self: self.names_by_canonical_id)
-    own_facts = property(lambda self: self.principal_cache)
-    taken_keys = property(lambda self: self.all_key_ids)
+    own_facts = property(lambda self: self.principal_policies_cache)
+    taken_keys = property(lambda self: self.all_access_key_ids)
     groups_of = property(lambda self: self.groups_by_user)
 
 

@@ -38,7 +38,7 @@ class Variable:
 Token: TypeAlias = str | Wildcard | Variable
 
 
-def normalize_key(key: str) -> str:
+def normalize_condition_key(key: str) -> str:
     """Normalizes a condition key for comparison. Only a tag name, after the slash, is case-sensitive."""
     head, slash, tail = key.partition("/")
     return head.lower() + slash + tail
@@ -74,7 +74,7 @@ class Context:
         values = self._values
         if values is None:
             values = self._values = {
-                normalize_key(name): (value,) if isinstance(value, str) else tuple(value)
+                normalize_condition_key(name): (value,) if isinstance(value, str) else tuple(value)
                 for name, value in self._given.items()
             }
         found = values.get(key)
@@ -125,7 +125,7 @@ def _parse_variable(body: str, text: str) -> Token:
     found = _VARIABLE_BODY.fullmatch(body)
     if found is None:
         raise MalformedPolicy(f"the variable ${{{body}}} in {text!r} is not a condition key")
-    return Variable(normalize_key(found[1]), found[2])
+    return Variable(normalize_condition_key(found[1]), found[2])
 
 
 def compile_glob(tokens: Sequence[str | Wildcard]) -> Matcher:
@@ -138,14 +138,14 @@ def compile_glob(tokens: Sequence[str | Wildcard]) -> Matcher:
         else:
             segments[-1].append(token)
     if len(segments) == 1:
-        return _compile_without_stars(segments[0])
+        return _compile_fixed_length_pattern(segments[0])
     if all(isinstance(token, str) for segment in segments for token in segment):
         texts = ["".join(str(token) for token in segment) for segment in segments]
         return _compile_literal_segments(texts)
     return _compile_regex_segments(segments)
 
 
-def _compile_without_stars(segment: Sequence[str | Wildcard]) -> Matcher:
+def _compile_fixed_length_pattern(segment: Sequence[str | Wildcard]) -> Matcher:
     pattern = re.compile(_segment_to_regex(segment), re.DOTALL)
     return lambda value: pattern.fullmatch(value) is not None
 
@@ -262,6 +262,6 @@ class Pattern:
 
 
 # Former names, kept for code that imports them.
-normal_key = normalize_key
+normal_key = normalize_condition_key
 Wild = Wildcard
 glob = compile_glob

@@ -9,11 +9,11 @@ import msgspec
 
 from .directory import (
     OTHER_NAME,
+    build_next_version,
     check_limit,
     check_name,
     check_path,
     get_holder,
-    next_version,
     remove_name,
     replace_by_name,
     update_holder,
@@ -51,12 +51,12 @@ def add_policy(directory: Directory, policy: Policy) -> Directory:
         raise PolicyExists(policy.name)
     check_limit("policy", policy.name, len(directory.policies), MAX_POLICIES)
     _check_policy(policy)
-    return next_version(directory, policies=(*directory.policies, policy))
+    return build_next_version(directory, policies=(*directory.policies, policy))
 
 
 def replace_policy(directory: Directory, policy: Policy) -> Directory:
     _check_policy(policy, get_custom_policy(directory, policy.name))
-    return next_version(directory, policies=replace_by_name(directory.policies, policy))
+    return build_next_version(directory, policies=replace_by_name(directory.policies, policy))
 
 
 def _check_policy(policy: Policy, old: Policy | None = None) -> None:
@@ -79,7 +79,9 @@ def remove_policy(directory: Directory, name: str) -> Directory:
     )
     if users or groups or roles:
         raise PolicyInUse(name, users, groups, roles)
-    return next_version(directory, policies=tuple(p for p in directory.policies if p.name != name))
+    return build_next_version(
+        directory, policies=tuple(p for p in directory.policies if p.name != name)
+    )
 
 
 def _uses_policy(holder: Holder, policy: str) -> bool:

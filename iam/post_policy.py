@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from .canonical import ALGORITHM, TERMINATOR, sign_string, signing_key
-from .claim import Authentication, AuthKind, signature_mismatch
+from .claim import Authentication, AuthKind, signature_mismatch_error
 from .claim_parser import split_credential
 from .errors import AuthError
 
@@ -53,11 +53,11 @@ class PostPolicy:
             )
 
 
-def _argument_error(message: str) -> AuthError:
+def _invalid_argument_error(message: str) -> AuthError:
     return AuthError("InvalidArgument", message)
 
 
-def _document_error(message: str) -> AuthError:
+def _invalid_policy_error(message: str) -> AuthError:
     return AuthError("InvalidPolicyDocument", f"Invalid Policy: {message}")
 
 
@@ -69,11 +69,11 @@ def parse_post_form(fields: Mapping[str, str]) -> Authentication:
     """Returns a form's unverified authentication fields. Field names must be in lower case."""
     if "policy" not in fields:
         if "x-amz-signature" in fields or "signature" in fields:
-            raise _argument_error("The form has a signature and no policy")
+            raise _invalid_argument_error("The form has a signature and no policy")
         return Authentication(kind=AuthKind.ANONYMOUS)
     if "awsaccesskeyid" in fields and "x-amz-signature" not in fields:
         if not fields.get("signature") or not fields["awsaccesskeyid"]:
-            raise _argument_error("Bucket POST must contain a field named 'Signature'.")
+            raise _invalid_argument_error("Bucket POST must contain a field named 'Signature'.")
         return Authentication(
             kind=AuthKind.POST_POLICY,
             access_key=fields["awsaccesskeyid"],
@@ -82,14 +82,14 @@ def parse_post_form(fields: Mapping[str, str]) -> Authentication:
         )
     for name in ("x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature"):
         if not fields.get(name):
-            raise _argument_error(f"Bucket POST must contain a field named '{name}'.")
+            raise _invalid_argument_error(f"Bucket POST must contain a field named '{name}'.")
     if fields["x-amz-algorithm"] != ALGORITHM:
-        raise _argument_error(f"x-amz-algorithm only supports {ALGORITHM}")
+        raise _invalid_argument_error(f"x-amz-algorithm only supports {ALGORITHM}")
     access_key, date, region, service, terminator = split_credential(
-        fields["x-amz-credential"], lambda message, details: _argument_error(message)
+        fields["x-amz-credential"], lambda message, details: _invalid_argument_error(message)
     )
     if terminator != TERMINATOR or fields["x-amz-date"][:8] != date:
-        raise _argument_error("x-amz-credential does not match x-amz-date or this endpoint")
+        raise _invalid_argument_error("x-amz-credential does not match x-amz-date or this endpoint")
     return Authentication(
         kind=AuthKind.POST_POLICY,
         access_key=access_key,
@@ -119,12 +119,12 @@ def verify_post_policy(
     elif auth.region == region and auth.service == service:
         expected = sign_string(signing_key(secret, auth.date, region, service), encoded)
     else:
-        raise _argument_error(
+        raise _invalid_argument_error(
             f"the scope of x-amz-credential is wrong; expecting region '{region}' and service "
             f"'{service}'"
         )
     if not hmac.compare_digest(expected.encode(), auth.signature.encode("utf-8", "replace")):
-        raise signature_mismatch(auth, encoded)
+        raise signature_mismatch_error(auth, encoded)
     document = _decode_policy(encoded)
     expires_s = _parse_expiration(document.get("expiration"))
     if now_s >= expires_s:
@@ -140,33 +140,33 @@ def _sign_v2(secret: str, encoded: str) -> str:
 
 def _decode_policy(encoded: str) -> dict[str, object]:
     if len(encoded) > MAX_POLICY_BYTES * 4 // 3 + 4:
-        raise _document_error(f"it is larger than {MAX_POLICY_BYTES} bytes.")
+        raise _invalid_policy_error(f"it is larger than {MAX_POLICY_BYTES} bytes.")
     try:
         document = json.loads(base64.b64decode(encoded, validate=False))
     except (binascii.Error, ValueError, RecursionError):
-        raise _document_error("Invalid JSON.") from None
+        raise _invalid_policy_error("Invalid JSON.") from None
     if not isinstance(document, dict):
-        raise _document_error("Invalid JSON: not an object.")
+        raise _invalid_policy_error("Invalid JSON: not an object.")
     return document
 
 
 def _parse_expiration(value: object) -> float:
     if not isinstance(value, str):
-        raise _document_error("'expiration' is missing or not a string.")
+        raise _invalid_policy_error("'expiration' is missing or not a string.")
     try:
         if value[10:11] != "T":  # Python accepts a space here, but ISO 8601 does not
             raise ValueError
         when = datetime.fromisoformat(value)
         return (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
     except (ValueError, OverflowError):
-        raise _document_error(f"Invalid 'expiration' value: '{value[:64]}'") from None
+        raise _invalid_policy_error(f"Invalid 'expiration' value: '{value[:64]}'") from None
 
 
 def _check_conditions(
     conditions: object, fields: Mapping[str, str], expires_s: float
 ) -> PostPolicy:
     if not isinstance(conditions, list) or not conditions or len(conditions) > MAX_CONDITIONS:
-        raise _document_error(f"'conditions' must be a list of 1 to {MAX_CONDITIONS}.")
+        raise _invalid_policy_error(f"'conditions' must be a list of 1 to {MAX_CONDITIONS}.")
     covered: set[str] = set()
     min_bytes, max_bytes = 0, None
     for condition in conditions:
@@ -178,7 +178,7 @@ def _check_conditions(
             continue
         name = _parse_field_name(first, condition)
         if not isinstance(second, str):
-            raise _document_error(f"Invalid value in condition {json.dumps(condition)[:256]}")
+            raise _invalid_policy_error(f"Invalid value in condition {json.dumps(condition)[:256]}")
         value = fields.get(name, "")
         # In a list of content types, each must match the prefix.
         items = value.split(",") if name == "content-type" else [value]
@@ -205,12 +205,14 @@ def _split_condition(condition: object) -> tuple[str, object, object]:
         operator = condition[0].lower()
         if operator in ("eq", "starts-with", "content-length-range"):
             return operator, condition[1], condition[2]
-    raise _document_error(f"Invalid condition: {json.dumps(condition)[:256]}")
+    raise _invalid_policy_error(f"Invalid condition: {json.dumps(condition)[:256]}")
 
 
 def _parse_field_name(value: object, condition: object) -> str:
     if not isinstance(value, str) or len(value) < 2 or value[0] != "$":
-        raise _document_error(f"Invalid field name in condition {json.dumps(condition)[:256]}")
+        raise _invalid_policy_error(
+            f"Invalid field name in condition {json.dumps(condition)[:256]}"
+        )
     return value[1:].lower()
 
 
@@ -218,5 +220,5 @@ def _parse_size(value: object) -> int:
     if isinstance(value, str) and value.isascii() and value.isdigit() and len(value) <= 18:
         return int(value)
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value < 10**18:
-        raise _document_error("Invalid content-length-range.")
+        raise _invalid_policy_error("Invalid content-length-range.")
     return value

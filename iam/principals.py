@@ -42,14 +42,16 @@ class CompiledPrincipals:
     def __init__(self, principals: Principals) -> None:
         self._negated, self._everyone = principals.negated, principals.everyone
         ids = dict(principals.ids)
-        named = [text for kind, text in principals.entries if kind == "AWS"]
-        accounts = {account for text in named if (account := parse_account_principal(text))}
+        principal_arns = [text for kind, text in principals.entries if kind == "AWS"]
+        accounts = {
+            account for text in principal_arns if (account := parse_account_principal(text))
+        }
         names = {entry for entry in principals.entries if entry[1] not in ids}
         names |= {("AWS", f"arn:aws:iam::{account}:root") for account in accounts}
         if principals.negated:
-            below = [text for text in named if not parse_account_principal(text)]
+            below = [text for text in principal_arns if not parse_account_principal(text)]
             accounts -= {account_id_from_arn(text) for text in below}
-            for role in [text for text in below if _has_listed_session(text, below)]:
+            for role in [text for text in below if _lists_session_of_role(text, below)]:
                 names.discard(("AWS", role))
                 ids.pop(role, None)
         self._ids = frozenset(ids.values()) - {""}
@@ -88,10 +90,10 @@ def parse_account_principal(text: str) -> str:
     return account_id_from_arn(text) if text.startswith("arn:") and text.endswith(":root") else ""
 
 
-def _has_listed_session(role: str, named: Iterable[str]) -> bool:
+def _lists_session_of_role(role: str, principal_arns: Iterable[str]) -> bool:
     _, is_role, path = role.partition(":role/")
     session = f":{account_id_from_arn(role)}:assumed-role/{path.rpartition('/')[2]}/"
-    return bool(is_role) and any(session in text for text in named)
+    return bool(is_role) and any(session in text for text in principal_arns)
 
 
 # Former names, kept for code that imports them.

@@ -11,7 +11,7 @@ import ipaddress
 import re
 
 from .document import Condition, Document, Effect, Statement
-from .patterns import normalize_key
+from .patterns import normalize_condition_key
 
 _FIXED_KEYS = frozenset(
     {
@@ -38,11 +38,11 @@ def _allows_everyone(statement: Statement) -> bool:
     principals = statement.principals
     if statement.effect is not Effect.ALLOW or principals is None or not principals.everyone:
         return False
-    return not any(_restricts_callers(condition) for condition in statement.conditions)
+    return not any(_limits_to_fixed_callers(condition) for condition in statement.conditions)
 
 
-def _restricts_callers(condition: Condition) -> bool:
-    key = normalize_key(condition.key)
+def _limits_to_fixed_callers(condition: Condition) -> bool:
+    key = normalize_condition_key(condition.key)
     if condition.operator == "IpAddress" and key == "aws:sourceip":
         networks = (ipaddress.ip_network(value, strict=False) for value in condition.values)
         return all(net.prefixlen >= _NARROWEST_PREFIX[net.version] for net in networks)

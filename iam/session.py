@@ -43,16 +43,16 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     transitive: tuple[str, ...] = ()  # names of tags that persist through role chaining
 
     @property
-    def has_policies(self) -> bool:
+    def has_session_policies(self) -> bool:
         return bool(self.policy or self.policies)
 
-    narrowed = has_policies  # former name
+    narrowed = has_session_policies  # former name
 
     def __repr__(self) -> str:
         return f"Session({self.access_key_id!r}, role={self.role!r}, name={self.name!r})"
 
 
-def compute_parent_mac(parent_secret: str, access_key_id: str) -> bytes:
+def compute_parent_key_mac(parent_secret: str, access_key_id: str) -> bytes:
     return hmac.digest(parent_secret.encode(), b"session " + access_key_id.encode(), "sha256")[:16]
 
 
@@ -79,4 +79,4 @@ def open_session(token: str, keys: Sequence[bytes]) -> Session | None:
 
 
 # Former names, kept for code that imports them.
-proof_of = compute_parent_mac
+proof_of = compute_parent_key_mac

@@ -13,7 +13,7 @@ import hmac
 from urllib.parse import unquote
 
 from .canonical import format_iso_date
-from .claim import V2_MESSAGE, Authentication, RequestParts, signature_mismatch
+from .claim import V2_MESSAGE, Authentication, RequestParts, signature_mismatch_error
 from .errors import AuthError
 
 FIELDS = frozenset({"AWSAccessKeyId", "Expires", "Signature", "content-type", "content-md5"})
@@ -52,7 +52,7 @@ def verify(auth: Authentication, parts: RequestParts, secret_key: str, now_s: fl
         # botocore signs a bucket as /bucket/, and sends the request to /bucket.
         signed.append(_string_to_sign(auth, parts, parts.raw_path + b"/"))
     if not any(_signature_matches(each, auth.signature, secret_key) for each in signed):
-        raise signature_mismatch(auth, text, SignatureProvided=auth.signature)
+        raise signature_mismatch_error(auth, text, SignatureProvided=auth.signature)
 
 
 def _signature_matches(text: str, signature: str, secret_key: str) -> bool:

@@ -32,9 +32,9 @@ from .claim import (
     PayloadKind,
     RequestParts,
     content_sha256_mismatch,
-    signature_mismatch,
+    signature_mismatch_error,
 )
-from .claim_parser import header_error, parse, query_error
+from .claim_parser import malformed_header_error, malformed_query_error, parse
 from .errors import AuthError
 from .post_policy import PostPolicy, parse_post_form, verify_post_policy
 from .signer import encode_pairs, presign, sign_headers
@@ -95,11 +95,11 @@ def verify(
     presigned = auth.kind is AuthKind.PRESIGNED
     if not presigned and auth.kind is not AuthKind.HEADER:
         raise AuthError("AccessDenied", "Access Denied")
-    _check_scope(auth, region, service, presigned)
+    _check_credential_scope(auth, region, service, presigned)
     _check_request_time(auth, now_s, skew_s, presigned)
     headers = _join_repeated_headers(parts.headers)
     _check_signed_headers(auth, headers)
-    if presigned and not _signs_payload(auth, parts):
+    if presigned and not _states_payload_hash(auth, parts):
         payload = UNSIGNED_PAYLOAD  # the body is still checked against a hash in the header
     elif auth.payload is PayloadKind.SIGNED:
         payload = auth.payload_sha256
@@ -120,20 +120,22 @@ def verify(
     expected = sign_string(key, text)
     if not hmac.compare_digest(expected.encode(), auth.signature.encode("utf-8", "replace")):
         request = canonical.decode("utf-8", "replace")
-        raise signature_mismatch(
+        raise signature_mismatch_error(
             auth, text, SignatureProvided=auth.signature, CanonicalRequest=request
         )
     return Verified(key, expected)
 
 
-def _signs_payload(auth: Authentication, parts: RequestParts) -> bool:
+def _states_payload_hash(auth: Authentication, parts: RequestParts) -> bool:
     return _CONTENT_SHA256 in auth.signed_headers or any(
         pair.startswith((b"X-Amz-Content-Sha256=", b"X-Amz-Content-SHA256="))
         for pair in parts.raw_query.split(b"&")
     )
 
 
-def _check_scope(auth: Authentication, region: str, service: str, presigned: bool) -> None:
+def _check_credential_scope(
+    auth: Authentication, region: str, service: str, presigned: bool
+) -> None:
     if auth.region != region:
         message = (
             f"the region '{auth.region}' is wrong; expecting '{region}'. "
@@ -146,8 +148,10 @@ def _check_scope(auth: Authentication, region: str, service: str, presigned: boo
     else:
         return
     if presigned:
-        raise query_error(f"Error parsing the X-Amz-Credential parameter; {message}", details)
-    raise header_error(message, details)
+        raise malformed_query_error(
+            f"Error parsing the X-Amz-Credential parameter; {message}", details
+        )
+    raise malformed_header_error(message, details)
 
 
 def _check_request_time(auth: Authentication, now_s: float, skew_s: float, presigned: bool) -> None:

@@ -35,13 +35,15 @@ class _StoredDirectory(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def encode(directory: Directory) -> bytes:
-    return msgspec.msgpack.encode({"format": required_format(directory), "directory": directory})
+    return msgspec.msgpack.encode(
+        {"format": oldest_sufficient_format(directory), "directory": directory}
+    )
 
 
-def required_format(directory: Directory) -> int:
+def oldest_sufficient_format(directory: Directory) -> int:
     if any(_has_minio_policies(each) for each in directory.directories_by_account.values()):
         return 4
-    if any(_has_extended_keys(each) for each in directory.directories_by_account.values()):
+    if any(_uses_format_3_key_fields(each) for each in directory.directories_by_account.values()):
         return 3
     if directory.roles or directory.providers or directory.accounts or directory.master_keys:
         return 2
@@ -65,7 +67,7 @@ def _has_minio_policies(directory: Directory) -> bool:
     return any(DIALECT in json.loads(text) for text in texts if DIALECT in text or "\\u" in text)
 
 
-def _has_extended_keys(directory: Directory) -> bool:
+def _uses_format_3_key_fields(directory: Directory) -> bool:
     return any(
         getattr(key, field)
         for user in directory.users
@@ -105,20 +107,20 @@ def _check_invariants(directory: Directory) -> None:
     for policy in directory.policies:
         if policy.built_in:
             raise CorruptDirectory(f"the stored policy {policy.name!r} is marked as built in")
-        _check_document(policy.name, policy.document)
+        _check_policy_document(policy.name, policy.document)
     for holder in directory.policy_holders:
         boundary = "" if isinstance(holder, Group) else holder.boundary
         for name in (*holder.policies, *filter(None, (boundary,))):
             if name not in directory.policy_index:
                 raise CorruptDirectory(f"{holder.name!r} has the policy {name!r}, which is missing")
         for inline in holder.inline:
-            _check_document(inline.name, inline.document)
+            _check_policy_document(inline.name, inline.document)
     for user in directory.users:
         for key in user.access_keys:
             if key.policy:
-                _check_document(key.id, key.policy)
+                _check_policy_document(key.id, key.policy)
     for role in directory.roles:
-        _check_document(role.name, role.trust, PolicyKind.TRUST)
+        _check_policy_document(role.name, role.trust, PolicyKind.TRUST)
     _check_unique("MFA device", (device.name for device in directory.mfa_devices))
     for device in directory.mfa_devices:
         if device.user and device.user not in directory.user_index:
@@ -131,7 +133,7 @@ def _check_invariants(directory: Directory) -> None:
                 raise CorruptDirectory(f"{group.name!r} has the member {member!r}, who is missing")
 
 
-def _check_document(name: str, text: str, kind: PolicyKind = PolicyKind.IDENTITY) -> None:
+def _check_policy_document(name: str, text: str, kind: PolicyKind = PolicyKind.IDENTITY) -> None:
     try:
         load_policy(text, kind)
     except MalformedPolicy as error:
@@ -147,4 +149,4 @@ def _check_unique(kind: str, names: Iterable[str]) -> None:
 
 
 # Former names, kept for code that imports them.
-format_of = required_format
+format_of = oldest_sufficient_format

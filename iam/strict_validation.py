@@ -27,13 +27,13 @@ def parse_submitted_policy(
     if document.minio:  # a Deny that never applies here never applied at MinIO either
         return document
     for number, statement in enumerate(document.statements):
-        if statement.effect is Effect.DENY and _covers_known_service(statement):
+        if statement.effect is Effect.DENY and _applies_to_supported_service(statement):
             for condition in statement.conditions:
                 _reject_ineffective_deny(condition, document, f"Statement[{number}].Condition")
     return document
 
 
-def _covers_known_service(statement: Statement) -> bool:
+def _applies_to_supported_service(statement: Statement) -> bool:
     """Returns whether the statement covers a service that exists here. Others are harmless and are accepted."""
     services = {action.partition(":")[0].lower() for action in statement.actions}
     return statement.not_action or not services.isdisjoint(_SERVICES)

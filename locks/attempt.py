@@ -76,7 +76,7 @@ class RoundRunner:
     async def run(self) -> bool:
         """Returns True if the round is won. Abandons it if it is lost or times out."""
         try:
-            self._send_to_new_targets()
+            self._send_to_unasked_servers()
             while self._should_repeat_request():
                 await self._wait_for_outcome(0.5)
                 if (gate := self.round.gate_server) is not None:
@@ -102,11 +102,11 @@ class RoundRunner:
     def _should_repeat_request(self) -> bool:
         return self.round.gate_server is not None and self._until_s < self._deadline_s
 
-    async def _wait_for_outcome(self, share: float) -> None:
+    async def _wait_for_outcome(self, time_fraction: float) -> None:
         left_s = self._until_s - self._service.clock.monotonic()
-        await asyncio.wait((self._finished,), timeout=max(0.0, left_s * share))
+        await asyncio.wait((self._finished,), timeout=max(0.0, left_s * time_fraction))
 
-    def _end_early(self) -> None:
+    def _end_round_early(self) -> None:
         """Ends a contended direct round early: the remaining servers may be offline, so queuing is faster."""
         if not self._finished.done():
             self._finished.set_result(None)
@@ -119,7 +119,7 @@ class RoundRunner:
             servers = self._service.servers
         self._send_release(servers)
 
-    def _send_to_new_targets(self) -> None:
+    def _send_to_unasked_servers(self) -> None:
         if servers := self.round.take_servers_to_ask():
             self._send_acquire(servers)
 
@@ -151,13 +151,15 @@ class RoundRunner:
             self.round.on_error(server)
         else:
             self.round.on_reply(server, reply)
-        self._send_to_new_targets()
+        self._send_to_unasked_servers()
         if self.round.state is not RoundState.PENDING:
             if not self._finished.done():
                 self._finished.set_result(None)
         elif self._early_timeout is None and not self._queued and self.round.contended:
             late_s = self._service.policy.late_s
-            self._early_timeout = asyncio.get_running_loop().call_later(late_s, self._end_early)
+            self._early_timeout = asyncio.get_running_loop().call_later(
+                late_s, self._end_round_early
+            )
         self._send_release(self.round.take_servers_to_release())
 
     def _send_release(self, servers: tuple[str, ...]) -> None:

@@ -145,7 +145,7 @@ class LockService:
             delay_s = 0.0 if last else self._add_jitter(delays_s[number - 1])
             if last or self.clock.monotonic() + delay_s >= deadline_s:
                 self._observer.on_timeout(named)
-                raise _build_error(attempt, named, number)
+                raise _build_acquire_error(attempt, named, number)
             self._observer.on_retry(named)
             await self.clock.sleep(delay_s)
         raise AssertionError("the last attempt returns or raises")
@@ -191,9 +191,9 @@ class LockService:
     def release_at(self, servers: Iterable[str], message: Release) -> None:
         """Releases in the background, with retries, because a lost release blocks others for a full lease."""
         for server in servers:
-            self._release_at(server, message, 0)
+            self._send_release_with_retry(server, message, 0)
 
-    def _release_at(self, server: str, message: Release, failures: int) -> None:
+    def _send_release_with_retry(self, server: str, message: Release, failures: int) -> None:
         delays_s = self.policy.release_retry_delays_s
 
         def then(server: str, reply: Reply | None) -> None:
@@ -204,7 +204,7 @@ class LockService:
 
     async def _retry_release(self, server: str, message: Release, failures: int) -> None:
         await self.clock.sleep(self._add_jitter(self.policy.release_retry_delays_s[failures - 1]))
-        self._release_at(server, message, failures)
+        self._send_release_with_retry(server, message, failures)
 
     def _spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.get_running_loop().create_task(work)
@@ -281,7 +281,7 @@ class LockService:
     suspect = set_suspected
 
 
-def _build_error(attempt: Attempt, lock_class: str, attempts: int) -> LockFailure:
+def _build_acquire_error(attempt: Attempt, lock_class: str, attempts: int) -> LockFailure:
     if attempt.cause is LossCause.UNREACHABLE:
         return LockTimeout(resource_class=lock_class, attempts=attempts)
     if attempt.cause is LossCause.STALE:

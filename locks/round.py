@@ -144,7 +144,7 @@ class Round:
 
     def on_timeout(self) -> RoundState:
         if self.state is RoundState.PENDING:
-            self._mark_lost()
+            self._mark_round_lost()
         return self.state
 
     def close(self) -> tuple[str, ...]:
@@ -152,10 +152,10 @@ class Round:
         Grants that arrive later appear in `take_servers_to_release`.
         """
         if self.state is RoundState.PENDING:
-            self._mark_lost()
+            self._mark_round_lost()
         elif self.state is RoundState.WON and not self._closed:
             self._closed = True
-            self._to_release.extend(self._possible_grantors())
+            self._to_release.extend(self._servers_that_may_have_granted())
         return self.take_servers_to_release()
 
     def take_servers_to_release(self) -> tuple[str, ...]:
@@ -210,17 +210,17 @@ class Round:
         if (at_gate and not passable) or (
             len(self._failed) + len(self._refusals) > len(self.servers) - self.quorum
         ):
-            self._mark_lost()
+            self._mark_round_lost()
         elif at_gate:
             self._to_ask = self.servers[self._asked : self._asked + 1]
         return self.state
 
-    def _mark_lost(self) -> None:
+    def _mark_round_lost(self) -> None:
         self.state = RoundState.LOST
         self._to_ask = ()
-        self._to_release.extend(self._possible_grantors())
+        self._to_release.extend(self._servers_that_may_have_granted())
 
-    def _possible_grantors(self) -> list[str]:
+    def _servers_that_may_have_granted(self) -> list[str]:
         """Returns the servers that granted or may still grant. A recovering server may adopt the lock from its
         peers.
         """

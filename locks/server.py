@@ -50,19 +50,19 @@ class LockServer:
                 assert not isinstance(result, Queued)
                 answer(result)
         elif type(message) is Release:
-            late = table.release(message, now_s)
+            wait_results = table.release(message, now_s)
             answer(_RELEASED)
-            if late:
-                self._reply_to_waiters(late)
+            if wait_results:
+                self._reply_to_waiters(wait_results)
         elif type(message) is Refresh:
             answer(table.refresh(message, now_s))
         elif type(message) is ListLocks:
             limit = message.limit
             answer(Locks(tuple(table.snapshot(now_s, limit=limit)), table.size <= limit))
         elif type(message) is ForceRelease:
-            late = table.force_release(message, now_s)
+            wait_results = table.force_release(message, now_s)
             answer(_RELEASED)
-            self._reply_to_waiters(late)
+            self._reply_to_waiters(wait_results)
         else:
             answer(table.export_table(now_s))
 
@@ -81,8 +81,8 @@ class LockServer:
         for answer in answers.values():
             answer(Refused(RefusalReason.RECOVERING))
 
-    def _reply_to_waiters(self, late: list[WaitResult]) -> None:
-        for result in late:
+    def _reply_to_waiters(self, wait_results: list[WaitResult]) -> None:
+        for result in wait_results:
             answer = self._answers.pop(result.ticket, None)
             if answer is not None:
                 answer(result.reply)

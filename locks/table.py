@@ -103,9 +103,9 @@ class LockTable:
     def acquire(self, msg: Acquire, now_s: float) -> Granted | Refused | Queued:
         """Grants, refuses or queues a request. Effects on other waiters come with the next returned results."""
         owner = msg.owner
-        if self._incarnations.get(owner.node) != owner.incarnation and not self._accept_incarnation(
-            owner, now_s
-        ):
+        if self._incarnations.get(
+            owner.node
+        ) != owner.incarnation and not self._record_incarnation_if_current(owner, now_s):
             return _STALE
         if self._recovery is not None and not self._try_end_recovery(now_s):
             return _RECOVERING
@@ -134,19 +134,19 @@ class LockTable:
             self._refuse_waiter(waiter, now_s, _RELEASED)
             self._promote_waiters(msg.resources, now_s)
         else:
-            known = self._release_per_resource(msg.owner, msg.resources, now_s)
+            known = self._release_resources_separately(msg.owner, msg.resources, now_s)
         if not known or self._recovery is not None:
             self._released_early[key] = now_s + self.lease_s
             if len(self._released_early) > _MAX_REMEMBERED:
                 self._released_early.popitem(last=False)
-        return self._take_results() if self._results else []
+        return self._take_wait_results() if self._results else []
 
     def refresh(self, msg: Refresh, now_s: float) -> Refreshed:
         """Renews the owner's leases, and reports the resources that it no longer holds here."""
         owner = msg.owner
-        if self._incarnations.get(owner.node) != owner.incarnation and not self._accept_incarnation(
-            owner, now_s
-        ):
+        if self._incarnations.get(
+            owner.node
+        ) != owner.incarnation and not self._record_incarnation_if_current(owner, now_s):
             return Refreshed(False, msg.resources)
         lost: list[str] = []
         for resource in msg.resources:
@@ -156,7 +156,7 @@ class LockTable:
             elif grant.expires_s < now_s + self.lease_s:
                 self.claims.extend_lease(grant, now_s + self.lease_s)
         if lost and self._recovery is not None and not self._try_end_recovery(now_s):
-            lost = self._adopt_lock(owner, msg.mode, tuple(lost), now_s)
+            lost = self._adopt_recovered_lock(owner, msg.mode, tuple(lost), now_s)
         return Refreshed(False, tuple(lost)) if lost else _REFRESHED
 
     def force_release(self, msg: ForceRelease, now_s: float) -> list[WaitResult]:
@@ -167,7 +167,7 @@ class LockTable:
                 self.claims.remove_resource(grant, msg.resource)
                 self.broken += 1
             self._promote_waiters((msg.resource,), now_s)
-        return self._take_results()
+        return self._take_wait_results()
 
     # ---- time and membership events --------------------------------------------------------------
 
@@ -183,7 +183,7 @@ class LockTable:
         early = self._released_early
         while early and next(iter(early.values())) <= now_s:
             early.popitem(last=False)
-        return self._take_results()
+        return self._take_wait_results()
 
     def next_tick_s(self) -> float | None:
         """Returns when `tick` next has work, possibly in the past, or None if nothing is scheduled."""
@@ -207,7 +207,7 @@ class LockTable:
         if incarnation > self._incarnations.get(node, -1):
             self._incarnations[node] = incarnation
             self._drop_older_incarnations(node, incarnation, now_s)
-        return self._take_results()
+        return self._take_wait_results()
 
     def set_suspected(self, node: str, is_suspected: bool, now_s: float) -> list[WaitResult]:
         """Sets whether the node is suspect. Its grants that have waiters are revoked immediately."""
@@ -218,7 +218,7 @@ class LockTable:
                     self._revoke_grant(grant, now_s)
         else:
             self._suspected.discard(node)
-        return self._take_results()
+        return self._take_wait_results()
 
     # ---- restart ---------------------------------------------------------------------------------
 
@@ -243,10 +243,10 @@ class LockTable:
         for entry in entries:
             reported.setdefault((entry.owner, entry.mode), []).append(entry.resource)
         for (owner, mode), resources in reported.items():
-            if self._incarnations.get(owner.node) == owner.incarnation or self._accept_incarnation(
-                owner, now_s
-            ):
-                self._adopt_lock(owner, mode, tuple(sorted(set(resources))), now_s)
+            if self._incarnations.get(
+                owner.node
+            ) == owner.incarnation or self._record_incarnation_if_current(owner, now_s):
+                self._adopt_recovered_lock(owner, mode, tuple(sorted(set(resources))), now_s)
         if complete:
             self._recovery.record_table(peer)
         self._try_end_recovery(now_s)
@@ -302,10 +302,10 @@ class LockTable:
                 if blocker := claims.find_blocker(owner, msg.mode, resources):
                     # Both were adopted from peers, and only one can have had a quorum. It could be either, so
                     # neither is renewed and neither is dropped.
-                    return _build_held_refusal(blocker, now_s)
+                    return _build_lock_held_refusal(blocker, now_s)
                 claims.extend_lease(mine, now_s + self.lease_s)  # a repeated request
                 return self._granted
-            self._drop_grant(mine, now_s)
+            self._drop_grant_and_promote(mine, now_s)
         if (waiter := claims.waiters.get(key)) is not None:
             waiter.deadline_s = max(waiter.deadline_s, now_s + msg.deadline_s)
             return Queued(waiter.ticket)
@@ -320,7 +320,7 @@ class LockTable:
             self._grant(key, msg.mode, now_s)
             return self._granted
         if not msg.wait:
-            return _build_held_refusal(blocker, now_s)
+            return _build_lock_held_refusal(blocker, now_s)
         if longest >= self._max_waiters:
             return _FULL
         if claims.would_deadlock(owner, msg.mode, resources):
@@ -337,7 +337,9 @@ class LockTable:
                 if grant.expires_s <= now_s or grant.owner.node in self._suspected:
                     self._revoke_grant(grant, now_s)
 
-    def _release_per_resource(self, owner: Owner, resources: tuple[str, ...], now_s: float) -> bool:
+    def _release_resources_separately(
+        self, owner: Owner, resources: tuple[str, ...], now_s: float
+    ) -> bool:
         """Releases a lock that was adopted from peers as different resource sets than the original request."""
         found = False
         for resource in resources:
@@ -349,7 +351,7 @@ class LockTable:
             self._promote_waiters(resources, now_s)
         return found
 
-    def _adopt_lock(
+    def _adopt_recovered_lock(
         self, owner: Owner, mode: LockMode, resources: tuple[str, ...], now_s: float
     ) -> list[str]:
         """Adopts a lock reported during recovery. Returns the resources that were not adopted."""
@@ -370,18 +372,18 @@ class LockTable:
     def _grant(self, key: AttemptKey, mode: LockMode, now_s: float) -> None:
         self.claims.grant(key, mode, now_s, now_s + self.lease_s)
 
-    def _drop_grant(self, grant: Grant, now_s: float) -> None:
+    def _drop_grant_and_promote(self, grant: Grant, now_s: float) -> None:
         """Ends a grant and promotes the waiters for its resources."""
         if self.claims.drop_grant(grant):
             self._promote_waiters(grant.key[1], now_s)
 
     def _revoke_grant(self, grant: Grant, now_s: float) -> None:
         self.broken += 1
-        self._drop_grant(grant, now_s)
+        self._drop_grant_and_promote(grant, now_s)
 
     def _refuse_waiter(self, waiter: Waiter, now_s: float, reply: Refused | None = None) -> None:
         if reply is None:
-            reply = _build_held_refusal(
+            reply = _build_lock_held_refusal(
                 self.claims.find_blocker(waiter.owner, waiter.mode, waiter.resources), now_s
             )
         self.claims.dequeue(waiter)
@@ -419,7 +421,7 @@ class LockTable:
 
     # ---- internal: incarnations, recovery, results -----------------------------------------------
 
-    def _accept_incarnation(self, owner: Owner, now_s: float) -> bool:
+    def _record_incarnation_if_current(self, owner: Owner, now_s: float) -> bool:
         """Records an owner's unknown incarnation. Returns False if a newer one has superseded it."""
         if owner.incarnation < self._incarnations.get(owner.node, -1):
             return False
@@ -446,7 +448,7 @@ class LockTable:
             self._recovery = None
         return self._recovery is None
 
-    def _take_results(self) -> list[WaitResult]:
+    def _take_wait_results(self) -> list[WaitResult]:
         if not self._results:
             return []
         late = self._results
@@ -471,7 +473,7 @@ def _list_holders(resource: str, entry: Entry, now_s: float) -> Iterator[LockEnt
         yield LockEntry(resource, grant.mode, grant.owner, now_s - grant.granted_s, waiters)
 
 
-def _build_held_refusal(blocker: Grant | None, now_s: float) -> Refused:
+def _build_lock_held_refusal(blocker: Grant | None, now_s: float) -> Refused:
     if blocker is None:
         return _QUEUED_AHEAD
     return Refused(RefusalReason.HELD, blocker.owner, now_s - blocker.granted_s)

@@ -87,7 +87,7 @@ def _document_start(root: str, namespace: str) -> str:
     return f'{DECLARATION}<{root} xmlns="{escape(namespace)}">'
 
 
-def fields(**values: Content) -> Xml:
+def elements(**values: Content) -> Xml:
     """Returns one element for each argument that is not None, in argument order."""
     markup = ""
     for name, value in values.items():
@@ -101,10 +101,14 @@ def fields(**values: Content) -> Xml:
 
 
 def render_rows(template: LiteralString, *columns: Sequence[str] | Sequence[Xml]) -> list[Xml]:
-    """Fills each %s of `template` from one column, once per row. For listings, where `fields` is too slow."""
+    """Fills each %s of `template` from one column, once per row. For listings, where `elements` is too slow."""
     count = len(columns[0])
     if count <= _FEW_ROWS:
-        return [*map(_fill_row, repeat(template), zip(*columns, strict=True))] if count else []
+        return (
+            [*map(_fill_row_template, repeat(template), zip(*columns, strict=True))]
+            if count
+            else []
+        )
     first, *literals = template.split("%s")
     parts: list[Iterable[str]] = [repeat(first, count)]
     for values, literal in zip(columns, literals, strict=True):
@@ -112,7 +116,7 @@ def render_rows(template: LiteralString, *columns: Sequence[str] | Sequence[Xml]
     return [*map(Xml, map("".join, zip(*parts, strict=True)))]
 
 
-def _fill_row(template: str, row: Iterable[str | Xml]) -> Xml:
+def _fill_row_template(template: str, row: Iterable[str | Xml]) -> Xml:
     texts = []
     for value in row:
         if isinstance(value, Xml):

@@ -33,23 +33,23 @@ from .lab import Lab
 from .linux_helpers import LabError
 
 FAULTS: dict[str, Callable[..., object]] = {
-    "badsector": VirtualDrives.make_unreadable,
+    "badsector": VirtualDrives.make_file_unreadable,
     "fail": VirtualDrives.fail_io,
     "flip": VirtualDrives.flip_bit,
-    "free": VirtualDrives.free_space,
-    "full": VirtualDrives.fill_space,
+    "free": VirtualDrives.remove_filler_file,
+    "full": VirtualDrives.fill_with_filler_file,
     "hang": VirtualDrives.hang,
     "lie": VirtualDrives.discard_writes,
     "ok": VirtualDrives.clear_faults,
     "readonly": VirtualDrives.make_read_only,
     "replace": VirtualDrives.replace,
     "slow": VirtualDrives.delay_io,
-    "stats": VirtualDrives.read_stats,
+    "stats": VirtualDrives.fetch_io_counters,
     "wipe": VirtualDrives.wipe,
 }
 
 
-def clean_up_after_owner(name: str) -> int:
+def remove_lab_when_creator_exits(name: str) -> int:
     """Waits for the laboratory's owner, and removes the laboratory if the owner exits without doing so."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     if sys.stdin.buffer.readline() != b"done\n":
@@ -135,7 +135,7 @@ def inject_drive_fault(lab: Lab, args: argparse.Namespace) -> int:
 
 def main(argv: list[str]) -> int:
     if argv[:1] == ["_reaper"]:
-        return clean_up_after_owner(argv[1])
+        return remove_lab_when_creator_exits(argv[1])
     command: list[str] = []
     if "--" in argv:
         command, argv = argv[argv.index("--") + 1 :], argv[: argv.index("--")]

@@ -31,10 +31,10 @@ class VirtualDrives:
     def mount_point(self, node: int, drive: int) -> Path:
         return self.context.dir / "disks" / f"node{node}" / f"disk{drive}"
 
-    def _state_key(self, node: int, drive: int) -> str:
+    def _drive_key_in_state(self, node: int, drive: int) -> str:
         return f"{node}.{drive}"
 
-    def _call_drive_server(self, node: int, **request: Any) -> dict[str, Any]:
+    def _call_fuse_server(self, node: int, **request: Any) -> dict[str, Any]:
         with socket.socket(socket.AF_UNIX) as sock:
             sock.settimeout(10)
             sock.connect(str(self.context.dir / "run" / f"vdisk{node}"))
@@ -45,7 +45,7 @@ class VirtualDrives:
         return answer
 
     def _fuse_dir(self, node: int, drive: int) -> Path:
-        generation = self.context.state.generation.get(self._state_key(node, drive), 0)
+        generation = self.context.state.generation.get(self._drive_key_in_state(node, drive), 0)
         return self.context.dir / "fuse" / f"node{node}-disk{drive}-{generation}"
 
     def _image_path(self, node: int, drive: int) -> Path:
@@ -53,11 +53,11 @@ class VirtualDrives:
 
     # -- life cycle
 
-    def create_all(self, node: int) -> None:
+    def create_node_drives(self, node: int) -> None:
         if not self.context.state.drives:
             return
         address = self.context.dir / "run" / f"vdisk{node}"
-        self.context.start_helper(f"vdisk{node}", "vdisk.py", [str(address)])
+        self.context.start_helper_process(f"vdisk{node}", "vdisk.py", [str(address)])
         wait_until(address.exists, 10, "the drive server to start")
         for drive in self.context.drives:
             self._create_drive(node, drive)
@@ -74,12 +74,12 @@ class VirtualDrives:
         self.mount_point(node, drive).mkdir(parents=True, exist_ok=True)
         fuse = self._fuse_dir(node, drive)
         fuse.mkdir()
-        self._call_drive_server(node, do="attach", mountpoint=str(fuse), image=image_path)
+        self._call_fuse_server(node, do="attach", mountpoint=str(fuse), image=image_path)
 
     def mount(self, node: int, drive: int) -> None:
         """Attaches and mounts the drive, replaying its journal. Mounts a read-only stub if that fails."""
-        path, key = str(self.mount_point(node, drive)), self._state_key(node, drive)
-        self._send_faults(node, drive)
+        path, key = str(self.mount_point(node, drive)), self._drive_key_in_state(node, drive)
+        self._send_faults_to_fuse(node, drive)
         loop = ""
         try:
             backing = str(self._fuse_dir(node, drive) / "disk")
@@ -96,14 +96,14 @@ class VirtualDrives:
             run_command("mount", "-t", "tmpfs", "-o", "ro,size=4k", "lab-dead-drive", path)
             self.context.log_event(node, f"drive {drive} could not be mounted")
 
-    def lose_page_cache(self, node: int, drive: int) -> None:
+    def discard_unsynced_data(self, node: int, drive: int) -> None:
         """Blocks all further I/O to the drive and discards data that is only in the page cache.
 
         The device is failed first because the ioctl writes a superblock and would block on a hung drive.
         """
-        self.context.state.faults.get(self._state_key(node, drive), {}).pop("hang", None)
+        self.context.state.faults.get(self._drive_key_in_state(node, drive), {}).pop("hang", None)
         fuse = str(self._fuse_dir(node, drive))
-        self._call_drive_server(node, do="faults", mountpoint=fuse, faults={"fail": "all"})
+        self._call_fuse_server(node, do="faults", mountpoint=fuse, faults={"fail": "all"})
         with contextlib.suppress(OSError):
             fd = os.open(self.mount_point(node, drive), os.O_RDONLY | os.O_DIRECTORY)
             try:
@@ -113,7 +113,7 @@ class VirtualDrives:
 
     def unmount(self, node: int, drive: int) -> None:
         run_command("umount", "-l", str(self.mount_point(node, drive)))
-        loop = self.context.state.loops.pop(self._state_key(node, drive), None)
+        loop = self.context.state.loops.pop(self._drive_key_in_state(node, drive), None)
         if loop:
             run_command("losetup", "-d", loop, check=False)
             backing = Path("/sys/block") / Path(loop).name / "loop" / "backing_file"
@@ -121,17 +121,17 @@ class VirtualDrives:
 
     # -- faults
 
-    def _send_faults(self, node: int, drive: int) -> None:
+    def _send_faults_to_fuse(self, node: int, drive: int) -> None:
         fuse = str(self._fuse_dir(node, drive))
-        faults = self.context.state.faults.get(self._state_key(node, drive), {})
-        self._call_drive_server(node, do="faults", mountpoint=fuse, faults=faults)
+        faults = self.context.state.faults.get(self._drive_key_in_state(node, drive), {})
+        self._call_fuse_server(node, do="faults", mountpoint=fuse, faults=faults)
 
     def _add_faults(self, node: int, drive: int, **faults: Any) -> None:
         if node not in self.context.nodes or drive not in self.context.drives:
             raise LabError(f"there is no drive {drive} on node {node}")
-        known = self.context.state.faults.setdefault(self._state_key(node, drive), {})
+        known = self.context.state.faults.setdefault(self._drive_key_in_state(node, drive), {})
         known.update(faults)
-        self._send_faults(node, drive)
+        self._send_faults_to_fuse(node, drive)
         self.context.log_event(node, f"drive {drive} faults {known}")
 
     def _list_files(self, node: int, drive: int) -> Iterator[str]:
@@ -158,7 +158,7 @@ class VirtualDrives:
     @with_locked_state
     def fail_writes(self, node: int, drive: int, count: int = 1) -> None:
         self._add_faults(node, drive, fail_writes=count)
-        self.context.state.faults[self._state_key(node, drive)].pop("fail_writes")
+        self.context.state.faults[self._drive_key_in_state(node, drive)].pop("fail_writes")
 
     @with_locked_state
     def delay_io(self, node: int, drive: int, ms: float = 0, mb_per_s: float = 0) -> None:
@@ -179,16 +179,16 @@ class VirtualDrives:
     @with_locked_state
     def clear_faults(self, node: int, drive: int) -> None:
         """Clears all faults and remounts a file system that has shut down."""
-        had = self.context.state.faults.pop(self._state_key(node, drive), {})
-        self._send_faults(node, drive)
+        had = self.context.state.faults.pop(self._drive_key_in_state(node, drive), {})
+        self._send_faults_to_fuse(node, drive)
         self.context.log_event(node, f"drive {drive} ok")
         if not self.context.is_powered(node):
             return
-        if had.get("fail") or had.get("readonly") or self._has_shut_down(node, drive):
+        if had.get("fail") or had.get("readonly") or self._is_filesystem_shut_down(node, drive):
             self.unmount(node, drive)
             self.mount(node, drive)
 
-    def _has_shut_down(self, node: int, drive: int) -> bool:
+    def _is_filesystem_shut_down(self, node: int, drive: int) -> bool:
         """Returns whether ext4 has shut down after a failed journal write. The mount flags do not show this."""
         probe = self.mount_point(node, drive) / ".lab-probe"
         try:
@@ -205,12 +205,12 @@ class VirtualDrives:
         run_command("mount", "-o", "remount,ro", str(path), check=False)
         if os.statvfs(path).f_flag & os.ST_RDONLY == 0:  # busy: writers exist
             with contextlib.suppress(OSError):
-                loop = Path(self.context.state.loops[self._state_key(node, drive)]).name
+                loop = Path(self.context.state.loops[self._drive_key_in_state(node, drive)]).name
                 Path(f"/sys/fs/ext4/{loop}/trigger_fs_error").write_text("lab")
         self._add_faults(node, drive, readonly=True)  # so that clearing the faults remounts it
 
     @with_locked_state
-    def fill_space(self, node: int, drive: int, leave: int = 0) -> int:
+    def fill_with_filler_file(self, node: int, drive: int, leave: int = 0) -> int:
         """Fills the drive until `leave` bytes are free. Returns the size of the filler file."""
         filler = self.mount_point(node, drive) / ".lab-filler"
         with open(filler, "ab") as handle:
@@ -231,7 +231,7 @@ class VirtualDrives:
         return filler.stat().st_size
 
     @with_locked_state
-    def free_space(self, node: int, drive: int) -> None:
+    def remove_filler_file(self, node: int, drive: int) -> None:
         (self.mount_point(node, drive) / ".lab-filler").unlink(missing_ok=True)
         self.context.log_event(node, f"drive {drive} free")
 
@@ -250,9 +250,9 @@ class VirtualDrives:
     @with_locked_state
     def replace(self, node: int, drive: int) -> None:
         """Hot-swaps the drive for an empty one. I/O on files that are open on the old drive fails."""
-        key = self._state_key(node, drive)
+        key = self._drive_key_in_state(node, drive)
         if self.context.is_powered(node):
-            self.lose_page_cache(node, drive)
+            self.discard_unsynced_data(node, drive)
             run_command("umount", "-l", str(self.mount_point(node, drive)))
             run_command("losetup", "-d", self.context.state.loops.pop(key, ""), check=False)
         self.context.state.faults.pop(key, None)
@@ -262,7 +262,7 @@ class VirtualDrives:
             self.mount(node, drive)
         self.context.log_event(node, f"drive {drive} replaced")
 
-    def _resolve_file(self, node: int, drive: int, name: str) -> Path:
+    def _resolve_path_on_drive(self, node: int, drive: int, name: str) -> Path:
         root = self.mount_point(node, drive).resolve()
         path = (root / name).resolve()
         if root not in path.parents:
@@ -272,7 +272,7 @@ class VirtualDrives:
     @with_locked_state
     def flip_bit(self, node: int, drive: int, name: str, offset: int = -1, bit: int = 0) -> int:
         """Flips one bit of a file (by default in its middle byte) and preserves the file's timestamps."""
-        path = self._resolve_file(node, drive, name)
+        path = self._resolve_path_on_drive(node, drive, name)
         was = path.stat()
         offset = was.st_size // 2 if offset < 0 else offset
         with open(path, "r+b") as handle:
@@ -286,9 +286,9 @@ class VirtualDrives:
         return offset
 
     @with_locked_state
-    def make_unreadable(self, node: int, drive: int, name: str) -> None:
+    def make_file_unreadable(self, node: int, drive: int, name: str) -> None:
         """Makes this file's blocks unreadable until they are written again."""
-        with open(self._resolve_file(node, drive, name), "rb") as handle:
+        with open(self._resolve_path_on_drive(node, drive, name), "rb") as handle:
             fd = handle.fileno()
             os.fsync(fd)
             block = struct.unpack("i", fcntl.ioctl(fd, FIGETBSZ, b"\0" * 4))[0]
@@ -299,10 +299,12 @@ class VirtualDrives:
             ]
             bad = [[p * block, (p + 1) * block] for p in places if p]
             os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
-        known = self.context.state.faults.get(self._state_key(node, drive), {}).get("bad", [])
+        known = self.context.state.faults.get(self._drive_key_in_state(node, drive), {}).get(
+            "bad", []
+        )
         self._add_faults(node, drive, bad=known + bad)
 
-    def read_stats(self, node: int, drive: int) -> dict[str, int]:
+    def fetch_io_counters(self, node: int, drive: int) -> dict[str, int]:
         return dict(
-            self._call_drive_server(node, do="stats")["stats"][str(self._fuse_dir(node, drive))]
+            self._call_fuse_server(node, do="stats")["stats"][str(self._fuse_dir(node, drive))]
         )

@@ -142,10 +142,10 @@ class Lab:
         run_command("mount", "--make-shared", disks)
         self.fabric.build()
         for node in self.context.nodes:
-            self.drives.create_all(node)
+            self.drives.create_node_drives(node)
         self.context.save()
         for node in self.context.nodes:
-            self._power_up(node, run=self.autostart)
+            self._boot_host(node, run=self.autostart)
 
     @with_locked_state
     def down(self) -> None:
@@ -257,7 +257,7 @@ class Lab:
 
     # -- power and processes
 
-    def _build_environment(self, node: int) -> tuple[dict[str, str], dict[str, str]]:
+    def _build_env_and_placeholders(self, node: int) -> tuple[dict[str, str], dict[str, str]]:
         home = self.context.dir / "home" / f"node{node}"
         home.mkdir(parents=True, exist_ok=True)
         values = {
@@ -275,10 +275,10 @@ class Lab:
         )
         return env, values
 
-    def _start_command(self, node: int) -> None:
+    def _launch_node_command(self, node: int) -> None:
         if not self.context.state.command:
             return
-        env, values = self._build_environment(node)
+        env, values = self._build_env_and_placeholders(node)
         command = [_substitute_placeholders(part, values) for part in self.context.state.command]
         self.context.log_event(node, "start " + " ".join(command))
         with open(self.log_path(node), "a") as log:
@@ -293,26 +293,26 @@ class Lab:
             )
         self.context.children.append(child)
 
-    def _power_up(self, node: int, run: bool) -> None:
+    def _boot_host(self, node: int, run: bool) -> None:
         self.context.log_event(node, "power on")
         self.fabric.add_host(node)
         for drive in self.context.drives:
             self.drives.mount(node, drive)
         self.context.state.power[str(node)] = True
         if run:
-            self._start_command(node)
+            self._launch_node_command(node)
 
     @with_locked_state
     def poweron(self, node: int) -> None:
         """Creates a new network stack, mounts the drives (replaying their journals) and starts the command."""
         self.context.require_power_state(node, power=False)
-        self._power_up(node, run=True)
+        self._boot_host(node, run=True)
 
     @with_locked_state
     def start(self, node: int) -> None:
         """Restarts the command on a node that is powered on."""
         self.context.require_power_state(node)
-        self._start_command(node)
+        self._launch_node_command(node)
 
     @with_locked_state
     def poweroff(self, *nodes: int) -> float:
@@ -323,7 +323,7 @@ class Lab:
         for node in nodes:
             self.context.require_power_state(node)
         for node in nodes:
-            self.fabric.set_connected(node, False)  # from here on no frame escapes
+            self.fabric.set_bridge_attached(node, False)  # from here on no frame escapes
         cut = time.monotonic()
         for _ in range(3):  # so that no process sees another exit
             for node in nodes:
@@ -334,11 +334,11 @@ class Lab:
 
     def _finish_poweroff(self, node: int) -> None:
         for drive in self.context.drives:
-            self.drives.lose_page_cache(node, drive)  # unsynced data is lost
+            self.drives.discard_unsynced_data(node, drive)  # unsynced data is lost
         self._signal_and_wait(node, signal.SIGKILL)
         for drive in self.context.drives:
             self.drives.unmount(node, drive)
-        self.fabric.stop_relay(node)
+        self.fabric.stop_slow_link_relay(node)
         self.fabric.remove_host(node)
         self.context.state.power[str(node)] = False
         self.context.state.hung.pop(str(node), None)
@@ -376,7 +376,7 @@ class Lab:
         """Stops all processes of the node. With `host`, its kernel also stops responding."""
         self.context.require_power_state(node)
         if host:
-            self.fabric.set_connected(node, False)
+            self.fabric.set_bridge_attached(node, False)
         for _ in range(3):
             signal_pids(self.pids(node), signal.SIGSTOP)
         self.context.state.hung[str(node)] = "host" if host else "processes"
@@ -387,7 +387,7 @@ class Lab:
         self.context.require_power_state(node)
         hung = self.context.state.hung.pop(str(node), None)
         if hung == "host" and node not in self.context.state.unplugged:
-            self.fabric.set_connected(node, True)
+            self.fabric.set_bridge_attached(node, True)
         signal_pids(self.pids(node), signal.SIGCONT)
         self.context.log_event(node, "resume")
 

@@ -65,16 +65,16 @@ class LabNetwork:
         address = f"addr add {context.ip(host)}/24 dev eth0"
         run_ip_batch(netns, ["link set lo up", address, "link set eth0 up"])
         if host not in context.state.unplugged:
-            self.set_connected(host, True)
+            self.set_bridge_attached(host, True)
         if slow:
-            self._configure_relay(int(host), slow)
+            self._configure_slow_link_relay(int(host), slow)
 
     def remove_host(self, node: int) -> None:
         """Deletes the node's network stack, so that its orphaned sockets cannot retransmit a FIN later."""
         run_command("ip", "-n", self.context.netns_name("fabric"), "link", "del", f"n{node}")
         run_command("ip", "netns", "del", self.context.netns_name(node))
 
-    def set_connected(self, host: int | str, connected: bool) -> None:
+    def set_bridge_attached(self, host: int | str, connected: bool) -> None:
         """Attaches the host to the bridge or detaches it. The host sees no carrier change."""
         port = _bridge_port_name(host) if str(host) not in self.context.state.slow else f"s{host}"
         role = ["master", "br0"] if connected else ["nomaster"]
@@ -84,7 +84,7 @@ class LabNetwork:
     def unplug(self, node: int) -> None:
         """Disconnects the node. Its processes keep running."""
         self.context.require_power_state(node)
-        self.set_connected(node, False)
+        self.set_bridge_attached(node, False)
         self.context.state.unplugged.append(node)
         self.context.log_event(node, "unplugged")
 
@@ -92,7 +92,7 @@ class LabNetwork:
     def plug(self, node: int) -> None:
         self.context.require_power_state(node)
         self.context.state.unplugged = [n for n in self.context.state.unplugged if n != node]
-        self.set_connected(node, True)
+        self.set_bridge_attached(node, True)
         self.context.log_event(node, "plugged")
 
     # -- partitions
@@ -154,10 +154,12 @@ class LabNetwork:
     ) -> None:
         """Degrades a link both ways: delay and jitter in ms, loss in percent, rate in Mbit/s (0: unlimited)."""
         self.context.require_power_state(node)
-        self._configure_relay(node, {"delay": delay, "jitter": jitter, "loss": loss, "rate": rate})
+        self._configure_slow_link_relay(
+            node, {"delay": delay, "jitter": jitter, "loss": loss, "rate": rate}
+        )
         self.context.log_event(node, f"slow link {self.context.state.slow[str(node)]}")
 
-    def _configure_relay(self, node: int, link: dict[str, float]) -> None:
+    def _configure_slow_link_relay(self, node: int, link: dict[str, float]) -> None:
         context, fabric = self.context, self.context.netns_name("fabric")
         config, key = context.dir / "run" / f"slow{node}.json", f"relay{node}"
         config.write_text(json.dumps(link))
@@ -165,7 +167,7 @@ class LabNetwork:
             os.kill(context.state.helpers[key]["pid"], signal.SIGHUP)
         else:
             argv = [f"a{node}", f"s{node}", str(config)]
-            relay = context.start_helper(
+            relay = context.start_helper_process(
                 key, "relay.py", argv, netns=fabric, stdout=subprocess.PIPE
             )
             assert relay.stdout is not None
@@ -184,7 +186,7 @@ class LabNetwork:
             )
             context.state.slow[str(node)] = link
             if node not in context.state.unplugged:
-                self.set_connected(node, True)
+                self.set_bridge_attached(node, True)
         context.state.slow[str(node)] = link
 
     @with_locked_state
@@ -192,13 +194,13 @@ class LabNetwork:
         if str(node) in self.context.state.slow:
             del self.context.state.slow[str(node)]
             if node not in self.context.state.unplugged:
-                self.set_connected(node, True)
-            self.stop_relay(node)
+                self.set_bridge_attached(node, True)
+            self.stop_slow_link_relay(node)
             self.context.log_event(node, "slow link off")
 
-    def stop_relay(self, node: int) -> None:
+    def stop_slow_link_relay(self, node: int) -> None:
         if f"relay{node}" in self.context.state.helpers:
-            self.context.kill_helper(f"relay{node}")
+            self.context.kill_helper_process(f"relay{node}")
             run_command(
                 "ip",
                 "-n",

@@ -31,7 +31,7 @@ HERE = Path(__file__).resolve().parent
 SUBNET = "10.231.0"
 
 
-def base_dir() -> Path:
+def lab_base_dir() -> Path:
     """Returns the directory for images and logs. POWER_LAB_DIR overrides the default."""
     return Path(os.environ.get("POWER_LAB_DIR") or Path(tempfile.gettempdir()) / "holdfast-lab")
 
@@ -57,12 +57,12 @@ class LabState:
     generation: dict[str, int] = dataclasses.field(default_factory=dict)
 
 
-class HasContext(Protocol):
+class HasLabContext(Protocol):
     @property
     def context(self) -> LabContext: ...
 
 
-S = TypeVar("S", bound=HasContext)
+S = TypeVar("S", bound=HasLabContext)
 
 
 def with_locked_state(method: Callable[Concatenate[S, P], R]) -> Callable[Concatenate[S, P], R]:
@@ -83,7 +83,7 @@ class LabContext:
     """The working directory and saved state of one set of virtual hosts, with the lock that protects them."""
 
     def __init__(self, name: str, state: LabState) -> None:
-        self.name, self.dir, self.state = name, base_dir() / name, state
+        self.name, self.dir, self.state = name, lab_base_dir() / name, state
         self.children: list[subprocess.Popen[Any]] = []
         self._depth = 0
         self._file = -1
@@ -177,7 +177,7 @@ class LabContext:
     def reap_children(self) -> None:
         self.children = [child for child in self.children if child.poll() is None]
 
-    def start_helper(
+    def start_helper_process(
         self, key: str, script: str, argv: list[str], netns: str | None = None, **kwargs: Any
     ) -> subprocess.Popen[Any]:
         prefix = ["ip", "netns", "exec", netns] if netns else []
@@ -191,7 +191,7 @@ class LabContext:
         self.save()
         return child
 
-    def kill_helper(self, key: str) -> None:
+    def kill_helper_process(self, key: str) -> None:
         helper = self.state.helpers.pop(key, None)
         if helper and process_start_time(helper["pid"]) == helper["start"]:
             os.kill(helper["pid"], signal.SIGKILL)

@@ -62,20 +62,22 @@ class FuseDisk(threading.Thread):
             if op in (2, 42, 36):  # FORGET, BATCH_FORGET, INTERRUPT
                 continue
             try:
-                reply = self.serve(op, node, head, memoryview(data), size)
+                reply = self.handle_fuse_request(op, node, head, memoryview(data), size)
                 code = 0
             except OSError as error:
                 reply, code = b"", -(error.errno or errno.EIO)
             with contextlib.suppress(OSError):  # the request may have been aborted
                 os.writev(self.dev, [struct.pack("<IiQ", 16 + len(reply), code, unique), reply])
 
-    def pack_attributes(self, node: int) -> bytes:
+    def pack_inode_attributes(self, node: int) -> bytes:
         mode, size = (stat.S_IFDIR | 0o755, 0) if node == 1 else (stat.S_IFREG | 0o600, self.size)
         return struct.pack(
             "<6Q10I", node, size, size // 512, 0, 0, 0, 0, 0, 0, mode, 1, 0, 0, 0, 4096, 0
         )
 
-    def serve(self, op: int, node: int, head: bytearray, data: memoryview, size: int) -> bytes:
+    def handle_fuse_request(
+        self, op: int, node: int, head: bytearray, data: memoryview, size: int
+    ) -> bytes:
         if op == 26:  # INIT
             _, _, readahead = struct.unpack_from("<III", head, 40)
             flags = 1 | 1 << 5 | 1 << 15 | 1 << 22  # async read, big writes, async dio, max_pages
@@ -91,9 +93,9 @@ class FuseDisk(threading.Thread):
             name = (bytes(head[40:]) + bytes(data[: max(0, size - 80)])).split(b"\0")[0]
             if name != b"disk":
                 raise OSError(errno.ENOENT, "")
-            return struct.pack("<QQQQII", 2, 0, 3600, 3600, 0, 0) + self.pack_attributes(2)
+            return struct.pack("<QQQQII", 2, 0, 3600, 3600, 0, 0) + self.pack_inode_attributes(2)
         if op == 3:  # GETATTR
-            return struct.pack("<QII", 3600, 0, 0) + self.pack_attributes(node)
+            return struct.pack("<QII", 3600, 0, 0) + self.pack_inode_attributes(node)
         if op == 14:  # OPEN
             return struct.pack("<QIi", 0, 0, 0)
         if op == 17:  # STATFS

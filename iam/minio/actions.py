@@ -132,7 +132,7 @@ def is_administrative(action: str) -> bool:
     return bool(_expand_wildcards(action))
 
 
-def equivalent_actions(action: str) -> tuple[str, ...]:
+def equivalent_holdfast_actions(action: str) -> tuple[str, ...]:
     service = service_prefix(action)
     if action.partition(":")[2] == "*":
         return _EVERYTHING.get(service, ())
@@ -141,8 +141,10 @@ def equivalent_actions(action: str) -> tuple[str, ...]:
     )
 
 
-def is_supported(action: str) -> bool:
-    return bool(equivalent_actions(action)) or any(fnmatchcase(a, action.lower()) for a in _SERVED)
+def is_admin_action_supported(action: str) -> bool:
+    return bool(equivalent_holdfast_actions(action)) or any(
+        fnmatchcase(a, action.lower()) for a in _SERVED
+    )
 
 
 def _expand_wildcards(action: str) -> list[str]:

@@ -17,10 +17,10 @@ from ..patterns import (
     Matcher,
     Wildcard,
     compile_glob,
-    normalize_key,
+    normalize_condition_key,
     parse_wildcards,
 )
-from .actions import S3_ACTIONS, equivalent_actions, is_administrative, service_prefix
+from .actions import S3_ACTIONS, equivalent_holdfast_actions, is_administrative, service_prefix
 from .requests import NEVER, MinioContext, Permission, Request
 
 _KMS_ARN = "arn:minio:kms:::"
@@ -32,12 +32,12 @@ _VARIABLES = re.compile(
 )
 
 
-def is_variable(name: str) -> bool:
+def is_minio_policy_variable(name: str) -> bool:
     """Returns whether MinIO replaces `${name}`. It matches every other name as text."""
     return _VARIABLES.fullmatch(name) is not None
 
 
-def limits_kms_keys(statement: Statement) -> bool:
+def allows_only_some_kms_keys(statement: Statement) -> bool:
     keys = {each for each in statement.resources if each.startswith(_KMS_ARN)}
     return statement.effect is Effect.ALLOW and bool(keys) and f"{_KMS_ARN}*" not in keys
 
@@ -55,11 +55,11 @@ class MinioStatement:
             named.append("s3:GetObject")
         self._s3 = _compile_patterns(named)
         administrative = [each.lower() for each in actions if is_administrative(each)]
-        if limits_kms_keys(statement):
+        if allows_only_some_kms_keys(statement):
             administrative = [each for each in administrative if service_prefix(each) != "kms"]
         self._calls = _compile_patterns(administrative)
         self._counterparts = _compile_holdfast_actions(
-            c for each in administrative for c in equivalent_actions(each)
+            c for each in administrative for c in equivalent_holdfast_actions(each)
         )
         self._native = _compile_holdfast_actions(
             each for each in actions if _is_holdfast_action(each)
@@ -147,17 +147,19 @@ def _compile_patterns(patterns: Iterable[str]) -> Matcher:
     return lambda value: any(matches(value) for matches in matchers)
 
 
-def _one_char_per_byte(text: str) -> str:
+def _utf8_bytes_as_chars(text: str) -> str:
     """Returns one character per byte of the text: MinIO's "?" matches a byte."""
     return text.encode(errors="surrogatepass").decode("latin-1")
 
 
 @lru_cache(maxsize=RESOLVED_KEPT)
-def _compile_segments(pieces: tuple[tuple[str, bool], ...]) -> Matcher:
+def _compile_pattern_segments(pieces: tuple[tuple[str, bool], ...]) -> Matcher:
     tokens: list[str | Wildcard] = []
     for text, is_value in pieces:
         tokens += (
-            [_one_char_per_byte(text)] if is_value else parse_wildcards(_one_char_per_byte(text))
+            [_utf8_bytes_as_chars(text)]
+            if is_value
+            else parse_wildcards(_utf8_bytes_as_chars(text))
         )
     return compile_glob(tokens)
 
@@ -167,13 +169,19 @@ class _PatternWithVariables:
 
     def __init__(self, text: str) -> None:
         self._parts = VARIABLE.split(text)  # alternating text and variable names
-        self.keys = [normalize_key(name) for name in self._parts[1::2] if is_variable(name)]
+        self.keys = [
+            normalize_condition_key(name)
+            for name in self._parts[1::2]
+            if is_minio_policy_variable(name)
+        ]
 
     def _resolve_segments(self, values: Context) -> tuple[tuple[str, bool], ...]:
         """Returns each segment of the text, and whether it is the value of a variable."""
         segments = [(self._parts[0], False)]
         for name, after in zip(self._parts[1::2], self._parts[2::2], strict=True):
-            found = values.get(normalize_key(name)) if is_variable(name) else ()
+            found = (
+                values.get(normalize_condition_key(name)) if is_minio_policy_variable(name) else ()
+            )
             known = len(found) == 1 and bool(found[0])
             segments += [(found[0] if known else f"${{{name}}}", known), (after, False)]
         return tuple(segments)
@@ -182,14 +190,16 @@ class _PatternWithVariables:
         return "".join(text for text, _ in self._resolve_segments(values))
 
     def matches(self, value: str, values: Context) -> bool:
-        return _compile_segments(self._resolve_segments(values))(_one_char_per_byte(value))
+        return _compile_pattern_segments(self._resolve_segments(values))(
+            _utf8_bytes_as_chars(value)
+        )
 
 
 class _MinioCondition:
     """A condition with MinIO's rules: negation covers all values, and a missing number or date never matches."""
 
     def __init__(self, condition: Condition) -> None:
-        self.key = normalize_key(condition.key)
+        self.key = normalize_condition_key(condition.key)
         quantifier, _, operator = condition.operator.rpartition(":")
         self._for_all = quantifier == "ForAllValues"
         self._if_exists = operator.endswith("IfExists")

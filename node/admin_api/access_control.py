@@ -22,7 +22,7 @@ from node import limits
 from node.admin_api import session
 from node.admin_api.errors import LoginRefused, NotLoggedIn, TooManyAttempts
 from node.admin_api.models import LoginRequest
-from node.admin_api.services import RouteServices, request_deadline
+from node.admin_api.services import RouteServices, get_request_deadline
 from node.errors import CodedError, HoldfastError
 from node.http.proxies import resolve_client_origin
 from node.iam_api.local_client import AuthorizedDirectory
@@ -57,28 +57,28 @@ class AccessControl:
         """Returns (caller, cookie value, CSRF token, expiry). A wrong key and a wrong secret raise the same error."""
         services = self._services
         _reject_cross_site(request)
-        source = self.throttle_address(request)
+        source = self.get_client_address(request)
         now = services.clock.monotonic()
-        wait_s = services.throttle.try_acquire(source, now)
+        wait_s = services.throttle.take_token_or_get_delay(source, now)
         if wait_s:
             raise TooManyAttempts(wait_s)
         identity = services.identity
         try:
             caller = await identity.log_in(
-                given.access_key, given.secret_key, deadline=self._lookup_deadline(request)
+                given.access_key, given.secret_key, deadline=self._get_identity_deadline(request)
             )
         except AuthError:
             services.log.warning("console login failed", source=source)
             raise LoginRefused from None
         except HoldfastError:  # the credentials were not checked
-            services.throttle.refund(source, now)
+            services.throttle.refund_token(source, now)
             raise
-        services.throttle.refund(source, now)
+        services.throttle.refund_token(source, now)
         token, csrf, expires_s = self.start_session(caller, given.secret_key)
         services.log.info("console login succeeded", user=caller.name, source=source)
         return caller, token, csrf, expires_s
 
-    def throttle_address(self, request: Request) -> str:
+    def get_client_address(self, request: Request) -> str:
         return session.resolve_client_address(
             request.client.host if request.client else "",
             [part.strip() for part in request.headers.get("x-forwarded-for", "").split(",")],
@@ -90,7 +90,7 @@ class AccessControl:
     ) -> tuple[str, str, float]:
         """Returns (cookie value, CSRF token, expiry) of a new session, which cannot outlive temporary credentials."""
         services = self._services
-        audit.set_caller(caller.principal.arn, caller.access_key)
+        audit.record_caller(caller.principal.arn, caller.access_key)
         return session.issue_session(
             services.identity.derive_session_keys(session.PURPOSE),
             caller.access_key,
@@ -100,12 +100,14 @@ class AccessControl:
             session_token=session_token,
         )
 
-    def set_cookie(self, request: Request, response: Response, token: str) -> None:
+    def set_session_cookies(self, request: Request, response: Response, token: str) -> None:
         """Sets the session cookies, or deletes them if `token` is empty."""
-        scheme = self.client_scheme(request)
-        stale = {name: "" for name in session.cookie_names(scheme) if name in request.cookies}
+        scheme = self.get_client_url_scheme(request)
+        stale = {name: "" for name in session.all_cookie_names(scheme) if name in request.cookies}
         cookies = (
-            {session.cookie_name(scheme): ""} | stale | session.split_into_cookies(scheme, token)
+            {session.first_cookie_name(scheme): ""}
+            | stale
+            | session.split_into_cookies(scheme, token)
         )
         for name, value in cookies.items():
             response.set_cookie(
@@ -124,10 +126,10 @@ class AccessControl:
         """
         if "authorization" in request.headers:
             found = await self._authenticate_sigv4(request)
-            audit.set_caller(found.caller.principal.arn, found.caller.access_key)
+            audit.record_caller(found.caller.principal.arn, found.caller.access_key)
             return found
         found = await self._authenticate_cookie(request)
-        audit.set_caller(found.caller.principal.arn, found.caller.access_key)
+        audit.record_caller(found.caller.principal.arn, found.caller.access_key)
         if request.method not in _SAFE_METHODS:
             _reject_cross_site(request)
             given = request.headers.get("x-csrf-token", csrf)
@@ -137,11 +139,11 @@ class AccessControl:
 
     async def _authenticate_cookie(self, request: Request) -> Requester:
         services = self._services
-        claims = self._read_claims(request)
+        claims = self._read_session_claims(request)
         if claims is None:
             raise NotLoggedIn
         try:
-            credential = await self._lookup_credential(claims, self._lookup_deadline(request))
+            credential = await self._lookup_credential(claims, self._get_identity_deadline(request))
         except AuthError:
             raise NotLoggedIn from None
         csrf = session.verify_session(
@@ -151,7 +153,7 @@ class AccessControl:
             now_s=services.clock.now(),
         )
         if csrf is None or await services.revoked_sessions.is_revoked(
-            claims.session_id, claims.expires_s, deadline=self._lookup_deadline(request)
+            claims.session_id, claims.expires_s, deadline=self._get_identity_deadline(request)
         ):
             raise NotLoggedIn
         return Requester(credential.caller, csrf, credential.secret, claims.session_token)
@@ -161,36 +163,38 @@ class AccessControl:
     ) -> Credential:
         identity, token = self._services.identity, claims.session_token
         if token:
-            return await identity.sessions.verify_token(claims.access_key, token, deadline=deadline)
+            return await identity.token_service.verify_token(
+                claims.access_key, token, deadline=deadline
+            )
         return await identity.get_credential(claims.access_key, deadline=deadline)
 
     async def log_out(self, request: Request) -> None:
         """Revokes the session on every node, which also invalidates copies of its cookie."""
         requester = await self.authenticate(request)
-        claims = self._read_claims(request)
+        claims = self._read_session_claims(request)
         if claims is not None and requester.csrf:
-            until = self._lookup_deadline(request)
+            until = self._get_identity_deadline(request)
             await self._services.revoked_sessions.revoke(
                 claims.session_id, claims.expires_s, deadline=until
             )
         self._services.log.info("console logout", user=requester.caller.name)
 
-    def _read_claims(self, request: Request) -> session.SessionClaims | None:
+    def _read_session_claims(self, request: Request) -> session.SessionClaims | None:
         return session.decode_session(
-            session.join_cookies(self.client_scheme(request), request.cookies)
+            session.join_cookies(self.get_client_url_scheme(request), request.cookies)
         )
 
-    def client_scheme(self, request: Request) -> str:
+    def get_client_url_scheme(self, request: Request) -> str:
         return resolve_client_origin(request.scope, self._services.settings.trusted_proxies).scheme
 
-    def s3_url(self, request: Request) -> str:
+    def get_browser_s3_url(self, request: Request) -> str:
         """Returns the S3 endpoint for the browser: the configured URL, or the request's host with the S3 port."""
         settings = self._services.settings
         if settings.s3_url:
             return settings.s3_url
         host = _HOST.fullmatch(request.headers.get("host", ""))
         port = settings.s3_listen[1]
-        return f"{self.client_scheme(request)}://{host[1].lower()}:{port}" if host else ""
+        return f"{self.get_client_url_scheme(request)}://{host[1].lower()}:{port}" if host else ""
 
     async def _authenticate_sigv4(self, request: Request) -> Requester:
         """Authenticates a SigV4 request as the S3 port does. The signature must cover the body."""
@@ -202,7 +206,7 @@ class AccessControl:
             scope["headers"],
         )
         found = await self._services.identity.authenticate(
-            parts, deadline=self._lookup_deadline(request)
+            parts, deadline=self._get_identity_deadline(request)
         )
         if found.auth.kind is not AuthKind.HEADER:
             raise AuthError("AccessDenied", "Access Denied")
@@ -217,15 +221,15 @@ class AccessControl:
             )
         return Requester(found.caller, "")
 
-    def _lookup_deadline(self, request: Request) -> float:
+    def _get_identity_deadline(self, request: Request) -> float:
         soon = self._services.clock.monotonic() + limits.CONSOLE_IDENTITY_TIMEOUT_S
-        return min(request_deadline(request), soon)
+        return min(get_request_deadline(request), soon)
 
     # ---- authorization ----------------------------------------------------------------------------------
     def is_allowed(self, request: Request, requester: Requester, action: str) -> bool:
         return self._services.authorizer.is_allowed(request.scope, requester.caller, action)
 
-    def permission_check(self, action: str) -> Callable[[Request], Awaitable[Requester]]:
+    def make_permission_dependency(self, action: str) -> Callable[[Request], Awaitable[Requester]]:
         """Returns a FastAPI dependency that requires `action` (default service: `admin:`) and logs changes."""
         full = action if ":" in action else f"admin:{action}"
 
@@ -240,15 +244,15 @@ class AccessControl:
 
     def require_action(self, action: str) -> list[params.Depends]:
         """Returns the `dependencies` of a route that requires `action`."""
-        return [params.Depends(self.permission_check(action))]
+        return [params.Depends(self.make_permission_dependency(action))]
 
-    async def authorize_iam(
+    async def authorize_iam_action(
         self, request: Request, action: str | Callable[[Directory], str], **given: str
     ) -> AuthorizedDirectory:
         """Authorizes an IAM action and returns the identities of the requester's account."""
         requester = await self.authenticate(request)
         allowed = await self._services.authorizer.authorize(
-            request.scope, requester.caller, action, given, deadline=request_deadline(request)
+            request.scope, requester.caller, action, given, deadline=get_request_deadline(request)
         )
         self._audit_action(request, requester, allowed.action)
         return allowed
@@ -258,11 +262,11 @@ class AccessControl:
     ) -> Mapping[str, Any]:
         requester = await self.authenticate(request)
         return await self._services.authorizer.run_action(
-            request.scope, requester.caller, action, given, deadline=request_deadline(request)
+            request.scope, requester.caller, action, given, deadline=get_request_deadline(request)
         )
 
     def _audit_action(self, request: Request, requester: Requester, action: str) -> None:
-        audit.set_action(action)
+        audit.record_action(action)
         if not action.partition(":")[2].startswith(("Get", "List")):
             self._services.log.info(
                 "admin change",

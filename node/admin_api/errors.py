@@ -97,7 +97,7 @@ _ADVICE = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ErrorInfo:
+class HttpErrorDetails:
     status: int
     code: str
     message: str
@@ -112,12 +112,14 @@ class ErrorInfo:
         return {"code": self.code, "message": self.message, "advice": self.advice}
 
 
-def translate_error(error: BaseException) -> ErrorInfo | None:
+def translate_error(error: BaseException) -> HttpErrorDetails | None:
     """Returns the response for an expected error, or None for one that must be logged and reported as a 500."""
     if isinstance(error, NotLoggedIn | LoginRefused):
-        return ErrorInfo(status=401, code=type(error).__name__, message=_error_message(error))
+        return HttpErrorDetails(
+            status=401, code=type(error).__name__, message=_error_message(error)
+        )
     if isinstance(error, TooManyAttempts):
-        return ErrorInfo(
+        return HttpErrorDetails(
             status=429,
             code="TooManyAttempts",
             message=str(error),
@@ -125,27 +127,27 @@ def translate_error(error: BaseException) -> ErrorInfo | None:
         )
     if isinstance(error, errors.Unavailable):
         busy = isinstance(error, errors.Shed | errors.LockContended)
-        return ErrorInfo(
+        return HttpErrorDetails(
             status=503,
             code="SlowDown" if busy else "ServiceUnavailable",
             message=_error_message(error),
             retry_after_s=max(1, error.retry_after_s),
         )
     if isinstance(error, errors.ClientError):
-        return ErrorInfo(
+        return HttpErrorDetails(
             status=_status_for_code(error.code), code=error.code, message=_error_message(error)
         )
     if isinstance(error, iam.AuthError):
-        return ErrorInfo(
+        return HttpErrorDetails(
             status=_STATUS.get(error.code, 400), code=error.code, message=error.message
         )
     if isinstance(error, iam.DirectoryError):
         status = (
             404 if isinstance(error, _ABSENT) else 409 if isinstance(error, _CONFLICTS) else 400
         )
-        return ErrorInfo(status=status, code=type(error).__name__, message=error.message)
+        return HttpErrorDetails(status=status, code=type(error).__name__, message=error.message)
     if isinstance(error, iam.MalformedPolicy):
-        return ErrorInfo(status=400, code="MalformedPolicy", message=str(error))
+        return HttpErrorDetails(status=400, code="MalformedPolicy", message=str(error))
     return None
 
 

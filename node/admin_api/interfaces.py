@@ -49,7 +49,7 @@ class AccountAndKeyAdmin(Protocol):
     async def rotate_master_key(self, name: str, *, deadline: float) -> MasterKey: ...
 
 
-class ClusterDirectory(Protocol):
+class AccountsAndMasterKeys(Protocol):
     """The cluster's accounts and master keys. Users and policies are left out, as they need IAM authorization."""
 
     @property
@@ -70,13 +70,13 @@ class IdentityAccess(Protocol):
     key_usage: KeyUsageTracker
 
     @property
-    def changes(self) -> AccountAndKeyAdmin: ...
+    def directory_writer(self) -> AccountAndKeyAdmin: ...
     @property
-    def sessions(self) -> TemporaryCredentialValidator: ...
+    def token_service(self) -> TemporaryCredentialValidator: ...
     @property
-    def problem(self) -> str: ...
+    def directory_error_message(self) -> str: ...
     @property
-    def lag_s(self) -> float: ...
+    def directory_lag_s(self) -> float: ...
 
     def derive_session_keys(self, purpose: str) -> tuple[bytes, ...]: ...
     async def authenticate(
@@ -84,7 +84,7 @@ class IdentityAccess(Protocol):
     ) -> AuthenticatedRequest: ...
     async def get_credential(self, access_key: str, *, deadline: float) -> Credential: ...
     async def log_in(self, access_key: str, secret: str, *, deadline: float) -> Caller: ...
-    async def get_directory(self, *, deadline: float) -> ClusterDirectory: ...
+    async def get_directory(self, *, deadline: float) -> AccountsAndMasterKeys: ...
 
 
 class BucketAdmin(Protocol):
@@ -97,7 +97,7 @@ class BucketAdmin(Protocol):
     async def configure_bucket(
         self, bucket: str, change: Callable[[dict[str, str]], None], *, deadline: float
     ) -> BucketInfo: ...
-    async def resync(self, bucket: str, *, deadline: float) -> object: ...
+    async def start_replication_resync(self, bucket: str, *, deadline: float) -> object: ...
 
 
 # ---- the cluster ------------------------------------------------------------------------------------
@@ -108,16 +108,16 @@ class ClusterView(Protocol):
 
     def repair_status(self) -> RepairStatus: ...
 
-    async def pause_repair(self, paused: bool, *, deadline: float) -> RepairStatus:
+    async def set_repair_paused(self, paused: bool, *, deadline: float) -> RepairStatus:
         """Pauses or resumes repair on all nodes. Raises Unavailable if too few are reachable to store the setting."""
 
-    async def run_redundancy_scan(self, *, deadline: float) -> RedundancyScan:
+    async def run_redundancy_scan_and_wait(self, *, deadline: float) -> RedundancyScan:
         """Runs a redundancy scan and waits for it. This is the only call that may take more than a second."""
 
-    def start_scan(self) -> RedundancyScan:
+    def start_redundancy_scan(self) -> RedundancyScan:
         """Starts a redundancy scan in the background and returns its progress with the previous result."""
 
-    def scan_progress(self) -> RedundancyScan: ...
+    def get_redundancy_scan_progress(self) -> RedundancyScan: ...
 
     async def start_scrub(self, *, deadline: float) -> ScrubStatus:
         """Starts a scrub from the beginning on every online node, without waiting for it."""
@@ -129,7 +129,7 @@ class ClusterView(Protocol):
 
     async def list_vault_keys(self) -> VaultKeys: ...
 
-    async def scan_master_key_batch(
+    async def scan_master_key_usage(
         self, wanted: KeyScanRequest, *, rewrap: bool, deadline: float
     ) -> KeyScanResult:
         """Counts or rewraps the next batch of objects encrypted with a Vault key."""
@@ -137,10 +137,10 @@ class ClusterView(Protocol):
     def list_locks(self, after: str | None = None) -> tuple[Lock, ...]:
         """Returns a page of this node's lock table: the oldest locks, or those whose names sort after `after`."""
 
-    async def release_lock(self, resource: str, *, deadline: float) -> bool:
+    async def force_release_lock(self, resource: str, *, deadline: float) -> bool:
         """Force-releases a lock on every reachable lock server. Returns False if it was not held."""
 
-    async def accept_drive(
+    async def put_drive_into_service(
         self, node: str, path: str, *, rebuild: bool = False, deadline: float
     ) -> None:
         """Accepts a drive, emptying it first if `rebuild` is set. Raises ClientError if the node has no such drive."""
@@ -170,7 +170,7 @@ class ClusterView(Protocol):
     ) -> RecentLogLines:
         """Returns recent log lines of `node` (default: this one). Raises Unavailable if it does not respond."""
 
-    async def fetch_trace(
+    async def fetch_recent_requests(
         self, node: str, after: int | None, *, failed: bool, slow: bool, deadline: float
     ) -> RecentRequests:
         """Returns recent S3 requests of `node`, optionally only the failed or slow ones."""
@@ -178,7 +178,9 @@ class ClusterView(Protocol):
     async def fetch_support_bundle(self, node: str, *, deadline: float) -> SupportBundle:
         """Returns a node's support bundle, with secrets redacted."""
 
-    async def fetch_history(self, node: str, *, coarse: bool, deadline: float) -> MetricsHistory:
+    async def fetch_metrics_history(
+        self, node: str, *, coarse: bool, deadline: float
+    ) -> MetricsHistory:
         """Returns the metrics of `node` (default: all) for the last minutes, or hours if `coarse` is set."""
 
     def list_alerts(self) -> Alerts:

@@ -41,7 +41,7 @@ class RevokedSessions:
         """Revokes a session durably. If this raises Unavailable, the session may remain valid."""
         for _ in range(TRIES):
             version = await self._reload(deadline)
-            revoked = _trim_revocations(self._revoked | {session_id: int(expires_s)})
+            revoked = _cap_revocation_list(self._revoked | {session_id: int(expires_s)})
             with suppress(DocumentConflict):  # concurrent logout
                 await self._documents().write(
                     _NAME, msgspec.msgpack.encode(revoked), expected=version, deadline=deadline
@@ -69,7 +69,7 @@ class RevokedSessions:
         return 0 if document is None else document.version
 
 
-def _trim_revocations(revoked: dict[bytes, int]) -> dict[bytes, int]:
+def _cap_revocation_list(revoked: dict[bytes, int]) -> dict[bytes, int]:
     if len(revoked) <= MAX_SESSIONS:
         return revoked
     up_to_s = max(sorted(revoked.values())[-MAX_SESSIONS], revoked.get(_ALL_UP_TO, 0))

@@ -47,7 +47,7 @@ class RouteServices:
         return self.get_migrations()
 
 
-def request_deadline(request: Request) -> float:
+def get_request_deadline(request: Request) -> float:
     """Returns the request's deadline on the monotonic clock."""
     found: float = request.scope[DEADLINE]
     return found

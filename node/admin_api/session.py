@@ -23,7 +23,7 @@ import msgspec
 
 from iam.session import MAX_TOKEN_BYTES
 from node import limits
-from node.http.proxies import is_trusted
+from node.http.proxies import is_trusted_proxy
 
 _COOKIE = "holdfast_session"
 PURPOSE = "console"
@@ -58,13 +58,13 @@ class SessionClaims:
         return self.mac[:16]
 
 
-def cookie_name(scheme: str) -> str:
+def first_cookie_name(scheme: str) -> str:
     """Returns the cookie name. With TLS it has the __Host- prefix, so that sibling domains cannot set it."""
     return f"__Host-{_COOKIE}" if scheme == "https" else _COOKIE
 
 
-def cookie_names(scheme: str) -> list[str]:
-    first = cookie_name(scheme)
+def all_cookie_names(scheme: str) -> list[str]:
+    first = first_cookie_name(scheme)
     return [first, *(f"{first}_{number}" for number in range(2, _MAX_COOKIES + 1))]
 
 
@@ -76,11 +76,11 @@ def split_into_cookies(scheme: str, token: str) -> dict[str, str]:
     parts = [token[at : at + _COOKIE_CHARS] for at in range(0, len(token), _COOKIE_CHARS)]
     if len(parts) > 1:
         parts[0] = f"{len(parts)}.{parts[0]}"
-    return dict(zip(cookie_names(scheme)[: len(parts)], parts, strict=True))
+    return dict(zip(all_cookie_names(scheme)[: len(parts)], parts, strict=True))
 
 
 def join_cookies(scheme: str, cookies: Mapping[str, str]) -> str:
-    first, *others = (cookies.get(name, "") for name in cookie_names(scheme))
+    first, *others = (cookies.get(name, "") for name in all_cookie_names(scheme))
     several = re.fullmatch(r"([2-9])\.(.*)", first)
     return first if several is None else several[2] + "".join(others[: int(several[1]) - 1])
 
@@ -150,16 +150,16 @@ class LoginThrottle:
     def __init__(self) -> None:
         self._sources: OrderedDict[str, tuple[float, float]] = OrderedDict()  # (tokens, time)
 
-    def try_acquire(self, source: str, now: float) -> float:
+    def take_token_or_get_delay(self, source: str, now: float) -> float:
         """Takes a token and returns 0.0, or returns the seconds until one is available."""
         tokens = self._available_tokens(source, now)
         if tokens < 1.0:
             return (1.0 - tokens) * limits.LOGIN_REFILL_S
-        self._store_tokens(source, tokens - 1.0, now)
+        self._set_token_count(source, tokens - 1.0, now)
         return 0.0
 
-    def refund(self, source: str, now: float) -> None:
-        self._store_tokens(
+    def refund_token(self, source: str, now: float) -> None:
+        self._set_token_count(
             source, min(self._available_tokens(source, now) + 1.0, limits.LOGIN_BURST), now
         )
 
@@ -167,7 +167,7 @@ class LoginThrottle:
         tokens, since = self._sources.get(source, (float(limits.LOGIN_BURST), now))
         return min(tokens + (now - since) / limits.LOGIN_REFILL_S, float(limits.LOGIN_BURST))
 
-    def _store_tokens(self, source: str, tokens: float, now: float) -> None:
+    def _set_token_count(self, source: str, tokens: float, now: float) -> None:
         self._sources[source] = (tokens, now)
         self._sources.move_to_end(source)
         while len(self._sources) > limits.LOGIN_SOURCES:
@@ -181,9 +181,9 @@ def resolve_client_address(
 
     An IPv6 address is reduced to its /64, because one client controls the entire network.
     """
-    if is_trusted(address, trusted_proxies):
+    if is_trusted_proxy(address, trusted_proxies):
         for candidate in reversed(forwarded):
-            if not is_trusted(candidate, trusted_proxies):
+            if not is_trusted_proxy(candidate, trusted_proxies):
                 address = candidate
                 break
     try:

@@ -96,7 +96,7 @@ class AuditMiddleware:
             await self._app(scope, receive, send)
             return
         if self._log.is_full and self._log.refuses and scope["path"] not in self._free:
-            await _send_unavailable(send)
+            await _send_audit_full_response(send)
             return
         began, headers = self._clock.monotonic(), dict(scope["headers"])
         record = AuditRecord(
@@ -124,7 +124,7 @@ class AuditMiddleware:
                 self._log.append(audit.encode_line(record))
 
 
-async def _send_unavailable(send: Send) -> None:
+async def _send_audit_full_response(send: Send) -> None:
     status, headers, body = bad_request_response(Unavailable("the audit log is full"))
     headers = [*headers, (b"Content-Length", str(len(body)).encode())]
     await send({"type": "http.response.start", "status": status, "headers": headers})

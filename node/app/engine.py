@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import Iterable
 
-from node.app.builders.data_path import build_cluster, build_data_path, build_lock_service
+from node.app.builders.data_path import build_data_path, build_lock_service, build_quorum_cluster
 from node.app.builders.maintenance import (
     build_drive_rebuilder,
     build_pool_manager,
@@ -25,12 +25,12 @@ from node.app.builders.object_jobs import (
 from node.app.builders.object_store import (
     build_object_store,
     build_remote_targets,
-    build_vault_keys,
+    build_vault_key_ring,
 )
 from node.app.job_runner import JobRunner, PeriodicJob
 from node.app.node_components import NodeComponents
 from node.buckets.repair_pause import RepairPauseFlag
-from node.buckets.throttle import ClientLoad, Throttle
+from node.buckets.throttle import BackgroundThrottle, ClientLoad
 from node.buckets.usage import UsageRecounter
 from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
 from node.cluster.rollback_check import RollbackCheck
@@ -44,7 +44,7 @@ from node.identity.kms.token_renewer import TokenRenewer
 from node.identity.local_copies import LocalDirectoryCopies
 from node.identity.master_keys import MasterKeyRing
 from node.identity.replica import VERSION_NAME
-from node.identity.service import create_identity
+from node.identity.service import create_identity_service
 from node.limits import (
     IDENTITY_CATCH_UP_TIMEOUT_S,
     UNLOCK_FLUSH_S,
@@ -88,7 +88,7 @@ class NodeEngine:
         self.topology = topology
         self.locks = self._build_lock_server()
         self.lock_service = build_lock_service(node, topology, self.locks)
-        self.cluster = cluster = build_cluster(node, topology, self.locks)
+        self.cluster = cluster = build_quorum_cluster(node, topology, self.locks)
         self.data_path = path = build_data_path(node, cluster, self.lock_service)
         self.buckets = path.buckets
         self.storage = StorageHandlers(
@@ -99,27 +99,29 @@ class NodeEngine:
         )
         self.pools = build_pool_manager(node, self.lock_service)
         self.runner = JobRunner(node.guard, node.clock, node.rng, get_logger("holdfast.jobs"))
-        self.clients = ClientLoad(node.request_counts, self._peer_client_counts)
-        self.throttle = throttle = Throttle(node.clock, self.clients.peak_request_count)
+        self.clients = ClientLoad(node.active_and_total_requests, self._client_counts_of_peers)
+        self.throttle = throttle = BackgroundThrottle(
+            node.clock, self.clients.busiest_node_request_count
+        )
 
-        self.identity = create_identity(
+        self.identity = create_identity_service(
             node.settings,
             topology.cluster_id,
             len(topology.lock_servers),
             documents=path.documents,
-            copies=self._build_identity_copies(),
+            copies=self._build_local_identity_store(),
             spread=self._build_identity_broadcaster(),
             guard=node.guard,
             clock=node.clock,
             rng=node.rng,
             metrics=node.metrics.identity,
-            publish=node.membership.publish,
+            publish=node.membership.set_heartbeat_value,
             highest_seen=self._highest_identity_version,
-            below=self.pools.nodes_below_level,
+            below=self.pools.nodes_below_feature_level,
             keks=keks,
         )
         own_keys = MasterKeyRing(lambda: self.identity, node.clock, node.rng)
-        self.vault_keys, self.vault_token = build_vault_keys(node, cluster, own_keys)
+        self.vault_keys, self.vault_token = build_vault_key_ring(node, cluster, own_keys)
         endpoints = build_remote_targets(node)
         self.objects = objects = build_object_store(
             node, path, self.vault_keys or own_keys, endpoints
@@ -144,7 +146,9 @@ class NodeEngine:
             endpoints,
             throttle,
             get_logger("holdfast.migration"),
-            lambda name, deadline: self.identity.changes.create_master_key(name, deadline=deadline),
+            lambda name, deadline: self.identity.directory_writer.create_master_key(
+                name, deadline=deadline
+            ),
         )
 
         self.pause = pause = RepairPauseFlag(path.documents)
@@ -177,9 +181,9 @@ class NodeEngine:
         return {
             RpcMethod.PREPARE: storage.handle_prepare,
             RpcMethod.COMMIT: storage.handle_commit,
-            RpcMethod.FINISH: storage.handle_finish,
+            RpcMethod.FINISH: storage.handle_write_outcome,
             RpcMethod.DRIVE_OPS: storage.handle_drive_ops,
-            RpcMethod.LOCK: storage.handle_lock,
+            RpcMethod.LOCK: storage.handle_lock_request,
             RpcMethod.IDENTITY: self._on_identity_change,
             RpcMethod.BUCKET: self._on_bucket_change
             if has_workers
@@ -188,8 +192,8 @@ class NodeEngine:
 
     def start(self, jobs: Iterable[PeriodicJob]) -> None:
         """Binds the drives, then starts the lock server, the identity service and `jobs`."""
-        self._bind_drives(self.topology)
-        self._start_services()
+        self._bind_drives_to_slots(self.topology)
+        self._start_node_wide_services()
         self.identity.start()
         for job in jobs:
             self.runner.start(job)
@@ -206,7 +210,7 @@ class NodeEngine:
             node.peers,
         )
 
-    def _start_services(self) -> None:
+    def _start_node_wide_services(self) -> None:
         """Starts the rollback check and the lock server, which other nodes wait for."""
 
         async def check(_deadline: float) -> None:
@@ -220,7 +224,7 @@ class NodeEngine:
         )
         self.locks.start()
 
-    def _build_identity_copies(self) -> LocalDirectoryCopies:
+    def _build_local_identity_store(self) -> LocalDirectoryCopies:
         return LocalDirectoryCopies(self._node.gate, self._node.clock)
 
     def _build_identity_broadcaster(self) -> VersionBroadcaster:
@@ -254,19 +258,19 @@ class NodeEngine:
             async with asyncio.timeout(ACCESS_LOG_FLUSH_S):
                 await self.objects.access_log.flush(everything=True)
         await self.identity.close()
-        await self._flush_unlocks()
+        await self._wait_for_unlock_delivery()
         await self.lock_service.aclose()
         await self.locks.stop()
 
-    async def _flush_unlocks(self) -> None:
+    async def _wait_for_unlock_delivery(self) -> None:
         """Waits until one-way unlocks have arrived, which a response to a later call on the same lane proves."""
         membership = self._node.membership
         deadline = self._node.clock.monotonic() + UNLOCK_FLUSH_S
         fan_out: FanOut[str, object] = FanOut()
         for peer in membership.online_peers():
             nothing = SetMember(peer, (), ())
-            fan_out.add(peer, self.cluster.run_ops(nothing, (), deadline=deadline))
-        await fan_out.wait_for_responsive(membership.is_quiet)
+            fan_out.add(peer, self.cluster.run_drive_ops(nothing, (), deadline=deadline))
+        await fan_out.wait_for_responsive_nodes(membership.has_no_recent_traffic)
 
     def apply_topology(self, topology: Topology, drives: tuple[DriveClassification, ...]) -> None:
         """Applies a changed topology (drives, pools or nodes) while requests continue."""
@@ -274,14 +278,14 @@ class NodeEngine:
         self.cluster.update_topology(topology)
         self.lock_service.servers = topology.lock_servers
         self.identity.set_node_count(len(topology.lock_servers))
-        self._bind_drives(topology)
+        self._bind_drives_to_slots(topology)
         for probe in drives:
             if probe.is_wrong_drive:
                 self._node.gate.bind_drive_id(probe.drive, b"")
 
-    def _bind_drives(self, topology: Topology) -> None:
+    def _bind_drives_to_slots(self, topology: Topology) -> None:
         # A write should survive the loss of a node (with one node, of a drive), as far as parity allows.
-        self._node.metrics.quorum.set_required_spares(
+        self._node.metrics.quorum.set_required_spare_shards(
             {
                 view.index: min(
                     view.drives_per_node if len(view.members) > 1 else 1, view.n - view.geometry.k
@@ -297,7 +301,7 @@ class NodeEngine:
         self.rollback_check.apply_topology(topology)
 
     async def _on_identity_change(self, _context: object, payload: bytes) -> bytes:
-        response = await self.identity.handle_announcement(payload)
+        response = await self.identity.handle_version_announcement(payload)
         if self._node.notify_identity_change is not None:
             deadline = self._node.clock.monotonic() + IDENTITY_CATCH_UP_TIMEOUT_S
             await self._node.notify_identity_change(payload, deadline)
@@ -311,18 +315,20 @@ class NodeEngine:
             raise TargetFailed("some workers of this node have not confirmed the change yet")
         return response
 
-    def _peer_client_counts(self) -> list[int]:
+    def _client_counts_of_peers(self) -> list[int]:
         membership = self._node.membership
-        return [membership.peer_value(peer, CLIENTS) for peer in membership.online_peers()]
+        return [
+            membership.peer_heartbeat_value(peer, CLIENTS) for peer in membership.online_peers()
+        ]
 
-    def publish_status(self) -> None:
-        metrics, publish = self._node.metrics, self._node.membership.publish
-        publish(DRIVES_REBUILDING, self._node.gate.rebuilding_mask())
-        publish(VIEW, self.cluster.node_view_number)
-        publish(CLIENTS, self.clients.sample())
+    def publish_heartbeat_values(self) -> None:
+        metrics, publish = self._node.metrics, self._node.membership.set_heartbeat_value
+        publish(DRIVES_REBUILDING, self._node.gate.rebuilding_drives_bitmask())
+        publish(VIEW, self.cluster.replacements_known_to_node)
+        publish(CLIENTS, self.clients.sample_request_count())
         for name, revision in self.rebalancer.heartbeat_fields().items():
             publish(name, revision)
-        publish(DRIVES_ONLINE, self._node.gate.online_mask())
+        publish(DRIVES_ONLINE, self._node.gate.online_drives_bitmask())
         publish(DRIVES_AVOIDED, self.cluster.own_avoided())
         metrics.locks.set_locks_held(self.locks.table.size)
         metrics.locks.set_locks_revoked(self.locks.table.broken)

@@ -38,7 +38,7 @@ class HttpAppDependencies(NodeComponents, Protocol):
 def build_console_app(node: HttpAppDependencies, s3: S3App) -> App:
     # Imported here to keep them out of the node's startup time.
     from node.console.app import create_console
-    from node.status.cluster_view import ClusterView
+    from node.status.cluster_view import ClusterAdminService
 
     logins, request = node.settings.openid_logins, node.machine.request
     return create_console(
@@ -49,8 +49,8 @@ def build_console_app(node: HttpAppDependencies, s3: S3App) -> App:
             node, OpenIdLoginFlow(logins, node.issuers, request, node.guard, node.clock, node.rng)
         ),
         lambda: node.require_engine().data_path.documents,
-        ClusterView(node, node.status_exchange),
-        cache(partial(_build_migration_admin, node, s3)),
+        ClusterAdminService(node, node.status_exchange),
+        cache(partial(_build_migration_admin_api, node, s3)),
         node.metrics.requests,
         node.clock,
         node.rng,
@@ -75,9 +75,9 @@ def build_minio_admin_app(node: HttpAppDependencies) -> App:
     from node.minio_admin.body_encryption import BodyCipher
     from node.minio_admin.rolling_restart import RollingRestart
     from node.minio_admin.types import HandlerDependencies
-    from node.status.cluster_view import ClusterView
+    from node.status.cluster_view import ClusterAdminService
 
-    view, log = ClusterView(node, node.status_exchange), get_logger("holdfast.madmin")
+    view, log = ClusterAdminService(node, node.status_exchange), get_logger("holdfast.madmin")
     services = HandlerDependencies(
         get_store=lambda: node.require_engine().migration.store,
         authorizer=_build_iam_client(node),
@@ -135,7 +135,7 @@ def build_iam_api(node: HttpAppDependencies) -> IamApi:
     )
 
 
-def _build_migration_admin(node: HttpAppDependencies, s3: S3App) -> MigrationAdmin:
+def _build_migration_admin_api(node: HttpAppDependencies, s3: S3App) -> MigrationAdmin:
     engine = node.require_engine()
     from node.migration.admin import MigrationAdmin  # loads the admin API's models
 
@@ -145,7 +145,7 @@ def _build_migration_admin(node: HttpAppDependencies, s3: S3App) -> MigrationAdm
         migration.job_store,
         migration.sources,
         s3.services,
-        engine.pools.nodes_below_level,
+        engine.pools.nodes_below_feature_level,
         node.clock,
         create_key=migration.create_key,
         wake=migration.worker.wake,

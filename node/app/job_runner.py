@@ -12,7 +12,7 @@ from node.guard.guard import Guard
 from node.guard.policy import JOBS
 from node.observe.log import Log
 from node.runtime.interfaces import Clock, Rng
-from node.runtime.scheduling import aligned_delay
+from node.runtime.scheduling import align_delay_to_tick
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,4 +81,4 @@ class JobRunner:
                 await self.run_once(job)
             # Jitter keeps the nodes from doing the same thing at the same moment.
             interval_s = job.interval_s * self._rng.uniform(0.8, 1.2)
-            await self._clock.sleep(aligned_delay(self._clock.monotonic(), interval_s))
+            await self._clock.sleep(align_delay_to_tick(self._clock.monotonic(), interval_s))

@@ -61,7 +61,7 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
             await engine.rebalancer.run_once()
 
     async def usage(deadline: float) -> None:
-        total = await engine.usages.refresh_total(deadline=deadline)
+        total = await engine.usages.refresh_cluster_total(deadline=deadline)
         if total is not None:
             objects = total.objects + total.older_versions
             node.metrics.buckets.set_usage(objects, total.size_bytes + total.older_bytes)
@@ -87,36 +87,38 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
         return check
 
     async def gauges() -> None:
-        engine.publish_status()
-        node.history.run_once()
-        node.alerts.run_once(node.status_exchange.median_peer_time)
+        engine.publish_heartbeat_values()
+        node.history.close_finished_intervals()
+        node.alerts.evaluate_if_due(node.status_exchange.median_peer_wall_clock)
 
     return (
         # cluster
-        make_job("gauges", GAUGES_INTERVAL_S, gauges),
+        make_periodic_job("gauges", GAUGES_INTERVAL_S, gauges),
         PeriodicJob(
             "peer_facts",
             STATUS_REPORT_INTERVAL_S,
             node.status_exchange.poll_peers,
             node.status_exchange.is_poll_due,
         ),
-        make_job("drive_review", BOOTSTRAP_REPORT_S, node.bootstrap.recheck_drives),
-        make_job("pools", POOLS_STEP_S, engine.pools.run_once, engine.pools.is_due),
-        make_job("smart", SMART_INTERVAL_S, smart),
-        *([make_job("vault_token", VAULT_TOKEN_READ_S, token.run_once)] if token else []),
+        make_periodic_job("drive_review", BOOTSTRAP_REPORT_S, node.bootstrap.recheck_drives),
+        make_periodic_job(
+            "pools", POOLS_STEP_S, engine.pools.run_once, engine.pools.has_pending_pool_addition
+        ),
+        make_periodic_job("smart", SMART_INTERVAL_S, smart),
+        *([make_periodic_job("vault_token", VAULT_TOKEN_READ_S, token.run_once)] if token else []),
         # repair
         PeriodicJob("pause", PAUSE_REFRESH_S, lambda deadline: pause.refresh(deadline=deadline)),
-        make_job("heal", REPAIR_INTERVAL_S, repair),
-        make_job("settle", RESOLVE_INTERVAL_S, engine.resolver.run_once),
-        make_job("collect", COLLECT_INTERVAL_S, engine.collector.run_once),
-        make_job("fill", REBUILD_INTERVAL_S, rebuild),
-        make_job(
+        make_periodic_job("heal", REPAIR_INTERVAL_S, repair),
+        make_periodic_job("settle", RESOLVE_INTERVAL_S, engine.resolver.run_once),
+        make_periodic_job("collect", COLLECT_INTERVAL_S, engine.collector.run_once),
+        make_periodic_job("fill", REBUILD_INTERVAL_S, rebuild),
+        make_periodic_job(
             "census",
             REDUNDANCY_SCAN_INTERVAL_S,
             lambda: engine.completion_check.run_once(now() + REDUNDANCY_SCAN_RUN_S),
         ),
-        make_job("scrub", SCRUB_INTERVAL_S, engine.scrubber.run_once),
-        make_job("move", REBALANCE_INTERVAL_S, rebalance),
+        make_periodic_job("scrub", SCRUB_INTERVAL_S, engine.scrubber.run_once),
+        make_periodic_job("move", REBALANCE_INTERVAL_S, rebalance),
         PeriodicJob(
             "upload_sweep",
             UPLOAD_SWEEP_S,
@@ -124,25 +126,27 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
         ),
         # bucket features
         PeriodicJob("usage", USAGE_REFRESH_S, usage),
-        make_job("lifecycle", LIFECYCLE_RUN_INTERVAL_S, engine.lifecycle.run_once, once_serving()),
-        make_job("cold", LIFECYCLE_RUN_INTERVAL_S, engine.cold.run_once, once_serving()),
-        make_job(
+        make_periodic_job(
+            "lifecycle", LIFECYCLE_RUN_INTERVAL_S, engine.lifecycle.run_once, once_serving()
+        ),
+        make_periodic_job("cold", LIFECYCLE_RUN_INTERVAL_S, engine.cold.run_once, once_serving()),
+        make_periodic_job(
             "inventory", INVENTORY_RUN_INTERVAL_S, engine.inventories.run_once, once_serving()
         ),
-        make_job(
+        make_periodic_job(
             "events",
             EVENTS_INTERVAL_S,
             engine.delivery.run_once,
-            once_serving(engine.delivery.is_due),
+            once_serving(engine.delivery.should_poll_now),
         ),
-        make_job(
+        make_periodic_job(
             "replication",
             EVENTS_INTERVAL_S,
             engine.replication.run_once,
-            once_serving(engine.replication.is_due),
+            once_serving(engine.replication.should_poll_now),
         ),
-        make_job("resync", RESYNC_INTERVAL_S, engine.resync.run_once, once_serving()),
-        make_job("migrate", MIGRATION_INTERVAL_S, engine.migration.worker.run_once),
+        make_periodic_job("resync", RESYNC_INTERVAL_S, engine.resync.run_once, once_serving()),
+        make_periodic_job("migrate", MIGRATION_INTERVAL_S, engine.migration.worker.run_once),
         PeriodicJob(
             "identity_refresh", KEY_USE_STORE_INTERVAL_S, backfill.run_once, backfill.is_due
         ),
@@ -157,9 +161,9 @@ def build_per_process_jobs(engine: NodeEngine) -> tuple[PeriodicJob, ...]:
             "readings",
             SHARD_KEEP_INTERVAL_S,
             engine.data_path.sources.active_reads.renew_shard_pins,
-            engine.data_path.sources.active_reads.needs_renewal,
+            engine.data_path.sources.active_reads.needs_pin_renewal,
         ),
-        make_job("access_log", ACCESS_LOG_INTERVAL_S, engine.objects.access_log.flush),
+        make_periodic_job("access_log", ACCESS_LOG_INTERVAL_S, engine.objects.access_log.flush),
         PeriodicJob(
             "key_uses",
             KEY_USE_STORE_INTERVAL_S,
@@ -169,7 +173,7 @@ def build_per_process_jobs(engine: NodeEngine) -> tuple[PeriodicJob, ...]:
     )
 
 
-def make_job(
+def make_periodic_job(
     name: str, interval_s: float, run: JobRun, is_due: Callable[[], bool] = lambda: True
 ) -> PeriodicJob:
     """Returns a job whose run sets its own deadlines."""

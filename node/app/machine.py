@@ -23,9 +23,9 @@ from node.runtime.interfaces import (
     PeerTransport,
     Rng,
 )
-from node.runtime.memory_usage import process_tree_bytes
-from node.runtime.mounts import may_adopt_drive
-from node.runtime.smart_health import predicts_failure
+from node.runtime.memory_usage import process_tree_memory_bytes
+from node.runtime.mounts import may_auto_format_drive
+from node.runtime.smart_health import smart_predicts_failure
 from node.runtime.system_resources import CpuThreadPool, SystemClock, SystemRng
 from node.runtime.tls import CertificateStore
 from node.s3.errors import bad_request_response
@@ -64,7 +64,7 @@ HeartbeatHandler = Callable[[bytes], bytes]
 App = Callable[[Scope, Receive, Send], Awaitable[None]]  # an ASGI application
 
 
-async def no_smart_data(_path: str) -> bool | None:
+async def read_smart_health_stub(_path: str) -> bool | None:
     return None
 
 
@@ -92,11 +92,13 @@ class Machine:
         default_factory=lambda: HttpClient().send
     )
     certificates: CertificateStore | None = None
-    smart: Callable[[str], Awaitable[bool | None]] = no_smart_data  # whether failure is predicted
+    smart: Callable[[str], Awaitable[bool | None]] = (
+        read_smart_health_stub  # whether failure is predicted
+    )
     memory: Callable[[], int] = int  # bytes in use, including the drive processes
 
 
-def build_system_machine(files: TlsFiles | None = None) -> Machine:
+def build_real_machine(files: TlsFiles | None = None) -> Machine:
     """Returns the production machine. Raises ConfigError if the certificate in `files` is unusable."""
     certificates = CertificateStore(files) if files is not None else None
     for_peers = certificates if certificates is not None and certificates.has_peer_tls else None
@@ -110,8 +112,8 @@ def build_system_machine(files: TlsFiles | None = None) -> Machine:
         drive=DriveProcess,
         peer_server=partial(GrpcServer, certificates=for_peers),
         web_server=partial(HttpServer, refusal=bad_request_response, tls=for_clients),
-        may_be_taken=may_adopt_drive,
+        may_be_taken=may_auto_format_drive,
         certificates=certificates,
-        smart=predicts_failure,
-        memory=process_tree_bytes,
+        smart=smart_predicts_failure,
+        memory=process_tree_memory_bytes,
     )

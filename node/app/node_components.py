@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Protocol
 
 from node.app.machine import ClosableCpuPool, Machine
-from node.cluster.bootstrap_rpc import RpcFormatAccess
+from node.cluster.bootstrap_rpc import RpcFormatFileClient
 from node.quorum.epoch_cache import EpochCache
 from node.runtime.arena import Arena
 from node.runtime.interfaces import Rng
@@ -14,14 +14,14 @@ from node.status import interfaces
 from node.status.reports import StatusExchange
 
 
-class NodeComponents(interfaces.StatusNode, Protocol):
+class NodeComponents(interfaces.NodeStatusSource, Protocol):
     """The components that a node has before cluster bootstrap. The `Node` class implements it."""
 
     machine: Machine
     rng: Rng
     cpu: ClosableCpuPool
     arena: Arena
-    drives: RpcFormatAccess
+    drives: RpcFormatFileClient
     status_exchange: StatusExchange
     epochs: EpochCache
     number: int  # of this process within the node; 0 is the main process
@@ -29,8 +29,8 @@ class NodeComponents(interfaces.StatusNode, Protocol):
     notify_bucket_change: Callable[[bytes, float], Awaitable[object]] | None
     notify_identity_change: Callable[[bytes, float], Awaitable[object]] | None
 
-    def request_counts(self) -> tuple[int, int]: ...
+    def active_and_total_requests(self) -> tuple[int, int]: ...
 
-    def oldest_worker_revisions(self) -> tuple[int, int]:
+    def oldest_worker_topology_revisions(self) -> tuple[int, int]:
         """Returns the oldest view and placement revision that a worker still uses."""
         ...

@@ -12,7 +12,7 @@ from functools import partial
 import uvloop
 
 from node.app import worker_process
-from node.app.storage_node import IncarnationSuperseded, Node
+from node.app.storage_node import Node, StaleIncarnationError
 from node.app.workers.fork_server import ForkServer
 from node.app.workers.launcher import ForkingLauncher, WorkerLauncher
 from node.config.settings import Settings
@@ -21,7 +21,7 @@ from node.drives.format_file import FormatError
 from node.errors import CannotListen, ConfigError
 from node.observe.log import configure, get_logger
 from node.runtime.drive_client import DriveProcess
-from node.runtime.shutdown import ShutdownSignal, exit_process, wait_for_drive_processes
+from node.runtime.shutdown import ShutdownSignal, exit_process, wait_for_drive_processes_exit
 from node.runtime.system_resources import freeze_gc, tune_malloc
 
 
@@ -36,14 +36,14 @@ async def run_until_shutdown(
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, shutdown.request)
     above = 0
-    environment = None if fork_server is None else partial(_build_worker_environment, fork_server)
+    environment = None if fork_server is None else partial(_build_worker_launcher, fork_server)
     while True:
         try:
             await _run_node(
                 Node(settings, above=above, ending=shutdown, environment=environment), shutdown
             )
             return 0
-        except IncarnationSuperseded as error:
+        except StaleIncarnationError as error:
             log.warning("restarting with a later incarnation", reason=str(error))
             above = error.current
         except (ConfigError, FormatError) as error:
@@ -52,12 +52,12 @@ async def run_until_shutdown(
             return 1 if isinstance(error, CannotListen) else 2
 
 
-def _exit_after_timeout(restart: bool) -> None:
+def _exit_on_shutdown_timeout(restart: bool) -> None:
     get_logger("holdfast.node").warning("shutdown timed out; exiting")
     exit_process(0, restart=restart)
 
 
-def _build_worker_environment(
+def _build_worker_launcher(
     fork_server: ForkServer, services: Sequence[DriveProcessClient]
 ) -> WorkerLauncher:
     return ForkingLauncher(
@@ -96,14 +96,14 @@ def serve(settings: Settings, fork_server: ForkServer | None = None) -> None:
     tune_malloc()
 
     async def run_and_exit() -> None:
-        status, shutdown = 1, ShutdownSignal(_exit_after_timeout)
+        status, shutdown = 1, ShutdownSignal(_exit_on_shutdown_timeout)
         try:
             status = await run_until_shutdown(settings, shutdown, fork_server)
         except Exception:  # the process must exit so that a service manager can restart it
             traceback.print_exc()
         if fork_server is not None:
             fork_server.close()
-        await wait_for_drive_processes()
+        await wait_for_drive_processes_exit()
         exit_process(status, restart=shutdown.restart)
 
     sys.setswitchinterval(0.0005)  # limits how long coding and hashing threads delay the event loop

@@ -19,20 +19,20 @@ from node.app.certificate_monitor import CertificateMonitor
 from node.app.engine import NodeEngine
 from node.app.http_apps import build_console_app, build_iam_api, build_minio_admin_app, build_s3_app
 from node.app.jobs import build_main_process_jobs
-from node.app.machine import App, AsgiServer, Machine, build_system_machine
-from node.app.topology_sync import sync_with_peers
+from node.app.machine import App, AsgiServer, Machine, build_real_machine
+from node.app.topology_sync import run_topology_sync_loop
 from node.app.workers.heartbeat_forwarding import ForwardingHeartbeatSender
 from node.app.workers.launcher import WorkerLauncher
 from node.app.workers.supervisor import NO_REVISION, WorkerSupervisor
 from node.cluster.bootstrap import ClusterBootstrap
-from node.cluster.bootstrap_rpc import ClusterHandshake, RpcFormatAccess
+from node.cluster.bootstrap_rpc import ClusterHandshake, RpcFormatFileClient
 from node.cluster.membership import Membership, PeerStatus
 from node.cluster.pools import LEVEL, LISTED
 from node.cluster.topology import build_topology
 from node.config.settings import Settings
 from node.config.volumes import volume_list_hash
 from node.console.lazy_loading import LazyConsole
-from node.drives.dispatcher import DriveDispatcher, DriveProcessClient, DriveState, LocalDrive
+from node.drives.dispatcher import DriveDispatcher, DriveProcessClient, DriveState, LocalDriveStatus
 from node.drives.format_file import DriveFormat, FormatError
 from node.drives.startup_classification import DriveClassification
 from node.errors import CannotListen, HoldfastError, Unavailable
@@ -68,7 +68,7 @@ class NodeNotReady(Unavailable):
     """The node is waiting for cluster bootstrap. The health page and the log give the cause."""
 
 
-class IncarnationSuperseded(HoldfastError):
+class StaleIncarnationError(HoldfastError):
     """A peer knows a later start time (incarnation) of this node, `current`, so the clock must have been set back."""
 
     def __init__(self, current: int) -> None:
@@ -98,7 +98,7 @@ class Node:
         """
         self.settings = settings
         self.shutdown = ending or ShutdownSignal()
-        self.machine = machine = machine or build_system_machine(settings.tls)
+        self.machine = machine = machine or build_real_machine(settings.tls)
         self.clock = machine.clock
         self.rng = machine.rng
         self.cpu = machine.cpu
@@ -128,9 +128,9 @@ class Node:
             reserve=settings.drive_reserve,
             shared=environment is not None,
         )
-        services = [machine.drive(path, self.arena, drives) for path in settings.local_paths]
+        services = [machine.drive(path, self.arena, drives) for path in settings.local_drive_paths]
         self.gate = DriveDispatcher(
-            list(zip(settings.local_paths, services, strict=True)),
+            list(zip(settings.local_drive_paths, services, strict=True)),
             self.guard,
             self.clock,
             self.metrics.drives,
@@ -170,16 +170,16 @@ class Node:
             observer=self.metrics.guard,
             roster=incarnations,
         )
-        self.guard.set_open_veto(
-            lambda target: self.membership.may_open_breaker(target, self.guard)
+        self.guard.set_breaker_open_veto(
+            lambda target: self.membership.may_open_circuit_breaker(target, self.guard)
         )
-        self.drives = RpcFormatAccess(settings.node, self.gate, self.peers)
+        self.drives = RpcFormatFileClient(settings.node, self.gate, self.peers)
         self.bootstrap = ClusterBootstrap(
             settings=settings,
             access=self.drives,
             clock=self.clock,
             rng=self.rng,
-            may_be_taken=self._may_adopt_drive,
+            may_be_taken=self._may_auto_format_drive,
             log=get_logger("holdfast.forming"),
         )
         self.handshake = ClusterHandshake(
@@ -199,7 +199,7 @@ class Node:
             clock=self.clock,
             rng=self.rng,
             set_request_id=request_id.set,
-            on_life=self.membership.record_activity,
+            on_life=self.membership.record_peer_activity,
         )
         self.health = HealthChecks(self._health_snapshot)
         self.trace: RingBuffer[TracedRequest] = RingBuffer(RECENT_REQUESTS)
@@ -208,7 +208,7 @@ class Node:
         self.issuers = IdTokenVerifier(machine.fetch, self.guard, self.clock)
         self._madmin = LazyConsole(partial(build_minio_admin_app, self), self.cpu)
         self.s3 = self._build_s3_app()
-        self.console = LazyConsole(self.make_console, self.cpu)
+        self.console = LazyConsole(self.build_console, self.cpu)
         self.audit = self._build_audit_log()
         on_beat = (
             self.membership.handle_heartbeat if self.supervisor is None else self._on_heartbeat
@@ -225,10 +225,10 @@ class Node:
     async def start(self) -> None:
         """Opens the ports and starts cluster bootstrap. Raises CannotListen if a port is unavailable."""
         self.gate.start()
-        self.membership.on_change(self.on_peer_status)
-        self.peers.on_link_failure(self._on_link_failure)
-        self.gate.on_state_change(self.on_drive_state)
-        self.gate.on_full_change(self._on_drive_full)
+        self.membership.add_peer_status_listener(self.on_peer_status_change)
+        self.peers.set_link_failure_callback(self._on_peer_connection_failure)
+        self.gate.add_state_listener(self.on_drive_state_change)
+        self.gate.add_drive_full_listener(self._log_drive_fullness_change)
         host, port = self.settings.peer_listen
         try:
             await self.peer_server.start(host, port)
@@ -243,12 +243,12 @@ class Node:
             self.supervisor.start()
         self.peers.start()
         self.membership.start()
-        self.membership.publish(LEVEL, self.settings.feature_level)
-        self.membership.publish(LISTED, volume_list_hash(self.settings.volumes))
+        self.membership.set_heartbeat_value(LEVEL, self.settings.feature_level)
+        self.membership.set_heartbeat_value(LISTED, volume_list_hash(self.settings.volumes))
         self._spawn_task(self._start_engine())
-        self._spawn_task(self._load_console())
+        self._spawn_task(self._preload_console_after_delay())
         if self.peers.peers:
-            self._spawn_task(sync_with_peers(self, self.supervisor))
+            self._spawn_task(run_topology_sync_loop(self, self.supervisor))
         if self.certificate_monitor is not None:
             self._spawn_task(self.certificate_monitor.run())
         if self.audit is not None:
@@ -267,7 +267,7 @@ class Node:
             return app
         return AuditMiddleware(app, self.audit, self.clock, self.settings)
 
-    async def _load_console(self) -> None:
+    async def _preload_console_after_delay(self) -> None:
         await self.clock.sleep(CONSOLE_LOAD_S)
         try:
             await self.console.load_app()
@@ -282,7 +282,7 @@ class Node:
             raise NodeNotReady(f"the node is {cause or 'waiting for its cluster'}")
         return self.engine
 
-    def make_console(self) -> App:
+    def build_console(self) -> App:
         return build_console_app(self, self.s3)
 
     def _build_s3_app(self) -> S3App:
@@ -295,8 +295,8 @@ class Node:
         self.engine = engine = NodeEngine(self, topology, keks)
         self.guard.requests.on_latency = engine.throttle.client_impact.record_request
         self.inbound.handlers |= engine.rpc_handlers
-        self.bootstrap.on_change(
-            self._on_format_change
+        self.bootstrap.add_format_listener(
+            self._on_cluster_format_change
         )  # also applies changes made during key derivation
         engine.start(build_main_process_jobs(self, engine))
         self.log.info(
@@ -347,7 +347,11 @@ class Node:
     # ---- state that includes the workers --------------------------------------------------------
     def _health_snapshot(self) -> ClusterSnapshot:
         found = build_health_snapshot(self)
-        if self.supervisor is None or found.not_ready_reason or not self.supervisor.is_starting:
+        if (
+            self.supervisor is None
+            or found.not_ready_reason
+            or not self.supervisor.are_workers_starting
+        ):
             return found
         return replace(found, not_ready_reason="its workers are starting")
 
@@ -355,17 +359,17 @@ class Node:
         workers = 0 if self.supervisor is None else self.supervisor.memory_used_bytes()
         return self.machine.memory() + workers
 
-    def request_counts(self) -> tuple[int, int]:
-        running, begun = self.guard.requests.get_counts()
+    def active_and_total_requests(self) -> tuple[int, int]:
+        running, begun = self.guard.requests.get_running_and_started()
         if self.supervisor is not None:
-            elsewhere = self.supervisor.request_counts()
+            elsewhere = self.supervisor.active_and_total_requests()
             return running + elsewhere[0], begun + elsewhere[1]
         return running, begun
 
-    def oldest_worker_revisions(self) -> tuple[int, int]:
+    def oldest_worker_topology_revisions(self) -> tuple[int, int]:
         if self.supervisor is None:
             return NO_REVISION, NO_REVISION
-        return self.supervisor.oldest_revisions()[1:]
+        return self.supervisor.oldest_topology_revisions()[1:]
 
     def _on_heartbeat(self, beat: bytes) -> bytes:
         answer = self.membership.handle_heartbeat(beat)
@@ -374,18 +378,18 @@ class Node:
         return answer
 
     # ---- bootstrap, peer and drive events -------------------------------------------------------
-    async def _may_adopt_drive(self, path: str) -> bool:
+    async def _may_auto_format_drive(self, path: str) -> bool:
         return await self.cpu.run(self.machine.may_be_taken, path)
 
-    def _on_format_change(
+    def _on_cluster_format_change(
         self, cluster: DriveFormat, drives: tuple[DriveClassification, ...]
     ) -> None:
         if self.supervisor is not None:
-            self.supervisor.forward_format(cluster, drives)
+            self.supervisor.forward_cluster_format(cluster, drives)
         if self.engine is not None:
             self.engine.apply_topology(build_topology(self.settings, cluster), drives)
 
-    def on_peer_status(self, peer: str, old: PeerStatus, new: PeerStatus) -> None:
+    def on_peer_status_change(self, peer: str, old: PeerStatus, new: PeerStatus) -> None:
         log = self.log.info if new is PeerStatus.UP else self.log.warning
         log("peer state changed", peer=peer, before=str(old), now=str(new))
         if new is PeerStatus.DEAD:
@@ -393,7 +397,7 @@ class Node:
         elif new is PeerStatus.UP:
             self.inbound.close_stale_sessions(peer)
 
-    def on_drive_state(self, drive: LocalDrive) -> None:
+    def on_drive_state_change(self, drive: LocalDriveStatus) -> None:
         if drive.state is DriveState.UNFORMATTED and self.engine is None:
             return  # healthy drives also look unformatted until bootstrap identifies them
         log = self.log.warning if drive.state not in _NORMAL_STATES else self.log.info
@@ -404,7 +408,7 @@ class Node:
             reason=drive.detail,
         )
 
-    def _on_drive_full(self, drive: LocalDrive) -> None:
+    def _log_drive_fullness_change(self, drive: LocalDriveStatus) -> None:
         assert drive.usage is not None
         if not drive.usage.full:
             self.log.info("drive has free space again", drive=drive.path)
@@ -417,10 +421,10 @@ class Node:
             remedy="delete objects or foreign files, or lower HOLDFAST_DRIVE_RESERVE",
         )
 
-    def _on_link_failure(self, peer: str, failure: LinkFailure) -> None:
+    def _on_peer_connection_failure(self, peer: str, failure: LinkFailure) -> None:
         self.log.warning("peer connection failed", peer=peer, reason=failure.message)
         if failure.current >= self.incarnation and not self._failed.done():
-            self._failed.set_exception(IncarnationSuperseded(failure.current))
+            self._failed.set_exception(StaleIncarnationError(failure.current))
 
     # ---- inbound calls --------------------------------------------------------------------------
     def _build_rpc_handlers(self) -> dict[RpcMethod, Handler]:
@@ -443,9 +447,9 @@ class Node:
     async def _handle_shard_upload(
         self, context: CallContext, header: bytes, data: AsyncIterator[bytes]
     ) -> bytes:
-        return await self.require_engine().storage.handle_upload(context, header, data)
+        return await self.require_engine().storage.handle_shard_upload(context, header, data)
 
     def _handle_shard_download(
         self, context: CallContext, header: bytes
     ) -> AsyncIterator[bytes | memoryview]:
-        return self.require_engine().storage.handle_download(context, header)
+        return self.require_engine().storage.handle_shard_download(context, header)

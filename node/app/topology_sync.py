@@ -9,13 +9,13 @@ from node.app.workers.supervisor import WorkerSupervisor
 from node.cluster.pools import CAPACITY, FREE, REVISION
 from node.errors import HoldfastError
 from node.limits import GIB, HANDSHAKE_REQUEST_TIMEOUT_S
-from node.runtime.scheduling import aligned_delay
+from node.runtime.scheduling import align_delay_to_tick
 
 REVISION_INTERVAL_S = 0.2  # between checks for a peer with a newer topology
 HANDSHAKE_INTERVAL_S = 5.0  # between handshakes with each peer
 
 
-async def sync_with_peers(node: NodeComponents, supervisor: WorkerSupervisor | None) -> None:
+async def run_topology_sync_loop(node: NodeComponents, supervisor: WorkerSupervisor | None) -> None:
     """Runs handshakes periodically, and immediately with a peer whose heartbeats show a newer topology."""
     last_handshake_at: dict[str, float] = {}
     while True:
@@ -25,27 +25,31 @@ async def sync_with_peers(node: NodeComponents, supervisor: WorkerSupervisor | N
             for p in alive
             if now - last_handshake_at.get(p, -HANDSHAKE_INTERVAL_S) >= HANDSHAKE_INTERVAL_S
         ]
-        due += [peer for peer in alive if peer not in due and _has_newer_topology(node, peer)][:1]
+        due += [peer for peer in alive if peer not in due and _peer_has_newer_topology(node, peer)][
+            :1
+        ]
         last_handshake_at.update(dict.fromkeys(due, now))
         if due:
-            await _handshake_all(node, due, now + HANDSHAKE_REQUEST_TIMEOUT_S)
+            await _handshake_with_peers(node, due, now + HANDSHAKE_REQUEST_TIMEOUT_S)
         cluster = node.bootstrap.cluster
         if cluster is not None:
-            if node.bootstrap.stored_revision < cluster.revision:
-                await node.bootstrap.store_format()
-            revision = node.bootstrap.stored_revision
+            if node.bootstrap.stored_format_revision < cluster.revision:
+                await node.bootstrap.write_format_to_local_drives()
+            revision = node.bootstrap.stored_format_revision
             if supervisor is not None:
-                revision = min(revision, supervisor.oldest_revisions()[0])
-            node.membership.publish(REVISION, revision)
-        if due or not node.membership.local_value(CAPACITY):
+                revision = min(revision, supervisor.oldest_topology_revisions()[0])
+            node.membership.set_heartbeat_value(REVISION, revision)
+        if due or not node.membership.local_heartbeat_value(CAPACITY):
             usages = [drive.usage for drive in node.gate.local_drives() if drive.usage]
             total_bytes = sum(usage.total_bytes for usage in usages)
-            node.membership.publish(CAPACITY, total_bytes // GIB)
-            node.membership.publish(FREE, sum(usage.free_bytes for usage in usages) // GIB)
-        await node.clock.sleep(aligned_delay(node.clock.monotonic(), REVISION_INTERVAL_S))
+            node.membership.set_heartbeat_value(CAPACITY, total_bytes // GIB)
+            node.membership.set_heartbeat_value(
+                FREE, sum(usage.free_bytes for usage in usages) // GIB
+            )
+        await node.clock.sleep(align_delay_to_tick(node.clock.monotonic(), REVISION_INTERVAL_S))
 
 
-async def _handshake_all(node: NodeComponents, peers: list[str], deadline: float) -> None:
+async def _handshake_with_peers(node: NodeComponents, peers: list[str], deadline: float) -> None:
     """Runs the handshakes concurrently, so that an unresponsive peer does not delay the others."""
     handshakes = [
         node.handshake.exchange_handshakes(p, node.peers, deadline=deadline) for p in peers
@@ -55,6 +59,6 @@ async def _handshake_all(node: NodeComponents, peers: list[str], deadline: float
             raise result
 
 
-def _has_newer_topology(node: NodeComponents, peer: str) -> bool:
-    known = node.bootstrap.known_revision
-    return node.membership.peer_value(peer, REVISION) > known
+def _peer_has_newer_topology(node: NodeComponents, peer: str) -> bool:
+    known = node.bootstrap.known_format_revision
+    return node.membership.peer_heartbeat_value(peer, REVISION) > known

@@ -21,7 +21,7 @@ from node.app.audit import AuditSink
 from node.app.engine import NodeEngine
 from node.app.http_apps import build_s3_app
 from node.app.job_runner import PeriodicJob
-from node.app.jobs import build_per_process_jobs, make_job
+from node.app.jobs import build_per_process_jobs, make_periodic_job
 from node.app.machine import Machine
 from node.app.storage_node import Node
 from node.app.workers import messages
@@ -40,7 +40,7 @@ from node.errors import ConfigError, TargetFailed
 from node.iam_api.api import IamApi
 from node.identity.directory_encryption import KeyEncryptionKeys
 from node.identity.local_copies import LocalDirectoryCopies
-from node.identity.replica import decode_announcement
+from node.identity.replica import decode_version_announcement
 from node.identity.service import derive_node_keks
 from node.limits import (
     ARCHIVE_BYTES,
@@ -54,7 +54,7 @@ from node.limits import (
 from node.observe.log import recent
 from node.observe.worker_metrics import MetricsReporter
 from node.rpc.errors import PeerRefused
-from node.runtime.scheduling import aligned_delay
+from node.runtime.scheduling import align_delay_to_tick
 from node.s3.app import S3App
 
 REPORT_INTERVAL_S = 0.5  # between reports to the main process
@@ -80,7 +80,7 @@ class S3Worker(Node):
         self._main: MessageChannel | None = None
         self.stopping = asyncio.Event()
         self._serves = asyncio.Event()
-        self._format: messages.FormatUpdate | None = None
+        self._format: messages.ClusterFormatUpdate | None = None
         self._format_known = asyncio.Event()
         self.announced_identities = 0
         self.audit_full = False
@@ -89,29 +89,29 @@ class S3Worker(Node):
         super().__init__(settings, machine, incarnation=start.incarnation, number=start.number)
         self.epochs = self._written = SharedEpochCache(forward_observed=False)
         self.notify_bucket_change = self._forward_bucket_change
-        self.guard.requests.on_latency = self._record_latency
+        self.guard.requests.on_latency = self._record_request_latency
         self._metric_sender = MetricsReporter(self.metrics)
         self._last_seen_at = self.clock.monotonic()
 
     # ---- messages from the main process ---------------------------------------------------------
-    def request_main(self, subject: int, payload: bytes) -> asyncio.Future[bytes]:
+    def call_main_process(self, subject: int, payload: bytes) -> asyncio.Future[bytes]:
         if self._main is None:
             raise TargetFailed("the worker is still starting")
         return self._main.request(subject, payload)
 
-    def notify_main(self, subject: int, payload: bytes) -> None:
+    def notify_main_process(self, subject: int, payload: bytes) -> None:
         if self._main is not None:
             self._main.notify(subject, payload)
 
     async def _forward_bucket_change(self, notice: bytes, deadline: float) -> None:
         with contextlib.suppress(TimeoutError):  # treated like an unresponsive peer
             async with asyncio.timeout(deadline - self.clock.monotonic()):
-                await self.request_main(MessageType.BUCKET, notice)
+                await self.call_main_process(MessageType.BUCKET, notice)
 
     def _build_message_handlers(self) -> Handlers:
         return {
             MessageType.STATE: self._on_state_update,
-            MessageType.FORMAT: self._on_format_update,
+            MessageType.FORMAT: self._on_cluster_format_update,
             MessageType.IDENTITY: self._on_identity_change,
             MessageType.BUCKET: self._on_bucket_change,
             MessageType.STOP: self._on_stop,
@@ -126,36 +126,38 @@ class S3Worker(Node):
                     self.membership.on_heartbeat_response(peer, beat, rtt_s)
                 else:
                     self.membership.handle_heartbeat(beat)
-        self.membership.check_peers()
+        self.membership.update_peer_statuses()
         self.announced_identities = max(self.announced_identities, update.identity)
         self.audit_full = update.audit_full
         for set_index, key, epoch, is_object in update.written:
-            self.epochs.observe_commit(set_index, key, epoch, is_object=is_object)
-        if written := self._written.pop_unsent():
-            self.notify_main(MessageType.WROTE, messages.encode(written))
+            self.epochs.record_commit_notification(set_index, key, epoch, is_object=is_object)
+        if written := self._written.pop_epoch_updates():
+            self.notify_main_process(MessageType.WROTE, messages.encode(written))
         return b""
 
-    def _on_format_update(self, payload: bytes) -> bytes:
+    def _on_cluster_format_update(self, payload: bytes) -> bytes:
         self._format = update = messages.decode_format_update(payload)
         self.bootstrap.cluster = cluster = decode_format(update.format)
         self._format_known.set()
         if self.engine is not None:
             self.engine.apply_topology(build_topology(self.settings, cluster), ())
-            self._unbind_foreign_drives()
-            self._send_report()
+            self._detach_non_member_drives()
+            self._send_activity_report()
         return b""
 
-    def _unbind_foreign_drives(self) -> None:
+    def _detach_non_member_drives(self) -> None:
         assert self._format is not None
         for drive in self._format.left_out:
             self.gate.bind_drive_id(drive, b"")
 
     async def _on_identity_change(self, payload: bytes) -> bytes:
         # From now on, no request is authenticated against an older version.
-        self.announced_identities = max(self.announced_identities, decode_announcement(payload))
+        self.announced_identities = max(
+            self.announced_identities, decode_version_announcement(payload)
+        )
         if self.engine is None:
             return b""  # the identities have not been loaded yet
-        return await self.engine.identity.handle_announcement(payload)
+        return await self.engine.identity.handle_version_announcement(payload)
 
     def _on_bucket_change(self, payload: bytes) -> bytes:
         return (
@@ -172,14 +174,14 @@ class S3Worker(Node):
         self.gate.start()
         self._main = await self._connect(self._build_message_handlers())
         self.peers.start()
-        self.membership.publish(LEVEL, self.settings.feature_level)
+        self.membership.set_heartbeat_value(LEVEL, self.settings.feature_level)
         self._spawn_task(self._start_engine())
         if not self._listen_early:
             await asyncio.wait_for(self._serves.wait(), WORKER_START_TIMEOUT_S)
         await self._start_http_server(self.s3, *self.settings.s3_listen)
         self._spawn_task(self._report_periodically())
 
-    async def wait_for_main_exit(self) -> None:
+    async def wait_for_main_process_exit(self) -> None:
         assert self._main is not None
         await asyncio.shield(self._main.lost)
 
@@ -193,21 +195,21 @@ class S3Worker(Node):
         )
         self.engine = engine = WorkerEngine(self, topology, keks)
         engine.start(_build_worker_jobs(self, engine))
-        self._unbind_foreign_drives()
+        self._detach_non_member_drives()
         self._serves.set()
-        self._send_report()
+        self._send_activity_report()
 
-    def _record_latency(self, seconds: float) -> None:
+    def _record_request_latency(self, seconds: float) -> None:
         self._latencies.append((self.clock.monotonic() - seconds, seconds))
 
     async def _report_periodically(self) -> None:
         """Sends reports, checks that the main process responds, and reloads the certificate."""
         certificates, renew_at = self.machine.certificates, 0.0
         while True:
-            pause_s = aligned_delay(self.clock.monotonic(), REPORT_INTERVAL_S)
+            pause_s = align_delay_to_tick(self.clock.monotonic(), REPORT_INTERVAL_S)
             due = self.clock.monotonic() + pause_s
             await self.clock.sleep(pause_s)
-            self._send_report()
+            self._send_activity_report()
             now = self.clock.monotonic()
             if now - due > _STALL_S:
                 self._last_seen_at = now  # messages that arrived during the stall are still unread
@@ -218,12 +220,12 @@ class S3Worker(Node):
                 with contextlib.suppress(ConfigError, OSError):  # the main process logs the error
                     await certificates.reload()
 
-    def _send_report(self) -> None:
+    def _send_activity_report(self) -> None:
         engine, cluster = self.engine, self.bootstrap.cluster
-        running, begun = self.guard.requests.get_counts()
-        lines, self._lines_at = recent.read_page(self._lines_at, _match_all, RECENT_LOG_LINES)
+        running, begun = self.guard.requests.get_running_and_started()
+        lines, self._lines_at = recent.read_page(self._lines_at, _always_true, RECENT_LOG_LINES)
         requests, self._requests_at = self.trace.read_page(
-            self._requests_at, _match_all, RECENT_REQUESTS
+            self._requests_at, _always_true, RECENT_REQUESTS
         )
         kept = -(-RECENT_REQUESTS // self.settings.workers)  # this worker's share of the trace
         report = messages.WorkerReport(
@@ -233,23 +235,25 @@ class S3Worker(Node):
             begun=begun,
             took=tuple(self._latencies),
             revision=NO_REVISION if cluster is None else cluster.revision,
-            view=NO_REVISION if engine is None else engine.cluster.view_number,
-            placement=NO_REVISION if engine is None else engine.cluster.oldest_revision(),
+            view=NO_REVISION if engine is None else engine.cluster.replacements_known_to_process,
+            placement=NO_REVISION
+            if engine is None
+            else engine.cluster.oldest_placement_revision_in_use(),
             share=self._metric_sender.build_report(),
             lines=lines,
             requests=requests[-kept:],
         )
         self._latencies.clear()
-        self.notify_main(MessageType.REPORT, messages.encode(report))
+        self.notify_main_process(MessageType.REPORT, messages.encode(report))
 
     def _build_audit_log(self) -> AuditSink | None:
         return None if self.settings.audit is None else ForwardedAuditLog(self)
 
     def _build_s3_app(self) -> S3App:
         """Returns the S3 application with health, metrics, IAM and admin requests relayed to the main process."""
-        iam = RequestRelay(self.request_main, IamApi.matches_request, QUERY_BODY_BYTES)
-        minio_admin = RequestRelay(self.request_main, max_bytes=ARCHIVE_BYTES)
-        return build_s3_app(self, iam, minio_admin, RequestRelay(self.request_main))
+        iam = RequestRelay(self.call_main_process, IamApi.is_iam_request, QUERY_BODY_BYTES)
+        minio_admin = RequestRelay(self.call_main_process, max_bytes=ARCHIVE_BYTES)
+        return build_s3_app(self, iam, minio_admin, RequestRelay(self.call_main_process))
 
 
 class ForwardedAuditLog:
@@ -264,7 +268,7 @@ class ForwardedAuditLog:
         return self._worker.audit_full
 
     def append(self, line: bytes) -> None:
-        self._worker.notify_main(MessageType.AUDIT, line)
+        self._worker.notify_main_process(MessageType.AUDIT, line)
 
     async def run(self) -> None:
         pass
@@ -288,29 +292,31 @@ class ForwardedLockServer(LockServer):
         self._worker = worker
 
     async def handle_request(self, message: Request) -> Reply:
-        return await self.handle_encoded(encode_message(message))
+        return await self.handle_encoded_request(encode_message(message))
 
-    def handle_encoded(self, data: bytes) -> asyncio.Future[Reply]:
-        found: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
-        pending = self._worker.request_main(MessageType.LOCK, data)
-        pending.add_done_callback(lambda done: _resolve_lock_reply(done, found))
-        return found
+    def handle_encoded_request(self, data: bytes) -> asyncio.Future[Reply]:
+        reply_future: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
+        pending = self._worker.call_main_process(MessageType.LOCK, data)
+        pending.add_done_callback(lambda done: _complete_lock_reply_future(done, reply_future))
+        return reply_future
 
-    def handle_one_way(self, data: bytes) -> None:
-        self._worker.notify_main(MessageType.LOCK, data)
+    def handle_one_way_request(self, data: bytes) -> None:
+        self._worker.notify_main_process(MessageType.LOCK, data)
 
 
-def _resolve_lock_reply(done: asyncio.Future[bytes], found: asyncio.Future[Reply]) -> None:
-    if found.done():
+def _complete_lock_reply_future(
+    done: asyncio.Future[bytes], reply_future: asyncio.Future[Reply]
+) -> None:
+    if reply_future.done():
         return
     if (error := done.exception()) is not None:
-        found.set_exception(error)
+        reply_future.set_exception(error)
         return
     reply = decode_message(done.result())
     if isinstance(reply, Request):
-        found.set_exception(TargetFailed("the lock server responded with a request"))
+        reply_future.set_exception(TargetFailed("the lock server responded with a request"))
     else:
-        found.set_result(reply)
+        reply_future.set_result(reply)
 
 
 class WorkerEngine(NodeEngine):
@@ -323,17 +329,17 @@ class WorkerEngine(NodeEngine):
     def _build_lock_server(self) -> LockServer:
         return ForwardedLockServer(self._worker, self.topology)
 
-    def _start_services(self) -> None:
+    def _start_node_wide_services(self) -> None:
         """Does nothing: the main process runs the rollback check and the lock server."""
 
-    def _build_identity_copies(self) -> LocalDirectoryCopies:
-        return _ReadOnlyIdentityCopies(self._worker.gate, self._worker.clock)
+    def _build_local_identity_store(self) -> LocalDirectoryCopies:
+        return _ReadOnlyIdentityStore(self._worker.gate, self._worker.clock)
 
     def _highest_identity_version(self) -> int:
         return max(super()._highest_identity_version(), self._worker.announced_identities)
 
 
-class _ReadOnlyIdentityCopies(LocalDirectoryCopies):
+class _ReadOnlyIdentityStore(LocalDirectoryCopies):
     """Reads the drives' copies of the identities. Only the main process writes them."""
 
     async def write(self, version: int, data: bytes) -> None:
@@ -344,8 +350,11 @@ def _build_worker_jobs(worker: S3Worker, engine: NodeEngine) -> Iterable[Periodi
     async def evaluate_peers() -> None:
         engine.cluster.latencies.update_slow_nodes(worker.metrics.quorum)
 
-    return (make_job("gauges", GAUGES_INTERVAL_S, evaluate_peers), *build_per_process_jobs(engine))
+    return (
+        make_periodic_job("gauges", GAUGES_INTERVAL_S, evaluate_peers),
+        *build_per_process_jobs(engine),
+    )
 
 
-def _match_all(_item: object) -> bool:
+def _always_true(_item: object) -> bool:
     return True

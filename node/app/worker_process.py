@@ -13,7 +13,7 @@ from typing import Any
 
 import uvloop
 
-from node.app.machine import Machine, build_system_machine
+from node.app.machine import Machine, build_real_machine
 from node.app.worker import S3Worker
 from node.app.workers import messages
 from node.app.workers.ipc_channel import SocketChannel
@@ -35,7 +35,7 @@ def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> No
     configure(settings.log_level, node=settings.node)
     start = messages.decode_start(message)
     connection, drive_socket, listener = (socket.socket(fileno=each) for each in descriptors[:3])
-    drives = [WorkerDriveClient(path) for path in settings.local_paths]
+    drives = [WorkerDriveClient(path) for path in settings.local_drive_paths]
 
     async def serve_until_stopped() -> None:
         machine = _build_worker_machine(settings, start, drives, listener, descriptors[3])
@@ -51,7 +51,7 @@ def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> No
         ends: list[asyncio.Future[Any]] = [
             asyncio.ensure_future(each)
             for each in (
-                worker.wait_for_main_exit(),
+                worker.wait_for_main_process_exit(),
                 worker.wait_for_failure(),
                 worker.stopping.wait(),
             )
@@ -86,11 +86,11 @@ def _build_worker_machine(
     arena: int,
 ) -> Machine:
     """Uses the inherited sockets and memory. A worker never starts the heartbeat sender or the peer server."""
-    system = build_system_machine(settings.tls)
+    system = build_real_machine(settings.tls)
     for_clients = None if system.certificates is None else system.certificates.context
     return replace(
         system,
-        drive=lambda path, _arena, _settings: drives[settings.local_paths.index(path)],
+        drive=lambda path, _arena, _settings: drives[settings.local_drive_paths.index(path)],
         web_server=lambda app, host, port: HttpServer(
             app, host, port, refusal=bad_request_response, tls=for_clients, listener=listener
         ),
@@ -107,4 +107,4 @@ def _receive_drive_connection(drive_socket: socket.socket, drives: list[WorkerDr
     if not data:
         asyncio.get_running_loop().remove_reader(drive_socket.fileno())
     for descriptor in descriptors:
-        drives[int.from_bytes(data, "big")].attach(socket.socket(fileno=descriptor))
+        drives[int.from_bytes(data, "big")].replace_connection(socket.socket(fileno=descriptor))

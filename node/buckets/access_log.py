@@ -73,17 +73,21 @@ class AccessLog:
         self._buffers: dict[_Destination, _LineBuffer] = {}
         self._size_bytes = 0
 
-    def record_request(self, info: BucketInfo, line: Callable[[BucketInfo], str]) -> None:
-        """Buffers a line. `line` is called only if the bucket has logging enabled."""
+    def record_request(self, info: BucketInfo, format_line: Callable[[BucketInfo], str]) -> None:
+        """Buffers a line. `format_line` is called only if the bucket has logging enabled."""
         setting = info.settings.get(TARGET)
         if not setting:
             return
-        data = line(info).encode() + b"\n"
+        data = format_line(info).encode() + b"\n"
         if self._size_bytes + len(data) > ACCESS_LOG_WAITING_BYTES:
             self._observer.count_dropped_log_lines(1)
             return
         target = _decoder.decode(setting)
-        day = self._format_now("%Y/%m/%d") if target.dates is PartitionDateSource.EVENT else ""
+        day = (
+            self._format_current_time("%Y/%m/%d")
+            if target.dates is PartitionDateSource.EVENT
+            else ""
+        )
         buffer = self._buffers.setdefault(
             (info.owner, target, day), _LineBuffer(self._clock.monotonic())
         )
@@ -125,12 +129,12 @@ class AccessLog:
 
     def _new_object_name(self, target: LogDestination, day: str) -> str:
         """Returns an object name in the AWS format: a timestamp and a unique suffix."""
-        moment = self._format_now("%Y-%m-%d-%H-%M-%S")
+        moment = self._format_current_time("%Y-%m-%d-%H-%M-%S")
         if target.dates is PartitionDateSource.EVENT:
             moment = f"{day}/{day.replace('/', '-')}-00-00-00"
         elif target.dates is PartitionDateSource.DELIVERY:
-            moment = self._format_now("%Y/%m/%d/") + moment
+            moment = self._format_current_time("%Y/%m/%d/") + moment
         return f"{moment}-{self._rng.bytes(8).hex().upper()}"
 
-    def _format_now(self, form: str) -> str:
-        return time.strftime(form, time.gmtime(self._clock.now()))
+    def _format_current_time(self, time_format: str) -> str:
+        return time.strftime(time_format, time.gmtime(self._clock.now()))

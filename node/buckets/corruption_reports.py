@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable
 
 from node.errors import DataCorrupt
 from node.model.objects import MemoryCredit, ObjectReader
-from node.model.versions import VERSION_PREFIX, public_id
+from node.model.versions import VERSION_PREFIX, version_id_or_null
 from node.observe.log import get_logger
 from node.protocol.record import Record, split_catalog_key
 from node.quorum.erasure_sets import SYSTEM_BUCKET
@@ -21,7 +21,7 @@ def log_corrupt_object(name: bytes, record: Record, error: DataCorrupt) -> None:
         "object data corrupt",
         bucket=bucket,
         key=key,
-        version_id=public_id(record),
+        version_id=version_id_or_null(record),
         reason=str(error),
     )
 
@@ -29,11 +29,11 @@ def log_corrupt_object(name: bytes, record: Record, error: DataCorrupt) -> None:
 class CorruptionReportingReader:
     """Wraps an `ObjectReader` and calls `report` if its data is corrupt."""
 
-    def __init__(self, reading: ObjectReader, report: Callable[[DataCorrupt], None]) -> None:
-        self.record = reading.record
-        self.start = reading.start
-        self.end = reading.end
-        self._reading = reading
+    def __init__(self, reader: ObjectReader, report: Callable[[DataCorrupt], None]) -> None:
+        self.record = reader.record
+        self.start = reader.start
+        self.end = reader.end
+        self._reading = reader
         self._report = report
 
     @property

@@ -38,7 +38,7 @@ from node.model.encryption import (
     EncryptionSettings,
     SseMethod,
 )
-from node.model.objects import Body, BodyResult, MemoryCredit, ObjectReader
+from node.model.objects import Body, BodyDigests, MemoryCredit, ObjectReader
 from node.protocol.record import Record
 from node.runtime.interfaces import Rng
 
@@ -75,8 +75,8 @@ class EncryptingBody:
         self.size = body.size
         self.checksum = body.checksum
 
-    def add_checksum(self, algorithm: str) -> None:
-        self._body.add_checksum(algorithm)
+    def enable_checksum(self, algorithm: str) -> None:
+        self._body.enable_checksum(algorithm)
 
     async def readinto(self, view: memoryview) -> int:
         return await self._body.readinto(view)
@@ -85,8 +85,8 @@ class EncryptingBody:
         self._body.update_digests(view)
         view[:] = self._encryptor.update(view)  # the library cannot encrypt in place
 
-    async def finish(self) -> BodyResult:
-        return await self._body.finish()
+    async def finish_and_verify(self) -> BodyDigests:
+        return await self._body.finish_and_verify()
 
     def finish_encryption(self) -> str:
         """Returns the nonce and tag as stored in the record. Call it after the last chunk."""
@@ -113,30 +113,30 @@ class DataKeyManager:
         return EncryptingBody(body, key.key, self._rng.bytes(NONCE_BYTES))
 
     async def create_data_key(
-        self, info: BucketInfo, wanted: EncryptionSettings | None, *, provisional: bool = False
+        self, info: BucketInfo, requested: EncryptionSettings | None, *, provisional: bool = False
     ) -> ObjectEncryptionKey | None:
         """Returns a data key for the requested encryption or the bucket's default, or None if there is neither.
 
         To store a body before the commit, ask for a `provisional` key and call `rewrap_data_key` afterwards.
         """
-        wanted = wanted or default_encryption(info)
-        if wanted is None:
+        requested = requested or default_encryption(info)
+        if requested is None:
             return None
         key = self._rng.bytes(KEY_BYTES)
-        if wanted.customer_key:
-            wrapped = wrap_key(wanted.customer_key, key, self._rng.bytes(NONCE_BYTES))
+        if requested.customer_key:
+            wrapped = wrap_key(requested.customer_key, key, self._rng.bytes(NONCE_BYTES))
             return ObjectEncryptionKey(
                 key,
                 {
                     METHOD: SseMethod.CUSTOMER,
                     WRAPPED: _to_base64(wrapped),
-                    KEY_MD5: customer_key_md5(wanted.customer_key),
+                    KEY_MD5: customer_key_md5(requested.customer_key),
                 },
             )
-        key_id, wrapped = await self._ring.wrap(wanted.key_id, key, wanted.context)
-        system = {METHOD: wanted.method, WRAPPED: _to_base64(wrapped), KEY_ID: key_id}
-        if wanted.context:
-            system[CONTEXT] = wanted.context
+        key_id, wrapped = await self._ring.wrap(requested.key_id, key, requested.context)
+        system = {METHOD: requested.method, WRAPPED: _to_base64(wrapped), KEY_ID: key_id}
+        if requested.context:
+            system[CONTEXT] = requested.context
         return ObjectEncryptionKey(
             key, system if provisional else await self.rewrap_data_key(system)
         )
@@ -149,7 +149,7 @@ class DataKeyManager:
         wrapped = await self._ring.rewrap(system[KEY_ID], wrapped, system.get(CONTEXT, ""))
         return {**system, WRAPPED: _to_base64(wrapped)}
 
-    async def check_master_key(self, upload: Record) -> None:
+    async def check_upload_master_key(self, upload: Record) -> None:
         """Raises if the upload's master key was withdrawn, so that the upload could not be completed."""
         if KEY_ID in upload.system:
             await self._ring.check_can_unwrap(
@@ -225,7 +225,7 @@ def get_data_key_metadata(record: Record) -> dict[str, str]:
     return {name: record.system[name] for name in _KEPT if name in record.system}
 
 
-def merge_part_encryption(upload: Record, parts: Iterable[Record]) -> dict[str, str]:
+def merge_part_encryption_metadata(upload: Record, parts: Iterable[Record]) -> dict[str, str]:
     """Returns the encryption annotations of a completed multipart upload. `parts` must be in order."""
     if METHOD not in upload.system:
         return {}

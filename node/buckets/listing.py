@@ -44,13 +44,13 @@ class _PageEnd:
         """The sort position. A common prefix sorts after all of its keys, where its scan resumes."""
         return (_prefix_upper_bound(self.key), 0) if self.group else (self.key, 1)
 
-    def covers(self, key: bytes, group: bool) -> bool:
+    def covers_entry(self, key: bytes, group: bool) -> bool:
         """Returns whether the page covers a name. A common prefix counts from its start: any key may prove it."""
         if group:
             return key <= self.key
         return (key, 1) <= self.sort_position
 
-    def resume_cursor(self, prefix: bytes, delimiter: bytes) -> bytes:
+    def next_page_cursor(self, prefix: bytes, delimiter: bytes) -> bytes:
         """Returns where the scan resumes. A key that equals its common prefix must not skip the whole prefix."""
         if not self.group and common_prefix(self.key, prefix, delimiter) == self.key:
             return self.key + b"\0"  # sorts before the next key: keys contain no NUL
@@ -149,7 +149,7 @@ class KeyLister:
                 proven |= one.proven
             all_in_reach = one.page_end is page_end
             for name, entry in one.newest.items():
-                if all_in_reach or page_end is None or page_end.covers(*name):
+                if all_in_reach or page_end is None or page_end.covers_entry(*name):
                     known = found.get(name)
                     if known is None or entry.epoch > known[1].epoch:
                         found[name] = (view, entry)
@@ -158,13 +158,13 @@ class KeyLister:
             key, (view, entry) = name[0], found[name]
             if entry.kind == _GROUP:
                 # One drive's entry is not enough: it may have missed the deletes.
-                if key in proven or await self._has_key_under(bucket, key, None, deadline):
+                if key in proven or await self._has_key_with_prefix(bucket, key, None, deadline):
                     live.append(entry)
                 continue
             resolved = (
                 entry
                 if entry.decided
-                else await self._resolve_in_doubt(view, bucket, entry, deadline)
+                else await self._resolve_in_doubt_entry(view, bucket, entry, deadline)
             )
             if resolved.kind == RecordKind.OBJECT or (
                 markers and resolved.kind == RecordKind.MARKER
@@ -172,7 +172,7 @@ class KeyLister:
                 live.append(
                     _roll_up_to_prefix(resolved, prefix, delimiter) if delimiter else resolved
                 )
-        return live, None if page_end is None else page_end.resume_cursor(prefix, delimiter)
+        return live, None if page_end is None else page_end.next_page_cursor(prefix, delimiter)
 
     async def scan_system_bucket(
         self,
@@ -198,13 +198,15 @@ class KeyLister:
             for entry in entries:
                 yield entry
 
-    async def _resolve_in_doubt(
+    async def _resolve_in_doubt_entry(
         self, view: SetView, bucket: str, entry: drive_ops.ListingEntry, deadline: float
     ) -> drive_ops.ListingEntry:
         """Returns the entry of the current version of a key whose newest write is in doubt."""
         key = bucket.encode() + b"\0" + entry.key
-        former = view.previous_placement(bucket, entry.key.decode())
-        found = await self._lookup.find_in_either_set(view, key, former, deadline=deadline)
+        former = view.previous_set_for_key(bucket, entry.key.decode())
+        found = await self._lookup.find_in_current_or_previous_set(
+            view, key, former, deadline=deadline
+        )
         record = found.record
         if record is None:
             return drive_ops.ListingEntry(entry.key, RecordKind.TOMBSTONE)
@@ -222,7 +224,7 @@ class KeyLister:
             records.storage_class_of(record),
         )
 
-    async def _has_key_under(
+    async def _has_key_with_prefix(
         self,
         bucket: str,
         prefix: bytes,
@@ -252,7 +254,7 @@ class KeyLister:
         self, bucket: str, *, markers: bool = False, only: Slots | None = None, deadline: float
     ) -> bool:
         """Returns whether the bucket has a key. With `markers`, a current delete marker counts too."""
-        return await self._has_key_under(bucket, b"", only, deadline, markers=markers)
+        return await self._has_key_with_prefix(bucket, b"", only, deadline, markers=markers)
 
     async def _scan_set(
         self, view: SetView, scan: drive_ops.Scan, only: Slots | None, deadline: float
@@ -260,7 +262,7 @@ class KeyLister:
         drives = frozenset(range(view.n) if only is None else only[view.index])
         scanned = QuorumPageFetcher(self._cluster, view, scan, drives, deadline)
         if scan.limit > _FEW:
-            await scanned.fetch_reference_page()
+            await scanned.fetch_page_from_one_drive()
         await scanned.fetch_until_quorum()
         if len(scanned.pages) < view.read_quorum:
             raise QuorumLost(
@@ -288,7 +290,7 @@ def _merge_pages(pages: list[drive_ops.ListingPage]) -> _SetListing:
     for page in pages:
         for entry in page.entries:
             name = (entry.key, entry.kind == _GROUP)
-            if not alike and page_end is not None and not page_end.covers(*name):
+            if not alike and page_end is not None and not page_end.covers_entry(*name):
                 continue
             if entry.kind == _GROUP:
                 prefix_epochs.setdefault(entry.key, []).append(entry.epoch)

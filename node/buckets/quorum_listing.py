@@ -38,11 +38,11 @@ class QuorumPageFetcher:
         self._drives = drives  # slots that may respond
         self._deadline = deadline
         self._first: drive_ops.ListingPage | None = None
-        self._queue = cluster.preferred_members(view)
+        self._queue = cluster.members_by_preference(view)
         self._queried: dict[str, tuple[int, ...]] = {}
         self._fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
 
-    async def fetch_reference_page(self) -> None:
+    async def fetch_page_from_one_drive(self) -> None:
         """Fetches the reference page from a nearby drive. If it is slow, the others send full pages."""
         if not self._queue:
             return
@@ -56,14 +56,14 @@ class QuorumPageFetcher:
         one: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
         one.add(member.node, self._send_scan(member, slots))
         timeout_s = self._hedge_timeout_s((member.node,))
-        await one.wait_until(lambda: False, min(timeout_s, self._remaining_s()))
+        await one.wait_until(lambda: False, min(timeout_s, self._seconds_to_deadline()))
         for response in one.results.values():
             page = drive_ops.decode_reply(unpack_replies(response)[0])
             if isinstance(page, drive_ops.ListingPage):
                 self._first = self.pages[slots[0]] = page
-                self._scan = self._build_digest_scan(page)
+                self._scan = self._build_page_digest_request(page)
 
-    def _build_digest_scan(self, page: drive_ops.ListingPage) -> drive_ops.Scan:
+    def _build_page_digest_request(self, page: drive_ops.ListingPage) -> drive_ops.Scan:
         """Returns the scan that asks a drive whether it has the same page.
 
         The comparison ignores commit flags, and the caller looks up in-doubt entries. If there are many, full pages
@@ -74,38 +74,38 @@ class QuorumPageFetcher:
         # The page may be shorter than requested: pages with records also have a byte limit.
         limit = len(page.entries) if page.more else self._scan.limit
         return msgspec.structs.replace(
-            self._scan, known=drive_ops.listing_digest(page), limit=limit
+            self._scan, known=drive_ops.listing_page_digest(page), limit=limit
         )
 
     async def fetch_until_quorum(self) -> None:
         """Queries more drives until R have responded or none is left."""
         fan_out, queue, quorum = self._fan_out, self._queue, self._view.read_quorum
         times_again = _TIMES_AGAIN
-        while not self._has_quorum():
+        while not self._collect_and_check_quorum():
             in_flight = sum(len(s) for n, s in self._queried.items() if n in fan_out.pending)
             while queue and len(self.pages) + in_flight < quorum:
-                in_flight += self._query_member(queue.pop(0))
-            left = self._remaining_s()
+                in_flight += self._query_member_drives(queue.pop(0))
+            left = self._seconds_to_deadline()
             if not fan_out.pending and not queue:
                 if not times_again or left <= 0:
                     break
                 times_again -= 1
-                queue += self._cluster.preferred_members(self._view)
+                queue += self._cluster.members_by_preference(self._view)
             if not fan_out.pending:
                 continue
             late_s = self._hedge_timeout_s(fan_out.pending)
             timeout_s = min(left, late_s) if queue else left
-            if await fan_out.wait_until(self._has_quorum, timeout_s):
+            if await fan_out.wait_until(self._collect_and_check_quorum, timeout_s):
                 break
             if queue:
-                self._query_member(queue.pop(0))
+                self._query_member_drives(queue.pop(0))
             elif fan_out.pending:
                 break  # deadline reached
 
     def distinct_pages(self) -> list[drive_ops.ListingPage]:
         return list({id(page): page for page in self.pages.values()}.values())
 
-    def _has_quorum(self) -> bool:
+    def _collect_and_check_quorum(self) -> bool:
         results = self._fan_out.results
         while results:
             node = next(iter(results))
@@ -117,7 +117,7 @@ class QuorumPageFetcher:
                     self.pages[slot] = page
         return len(self.pages) >= self._view.read_quorum
 
-    def _query_member(self, member: SetMember) -> int:
+    def _query_member_drives(self, member: SetMember) -> int:
         """Sends the scan to a member and returns the number of drives queried."""
         slots = tuple(s for s in member.slots if s in self._drives and s not in self.pages)
         if slots:
@@ -130,7 +130,7 @@ class QuorumPageFetcher:
     ) -> asyncio.Future[tuple[bytes, ...] | bytes]:
         op = drive_ops.encode(self._scan)
         items = tuple((self._view.drive_of[slot], op) for slot in slots)
-        return self._cluster.run_ops(member, items, deadline=self._deadline)
+        return self._cluster.run_drive_ops(member, items, deadline=self._deadline)
 
     def _hedge_timeout_s(self, nodes: Iterable[str]) -> float:
         """Returns the hedging timeout. It grows with the page, which costs a drive far more than one record."""
@@ -139,5 +139,5 @@ class QuorumPageFetcher:
             + self._scan.limit * SCAN_KEY_S
         )
 
-    def _remaining_s(self) -> float:
+    def _seconds_to_deadline(self) -> float:
         return self._deadline - self._cluster.clock.monotonic()

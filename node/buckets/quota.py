@@ -63,52 +63,58 @@ class QuotaEnforcer:
         if QUOTA not in info.settings:
             return
         quota, began = get_quota(info.settings), self._clock.monotonic()
-        known = await self._get_cached_usage(info.name, deadline)
-        if _quota_error(info.name, quota, known, size_bytes, objects) is not None:
-            known = await self._get_fresh_usage(info.name, began, deadline)
-            if (refusal := _quota_error(info.name, quota, known, size_bytes, objects)) is not None:
+        cached = await self._get_cached_usage(info.name, deadline)
+        if _quota_exceeded_error(info.name, quota, cached, size_bytes, objects) is not None:
+            cached = await self._get_usage_newer_than(info.name, began, deadline)
+            if (
+                refusal := _quota_exceeded_error(info.name, quota, cached, size_bytes, objects)
+            ) is not None:
                 raise refusal
-        known.objects += objects
-        known.size_bytes += size_bytes
+        cached.objects += objects
+        cached.size_bytes += size_bytes
 
-    async def _get_fresh_usage(self, bucket: str, began: float, deadline: float) -> _CachedUsage:
+    async def _get_usage_newer_than(
+        self, bucket: str, began: float, deadline: float
+    ) -> _CachedUsage:
         """Returns usage that was read after `began`. Concurrent callers share one read."""
         async with self._locks.setdefault(bucket, asyncio.Lock()):
-            known = self._known.get(bucket)
-            if known is None or known.fetched_at <= began:
+            cached = self._known.get(bucket)
+            if cached is None or cached.fetched_at <= began:
                 await self._clock.sleep(QUOTA_SETTLE_S)
-                known = await self._fetch_usage(bucket, deadline)
-            return known
+                cached = await self._fetch_usage(bucket, deadline)
+            return cached
 
     async def _get_cached_usage(self, bucket: str, deadline: float) -> _CachedUsage:
         now = self._clock.monotonic()
-        known = self._known.get(bucket)
-        if known is not None and now < known.until:
-            return known
-        if known is not None:
-            known.until = now + QUOTA_CACHE_S  # other requests use the old value during the refresh
+        cached = self._known.get(bucket)
+        if cached is not None and now < cached.until:
+            return cached
+        if cached is not None:
+            cached.until = (
+                now + QUOTA_CACHE_S
+            )  # other requests use the old value during the refresh
         return await self._fetch_usage(bucket, deadline)
 
     async def _fetch_usage(self, bucket: str, deadline: float) -> _CachedUsage:
         fetched_at = self._clock.monotonic()
         try:
-            usage = (await self._usages.read_buckets([bucket], deadline=deadline))[bucket]
+            usage = (await self._usages.read_bucket_usage([bucket], deadline=deadline))[bucket]
         except QuorumLost:
             usage = None
         if len(self._known) >= BUCKET_CACHE_ENTRIES:
             self._known.pop(next(iter(self._known)))
         until = self._clock.monotonic() + QUOTA_CACHE_S
-        known = self._known[bucket] = _CachedUsage(until, fetched_at, usage)
-        return known
+        cached = self._known[bucket] = _CachedUsage(until, fetched_at, usage)
+        return cached
 
 
-def _quota_error(
-    bucket: str, quota: Quota, known: _CachedUsage, size_bytes: int, objects: int
+def _quota_exceeded_error(
+    bucket: str, quota: Quota, cached: _CachedUsage, size_bytes: int, objects: int
 ) -> CodedError | None:
-    if known.usage is None:
+    if cached.usage is None:
         return None
-    used_bytes = known.usage.size_bytes + known.usage.older_bytes + known.size_bytes
-    used_objects = known.usage.objects + known.usage.older_versions + known.objects
+    used_bytes = cached.usage.size_bytes + cached.usage.older_bytes + cached.size_bytes
+    used_objects = cached.usage.objects + cached.usage.older_versions + cached.objects
     if quota.size_bytes and used_bytes + size_bytes > quota.size_bytes:
         return CodedError(
             "QuotaExceeded",

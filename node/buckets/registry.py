@@ -92,7 +92,7 @@ class BucketRegistry:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         # Notifies this node's other processes by a deadline. None if there are none.
         self.notify_workers = notify_workers
-        cluster.membership.on_change(self._on_peer_status_change)
+        cluster.membership.add_peer_status_listener(self._on_peer_status_change)
 
     async def get(
         self, name: str, *, fresh: bool = False, generation: int = 0, deadline: float
@@ -156,7 +156,7 @@ class BucketRegistry:
         )
         return info
 
-    async def _notify_peers(self, name: str, generation: int, deadline: float) -> None:
+    async def _invalidate_peer_caches(self, name: str, generation: int, deadline: float) -> None:
         """Returns once every online node has invalidated older generations of the bucket.
 
         Does not wait for an unresponsive node: it is offline, or receives the notice before its next request.
@@ -172,7 +172,7 @@ class BucketRegistry:
             for peer in left:
                 call = self._cluster.peers.call(peer, RpcMethod.BUCKET, notice, deadline=until)
                 notices.add(peer, call)
-            await notices.wait_for_responsive(self._cluster.is_unresponsive)
+            await notices.wait_for_responsive_nodes(self._cluster.is_unresponsive)
             left = {peer for peer in notices.errors if not self._cluster.is_unresponsive(peer)}
             left &= set(alive())
             if left:
@@ -196,11 +196,11 @@ class BucketRegistry:
             self._outdated[name] = generation
         return b""
 
-    def get_cached(self, name: str) -> BucketInfo | None:
+    def get_cached_even_if_stale(self, name: str) -> BucketInfo | None:
         known = self._cache.get(name)
         return None if known is None else known[1]
 
-    def get_cached_if_valid(self, name: str) -> BucketInfo | None:
+    def get_cached_unless_invalidated(self, name: str) -> BucketInfo | None:
         until, info = self._cache.get(name, (_OLD, None))
         return None if until == _OLD else info
 
@@ -273,9 +273,9 @@ class BucketRegistry:
             except DocumentConflict:
                 continue
             info = self._add_to_cache(_decode_bucket(written))
-            await self._notify_peers(name, info.generation, deadline)
+            await self._invalidate_peer_caches(name, info.generation, deadline)
             if at_once:
-                await self._fence_generation(name, document.version, deadline)
+                await self._fence_bucket_writes(name, document.version, deadline)
             return info
         raise LockContended("too many concurrent changes to the bucket")
 
@@ -292,15 +292,15 @@ class BucketRegistry:
             raise NoSuchBucket(bucket=name)
         if not await is_empty(None):
             raise BucketNotEmpty(bucket=name)
-        fenced = await self._fence_generation(name, document.version, deadline)
+        fenced = await self._fence_bucket_writes(name, document.version, deadline)
         self.evict(name)
         try:
             empty = await is_empty(fenced)
         except BaseException:
-            self._cluster.spawn_task(self._bump_generation(name, document, deadline))
+            self._cluster.spawn_task(self._bump_bucket_generation(name, document, deadline))
             raise
         if not empty:
-            await self._bump_generation(name, document, deadline)
+            await self._bump_bucket_generation(name, document, deadline)
             raise BucketNotEmpty(bucket=name)
         try:
             await self._documents.delete(
@@ -314,10 +314,12 @@ class BucketRegistry:
                 "A conflicting operation is in progress against this bucket. Try again.",
             ) from error
         self.evict(name)
-        await self._notify_peers(name, document.version + 1, deadline)
+        await self._invalidate_peer_caches(name, document.version + 1, deadline)
         return document.version
 
-    async def lift_fence(self, name: str, generation: int, *, deadline: float) -> BucketInfo:
+    async def lift_deletion_fence(
+        self, name: str, generation: int, *, deadline: float
+    ) -> BucketInfo:
         """Lifts the fence of a bucket that still exists, for a write that it blocks. Raises NoSuchBucket.
 
         The DeleteBucket either failed, or is overtaken: its delete is conditional on the document that it read.
@@ -329,35 +331,39 @@ class BucketRegistry:
         if document.version != generation:
             return self._add_to_cache(_decode_bucket(document))
         try:
-            await self._bump_generation(name, document, deadline)
+            await self._bump_bucket_generation(name, document, deadline)
         except DocumentConflict:
             self.evict(name)  # another write was faster, or the bucket was deleted
         return await self.get(name, deadline=deadline)
 
-    async def refresh_generation(self, info: BucketInfo, *, deadline: float) -> BucketInfo:
+    async def reload_stale_bucket(self, info: BucketInfo, *, deadline: float) -> BucketInfo:
         """Returns the current bucket after the drives refused the generation in `info`. Raises NoSuchBucket."""
         fresh = await self.get(info.name, fresh=True, deadline=deadline)
         if fresh.generation == info.generation:
-            fresh = await self.lift_fence(info.name, info.generation, deadline=deadline)
+            fresh = await self.lift_deletion_fence(info.name, info.generation, deadline=deadline)
         return fresh
 
-    async def _bump_generation(self, name: str, document: SystemDocument, deadline: float) -> None:
+    async def _bump_bucket_generation(
+        self, name: str, document: SystemDocument, deadline: float
+    ) -> None:
         """Rewrites the same document, which gives the bucket a generation above the fence."""
         written = await self._documents.write(
             _PREFIX + name, document.data, expected=document.version, deadline=deadline
         )
         self._add_to_cache(_decode_bucket(written))
 
-    async def _fence_generation(self, name: str, generation: int, deadline: float) -> Slots:
+    async def _fence_bucket_writes(self, name: str, generation: int, deadline: float) -> Slots:
         """Fences a generation on enough drives of every set that it cannot reach a quorum. Returns those slots."""
         fenced: dict[int, set[int]] = {}
         op = drive_ops.encode(drive_ops.BucketFence(name, generation))
         for view in self._cluster.views:
             fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
             done = fenced[view.index] = set()
-            for member in self._cluster.preferred_members(view):
+            for member in self._cluster.members_by_preference(view):
                 items = tuple((drive, op) for drive in member.drives)
-                fan_out.add(member.node, self._cluster.run_ops(member, items, deadline=deadline))
+                fan_out.add(
+                    member.node, self._cluster.run_drive_ops(member, items, deadline=deadline)
+                )
             await fan_out.wait_until(lambda: False, deadline - self._clock.monotonic())
             for node, response in fan_out.results.items():
                 for slot, data in zip(
@@ -385,17 +391,17 @@ async def retry_if_bucket_stale(
         try:
             return await attempt(info)
         except NoSuchBucket:
-            info = await buckets.refresh_generation(info, deadline=deadline)
+            info = await buckets.reload_stale_bucket(info, deadline=deadline)
     return await attempt(info)
 
 
-async def write_with_bucket_retry(
+async def write_retrying_stale_bucket(
     writer: WriteCoordinator,
     buckets: BucketRegistry,
     view: SetView,
     info: BucketInfo,
     key: str,
-    make: RecordFactory,
+    make_record: RecordFactory,
     *,
     shards: Mapping[int, bytes] | None = None,
     staged: Collection[int] | None = None,
@@ -410,7 +416,7 @@ async def write_with_bucket_retry(
         return await writer.write(
             view,
             (known.name, key),
-            stamp_generation(known, make),
+            with_bucket_generation(known, make_record),
             shards=shards,
             staged=staged,
             condition=condition,
@@ -422,9 +428,9 @@ async def write_with_bucket_retry(
     return await retry_if_bucket_stale(buckets, info, attempt, deadline=deadline)
 
 
-def stamp_generation(info: BucketInfo, make: RecordFactory) -> RecordFactory:
+def with_bucket_generation(info: BucketInfo, make_record: RecordFactory) -> RecordFactory:
     def made(epoch: bytes, base: bytes) -> Record:
-        record = make(epoch, base)
+        record = make_record(epoch, base)
         if record.bucket_generation == info.generation:
             return record
         return records.replace(record, bucket_generation=info.generation)

@@ -31,13 +31,15 @@ class RepairPauseFlag:
     async def refresh(self, *, deadline: float) -> None:
         """Reads the switch. On Unavailable, the last known value stays in effect."""
         document = await self._documents.read(_NAME, deadline=deadline)
-        self.set_paused(_decoder.decode(document.data).paused if document is not None else False)
+        self.set_cached_value(
+            _decoder.decode(document.data).paused if document is not None else False
+        )
 
     async def save(self, paused: bool, *, deadline: float) -> None:
         """Stores the switch durably. On Unavailable, it may or may not be stored."""
         data = msgspec.json.encode(_StoredPauseState(paused))
         await self._documents.write(_NAME, data, expected=None, deadline=deadline)
-        self.set_paused(paused)
+        self.set_cached_value(paused)
 
-    def set_paused(self, paused: bool) -> None:
+    def set_cached_value(self, paused: bool) -> None:
         self.paused, self.known = paused, True

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from node.buckets.system_documents import DocumentStore
-from node.model.replication import ResyncScan
+from node.model.replication import ResyncProgress
 from node.runtime.interfaces import Clock
 
 PREFIX = "replication/walks/"
@@ -18,23 +18,23 @@ class ResyncScanStore:
         self._documents = documents
         self._clock = clock
 
-    async def read(self, bucket: str, *, deadline: float) -> ResyncScan:
+    async def read(self, bucket: str, *, deadline: float) -> ResyncProgress:
         document = await self._documents.read(PREFIX + bucket, deadline=deadline)
         return (
-            ResyncScan()
+            ResyncProgress()
             if document is None
-            else msgspec.json.decode(document.data, type=ResyncScan)
+            else msgspec.json.decode(document.data, type=ResyncProgress)
         )
 
-    async def start_scan(self, bucket: str, *, everything: bool, deadline: float) -> ResyncScan:
+    async def start_scan(self, bucket: str, *, everything: bool, deadline: float) -> ResyncProgress:
         """Starts a scan from the first key. If a running scan covers `everything`, the new one does too."""
         previous = await self.read(bucket, deadline=deadline)
         everything = everything or (previous.is_running and previous.everything)
-        scan = ResyncScan(begun_s=self._clock.now(), everything=everything)
+        scan = ResyncProgress(begun_s=self._clock.now(), everything=everything)
         await self.save(bucket, scan, deadline=deadline)
         return scan
 
-    async def save(self, bucket: str, scan: ResyncScan, *, deadline: float) -> None:
+    async def save(self, bucket: str, scan: ResyncProgress, *, deadline: float) -> None:
         data = msgspec.json.encode(scan)
         await self._documents.write(PREFIX + bucket, data, expected=None, deadline=deadline)
 

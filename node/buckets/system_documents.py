@@ -48,8 +48,8 @@ class DocumentStore:
         """Returns the document, or None if it does not exist. Raises Unavailable if that cannot be determined."""
         view = self._cluster.set_for_key(SYSTEM_BUCKET, name)
         key = records.catalog_key(SYSTEM_BUCKET, name)
-        former = view.previous_placement(SYSTEM_BUCKET, name)
-        found = await self._lookup.find_in_either_set(
+        former = view.previous_set_for_key(SYSTEM_BUCKET, name)
+        found = await self._lookup.find_in_current_or_previous_set(
             view, key, former, inline=True, deadline=deadline
         )
         record = found.record
@@ -93,8 +93,8 @@ class DocumentStore:
             (SYSTEM_BUCKET, name),
             make,
             shards={slot: frames[shard] for slot, shard in enumerate(view.shards[rotation])},
-            condition=version_condition(expected),
-            former=view.previous_placement(SYSTEM_BUCKET, name),
+            condition=expected_version_condition(expected),
+            former=view.previous_set_for_key(SYSTEM_BUCKET, name),
             deadline=deadline,
         )
         assert written is not None
@@ -107,14 +107,14 @@ class DocumentStore:
             view,
             (SYSTEM_BUCKET, name),
             lambda epoch, base: records.new_tombstone(epoch, base, now_ns, 0),
-            condition=version_condition(expected),
+            condition=expected_version_condition(expected),
             skip_absent=True,
-            former=view.previous_placement(SYSTEM_BUCKET, name),
+            former=view.previous_set_for_key(SYSTEM_BUCKET, name),
             deadline=deadline,
         )
 
 
-def version_condition(expected: int | None) -> Callable[[Record | None], None] | None:
+def expected_version_condition(expected: int | None) -> Callable[[Record | None], None] | None:
     if expected is None:
         return None
 

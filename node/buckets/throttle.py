@@ -54,17 +54,17 @@ class ClientImpactEstimator:
             began = self._clock.monotonic() - seconds
         self._requests.append((began, seconds))
 
-    def record_work(self, seconds: float) -> None:
+    def record_background_work(self, seconds: float) -> None:
         """Records a finished work item and classifies the requests recorded so far."""
         now = self._clock.monotonic()
         self._work_intervals.append((now - seconds, now))
         while self._requests:
             began, took_s = self._requests.popleft()
-            during_work = self._was_working_at(began)
+            during_work = self._was_work_running_at(began)
             if during_work is not None:
-                self._update_quantile(during_work, math.log(max(took_s, 1e-6)))
+                self._update_latency_quantile(during_work, math.log(max(took_s, 1e-6)))
 
-    def _was_working_at(self, moment: float) -> bool | None:
+    def _was_work_running_at(self, moment: float) -> bool | None:
         """Classifies a request by its start time, because long requests would overlap work more often."""
         for begin, end in reversed(self._work_intervals):
             if moment >= end:
@@ -73,7 +73,7 @@ class ClientImpactEstimator:
                 return True
         return None
 
-    def _update_quantile(self, during_work: bool, value: float) -> None:
+    def _update_latency_quantile(self, during_work: bool, value: float) -> None:
         """Moves the estimate towards the quantile: nine steps up for a slower request, otherwise one down."""
         if not self._seen[during_work]:
             self._slow[during_work] = value
@@ -90,7 +90,7 @@ class ClientImpactEstimator:
         return math.exp(self._slow[True] - self._slow[False])
 
 
-class Throttle:
+class BackgroundThrottle:
     """Slows down all of a node's background drive I/O while clients are active."""
 
     def __init__(self, clock: Clock, clients: Callable[[], int]) -> None:
@@ -104,7 +104,7 @@ class Throttle:
 
     async def sleep_after_work(self, worked_s: float) -> None:
         """Sleeps after a work item that took `worked_s`, if clients are active."""
-        self.client_impact.record_work(worked_s)
+        self.client_impact.record_background_work(worked_s)
         if self.has_active_clients():
             self._adjust_delay()
             await self._clock.sleep(min(worked_s * self.delay_factor, MAX_THROTTLE_DELAY_S))
@@ -116,7 +116,7 @@ class Throttle:
         elif slowed is not None and slowed < 1 + (MAX_CLIENT_SLOWDOWN - 1) / 2:
             self.delay_factor = max(self.delay_factor / 1.2, THROTTLE_DELAY_FACTOR)
 
-    async def run_each(
+    async def run_throttled(
         self,
         items: Sequence[T],
         work: Callable[[T], Awaitable[R]],
@@ -157,7 +157,7 @@ class Throttle:
 
 
 class ClientLoad:
-    """Counts recent client requests. Call `sample` periodically; `others` returns the peers' counts."""
+    """Counts recent client requests. Call `sample_request_count` periodically; `others` returns the peers' counts."""
 
     def __init__(
         self, activity: Callable[[], tuple[int, int]], others: Callable[[], Iterable[int]]
@@ -168,12 +168,12 @@ class ClientLoad:
         self._begun = 0
         self.own = 0
 
-    def sample(self) -> int:
+    def sample_request_count(self) -> int:
         """Returns this node's requests since the last tick, to be published to peers."""
         running, begun = self._activity()
         self.own = max(running, begun - self._begun)
         self._begun = begun
         return self.own
 
-    def peak_request_count(self) -> int:
+    def busiest_node_request_count(self) -> int:
         return max(self.own, self._activity()[0], max(self._others(), default=0))

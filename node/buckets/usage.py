@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.buckets.throttle import Throttle
-from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDrive
+from node.buckets.throttle import BackgroundThrottle
+from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDriveStatus
 from node.errors import HoldfastError, QuorumLost
 from node.limits import RECOUNT_EVERY_S
 from node.model.buckets import BucketUsage
@@ -22,7 +22,7 @@ from node.observe.metrics.buckets import BucketMetrics
 from node.protocol import drive_ops
 from node.protocol.drive_ops import UsageCounts
 from node.quorum.erasure_sets import Cluster, SetView
-from node.quorum.slot_requests import call_slots
+from node.quorum.slot_requests import run_ops_on_slots
 
 USAGE_BATCH_BUCKETS = 1000  # per request
 USAGE_TIMEOUT_S = 1.0
@@ -36,7 +36,7 @@ class UsageReader:
         self._cluster = cluster
         self.total: BucketUsage | None = None  # of all buckets, at the last refresh
 
-    async def read_buckets(
+    async def read_bucket_usage(
         self, buckets: Sequence[str], *, deadline: float
     ) -> dict[str, BucketUsage]:
         """Returns the usage of each bucket. Raises QuorumLost if fewer than R drives of a set know it."""
@@ -46,7 +46,7 @@ class UsageReader:
             found.update(zip(page, await self._fetch_usage(tuple(page), deadline), strict=True))
         return found
 
-    async def refresh_total(self, *, deadline: float) -> BucketUsage | None:
+    async def refresh_cluster_total(self, *, deadline: float) -> BucketUsage | None:
         """Refreshes and returns the total, or None if it is unavailable."""
         try:
             [self.total] = await self._fetch_usage((), deadline)
@@ -59,7 +59,9 @@ class UsageReader:
         sums = [UsageCounts()] * max(len(buckets), 1)
         until = min(deadline, self._cluster.clock.monotonic() + USAGE_TIMEOUT_S)
         for view in self._cluster.views:
-            responses = await self._fetch_set_counters(view, drive_ops.ReadUsage(buckets), until)
+            responses = await self._fetch_erasure_set_counters(
+                view, drive_ops.ReadUsage(buckets), until
+            )
             sums = [
                 _add_counts(before, _median_counts([response[at] for response in responses]))
                 for at, before in enumerate(sums)
@@ -74,11 +76,11 @@ class UsageReader:
             for each in sums
         ]
 
-    async def _fetch_set_counters(
+    async def _fetch_erasure_set_counters(
         self, view: SetView, op: drive_ops.ReadUsage, deadline: float
     ) -> list[tuple[UsageCounts, ...]]:
         requests = dict.fromkeys(range(view.n), (op,))
-        responses = await call_slots(
+        responses = await run_ops_on_slots(
             self._cluster, view, requests, deadline=deadline, without=self._cluster.is_straggler
         )
         known = [
@@ -100,12 +102,12 @@ def _median_counts(counts: list[UsageCounts]) -> UsageCounts:
     ]
 
 
-def _add_counts(one: UsageCounts, other: UsageCounts) -> UsageCounts:
+def _add_counts(first: UsageCounts, other: UsageCounts) -> UsageCounts:
     return UsageCounts(
-        one.objects + other.objects,
-        one.size_bytes + other.size_bytes,
-        one.older + other.older,
-        one.older_bytes + other.older_bytes,
+        first.objects + other.objects,
+        first.size_bytes + other.size_bytes,
+        first.older + other.older,
+        first.older_bytes + other.older_bytes,
     )
 
 
@@ -116,7 +118,7 @@ class UsageRecounter:
         self,
         cluster: Cluster,
         gate: DriveDispatcher,
-        throttle: Throttle,
+        throttle: BackgroundThrottle,
         observer: BucketMetrics,
         log: Log,
     ) -> None:
@@ -129,23 +131,23 @@ class UsageRecounter:
     async def run_once(self) -> None:
         until = self._clock.monotonic() + RECOUNT_RUN_S
         for drive in self._gate.local_drives():
-            if not self._is_due(drive):
+            if not self._is_recount_due(drive):
                 continue
             try:
                 await self._recount_drive(drive, until)
             except HoldfastError as error:  # this drive resumes in the next run
                 self._log.warning("usage recount interrupted", drive=drive.path, error=str(error))
 
-    def _is_due(self, drive: LocalDrive) -> bool:
+    def _is_recount_due(self, drive: LocalDriveStatus) -> bool:
         if drive.state is not DriveState.ONLINE or drive.usage is None or drive.usage.rebuilding:
             return False
         # A clock that was set back must not postpone the next recount indefinitely.
         return not 0 <= self._clock.now() - drive.usage.counted_s < RECOUNT_EVERY_S
 
-    async def _recount_drive(self, drive: LocalDrive, until: float) -> None:
+    async def _recount_drive(self, drive: LocalDriveStatus, until: float) -> None:
         """Continues a recount. The drive keeps the cursor."""
         while (began := self._clock.monotonic()) < until:
-            response = await self._gate.request(
+            response = await self._gate.request_decoded_reply(
                 drive.drive_id,
                 drive_ops.Recount(RECOUNT_PAGE_KEYS),
                 deadline=began + RECOUNT_DEADLINE_S,

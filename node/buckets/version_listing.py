@@ -12,7 +12,13 @@ from dataclasses import dataclass
 
 from node.buckets.listing import KeyLister, common_prefix, decode_entry_record
 from node.model.listings import ListedVersion, VersionListing
-from node.model.versions import VERSION_PREFIX, has_id, is_source_id, public_id, sort_key_of
+from node.model.versions import (
+    VERSION_PREFIX,
+    is_foreign_version_id,
+    matches_version_id,
+    sort_key_of,
+    version_id_or_null,
+)
 from node.protocol.record import Record
 from node.quorum.erasure_sets import SYSTEM_BUCKET
 
@@ -64,7 +70,7 @@ class _ScanCursor:
                 self._entries.append(_KeyRecord(key, decode_entry_record(entry)))
         return self._entries[0] if self._entries else None
 
-    async def pop_record(self, key: bytes) -> Record | None:
+    async def pop_next_record_of_key(self, key: bytes) -> Record | None:
         entry = await self.peek()
         if entry is None or entry.key != key:
             return None
@@ -137,26 +143,26 @@ async def _pop_key_versions(
 ) -> list[ListedVersion]:
     """Returns the versions of a key that follow the one with the id `skip`."""
     found: list[ListedVersion] = []
-    newest = await current.pop_record(key)
+    newest = await current.pop_next_record_of_key(key)
     if newest is not None:
         found.append(to_listed_version(key, newest, latest=True))
-    while (record := await noncurrent.pop_record(key)) is not None:
-        if newest is None or public_id(record) != public_id(newest):
+    while (record := await noncurrent.pop_next_record_of_key(key)) is not None:
+        if newest is None or version_id_or_null(record) != version_id_or_null(newest):
             found.append(to_listed_version(key, record, latest=False))
-    return versions_after(found, skip) if skip else found
+    return versions_after_marker(found, skip) if skip else found
 
 
-def versions_after(versions: Sequence[ListedVersion], marker: str) -> list[ListedVersion]:
+def versions_after_marker(versions: Sequence[ListedVersion], marker: str) -> list[ListedVersion]:
     for number, version in enumerate(versions):
-        if has_id(version.record, marker):
+        if matches_version_id(version.record, marker):
             return list(versions[number + 1 :])
     # The version was deleted between pages. Only an id issued by this cluster encodes its position.
-    if is_source_id(marker):
+    if is_foreign_version_id(marker):
         return list(versions)
     return [one for one in versions if sort_key_of(one.record) > marker and not one.is_latest]
 
 
 def to_listed_version(key: bytes, record: Record, *, latest: bool) -> ListedVersion:
     return ListedVersion(
-        key=key.decode(), version_id=public_id(record), is_latest=latest, record=record
+        key=key.decode(), version_id=version_id_or_null(record), is_latest=latest, record=record
     )

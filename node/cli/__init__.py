@@ -6,7 +6,7 @@ import sys
 
 from node.cli.app import app
 from node.cli.client import RequestFailed
-from node.cli.terminal_output import escape_unsupported_characters
+from node.cli.terminal_output import enable_output_escaping
 from node.config.settings import InvalidConfig
 from node.errors import ConfigError
 
@@ -16,7 +16,7 @@ EXIT_CONFIG = 2
 
 def main() -> None:
     """Runs the command. Exits with code 2 on a configuration error and code 1 on a failed request."""
-    escape_unsupported_characters()
+    enable_output_escaping()
     try:
         app()
     except InvalidConfig as error:

@@ -9,19 +9,19 @@ from typing import Annotated, Any
 
 import typer
 
-from iam.actions import text_warnings
+from iam.actions import policy_text_warnings
 from node.cli import buckets, identities, migrate, nodes, pools, replication
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
     Command,
     add_commands,
-    extract_rows,
+    get_response_list,
     print_json,
-    quote_segment,
+    quote_path_segment,
 )
 from node.cli.heal import build_heal_app
-from node.cli.logs import show_logs, show_trace
+from node.cli.logs import show_logs, show_recent_requests
 from node.cli.rewrap import rewrap_objects, show_key_usage
 from node.cli.status_output import print_status
 from node.cli.support_bundle import write_support_bundle
@@ -38,7 +38,7 @@ def register_commands(app: typer.Typer) -> None:
         {
             "status": show_status,
             "logs": show_logs,
-            "trace": show_trace,
+            "trace": show_recent_requests,
             "support": write_support_bundle,
         },
     )
@@ -87,7 +87,7 @@ def _list_accounts(api: AdminApi, as_json: AsJson = False) -> None:
     """List all accounts except the default account."""
     response = api.request("GET", "/accounts")
     columns = ("display_name", "account_id", "access_keys")
-    _print_rows(response if as_json else None, columns, extract_rows(response, "accounts"))
+    _print_rows(response if as_json else None, columns, get_response_list(response, "accounts"))
 
 
 def _add_account(api: AdminApi, name: str, as_json: AsJson = False) -> None:
@@ -108,14 +108,14 @@ def _add_account(api: AdminApi, name: str, as_json: AsJson = False) -> None:
 
 def _remove_account(api: AdminApi, name: str) -> None:
     """Remove an account that has no users, groups, roles or policies. Its buckets are kept."""
-    api.request("DELETE", f"/accounts/{quote_segment(name)}")
+    api.request("DELETE", f"/accounts/{quote_path_segment(name)}")
     typer.echo(f"removed account {name}")
 
 
 # ---- users ---------------------------------------------------------------------------------------------
 def _list_users(api: AdminApi, as_json: AsJson = False) -> None:
     """List users with their policies and access keys."""
-    rows = api.list_all("users")
+    rows = api.fetch_all_pages("users")
     columns = ("name", "enabled", "policies", "keys")
     _print_rows({"users": rows} if as_json else None, columns, rows)
 
@@ -128,29 +128,29 @@ def _add_user(api: AdminApi, name: str) -> None:
 
 def _remove_user(api: AdminApi, name: str) -> None:
     """Remove a user and its access keys."""
-    api.request("DELETE", f"/users/{quote_segment(name)}")
+    api.request("DELETE", f"/users/{quote_path_segment(name)}")
     typer.echo(f"removed user {name}")
 
 
 # ---- keys ----------------------------------------------------------------------------------------------
-def _list_keys(api: AdminApi, user: str, as_json: AsJson = False) -> None:
+def _list_access_keys(api: AdminApi, user: str, as_json: AsJson = False) -> None:
     """List a user's access keys and when each was last used (accurate to 15 minutes)."""
-    response = api.request("GET", f"/users/{quote_segment(user)}/keys")
+    response = api.request("GET", f"/users/{quote_path_segment(user)}/keys")
     rows = [
         {
             **row,
             "created": _format_time(row.get("created_s")),
             "last used": _format_time(row.get("used_s")),
         }
-        for row in extract_rows(response, "keys")
+        for row in get_response_list(response, "keys")
     ]
     columns = ("access_key", "enabled", "created", "last used")
     _print_rows(response if as_json else None, columns, rows)
 
 
-def _create_key(api: AdminApi, user: str, as_json: AsJson = False) -> None:
+def _create_access_key(api: AdminApi, user: str, as_json: AsJson = False) -> None:
     """Create an access key for a user. The secret key is shown only once."""
-    response = api.request("POST", f"/users/{quote_segment(user)}/keys", {})
+    response = api.request("POST", f"/users/{quote_path_segment(user)}/keys", {})
     if as_json:
         print_json(response)
         return
@@ -159,9 +159,9 @@ def _create_key(api: AdminApi, user: str, as_json: AsJson = False) -> None:
     )
 
 
-def _remove_key(api: AdminApi, user: str, access_key: str) -> None:
+def _remove_access_key(api: AdminApi, user: str, access_key: str) -> None:
     """Remove an access key of a user."""
-    path = f"/users/{quote_segment(user)}/keys/{quote_segment(access_key)}"
+    path = f"/users/{quote_path_segment(user)}/keys/{quote_path_segment(access_key)}"
     api.request("DELETE", path)
     typer.echo(f"removed access key {access_key}")
 
@@ -169,7 +169,7 @@ def _remove_key(api: AdminApi, user: str, access_key: str) -> None:
 # ---- policies ------------------------------------------------------------------------------------------
 def _list_policies(api: AdminApi, as_json: AsJson = False) -> None:
     """List policies."""
-    rows = api.list_all("policies")
+    rows = api.fetch_all_pages("policies")
     _print_rows({"policies": rows} if as_json else None, ("name",), rows)
 
 
@@ -183,26 +183,26 @@ def _put_policy(api: AdminApi, name: str, document: Path) -> None:
     body = {"name": name, "document": content}
     api.request("POST", "/policies", body)
     typer.echo(f"saved policy {name}")
-    for warning in text_warnings(json.dumps(content)):
+    for warning in policy_text_warnings(json.dumps(content)):
         typer.echo(f"warning: {warning}", err=True)
 
 
 def _remove_policy(api: AdminApi, name: str) -> None:
     """Remove a policy."""
-    api.request("DELETE", f"/policies/{quote_segment(name)}")
+    api.request("DELETE", f"/policies/{quote_path_segment(name)}")
     typer.echo(f"removed policy {name}")
 
 
 def _attach_policy(api: AdminApi, policy: str, user: str) -> None:
     """Attach a policy to a user."""
-    path = f"/users/{quote_segment(user)}/policies/{quote_segment(policy)}"
+    path = f"/users/{quote_path_segment(user)}/policies/{quote_path_segment(policy)}"
     api.request("PUT", path)
     typer.echo(f"attached policy {policy} to {user}")
 
 
 def _detach_policy(api: AdminApi, policy: str, user: str) -> None:
     """Detach a policy from a user."""
-    path = f"/users/{quote_segment(user)}/policies/{quote_segment(policy)}"
+    path = f"/users/{quote_path_segment(user)}/policies/{quote_path_segment(policy)}"
     api.request("DELETE", path)
     typer.echo(f"detached policy {policy} from {user}")
 
@@ -212,7 +212,9 @@ def _list_master_keys(api: AdminApi, as_json: AsJson = False) -> None:
     """List master keys. Key material is never shown."""
     response = api.request("GET", "/master-keys")
     _print_rows(
-        response if as_json else None, ("name", "versions"), extract_rows(response, "master_keys")
+        response if as_json else None,
+        ("name", "versions"),
+        get_response_list(response, "master_keys"),
     )
 
 
@@ -231,7 +233,7 @@ def _rotate_master_key(api: AdminApi, name: str) -> None:
 # ---- locks, drives -----------------------------------------------------------------------------
 def _list_locks(api: AdminApi, as_json: AsJson = False) -> None:
     """List held locks, oldest first."""
-    rows = api.list_all("locks", "resource")
+    rows = api.fetch_all_pages("locks", "resource")
     rows.sort(key=lambda row: -row["age_s"])
     columns = ("resource", "holder", "age_s", "waiters")
     _print_rows({"locks": rows} if as_json else None, columns, rows)
@@ -282,7 +284,11 @@ _ACCOUNT: dict[str, Command] = {
     "remove": _remove_account,
 }
 _USER: dict[str, Command] = {"list": _list_users, "add": _add_user, "remove": _remove_user}
-_KEY: dict[str, Command] = {"list": _list_keys, "create": _create_key, "remove": _remove_key}
+_KEY: dict[str, Command] = {
+    "list": _list_access_keys,
+    "create": _create_access_key,
+    "remove": _remove_access_key,
+}
 _POLICY: dict[str, Command] = {
     "list": _list_policies,
     "put": _put_policy,

@@ -13,7 +13,7 @@ from urllib.parse import quote
 import typer
 
 from node.cli.client import AdminClient, ClientConfig, RequestFailed, load_client_config
-from node.config.sources import process_environment
+from node.config.sources import get_os_environ
 from node.limits import ADMIN_PAGE
 
 Command = Callable[..., None]
@@ -34,20 +34,18 @@ class AdminApi:
     console: str | None
 
     def load_config(self) -> ClientConfig:
-        return load_client_config(
-            process_environment(), endpoint=self.endpoint, console=self.console
-        )
+        return load_client_config(get_os_environ(), endpoint=self.endpoint, console=self.console)
 
     def request(self, method: str, path: str, body: object = None, *, query: Query = ()) -> Any:
         """Returns the decoded response. Raises RequestFailed or InvalidConfig."""
         client = AdminClient(self.load_config())
         return client.request(method, f"/admin/v1{path}", query=query, body=body)
 
-    def list_all(self, collection: str, cursor_field: str = "name") -> list[dict[str, Any]]:
+    def fetch_all_pages(self, collection: str, cursor_field: str = "name") -> list[dict[str, Any]]:
         rows: list[dict[str, Any]] = []
         while True:
             query = (("after", str(rows[-1][cursor_field])),) if rows else ()
-            page = extract_rows(self.request("GET", f"/{collection}", query=query), collection)
+            page = get_response_list(self.request("GET", f"/{collection}", query=query), collection)
             rows += page
             if len(page) < ADMIN_PAGE:
                 return rows
@@ -77,11 +75,11 @@ def add_commands(app: typer.Typer, commands: dict[str, Command]) -> None:
         app.command(name)(add_connection_options(command))
 
 
-def quote_segment(text: str) -> str:
+def quote_path_segment(text: str) -> str:
     return quote(text, safe="")
 
 
-def extract_rows(answer: Any, member: str) -> list[dict[str, Any]]:
+def get_response_list(answer: Any, member: str) -> list[dict[str, Any]]:
     """Returns the list of objects under `member`. Raises RequestFailed if the response has no such list."""
     rows = answer.get(member) if isinstance(answer, dict) else answer
     if not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):

@@ -18,7 +18,7 @@ app = typer.Typer(
 
 
 @app.callback()
-def _global_options(
+def _declare_global_options(
     version: Annotated[
         bool,
         typer.Option(

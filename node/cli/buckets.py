@@ -8,17 +8,17 @@ from typing import Annotated, Any
 import typer
 from rich.text import Text
 
-from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_segment
+from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.archive_import import DryRun, Partial, import_archive
 from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table
-from node.config.sizes import parse_size
+from node.config.sizes import parse_binary_size
 from node.errors import ConfigError
 
 
 def _list_buckets(api: AdminApi, as_json: AsJson = False) -> None:
     """List all buckets with their object count, size and quota."""
-    rows = api.list_all("buckets")
+    rows = api.fetch_all_pages("buckets")
     if as_json:
         print_json({"buckets": rows})
         return
@@ -43,10 +43,10 @@ def _set_quota(
 ) -> None:
     """Set a bucket's quota. Writes that exceed it fail with QuotaExceeded. Existing objects are kept."""
     try:
-        body = {"size_bytes": parse_size(size), "objects": objects}
+        body = {"size_bytes": parse_binary_size(size), "objects": objects}
     except ValueError as error:
         raise ConfigError(str(error)) from error
-    path = f"/buckets/{quote_segment(bucket)}/quota"
+    path = f"/buckets/{quote_path_segment(bucket)}/quota"
     response = api.request("PUT", path, body)
     count, used, _ = _format_usage(response)
     typer.echo(

@@ -15,7 +15,7 @@ from chaos import scenario as scenarios
 from chaos.cluster import ClusterHarness
 from chaos.environments import ClusterEnvironment, LabEnvironment, LoopbackEnvironment
 from chaos.faults import FAULTS
-from chaos.injector import ACTIONS, unsupported_faults
+from chaos.injector import ACTIONS, find_unsupported_faults
 from chaos.lab import LabError, find_missing_requirement
 from chaos.runner import ScenarioResult, ScenarioRunner
 from chaos.running_clusters import ComposeCluster, RunningDevCluster
@@ -26,16 +26,16 @@ from node.errors import ConfigError
 app = typer.Typer(help="Inject faults into a test cluster and check its guarantees.")
 
 
-class TestEnvironment(enum.StrEnum):
+class ChaosEnvironmentKind(enum.StrEnum):
     DEV = "dev"
     LAB = "lab"
     COMPOSE = "compose"
 
 
-_ENVIRONMENTS: dict[TestEnvironment, type[ClusterEnvironment]] = {
-    TestEnvironment.DEV: LoopbackEnvironment,
-    TestEnvironment.LAB: LabEnvironment,
-    TestEnvironment.COMPOSE: ComposeCluster,
+_ENVIRONMENTS: dict[ChaosEnvironmentKind, type[ClusterEnvironment]] = {
+    ChaosEnvironmentKind.DEV: LoopbackEnvironment,
+    ChaosEnvironmentKind.LAB: LabEnvironment,
+    ChaosEnvironmentKind.COMPOSE: ComposeCluster,
 }
 
 
@@ -47,7 +47,7 @@ def list_scenarios() -> None:
         supported = [
             against.value
             for against, environment in _ENVIRONMENTS.items()
-            if not unsupported_faults(environment, parsed.fault)
+            if not find_unsupported_faults(environment, parsed.fault)
         ]
         typer.echo(f"{name:<20} {parsed.title} ({', '.join(supported)})")
     typer.echo("\nFault types for scenario files:")
@@ -78,13 +78,13 @@ def run_chaos_tests(
         typer.Argument(help="Scenario files, names, or `all` for every supported scenario."),
     ],
     against: Annotated[
-        TestEnvironment,
+        ChaosEnvironmentKind,
         typer.Option(
             help="Test cluster to use. dev: a temporary cluster of local processes. lab: a temporary cluster on "
             "virtual drives and networks, which supports all faults but needs root. compose: the Docker Compose "
             "cluster that you started with `ALLOW_CHAOS=yes make up`."
         ),
-    ] = TestEnvironment.DEV,
+    ] = ChaosEnvironmentKind.DEV,
     directory: Annotated[
         Path | None,
         typer.Option(
@@ -94,23 +94,23 @@ def run_chaos_tests(
     out: Annotated[Path, typer.Option(help="Directory for the results.")] = Path("var/chaos"),
 ) -> None:
     """Run scenarios on a four-node test cluster. Exits with code 1 if a scenario fails."""
-    if directory is not None and against is not TestEnvironment.DEV:
+    if directory is not None and against is not ChaosEnvironmentKind.DEV:
         raise ConfigError("--dir refers to a `holdfast dev` cluster; use it with --against dev")
     environment_type = _ENVIRONMENTS[against] if directory is None else RunningDevCluster
     if scenario == ["all"]:
         chosen = [
             each
             for each in _load_scenarios(scenarios.builtin_scenario_names())
-            if not unsupported_faults(environment_type, each[1].fault)
+            if not find_unsupported_faults(environment_type, each[1].fault)
         ]
     else:
         chosen = _load_scenarios(scenario)
     for name, parsed in chosen:
-        if unsupported := unsupported_faults(environment_type, parsed.fault):
+        if unsupported := find_unsupported_faults(environment_type, parsed.fault):
             raise ConfigError(
                 f"{name}: {against} does not support {', '.join(unsupported)}; use --against lab"
             )
-    if against is TestEnvironment.LAB and (reason := find_missing_requirement()):
+    if against is ChaosEnvironmentKind.LAB and (reason := find_missing_requirement()):
         raise ConfigError(f"{reason}; --against dev has no such requirement")
     from chaos.report import write_reports  # imported late: only this command needs the templates
 

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 from iam.signer import encode_pairs, sign_headers
 from node.config.options import Secret
-from node.config.settings import InvalidConfig, parse_values
+from node.config.settings import InvalidConfig, parse_setting_values
 from node.config.sources import resolve_settings
 from node.limits import MAX_ADMIN_RESPONSE_BYTES
 from node.runtime.system_resources import SystemClock
@@ -58,7 +58,7 @@ def load_client_config(
     """Reads the endpoint and root credentials from the environment. Raises InvalidConfig if any is missing."""
     resolved = resolve_settings({"endpoint": endpoint}, environ)
     problems: list[str] = []
-    parsed = parse_values(resolved, problems)
+    parsed = parse_setting_values(resolved, problems)
     wanted = ("ENDPOINT", "ROOT_USER", "ROOT_PASSWORD", "REGION")
     problems = [p for p in problems if p.startswith(tuple(f"HOLDFAST_{name}" for name in wanted))]
     s3 = parsed["endpoint"] or "http://127.0.0.1:9000"
@@ -120,11 +120,11 @@ class AdminClient:
         )
         kind = "octet-stream" if isinstance(body, bytes) else "json"
         try:
-            status, content = send_signed(
+            status, content = send_signed_request(
                 self._config, console, method, path, query, data, f"application/{kind}"
             )
         except ConnectionFailed:
-            _check_endpoint_mixup(self._config)
+            _reject_console_as_s3_endpoint(self._config)
             raise
         if status >= 300:
             if content.startswith(b"<?xml"):
@@ -141,7 +141,7 @@ class AdminClient:
             raise RequestFailed(f"{console} did not respond with JSON", status) from None
 
 
-def _check_endpoint_mixup(config: ClientConfig) -> None:
+def _reject_console_as_s3_endpoint(config: ClientConfig) -> None:
     """Raises RequestFailed if the S3 endpoint is a console, which rejects an unsigned request in JSON."""
     try:
         status, content = _send_request(
@@ -157,7 +157,7 @@ def _check_endpoint_mixup(config: ClientConfig) -> None:
         )
 
 
-def send_signed(
+def send_signed_request(
     access: ClientConfig,
     endpoint: str,
     method: str,

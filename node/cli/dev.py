@@ -25,8 +25,8 @@ from node.cli.client import probe_http_status
 from node.cli.local_commands import assign_sites_evenly
 from node.cli.terminal_output import make_plain_console
 from node.config.drive_reserve import DriveReserve
-from node.config.settings import InvalidConfig, load_settings, parse_values
-from node.config.sources import SettingValue, process_environment, resolve_settings
+from node.config.settings import InvalidConfig, load_settings, parse_setting_values
+from node.config.sources import SettingValue, get_os_environ, resolve_settings
 from node.drives.format_file import FormatError, decode_format
 from node.errors import ConfigError
 from node.limits import MIB
@@ -110,15 +110,15 @@ def run_dev_cluster(
 ) -> None:
     """Start a local cluster, print how to use it, and run it until Ctrl-C."""
     directory = directory.absolute()
-    _check_directory(directory)
+    _create_cluster_directory(directory)
     lock = lock_directory(directory)
-    environ = process_environment()
+    environ = get_os_environ()
     credentials = resolve_credentials(directory, environ)
-    members = plan_nodes(
+    members = build_local_nodes(
         nodes=nodes, drives=drives, directory=directory, base_port=base_port, credentials=credentials,
         parity=parity, durability=durability, environ=environ, sites=sites,
     )  # fmt: skip
-    check_topology(directory, nodes, drives, base_port)
+    check_matches_existing_cluster(directory, nodes, drives, base_port)
     for line in describe_ignored_settings(environ):
         _warn(line)
     taken = find_busy_ports(base_port, nodes)
@@ -135,7 +135,7 @@ def run_dev_cluster(
     permit = directory / PERMIT_FILE
     try:
         if allow_chaos:
-            _write_private_file(permit, _format_chaos_permit(members, credentials))
+            _write_private_file(permit, _format_chaos_access_file(members, credentials))
         code = asyncio.run(LocalCluster(members, credentials, auto_restart=allow_chaos).run())
     finally:
         permit.unlink(missing_ok=True)
@@ -148,7 +148,7 @@ def resolve_credentials(directory: Path, environ: Mapping[str, str]) -> Credenti
     """Takes each credential from the environment or from an earlier run, or generates and saves a new one."""
     resolved = resolve_settings({}, environ)
     problems = list(resolved.problems)
-    given = parse_values(resolved, problems)
+    given = parse_setting_values(resolved, problems)
     if problems:
         raise InvalidConfig(tuple(problems))
     path = directory / "credentials.json"
@@ -176,7 +176,7 @@ def resolve_credentials(directory: Path, environ: Mapping[str, str]) -> Credenti
     )
 
 
-def plan_nodes(
+def build_local_nodes(
     *,
     nodes: int,
     drives: int,
@@ -254,7 +254,9 @@ def _warn(text: str) -> None:
     print(f"holdfast dev: {text}", file=sys.stderr, flush=True)
 
 
-def check_topology(directory: Path, nodes: int, drives: int, base_port: int) -> None:
+def check_matches_existing_cluster(
+    directory: Path, nodes: int, drives: int, base_port: int
+) -> None:
     """Raises ConfigError if the existing cluster has another topology or port; its drives identify nodes by port."""
     try:
         cluster = decode_format((directory / "node1" / "disk1" / "format.json").read_bytes())
@@ -270,7 +272,7 @@ def check_topology(directory: Path, nodes: int, drives: int, base_port: int) -> 
         )
 
 
-def _check_directory(directory: Path) -> None:
+def _create_cluster_directory(directory: Path) -> None:
     if any(character in str(directory) for character in " {},\t\n"):
         raise ConfigError(f"--dir {directory}: use a path without spaces, commas and braces")
     try:
@@ -321,7 +323,7 @@ def find_busy_ports(base_port: int, nodes: int) -> list[str]:
     return taken
 
 
-def _format_chaos_permit(members: tuple[LocalNode, ...], credentials: Credentials) -> str:
+def _format_chaos_access_file(members: tuple[LocalNode, ...], credentials: Credentials) -> str:
     """Returns the connection details for `holdfast chaos`. The existence of their file permits fault injection."""
     nodes = [
         {"s3": m.s3, "console": m.console, "peer": m.environment["HOLDFAST_NODE"]} for m in members
@@ -389,7 +391,9 @@ class LocalCluster:
                     self._print("stopping")
                     return 0
                 for member, task in zip(self._members, watch, strict=True):
-                    if task in done and not (ready.done() and self._check_clean_exit(member)):
+                    if task in done and not (
+                        ready.done() and self._report_if_stopped_cleanly(member)
+                    ):
                         self._report_exit(member)
                         return 1
                 if all(task.done() for task in watch):
@@ -460,7 +464,7 @@ class LocalCluster:
                     process.kill()
             await stopped
 
-    def _check_clean_exit(self, member: LocalNode) -> bool:
+    def _report_if_stopped_cleanly(self, member: LocalNode) -> bool:
         """Returns whether the node exited cleanly, for example after `holdfast node stop`, and reports it if so."""
         stopped = self._processes[member.name].returncode == 0
         if stopped:

@@ -39,21 +39,21 @@ def build_heal_app() -> typer.Typer:
         pretty_exceptions_enable=False,
         invoke_without_command=True,
     )
-    app.callback()(add_connection_options(_dispatch_flags))
+    app.callback()(add_connection_options(_run_subcommand_from_flags))
     add_commands(
         app,
         {
             "status": _show_repair_status,
             "pause": _pause_repair,
             "resume": _resume_repair,
-            "census": _run_scan,
+            "census": _run_redundancy_scan,
             "scrub": run_scrub,
         },
     )
     return app
 
 
-def _dispatch_flags(
+def _run_subcommand_from_flags(
     api: AdminApi,
     context: typer.Context,
     scan: Annotated[
@@ -69,7 +69,7 @@ def _dispatch_flags(
     if scan + pause + resume > 1:
         raise typer.BadParameter("use only one of --scan, --pause and --resume")
     command = (
-        _run_scan
+        _run_redundancy_scan
         if scan
         else _pause_repair
         if pause
@@ -95,22 +95,22 @@ def _resume_repair(api: AdminApi, as_json: AsJson = False) -> None:
     _print_repair_status(api.request("POST", "/heal", {"paused": False}), as_json)
 
 
-def _run_scan(api: AdminApi, as_json: AsJson = False) -> None:
+def _run_redundancy_scan(api: AdminApi, as_json: AsJson = False) -> None:
     """Run a redundancy scan, which counts the shards of every object. Same as `heal --scan`.
 
     Exits with code 0 if all objects are healthy, and 1 otherwise. The scan runs on a node at low priority and
     continues if you interrupt this command.
     """
     before = api.request("POST", "/heal/census")
-    response = _wait_for_scan(api, before)
+    response = _wait_for_redundancy_scan(api, before)
     if as_json:
         print_json(response)
     else:
-        print_scan(response, make_plain_console())
+        print_redundancy_scan(response, make_plain_console())
     raise typer.Exit(0 if response.get("whole") else EXIT_DEGRADED)
 
 
-def _wait_for_scan(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
+def _wait_for_redundancy_scan(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
     """Polls until a scan newer than `before` has finished. Shows a progress bar on a terminal."""
     stalled_since: float | None = None
     columns = (
@@ -157,7 +157,7 @@ def _print_repair_status(repair: dict[str, Any], as_json: bool) -> None:
         print_json(repair)
         return
     terminal = make_plain_console()
-    terminal.print(_format_queue(repair))
+    terminal.print(_format_repair_queue(repair))
     for rebuild in repair.get("fills", []):
         terminal.print(
             f"rebuilding {rebuild['node']}{rebuild['path']}: {rebuild['keys']:,} of at most "
@@ -170,12 +170,12 @@ def _print_repair_status(repair: dict[str, Any], as_json: bool) -> None:
             "the last redundancy scan is out of date; a new one starts when repair has finished"
         )
     elif scan:
-        print_scan(scan, terminal)
+        print_redundancy_scan(scan, terminal)
     else:
         terminal.print("no redundancy scan yet; run `holdfast heal --scan`")
 
 
-def _format_queue(repair: dict[str, Any]) -> str:
+def _format_repair_queue(repair: dict[str, Any]) -> str:
     queue = repair.get("queue", 0)
     words = [f"{queue:,} objects queued"]
     if repair.get("paused"):
@@ -196,7 +196,7 @@ def _format_blocked_reason(rebuild: dict[str, Any]) -> str:
     return f"; blocked: {rebuild['problem']}" if rebuild.get("problem") else ""
 
 
-def print_scan(scan: dict[str, Any], terminal: Console) -> None:
+def print_redundancy_scan(scan: dict[str, Any], terminal: Console) -> None:
     """Prints a response of GET /admin/v1/heal/census/progress: objects by erasure set and number of shards."""
     if scan.get("running"):
         terminal.print(
@@ -216,7 +216,7 @@ def print_scan(scan: dict[str, Any], terminal: Console) -> None:
             if unasked:
                 shown.add_row(*place, f"{unasked:,}", "healthy on all reachable drives")
             if objects or not unasked:
-                shown.add_row(*place, f"{objects:,}", _format_health(shards, n, k))
+                shown.add_row(*place, f"{objects:,}", _format_shard_health(shards, n, k))
     terminal.print(shown)
     age_s = max(time.time() - scan["finished_s"], 0.0)
     words = "all objects are healthy" if scan.get("whole") else "some objects are degraded"
@@ -230,7 +230,7 @@ def print_scan(scan: dict[str, Any], terminal: Console) -> None:
         terminal.print(f"  unreachable: {drive}")
 
 
-def _format_health(shards: int, n: int, k: int) -> Text:
+def _format_shard_health(shards: int, n: int, k: int) -> Text:
     if shards >= n:
         return Text("healthy", style="green")
     if shards >= k:

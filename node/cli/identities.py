@@ -9,7 +9,7 @@ import typer
 
 from node.cli.admin_requests import AdminApi, Command
 from node.cli.archive_import import DryRun, Partial, import_archive, print_section, read_archive
-from node.cli.policy_corrections import correct_bucket_policies, extract_bucket_policies
+from node.cli.policy_corrections import extract_bucket_policies, fix_imported_bucket_policies
 
 
 def _import_identities(
@@ -32,7 +32,7 @@ def _import_identities(
     import_archive(api, "/identities/import", archive, query, dry_run=dry_run, partial=partial)
 
 
-def _correct_policies(
+def _fix_imported_policies(
     api: AdminApi,
     archive: Annotated[
         Path,
@@ -49,7 +49,7 @@ def _correct_policies(
     """
     data = read_archive(archive)
     if (policies := extract_bucket_policies(data)) is not None:
-        found = correct_bucket_policies(api.load_config(), policies, dry_run=dry_run)
+        found = fix_imported_bucket_policies(api.load_config(), policies, dry_run=dry_run)
     else:
         query = (("root", root), ("dry_run", str(dry_run).lower()))
         found = api.request("POST", "/identities/correct", data, query=query)
@@ -60,4 +60,4 @@ def _correct_policies(
         typer.echo("No policy in this archive needs to be corrected.")
 
 
-COMMANDS: dict[str, Command] = {"import": _import_identities, "correct": _correct_policies}
+COMMANDS: dict[str, Command] = {"import": _import_identities, "correct": _fix_imported_policies}

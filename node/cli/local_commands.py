@@ -20,9 +20,9 @@ from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table
 from node.config.options import parse_listen_address
 from node.config.settings import InvalidConfig, build_settings, check_pool_geometry, load_settings
-from node.config.sizes import parse_drive_size
-from node.config.sources import process_environment, resolve_settings
-from node.config.volumes import join_address, node_names, parse_volumes, sites_by_node
+from node.config.sizes import parse_decimal_or_binary_size
+from node.config.sources import get_os_environ, resolve_settings
+from node.config.volumes import format_host_port, node_names, parse_volumes, sites_by_node
 from node.errors import ConfigError
 
 _STATIC_DIR = Path(__file__).with_name("static")
@@ -108,7 +108,7 @@ def show_config(
     """Show the effective settings, their origin and any errors. Secrets are hidden."""
     if context.invoked_subcommand:
         return
-    resolved = resolve_settings({"config": config}, process_environment())
+    resolved = resolve_settings({"config": config}, get_os_environ())
     problem: InvalidConfig | None = None
     try:
         build_settings(resolved)
@@ -148,7 +148,7 @@ def plan_capacity(
         node_sites = assign_sites_evenly(nodes, sites)
         if volumes is not None:
             nodes, drives, node_sites = _parse_topology(volumes)
-        size = parse_drive_size(drive_size)
+        size = parse_decimal_or_binary_size(drive_size)
         default = compute_tolerance(nodes, drives, default_pool_parity(nodes, drives, node_sites))
         chosen = [parity] if parity is not None else _list_parity_choices(default)
         rows = [compute_tolerance(nodes, drives, m) for m in chosen]
@@ -172,14 +172,18 @@ def plan_capacity(
         shown.add_row(
             f"{row.geometry.k}+{m}",
             f"{format_bytes(row.usable_bytes(raw))} ({row.usable_fraction:.0%})",
-            _format_tolerance(
+            _format_fault_tolerance(
                 row.read_nodes_dark, row.read_spare_drives, row.max_offline_drives_for_reads
             ),
-            _format_tolerance(
+            _format_fault_tolerance(
                 row.write_nodes_dark, row.write_spare_drives, row.max_offline_drives_for_writes
             ),
             *(
-                [_describe_worst_site_loss(compute_site_losses(row.geometry, drives, node_sites))]
+                [
+                    _format_operations_after_site_loss(
+                        compute_site_losses(row.geometry, drives, node_sites)
+                    )
+                ]
                 if node_sites
                 else []
             ),
@@ -210,14 +214,14 @@ def healthcheck(
     path: Annotated[str, typer.Option(help="Path to request.")] = "/health/live",
 ) -> None:
     """Check the health of the node on this machine, for use in containers. Exits with code 0 if it is healthy."""
-    resolved = resolve_settings({}, process_environment())
+    resolved = resolve_settings({}, get_os_environ())
     try:
         host, port = parse_listen_address(resolved.values["s3_listen"].text or "")
     except ValueError as error:
         raise ConfigError(f"HOLDFAST_S3_LISTEN: {error}") from error
     local = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)
     scheme = "https" if resolved.values["tls_certificate"].text else "http"
-    endpoint = f"{scheme}://{join_address(local, port)}"
+    endpoint = f"{scheme}://{format_host_port(local, port)}"
     status = probe_http_status(endpoint, path)
     typer.echo(f"{endpoint}{path}: {status or 'no response'}")
     raise typer.Exit(0 if status == 200 else 1)
@@ -245,16 +249,16 @@ def assign_sites_evenly(nodes: int, sites: int) -> tuple[str, ...]:
     return tuple(f"site{node * sites // nodes + 1}" for node in range(nodes))
 
 
-def _describe_worst_site_loss(found: tuple[SiteLoss, ...]) -> str:
-    if all(loss.writable for loss in found):
+def _format_operations_after_site_loss(losses: tuple[SiteLoss, ...]) -> str:
+    if all(loss.writable for loss in losses):
         return "reads, writes"
-    return "reads" if all(loss.readable for loss in found) else "nothing"
+    return "reads" if all(loss.readable for loss in losses) else "nothing"
 
 
-def _describe_site_losses(found: tuple[SiteLoss, ...]) -> list[str]:
+def _describe_site_losses(losses: tuple[SiteLoss, ...]) -> list[str]:
     """Describes the effect of each site's failure, with one line for sites that have the same effect."""
     alike: dict[tuple[str, int], list[str]] = {}
-    for loss in found:
+    for loss in losses:
         outcome = (
             "reads and writes continue"
             if loss.writable
@@ -287,7 +291,7 @@ def _list_parity_choices(default: Tolerance) -> list[int]:
     return list(range(1, n // 2 + 1)) if n > 1 else [0]
 
 
-def _format_tolerance(nodes: int, spare: int, drives: int) -> str:
+def _format_fault_tolerance(nodes: int, spare: int, drives: int) -> str:
     if not nodes:
         return f"any {_format_count(drives, 'drive')}"
     more = f" and {_format_count(spare, 'drive')}" if spare else ""

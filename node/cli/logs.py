@@ -11,7 +11,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.admin_requests import AdminApi, AsJson, Query, extract_rows, print_json
+from node.cli.admin_requests import AdminApi, AsJson, Query, get_response_list, print_json
 from node.limits import FOLLOW_INTERVAL_S
 
 FOLLOW_TIMEOUT_S = 3600.0
@@ -43,24 +43,24 @@ def show_logs(
     """Show a node's recent log lines."""
 
     def show(answer: Any) -> None:
-        for line in extract_rows(answer, "lines"):
+        for line in get_response_list(answer, "lines"):
             more = (
-                f"{key}={_format_field(value)}"
+                f"{key}={_format_log_field(value)}"
                 for key, value in line.items()
                 if key not in _COMMON_FIELDS
             )
-            head = (_format_field(line.get(key, "-")) for key in _COMMON_FIELDS[:3])
+            head = (_format_log_field(line.get(key, "-")) for key in _COMMON_FIELDS[:3])
             event = str(line.get("event", ""))
             typer.echo(
-                " ".join((*head, event if event.isprintable() else _format_field(event), *more))
+                " ".join((*head, event if event.isprintable() else _format_log_field(event), *more))
             )
 
     query = (("level", str(level)), ("node", node))
-    for response in _poll_pages(api, "/logs", "lines", query, follow):
+    for response in _poll_recent_entries(api, "/logs", "lines", query, follow):
         print_json(response) if as_json else show(response)
 
 
-def show_trace(
+def show_recent_requests(
     api: AdminApi,
     failed: Annotated[bool, typer.Option("--failed", help="Show failed requests.")] = False,
     slow: Annotated[bool, typer.Option("--slow", help="Show slow requests.")] = False,
@@ -71,12 +71,12 @@ def show_trace(
     """Show a node's recent S3 requests: end time, status, duration, operation, bucket, error, client and ID."""
 
     def show(answer: Any) -> None:
-        for row in extract_rows(answer, "requests"):
+        for row in get_response_list(answer, "requests"):
             ended = datetime.fromtimestamp(row["finished_s"], UTC).isoformat(
                 timespec="milliseconds"
             )
             words = (
-                _format_field(row[name] or "-")
+                _format_log_field(row[name] or "-")
                 for name in ("bucket", "code", "client", "request_id")
             )
             typer.echo(
@@ -85,11 +85,13 @@ def show_trace(
             )
 
     query = (("failed", str(failed)), ("slow", str(slow)), ("node", node))
-    for response in _poll_pages(api, "/trace", "requests", query, follow):
+    for response in _poll_recent_entries(api, "/trace", "requests", query, follow):
         print_json(response) if as_json else show(response)
 
 
-def _poll_pages(api: AdminApi, path: str, member: str, query: Query, follow: bool) -> Iterator[Any]:
+def _poll_recent_entries(
+    api: AdminApi, path: str, member: str, query: Query, follow: bool
+) -> Iterator[Any]:
     """Yields the latest page and, with `follow`, each later non-empty page until FOLLOW_TIMEOUT_S has passed."""
     until = time.monotonic() + FOLLOW_TIMEOUT_S
     response = api.request("GET", path, query=query)
@@ -98,11 +100,11 @@ def _poll_pages(api: AdminApi, path: str, member: str, query: Query, follow: boo
         time.sleep(FOLLOW_INTERVAL_S)
         after = ("after", str(response["next_after"]))
         response = api.request("GET", path, query=(*query, after))
-        if extract_rows(response, member):
+        if get_response_list(response, member):
             yield response
 
 
-def _format_field(value: Any) -> str:
+def _format_log_field(value: Any) -> str:
     """Formats a value as one word. Uses JSON if it is empty or contains spaces or control characters."""
     text = value if isinstance(value, str) else json.dumps(value)
     return text if text and " " not in text and text.isprintable() else json.dumps(value)

@@ -9,7 +9,7 @@ import typer
 from rich.console import Console
 from rich.markup import escape
 
-from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_segment
+from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.client import RequestFailed
 from node.cli.status_output import format_bytes, format_duration
 from node.cli.terminal_output import make_plain_console, make_table
@@ -39,8 +39,8 @@ _MAX_DETAIL_LINES = 20
 _FIRST_POLL_S = 0.1
 
 
-def _migration_path(bucket: str, what: str = "") -> str:
-    return f"/migrations/{quote_segment(bucket)}{what}"
+def _migration_url_path(bucket: str, what: str = "") -> str:
+    return f"/migrations/{quote_path_segment(bucket)}{what}"
 
 
 # ---- planning and starting ----
@@ -84,11 +84,11 @@ def start_migration(
         raise typer.BadParameter("--into requires exactly one bucket")
     plans = [_fetch_plan(api, source, name, into) for name in names]
     _print_plans(plans)
-    accepted = _parse_loss_names(accept_loss)
+    accepted = _split_accept_loss_options(accept_loss)
     refused = {
         loss["name"]: None
         for one in plans
-        for loss in _list_lost_settings(one)
+        for loss in _list_unmigrated_settings(one)
         if loss["name"] not in accepted and (loss["critical"] or not accept)
     }
     if refused:
@@ -101,11 +101,11 @@ def start_migration(
         typer.echo(f"{begun['bucket']}: copying from {begun['source']}")
 
 
-def _parse_loss_names(options: list[str] | None) -> list[str]:
+def _split_accept_loss_options(options: list[str] | None) -> list[str]:
     return [name.strip() for option in options or () for name in option.split(",")]
 
 
-def _list_lost_settings(plan: dict[str, Any]) -> list[dict[str, Any]]:
+def _list_unmigrated_settings(plan: dict[str, Any]) -> list[dict[str, Any]]:
     """Returns the settings that would be lost. A node of an earlier version reports them without names."""
     unnamed = [{"name": "", "text": text, "critical": False} for text in plan["lost"]]
     return plan.get("losses") or unnamed
@@ -114,7 +114,7 @@ def _list_lost_settings(plan: dict[str, Any]) -> list[dict[str, Any]]:
 def _select_source_buckets(api: AdminApi, source: str, buckets: list[str] | None) -> list[str]:
     if buckets:
         return buckets
-    found = api.request("GET", f"/migrations/sources/{quote_segment(source)}")
+    found = api.request("GET", f"/migrations/sources/{quote_path_segment(source)}")
     names: list[str] = found["buckets"]
     if not names:
         raise RequestFailed(f"{source} lists no buckets for its access key")
@@ -133,7 +133,7 @@ def _print_plans(plans: list[dict[str, Any]]) -> None:
         what = "all versions" if one["versioned"] else "objects"
         settings = f"; settings: {', '.join(one['carried'])}" if one["carried"] else ""
         terminal.print(f"{one['source']} -> {one['bucket']}: {what}{settings}")
-        for loss in _list_lost_settings(one):
+        for loss in _list_unmigrated_settings(one):
             option = f" (--accept-loss {loss['name']})" if loss["name"] else ""
             terminal.print(f"  not carried over: {loss['text']}{option}")
 
@@ -154,7 +154,7 @@ def show_status(
     If a migration cannot continue, for example because the source is unreachable, the error is shown below the table.
     A "+" after a total means that the source is still being counted.
     """
-    response = api.request("GET", _migration_path(bucket) if bucket else "/migrations")
+    response = api.request("GET", _migration_url_path(bucket) if bucket else "/migrations")
     rows = [response] if bucket else response["migrations"]
     if as_json:
         print_json(response)
@@ -171,7 +171,7 @@ def show_status(
         if row["waits"]:
             terminal.print(f"{row['bucket']} is blocked: {row['waits']}")
     if bucket:
-        _print_reports(bucket, response["reports"], terminal)
+        _print_task_reports(bucket, response["reports"], terminal)
 
 
 def _format_state(row: dict[str, Any]) -> str:
@@ -195,7 +195,7 @@ def _format_progress(row: dict[str, Any]) -> tuple[str, str, str, str]:
     )
 
 
-def _print_reports(bucket: str, reports: dict[str, Any], terminal: Console) -> None:
+def _print_task_reports(bucket: str, reports: dict[str, Any], terminal: Console) -> None:
     for task, report in sorted(reports.items(), key=lambda one: one[1]["finished_s"]):
         counts = ", ".join(
             f"{report[name]:,} {text}"
@@ -214,7 +214,7 @@ def _print_reports(bucket: str, reports: dict[str, Any], terminal: Console) -> N
             + (f": {counts}" if counts else ": identical to the source")
         )
         if task in ("verify", "content"):
-            terminal.print(f"  {_format_totals(report.get('totals'))}")
+            terminal.print(f"  {_format_source_totals(report.get('totals'))}")
         named = report["named"]
         for line in named[:_MAX_DETAIL_LINES]:
             terminal.print(f"  {line}")
@@ -225,7 +225,7 @@ def _print_reports(bucket: str, reports: dict[str, Any], terminal: Console) -> N
             )
 
 
-def _format_totals(totals: dict[str, int] | None) -> str:
+def _format_source_totals(totals: dict[str, int] | None) -> str:
     if totals is None:
         return "not cross-checked: a node of an earlier version took part"
     versions, objects, copied, superseded = (
@@ -240,13 +240,13 @@ def _format_totals(totals: dict[str, int] | None) -> str:
 
 def pause_migration(api: AdminApi, bucket: Bucket) -> None:
     """Pause copying on every node. Client requests are not affected."""
-    api.request("POST", _migration_path(bucket, "/pause"), {"paused": True})
+    api.request("POST", _migration_url_path(bucket, "/pause"), {"paused": True})
     typer.echo(f"{bucket}: paused")
 
 
 def resume_migration(api: AdminApi, bucket: Bucket) -> None:
     """Resume copying."""
-    api.request("POST", _migration_path(bucket, "/pause"), {"paused": False})
+    api.request("POST", _migration_url_path(bucket, "/pause"), {"paused": False})
     typer.echo(f"{bucket}: resumed")
 
 
@@ -256,7 +256,7 @@ def run_final_sync(api: AdminApi, bucket: Bucket) -> None:
 
     Copies new versions and deletes the versions that were deleted at the source.
     """
-    report = _run_task(api, bucket, "switch")
+    report = _run_migration_task(api, bucket, "switch")
     raise typer.Exit(1 if report["failed"] else 0)
 
 
@@ -277,11 +277,11 @@ def verify_migration(
     """Compare the settings and every version on both sides. Exit code 1 if there is a difference."""
     target, _, name = source.partition("/")
     options = {
-        "accept_losses": _parse_loss_names(accept_loss),
+        "accept_losses": _split_accept_loss_options(accept_loss),
         "target": target,
         "source_bucket": name,
     }
-    report = _run_task(api, bucket, "content" if content else "verify", options)
+    report = _run_migration_task(api, bucket, "content" if content else "verify", options)
     raise typer.Exit(1 if report["different"] or report["failed"] else 0)
 
 
@@ -294,24 +294,26 @@ def repair_migration(
 
     After `finish`, this also restores versions that clients have deleted in this cluster.
     """
-    report = _run_task(api, bucket, "repair", {"prefix": prefix})
+    report = _run_migration_task(api, bucket, "repair", {"prefix": prefix})
     raise typer.Exit(1 if report["failed"] else 0)
 
 
-def copy_back(api: AdminApi, bucket: Bucket, accept_loss: AcceptLoss = None) -> None:
+def copy_changes_to_source(api: AdminApi, bucket: Bucket, accept_loss: AcceptLoss = None) -> None:
     """Roll back: copy the changes made in this cluster to the source, and pause the migration.
 
     Applications can then use the source again. Exits with code 1 if a change could not be applied.
     """
-    report = _run_task(api, bucket, "back", {"accept_losses": _parse_loss_names(accept_loss)})
+    report = _run_migration_task(
+        api, bucket, "back", {"accept_losses": _split_accept_loss_options(accept_loss)}
+    )
     raise typer.Exit(1 if report["failed"] else 0)
 
 
-def _run_task(
+def _run_migration_task(
     api: AdminApi, bucket: str, task: str, options: dict[str, Any] | None = None
 ) -> dict[str, Any]:
     """Requests the task and waits for its report. The task continues if this command is interrupted."""
-    row = api.request("POST", _migration_path(bucket, f"/tasks/{task}"), options)
+    row = api.request("POST", _migration_url_path(bucket, f"/tasks/{task}"), options)
     before = row["reports"].get(task) if task in row.get("wanted", ()) else None
 
     def is_pending() -> bool:
@@ -326,7 +328,7 @@ def _run_task(
             line.update(escape(f"{row['task']}: {', '.join(_format_progress(row))} {row['waits']}"))
             time.sleep(pause_s)
             pause_s = min(pause_s * 1.5, MIGRATION_POLL_S)
-            row = api.request("GET", _migration_path(bucket))
+            row = api.request("GET", _migration_url_path(bucket))
             if row["state"] == "paused" and is_pending():
                 raise RequestFailed(
                     f"{bucket} was paused; run `holdfast migrate resume` to continue"
@@ -338,7 +340,7 @@ def _run_task(
                     f"{bucket} is blocked: {row['waits']}. The task resumes automatically when this is resolved"
                 )
     report: dict[str, Any] = row["reports"][task]
-    _print_reports(bucket, {task: report}, make_plain_console())
+    _print_task_reports(bucket, {task: report}, make_plain_console())
     return report
 
 
@@ -351,7 +353,7 @@ def finish_migration(
     ] = False,
 ) -> None:
     """End the migration and stop reading from the source. This cannot be undone."""
-    api.request("POST", _migration_path(bucket, "/finish"), {"force": force})
+    api.request("POST", _migration_url_path(bucket, "/finish"), {"force": force})
     typer.echo(f"{bucket}: finishing; the migration's state is removed in the background")
 
 
@@ -364,6 +366,6 @@ COMMANDS: dict[str, Command] = {
     "switch": run_final_sync,
     "verify": verify_migration,
     "repair": repair_migration,
-    "back": copy_back,
+    "back": copy_changes_to_source,
     "finish": finish_migration,
 }

@@ -88,7 +88,7 @@ class NodeController:
             try:
                 if number:
                     self._wait_for_repair()
-                before = self._request_action("restart", name, wait=number > 0)
+                before = self._request_stop_or_restart("restart", name, wait=number > 0)
                 self._wait_for_restart(name, before)
             except RequestFailed as error:
                 if len(names) == 1:
@@ -103,7 +103,7 @@ class NodeController:
         """Returns when the node no longer responds or has been restarted."""
         if wait:
             self._wait_for_repair()
-        before = self._request_action("stop", name, wait=wait)
+        before = self._request_stop_or_restart("stop", name, wait=wait)
 
         def blocker() -> str:
             try:
@@ -112,11 +112,11 @@ class NodeController:
                 return ""
             return "node is finishing its requests" if is_running else ""
 
-        self._wait_until_unblocked(blocker, NODE_STOP_TIMEOUT_S, f"{name} is still running")
+        self._poll_until_no_wait_reason(blocker, NODE_STOP_TIMEOUT_S, f"{name} is still running")
         typer.echo(f"{name}: stopped")
 
     # ---- steps -------------------------------------------------------------------------------------
-    def _request_action(self, action: str, name: str, *, wait: bool) -> int:
+    def _request_stop_or_restart(self, action: str, name: str, *, wait: bool) -> int:
         """Requests a stop or restart and returns the current incarnation. With `wait`, retries while that is unsafe."""
         incarnation = 0
 
@@ -131,7 +131,7 @@ class NodeController:
                 return str(error)
             return ""
 
-        self._wait_until_unblocked(
+        self._poll_until_no_wait_reason(
             blocker, NODE_RESTART_TIMEOUT_S, f"{name} cannot be stopped safely"
         )
         typer.echo(f"{name}: {action} requested")
@@ -149,7 +149,7 @@ class NodeController:
                 return "node is finishing its requests"
             return "; ".join(now["hindrances"])
 
-        self._wait_until_unblocked(
+        self._poll_until_no_wait_reason(
             blocker, NODE_RESTART_TIMEOUT_S, f"{name} does not accept writes"
         )
         typer.echo(f"{name}: accepts writes again after {time.monotonic() - began:.1f} s")
@@ -173,9 +173,11 @@ class NodeController:
                 return ""
             return "repair is paused" if repair["paused"] else "repair is restoring missed writes"
 
-        self._wait_until_unblocked(blocker, NODE_RESTART_TIMEOUT_S, "objects are still degraded")
+        self._poll_until_no_wait_reason(
+            blocker, NODE_RESTART_TIMEOUT_S, "objects are still degraded"
+        )
 
-    def _wait_until_unblocked(
+    def _poll_until_no_wait_reason(
         self, blocker: Callable[[], str], timeout_s: float, failure: str
     ) -> None:
         """Polls `blocker` until it returns "", and prints each new reason. Raises RequestFailed on timeout."""

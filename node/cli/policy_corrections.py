@@ -27,7 +27,7 @@ def extract_bucket_policies(archive: bytes) -> dict[str, str] | None:
     }
 
 
-def correct_bucket_policies(
+def fix_imported_bucket_policies(
     access: ClientConfig, policies: dict[str, str], *, dry_run: bool
 ) -> dict[str, list[str]]:
     """Replaces the affected policies. Returns a report in the format of the admin API's identity correction."""

@@ -46,20 +46,24 @@ def _add_pool(
 ) -> None:
     """Activate the pool that you appended to HOLDFAST_VOLUMES. Objects move to it in the background."""
     before = api.request("GET", "/pools")
-    _check_tolerance(before.get("pools", []), parity, weaker=weaker)
+    _check_new_pool_fault_tolerance(before.get("pools", []), parity, weaker=weaker)
     response = api.request("POST", "/pools", {"parity": parity})
     print_pools(response, make_plain_console())
 
 
-def _check_tolerance(pools: list[dict[str, Any]], parity: int | None, *, weaker: bool) -> None:
+def _check_new_pool_fault_tolerance(
+    pools: list[dict[str, Any]], parity: int | None, *, weaker: bool
+) -> None:
     """Prints the fault tolerance with the new pool. Exits if that is lower than now, unless `weaker` is set."""
-    holding = [_get_topology(pool) for pool in pools if pool["state"] not in ("listed", "empty")]
+    holding = [
+        _get_nodes_drives_parity(pool) for pool in pools if pool["state"] not in ("listed", "empty")
+    ]
     listed = next((pool for pool in pools if pool["state"] == "listed"), None)
     if listed is None or not holding:
         return  # the node reports the error
     try:
         now = combine_tolerances(holding)
-        then = combine_tolerances((*holding, _get_topology(listed, parity)))
+        then = combine_tolerances((*holding, _get_nodes_drives_parity(listed, parity)))
     except ErasureError as error:
         raise typer.BadParameter(str(error)) from error
     if not then.is_less_than(now):
@@ -74,7 +78,9 @@ def _check_tolerance(pools: list[dict[str, Any]], parity: int | None, *, weaker:
         raise typer.Exit(1)
 
 
-def _get_topology(pool: dict[str, Any], parity: int | None = None) -> tuple[int, int, int]:
+def _get_nodes_drives_parity(
+    pool: dict[str, Any], parity: int | None = None
+) -> tuple[int, int, int]:
     nodes, drives = len(pool["nodes"]), pool["drives_per_node"]
     return nodes, drives, parity or pool.get("parity") or default_pool_parity(nodes, drives)
 
@@ -120,13 +126,13 @@ def print_pools(answer: dict[str, Any], console: Console) -> None:
         console.print("a listed pool is not in use yet; run `holdfast pool add` to add it")
     if answer.get("change"):
         console.print(
-            f"{_STEPS.get(answer['change'], answer['change'])}{_format_progress(answer.get('move'))}"
+            f"{_STEPS.get(answer['change'], answer['change'])}{_format_rebalance_progress(answer.get('move'))}"
         )
     for reason in answer.get("awaited", []):
         console.print(f"  waiting: {reason}")
 
 
-def _format_progress(move: dict[str, Any] | None) -> str:
+def _format_rebalance_progress(move: dict[str, Any] | None) -> str:
     if move is None:
         return ""
     left = move.get("left", 0)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_segment
+from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.status_output import format_duration
 from node.cli.terminal_output import make_plain_console
 
@@ -13,13 +13,13 @@ RESYNC_POLL_S = 2.0
 RESYNC_STALL_TIMEOUT_S = 60.0  # the command stops following a resync that is blocked for this long
 
 
-def _replication_path(bucket: str) -> str:
-    return f"/replication/{quote_segment(bucket)}"
+def _replication_url_path(bucket: str) -> str:
+    return f"/replication/{quote_path_segment(bucket)}"
 
 
 def _show_status(api: AdminApi, bucket: str, as_json: AsJson = False) -> None:
     """Show the pending versions for each destination, any error, and the progress of a resync."""
-    _print_status(api.request("GET", _replication_path(bucket)), as_json)
+    _print_status(api.request("GET", _replication_url_path(bucket)), as_json)
 
 
 def _start_resync(api: AdminApi, bucket: str, as_json: AsJson = False) -> None:
@@ -27,15 +27,15 @@ def _start_resync(api: AdminApi, bucket: str, as_json: AsJson = False) -> None:
 
     Shows progress on a terminal. The resync continues if you interrupt this command; see `replication status`.
     """
-    response = api.request("POST", f"{_replication_path(bucket)}/resync")
+    response = api.request("POST", f"{_replication_url_path(bucket)}/resync")
     terminal = make_plain_console()
     if terminal.is_terminal and not as_json:
         progressed_at = time.monotonic()
         with terminal.status("", spinner="line") as line:
-            while not response["resync"]["finished_s"] or _count_pending(response):
-                line.update(_format_progress(response))
+            while not response["resync"]["finished_s"] or _count_pending_versions(response):
+                line.update(_format_resync_progress(response))
                 time.sleep(RESYNC_POLL_S)
-                response = api.request("GET", _replication_path(bucket))
+                response = api.request("GET", _replication_url_path(bucket))
                 if not response.get("problem"):
                     progressed_at = time.monotonic()
                 elif time.monotonic() - progressed_at > RESYNC_STALL_TIMEOUT_S:
@@ -43,15 +43,15 @@ def _start_resync(api: AdminApi, bucket: str, as_json: AsJson = False) -> None:
     _print_status(response, as_json)
 
 
-def _count_pending(response: dict[str, Any]) -> int:
+def _count_pending_versions(response: dict[str, Any]) -> int:
     return sum(row["waiting"] for row in response["destinations"])
 
 
-def _format_progress(response: dict[str, Any]) -> str:
+def _format_resync_progress(response: dict[str, Any]) -> str:
     resync, problem = response["resync"], response.get("problem")
     return (
-        f"{resync['seen']:,} versions scanned, {resync['lined_up']:,} queued, {_count_pending(response):,} pending"
-        + (f": {problem}" if problem else "")
+        f"{resync['seen']:,} versions scanned, {resync['lined_up']:,} queued, "
+        f"{_count_pending_versions(response):,} pending" + (f": {problem}" if problem else "")
     )
 
 

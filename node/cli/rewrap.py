@@ -34,9 +34,9 @@ class _KeyUsageTotals:
 
 def show_key_usage(api: AdminApi, name: KeyId, as_json: AsJson = False) -> None:
     """Count the object versions and open uploads that need each version of a Vault key."""
-    found = _scan_all_objects(api, "usage", name)
-    _print_key_usage(name, found, as_json)
-    if found.failed:
+    totals = _scan_all_objects(api, "usage", name)
+    _print_key_usage(name, totals, as_json)
+    if totals.failed:
         raise typer.Exit(1)
 
 
@@ -46,14 +46,14 @@ def rewrap_objects(api: AdminApi, name: KeyId, as_json: AsJson = False) -> None:
     for _ in range(_ROUNDS):
         done = _scan_all_objects(api, "rewrap", name)
         rewrapped += done.rewrapped
-        found = _scan_all_objects(api, "usage", name)
-        if found.is_fully_rewrapped or done.failed:
+        totals = _scan_all_objects(api, "usage", name)
+        if totals.is_fully_rewrapped or done.failed:
             break
-    found.rewrapped, found.failed = rewrapped, max(done.failed, found.failed)
+    totals.rewrapped, totals.failed = rewrapped, max(done.failed, totals.failed)
     if not as_json:
-        typer.echo(f"rewrapped {rewrapped}, failed {found.failed}")
-    _print_key_usage(name, found, as_json)
-    if not found.is_fully_rewrapped:
+        typer.echo(f"rewrapped {rewrapped}, failed {totals.failed}")
+    _print_key_usage(name, totals, as_json)
+    if not totals.is_fully_rewrapped:
         typer.echo(f"Some objects are not under the newest version of {name}.", err=True)
         raise typer.Exit(1)
 
@@ -62,7 +62,7 @@ def _scan_all_objects(api: AdminApi, route: str, name: str) -> _KeyUsageTotals:
     """Prints each failure as it arrives, because there may be too many to keep."""
     total, after = _KeyUsageTotals(), None
     while True:
-        step = _request_batch(api, route, {"name": name, "after": after})
+        step = _request_key_scan_batch(api, route, {"name": name, "after": after})
         total.newest_version, total.older_nodes = step["newest_version"], step["older_nodes"]
         total.in_use.update({int(version): count for version, count in step["in_use"].items()})
         total.rewrapped += step["rewrapped"]
@@ -75,7 +75,7 @@ def _scan_all_objects(api: AdminApi, route: str, name: str) -> _KeyUsageTotals:
             return total
 
 
-def _request_batch(api: AdminApi, route: str, body: object) -> Any:
+def _request_key_scan_batch(api: AdminApi, route: str, body: object) -> Any:
     """Retries a 503, so that a brief fault does not send a long pass back to its start."""
     pauses = iter(_RETRY_PAUSES_S)
     while True:
@@ -88,10 +88,10 @@ def _request_batch(api: AdminApi, route: str, body: object) -> Any:
             time.sleep(pause_s)
 
 
-def _print_key_usage(name: str, found: _KeyUsageTotals, as_json: bool) -> None:
-    in_use = dict(sorted(found.in_use.items()))
-    safe = min([found.newest_version, *in_use])
-    if found.older_nodes:
+def _print_key_usage(name: str, totals: _KeyUsageTotals, as_json: bool) -> None:
+    in_use = dict(sorted(totals.in_use.items()))
+    safe = min([totals.newest_version, *in_use])
+    if totals.older_nodes:
         typer.echo(
             "warning: some nodes are below feature level 4. Older nodes write under the previous key version "
             "for five minutes after a rotation, and longer while they cannot reach Vault. Upgrade them and "
@@ -102,18 +102,18 @@ def _print_key_usage(name: str, found: _KeyUsageTotals, as_json: bool) -> None:
         print_json(
             {
                 "name": name,
-                "newest_version": found.newest_version,
+                "newest_version": totals.newest_version,
                 "in_use": in_use,
                 "safe_min_decryption_version": safe,
-                "rewrapped": found.rewrapped,
-                "failed": found.failed,
+                "rewrapped": totals.rewrapped,
+                "failed": totals.failed,
             }
         )
         return
-    typer.echo(f"{name}: the newest version is {found.newest_version}")
+    typer.echo(f"{name}: the newest version is {totals.newest_version}")
     for version, count in in_use.items():
         typer.echo(f"version {version}: {count} in use")
-    if safe == found.newest_version:
+    if safe == totals.newest_version:
         typer.echo(f"min_decryption_version can be raised to {safe}")
     else:
         typer.echo(f"min_decryption_version must not exceed {safe}")

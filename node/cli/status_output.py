@@ -21,7 +21,7 @@ def print_status(answer: dict[str, Any], console: Console) -> None:
     nodes = answer.get("nodes", [])
     _print_nodes(nodes, console)
     _print_drives(nodes, console)
-    _print_sets(answer.get("sets", []), console)
+    _print_erasure_sets(answer.get("sets", []), console)
     if usage := answer.get("holds"):
         console.print(f"usage: {usage['objects']:,} objects, {format_bytes(usage['size_bytes'])}")
     repair = answer.get("repair")
@@ -30,10 +30,10 @@ def print_status(answer: dict[str, Any], console: Console) -> None:
             f"repair: {repair.get('queue', 0)} queued, {repair.get('undecided', 0)} in-doubt writes"
             + (f", oldest {format_duration(repair['oldest_s'])}" if repair.get("oldest_s") else "")
         )
-    _print_lifecycle(answer.get("lifecycle") or {}, console)
+    _print_lifecycle_progress(answer.get("lifecycle") or {}, console)
 
 
-def _print_lifecycle(lifecycle: dict[str, Any], console: Console) -> None:
+def _print_lifecycle_progress(lifecycle: dict[str, Any], console: Console) -> None:
     """Prints lifecycle progress, or nothing if no bucket has rules."""
     bucket, problem = lifecycle.get("bucket"), lifecycle.get("problem")
     if not (bucket or problem or lifecycle.get("finished_s")):
@@ -78,7 +78,7 @@ def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
             ),
             format_duration(node.get("since_s")),
             "" if round_trip is None else f"{round_trip:.1f} ms",
-            _format_breakers(node.get("breakers", {})),
+            _format_circuit_breakers(node.get("breakers", {})),
             f"{online}/{len(drives)}",
             *([str(node.get("site", ""))] if with_sites else []),
         )
@@ -95,7 +95,7 @@ def _print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
                 _format_state(drive.get("state", "?")),
                 format_bytes(drive.get("free_bytes")) + (", full" if drive.get("full") else ""),
                 format_bytes(drive.get("total_bytes")),
-                _format_scrub(drive),
+                _format_scrub_status(drive),
             )
     if shown.row_count:
         console.print(shown)
@@ -103,20 +103,20 @@ def _print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
         for drive in node.get("drives", []):
             name = f"{node.get('name', '?')}:{drive.get('path', '')}"
             if drive.get("state") == "unformatted":
-                console.print(_format_empty_drive_hint(name))
+                console.print(_format_empty_drive_advice(name))
             elif drive.get("problem"):
                 named = re.sub(r"(`holdfast drive \w+)`", rf"\1 {name}`", str(drive["problem"]))
                 console.print(f"  ! {name}: {named}")
 
 
-def _format_empty_drive_hint(drive: str) -> str:
+def _format_empty_drive_advice(drive: str) -> str:
     return (
         f"  ! {drive} is empty: mount the drive, or accept the directory as a new drive with "
         f"`holdfast drive accept {drive}`"
     )
 
 
-def _format_scrub(drive: dict[str, Any]) -> str:
+def _format_scrub_status(drive: dict[str, Any]) -> str:
     faults = drive.get("scrub_faults", 0)
     found = f", {faults} errors" if faults else ""
     if drive.get("scrubbing"):
@@ -125,7 +125,7 @@ def _format_scrub(drive: dict[str, Any]) -> str:
     return f"{since} ago{found}" if since else ""
 
 
-def _print_sets(sets: list[dict[str, Any]], console: Console) -> None:
+def _print_erasure_sets(sets: list[dict[str, Any]], console: Console) -> None:
     shown = make_table(
         "set", "online", "stripe", "read tolerance", "write tolerance", "spare shards"
     )
@@ -149,7 +149,7 @@ def _format_state(state: str) -> Text:
     return Text(name, style="green" if name == "online" else "red" if name in _BAD else "yellow")
 
 
-def _format_breakers(breakers: dict[str, str]) -> Text:
+def _format_circuit_breakers(breakers: dict[str, str]) -> Text:
     """Lists only the circuit breakers that are not closed, to keep a healthy row short."""
     other = [f"{name} {state}" for name, state in sorted(breakers.items()) if state != "closed"]
     return Text(", ".join(other), style="red") if other else Text("closed" if breakers else "")

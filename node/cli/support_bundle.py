@@ -56,7 +56,7 @@ def write_support_bundle(
         elif each == "cluster.json":  # the other requests would fail too
             raise RequestFailed(problems[each])
     try:
-        locks = api.list_all("locks", "resource")
+        locks = api.fetch_all_pages("locks", "resource")
         files["locks.json"] = json.dumps({"locks": locks}, indent=2)
     except RequestFailed as error:
         problems["locks.json"] = str(error)

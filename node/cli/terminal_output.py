@@ -27,7 +27,7 @@ def make_table(*heads: str) -> Table:
     return Table(*(Column(head, overflow="fold") for head in heads), box=None, pad_edge=False)
 
 
-def escape_unsupported_characters() -> None:
+def enable_output_escaping() -> None:
     """Makes a non-Unicode terminal print unsupported characters as escape sequences instead of failing."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper) and not stream.encoding.lower().startswith("utf"):

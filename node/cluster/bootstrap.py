@@ -19,8 +19,8 @@ was emptied for that purpose, because an unmounted drive looks like an empty dir
 drives are excluded with a reason and probed again periodically.
 
 node.cluster.pools adds pools and replaces nodes. A change reaches each node through `merge_peer_format`, and counts as
-known there once it is on the node's drives (`stored_revision`). Bootstrap never gives up: it reports what is missing
-and waits. Only a conflict between this node's drives and its configuration ends it (FormatError).
+known there once it is on the node's drives (`stored_format_revision`). Bootstrap never gives up: it reports what is
+missing and waits. Only a conflict between this node's drives and its configuration ends it (FormatError).
 """
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace as replace_fields
 
-from node.cluster.format_files import FormatAccess, FormatFiles
+from node.cluster.format_files import FormatFileClient, MultiDriveFormatClient
 from node.cluster.topology import choose_parity
 from node.config.settings import Settings
 from node.drives.format_file import (
     ID_BYTES,
+    BootstrapState,
     DriveFormat,
     FormatError,
-    PoolState,
     new_format,
     new_pool,
 )
@@ -72,7 +72,7 @@ class ClusterBootstrap:
         self,
         *,
         settings: Settings,
-        access: FormatAccess,
+        access: FormatFileClient,
         clock: Clock,
         rng: Rng,
         may_be_taken: Callable[[str], Awaitable[bool]],
@@ -80,7 +80,7 @@ class ClusterBootstrap:
     ) -> None:
         """`may_be_taken(path)` returns whether an empty drive needs no acceptance (node.runtime.mounts)."""
         self._settings = settings
-        self._formats = FormatFiles(access, clock)
+        self._formats = MultiDriveFormatClient(access, clock)
         self._clock = clock
         self._rng = rng
         self._may_be_taken = may_be_taken
@@ -102,7 +102,7 @@ class ClusterBootstrap:
         self.left_empty: frozenset[int] = frozenset()
 
     @property
-    def drive_count(self) -> int:
+    def local_drive_count(self) -> int:
         return len(self._local_drives)
 
     def is_drive_empty(self, drive: int) -> bool:
@@ -116,10 +116,10 @@ class ClusterBootstrap:
             async with self._lock:
                 cluster = await self._discover_cluster()
                 if cluster is not None:
-                    await self._reconcile_drives(cluster)
+                    await self._enroll_and_update_local_drives(cluster)
                     assert self.cluster is not None
                     return self.cluster
-            self._log_waiting("waiting for cluster bootstrap")
+            self._log_wait_reasons("waiting for cluster bootstrap")
             await self._wait_before_retry()
 
     async def _wait_before_retry(self) -> None:
@@ -133,9 +133,9 @@ class ClusterBootstrap:
         view = await self._probe_local_drives(None)
         self.half_formed = view.cluster
         if view.is_bootstrapped:
-            return self._check_membership(view.cluster)
-        if self._peer_format is not None and self._is_member(self._peer_format):
-            return await self._reprobe_after_join(self._peer_format)
+            return self._return_cluster_if_member(view.cluster)
+        if self._peer_format is not None and self._is_this_node_member(self._peer_format):
+            return await self._reprobe_local_drives(self._peer_format)
         answers = await self._formats.read(self._peer_drives)
         try:
             others = classify_drives(self._settings, self._peer_drives, answers, view.cluster)
@@ -144,18 +144,18 @@ class ClusterBootstrap:
             return None
         if others.is_bootstrapped:
             self._peer_format = others.cluster
-            return self._check_membership(others.cluster) and await self._reprobe_after_join(
+            return self._return_cluster_if_member(
                 others.cluster
-            )
+            ) and await self._reprobe_local_drives(others.cluster)
         first_node = self._settings.pools[0].nodes[0]
         if self._settings.node != first_node:
             first = (
                 f"{first_node} forms the cluster when every listed drive responds; if a "
                 "cluster already exists, restart its nodes with this node's volume list"
             )
-            self.waiting_for = (*self._list_blocking_drives(view), first)
+            self.waiting_for = (*self._list_drives_blocking_bootstrap(view), first)
             return None
-        return await self._format_cluster(view, others)
+        return await self._format_drives_of_new_cluster(view, others)
 
     async def _probe_local_drives(self, cluster: DriveFormat | None) -> ClassificationResult:
         formats = await self._formats.read(self._local_drives)
@@ -163,21 +163,21 @@ class ClusterBootstrap:
         self.local = view.drives
         return view
 
-    async def _reprobe_after_join(self, cluster: DriveFormat | None) -> DriveFormat | None:
+    async def _reprobe_local_drives(self, cluster: DriveFormat | None) -> DriveFormat | None:
         """Probes the local drives again: the cluster is formed, so they may have been written since the last probe."""
         return (await self._probe_local_drives(cluster)).cluster
 
-    def _is_member(self, cluster: DriveFormat) -> bool:
+    def _is_this_node_member(self, cluster: DriveFormat) -> bool:
         return cluster.has_active_drive(self._settings.node, 0)
 
-    def _check_membership(self, cluster: DriveFormat | None) -> DriveFormat | None:
+    def _return_cluster_if_member(self, cluster: DriveFormat | None) -> DriveFormat | None:
         """Returns `cluster` if this node is a member. Otherwise records the remedy and returns None."""
         assert cluster is not None
         me = self._settings.node
-        if self._is_member(cluster):
+        if self._is_this_node_member(cluster):
             return cluster
         if any(probe.kind is DriveStartupState.FOREIGN for probe in self.local):
-            self.waiting_for = self._list_blocking_drives(
+            self.waiting_for = self._list_drives_blocking_bootstrap(
                 ClassificationResult(drives=self.local, cluster=cluster)
             )
             return None
@@ -189,14 +189,14 @@ class ClusterBootstrap:
         )
         return None
 
-    def _list_blocking_drives(self, *views: ClassificationResult) -> tuple[str, ...]:
+    def _list_drives_blocking_bootstrap(self, *views: ClassificationResult) -> tuple[str, ...]:
         kinds = (DriveStartupState.SILENT, DriveStartupState.FOREIGN)
         return tuple(str(f) for view in views for f in view.drives if f.kind in kinds)
 
-    async def _format_cluster(
+    async def _format_drives_of_new_cluster(
         self, mine: ClassificationResult, others: ClassificationResult
     ) -> DriveFormat | None:
-        self.waiting_for = self._list_blocking_drives(mine, others)
+        self.waiting_for = self._list_drives_blocking_bootstrap(mine, others)
         if self.waiting_for:
             return None
         plan = (
@@ -207,18 +207,18 @@ class ClusterBootstrap:
         self._log.info(
             "cluster bootstrap started", cluster_id=plan.cluster_id, drives_left=len(empty)
         )
-        failed = tuple(filter(None, await self._formats.write(plan, empty, PoolState.FORMING)))
+        failed = tuple(filter(None, await self._formats.write(plan, empty, BootstrapState.FORMING)))
         if failed:
             self.waiting_for = failed
             return None
-        failed = tuple(filter(None, await self._formats.write(plan, every, PoolState.FORMED)))
+        failed = tuple(filter(None, await self._formats.write(plan, every, BootstrapState.FORMED)))
         if len(failed) == len(every):
             self.waiting_for = failed
             return None
         # A node that missed the second round marks its own drives formed when it sees a formed one.
         self._log.info("cluster bootstrap finished", cluster_id=plan.cluster_id, drives=len(every))
         await self._probe_local_drives(plan)
-        return plan.merge(plan.for_drive(plan.node, plan.drive, PoolState.FORMED))
+        return plan.merge(plan.copy_for_drive(plan.node, plan.drive, BootstrapState.FORMED))
 
     def _build_initial_format(self) -> DriveFormat:
         first = self._settings.pools[0]
@@ -227,7 +227,7 @@ class ClusterBootstrap:
         return new_format(
             cluster_id=self._rng.bytes(ID_BYTES),
             pool=new_pool(
-                nodes=first.interleaved_nodes,
+                nodes=first.nodes_interleaved_by_site,
                 drives_per_node=first.drives_per_node,
                 parity=choose_parity(first, self._settings.parity),
                 drive_ids=tuple(self._rng.bytes(ID_BYTES) for _ in range(count)),
@@ -243,11 +243,11 @@ class ClusterBootstrap:
             assert self.cluster is not None, "review comes after run"
             view = await self._probe_local_drives(self.cluster)
             assert view.cluster is not None
-            await self._reconcile_drives(view.cluster)
+            await self._enroll_and_update_local_drives(view.cluster)
         if self.waiting_for:
-            self._log_waiting("drives excluded from the cluster")
+            self._log_wait_reasons("drives excluded from the cluster")
 
-    async def accept_drive(self, drive: int) -> DriveClassification:
+    async def accept_empty_drive(self, drive: int) -> DriveClassification:
         """Enrolls an empty local drive that is not a separate mount. Raises ClientError if that is impossible."""
         if not 0 <= drive < len(self._local_drives):
             raise ClientError(f"this node has drives 1 to {len(self._local_drives)}")
@@ -264,24 +264,24 @@ class ClusterBootstrap:
         return probe
 
     def merge_peer_format(self, other: DriveFormat) -> None:
-        """Merges a peer's pools and drive replacements. `store_format` or `recheck_drives` stores them."""
-        if other.state is not PoolState.FORMED:
+        """Merges a peer's pools and drive replacements. They are written to the drives later."""
+        if other.state is not BootstrapState.FORMED:
             return
         if self.cluster is None:
             self._peer_format = other  # makes `run` probe again
         elif self.cluster.is_compatible(other):
             merged = self.cluster.merge(other)
-            if merged.cluster_fields != self.cluster.cluster_fields:
-                self._apply_format(merged)
+            if merged.cluster_wide_fields != self.cluster.cluster_wide_fields:
+                self._adopt_format_and_notify(merged)
 
     @property
-    def known_revision(self) -> int:
+    def known_format_revision(self) -> int:
         """The newest revision that this node knows of, whether stored or not."""
         known = self.cluster or self._peer_format
         return 0 if known is None else known.revision
 
     @property
-    def stored_revision(self) -> int:
+    def stored_format_revision(self) -> int:
         """The newest revision that is stored on all of this node's working drives."""
         if self.cluster is None:
             return 0
@@ -290,16 +290,16 @@ class ClusterBootstrap:
         ]
         return min(stored, default=self.cluster.revision)
 
-    async def store_format(self) -> None:
+    async def write_format_to_local_drives(self) -> None:
         async with self._lock:
             if self.cluster is not None:
-                await self._update_outdated_drives(self.cluster)
+                await self._rewrite_outdated_format_files(self.cluster)
 
     @property
     def is_format_stored(self) -> bool:
-        return self.cluster is None or self.stored_revision >= self.cluster.revision
+        return self.cluster is None or self.stored_format_revision >= self.cluster.revision
 
-    async def commit_format(self, cluster: DriveFormat) -> None:
+    async def commit_next_format_revision(self, cluster: DriveFormat) -> None:
         """Stores and then adopts the next revision, created by this node (node.cluster.pools).
 
         Raises ClientError if another change came first, and Unavailable if no local drive could store it.
@@ -309,16 +309,16 @@ class ClusterBootstrap:
                 raise ClientError(
                     "the cluster changed in the meantime: check its state and try again"
                 )
-            failed = await self._update_outdated_drives(cluster)
+            failed = await self._rewrite_outdated_format_files(cluster)
             if failed and len(failed) == sum(
                 probe.kind is DriveStartupState.OURS for probe in self.local
             ):
                 raise Unavailable(
                     f"no drive of this node could store the change: {'; '.join(failed)}"
                 )
-            self._apply_format(cluster)
+            self._adopt_format_and_notify(cluster)
 
-    async def finish_relocation(self, revision: int) -> None:
+    async def finish_rebalance(self, revision: int) -> None:
         """Ends a relocation by dropping the previous placement.
 
         The caller must have verified that it is empty at placement `revision` (Topology.revision). Idempotent on
@@ -334,55 +334,57 @@ class ClusterBootstrap:
                 f"the placement is at revision {cluster.placement}, not at {revision} with a "
                 "relocation in progress"
             )
-        await self.commit_format(
+        await self.commit_next_format_revision(
             replace_fields(
                 cluster, revision=cluster.revision + 1, placement=revision + 1, former_weights=None
             )
         )
 
-    def on_change(self, listener: OnChange) -> None:
+    def add_format_listener(self, listener: OnChange) -> None:
         """Calls `listener(cluster, local drives)` on each change of either, and immediately if the cluster is known."""
         self._listeners.append(listener)
         if self.cluster is not None:
             listener(self.cluster, self.local)
 
-    async def _reconcile_drives(self, cluster: DriveFormat) -> None:
+    async def _enroll_and_update_local_drives(self, cluster: DriveFormat) -> None:
         before = self.local
         if self.cluster is not None:
             cluster = cluster.merge(self.cluster)
         for probe in before:
-            if probe.kind is DriveStartupState.EMPTY and await self._may_enroll(probe):
-                cluster = await self._enroll_drive(probe, cluster)
-        await self._update_outdated_drives(cluster)
+            if probe.kind is DriveStartupState.EMPTY and await self._may_format_empty_drive(probe):
+                cluster = await self._format_empty_drive(probe, cluster)
+        await self._rewrite_outdated_format_files(cluster)
         self.left_empty = frozenset(
             f.drive for f in self.local if f.kind is DriveStartupState.EMPTY
         )
         self.waiting_for = tuple(
-            _describe_exclusion(f) for f in self.local if f.kind is not DriveStartupState.OURS
+            _describe_excluded_drive(f) for f in self.local if f.kind is not DriveStartupState.OURS
         )
-        self._apply_format(cluster)
+        self._adopt_format_and_notify(cluster)
 
-    async def _update_outdated_drives(self, cluster: DriveFormat) -> tuple[str, ...]:
+    async def _rewrite_outdated_format_files(self, cluster: DriveFormat) -> tuple[str, ...]:
         """Writes the format to the local drives that are outdated. Returns the error messages."""
         stale = [
             f
             for f in self.local
-            if f.format and cluster.lists_drive(f.node, f.drive) and _is_outdated(f.format, cluster)
+            if f.format
+            and cluster.has_drive_in_any_pool(f.node, f.drive)
+            and _is_format_outdated(f.format, cluster)
         ]
         failed = []
         for probe, text in zip(
-            stale, await self._formats.write(cluster, stale, PoolState.FORMED), strict=True
+            stale, await self._formats.write(cluster, stale, BootstrapState.FORMED), strict=True
         ):
             if text:
                 failed.append(text)
                 continue
-            stored = cluster.for_drive(probe.node, probe.drive, PoolState.FORMED)
+            stored = cluster.copy_for_drive(probe.node, probe.drive, BootstrapState.FORMED)
             self.local = tuple(
                 replace(f, format=stored) if f.drive == probe.drive else f for f in self.local
             )
         return tuple(failed)
 
-    async def _may_enroll(self, probe: DriveClassification) -> bool:
+    async def _may_format_empty_drive(self, probe: DriveClassification) -> bool:
         if probe.drive in self._accepted:
             return True
         try:
@@ -391,32 +393,34 @@ class ClusterBootstrap:
         except TimeoutError:
             return False
 
-    async def _enroll_drive(self, probe: DriveClassification, cluster: DriveFormat) -> DriveFormat:
+    async def _format_empty_drive(
+        self, probe: DriveClassification, cluster: DriveFormat
+    ) -> DriveFormat:
         """Gives an empty drive a new id. Returns the updated format, or the old one if the write failed."""
         drive_id = self._rng.bytes(ID_BYTES).hex()
         fresh = cluster.replace_drive(probe.node, probe.drive, drive_id)
-        (failed,) = await self._formats.write(fresh, [probe], PoolState.FORMED)
+        (failed,) = await self._formats.write(fresh, [probe], BootstrapState.FORMED)
         if failed:
             self._log.warning("empty drive enrollment failed", reason=failed)
             return cluster
         self._log.info("empty drive enrolled", path=probe.path, drive_id=drive_id)
-        stored = fresh.for_drive(probe.node, probe.drive, PoolState.FORMED)
+        stored = fresh.copy_for_drive(probe.node, probe.drive, BootstrapState.FORMED)
         ours = replace(probe, kind=DriveStartupState.OURS, reason="", format=stored)
         self.local = tuple(ours if f is probe else f for f in self.local)
         return fresh
 
-    def _apply_format(self, cluster: DriveFormat) -> None:
+    def _adopt_format_and_notify(self, cluster: DriveFormat) -> None:
         if self.cluster is not None:
             # Peers may have sent updates while the drives were written.
             cluster = cluster.merge(self.cluster)
         self.cluster = cluster
-        seen = (cluster.cluster_fields, tuple((f.kind, f.reason) for f in self.local))
+        seen = (cluster.cluster_wide_fields, tuple((f.kind, f.reason) for f in self.local))
         if seen != self._notified:
             self._notified = seen
             for listener in self._listeners:
                 listener(cluster, self.local)
 
-    def _log_waiting(self, event: str) -> None:
+    def _log_wait_reasons(self, event: str) -> None:
         """Logs what this node is waiting for, on every change and once a minute."""
         now = self._clock.monotonic()
         reported, at = self._reported
@@ -426,7 +430,7 @@ class ClusterBootstrap:
             self._log.warning(event, awaited=_truncate_reasons(tuple(awaited.values())))
 
 
-def _describe_exclusion(probe: DriveClassification) -> str:
+def _describe_excluded_drive(probe: DriveClassification) -> str:
     if probe.kind is not DriveStartupState.EMPTY:
         return str(probe)
     return (
@@ -435,8 +439,11 @@ def _describe_exclusion(probe: DriveClassification) -> str:
     )
 
 
-def _is_outdated(stored: DriveFormat, cluster: DriveFormat) -> bool:
-    return stored.state is not PoolState.FORMED or stored.cluster_fields != cluster.cluster_fields
+def _is_format_outdated(stored: DriveFormat, cluster: DriveFormat) -> bool:
+    return (
+        stored.state is not BootstrapState.FORMED
+        or stored.cluster_wide_fields != cluster.cluster_wide_fields
+    )
 
 
 def _group_reasons_by_node(reasons: tuple[str, ...]) -> dict[str, str]:
@@ -452,6 +459,6 @@ def _group_reasons_by_node(reasons: tuple[str, ...]) -> dict[str, str]:
     }
 
 
-def _truncate_reasons(reasons: tuple[str, ...], most: int = 8) -> list[str]:
-    more = [f"and {len(reasons) - most} more"] if len(reasons) > most else []
-    return [*reasons[:most], *more]
+def _truncate_reasons(reasons: tuple[str, ...], max_count: int = 8) -> list[str]:
+    more = [f"and {len(reasons) - max_count} more"] if len(reasons) > max_count else []
+    return [*reasons[:max_count], *more]

@@ -13,7 +13,11 @@ import msgspec
 
 from node.cluster.bootstrap import ClusterBootstrap
 from node.cluster.rollback_check import RollbackCheck, WatermarkMessage
-from node.cluster.topology import ClusterFingerprint, build_fingerprint, fingerprint_mismatches
+from node.cluster.topology import (
+    ClusterFingerprint,
+    build_fingerprint,
+    describe_fingerprint_mismatches,
+)
 from node.drives.dispatcher import DriveDispatcher
 from node.drives.format_file import DriveFormat, FormatError, decode_format, encode_format
 from node.errors import ClientError, DriveFailed, TargetFailed
@@ -50,7 +54,7 @@ _request_decoder = msgspec.msgpack.Decoder(
 _handshake_decoder = msgspec.msgpack.Decoder(HandshakeMessage)
 
 
-class RpcFormatAccess:
+class RpcFormatFileClient:
     """Reads and writes format.json on a local drive, or on a peer's drive by RPC."""
 
     def __init__(self, me: str, gate: DriveDispatcher, peers: PeerClient) -> None:
@@ -60,7 +64,7 @@ class RpcFormatAccess:
 
     async def read(self, node: str, drive: int, *, deadline: float) -> bytes:
         if node == self._me:
-            reply = await self._gate.request_by_index(
+            reply = await self._gate.request_by_drive_index(
                 drive, drive_ops.FormatRead(), deadline=deadline
             )
         else:
@@ -71,7 +75,9 @@ class RpcFormatAccess:
 
     async def write(self, node: str, drive: int, data: bytes, *, deadline: float) -> None:
         if node == self._me:
-            await self._gate.request_by_index(drive, drive_ops.FormatWrite(data), deadline=deadline)
+            await self._gate.request_by_drive_index(
+                drive, drive_ops.FormatWrite(data), deadline=deadline
+            )
         else:
             await self._call_peer(node, WriteFormatRequest(drive, data), deadline)
 
@@ -108,7 +114,7 @@ class ClusterHandshake:
             str, tuple[DriveFormat, HandshakeMessage]
         ] = {}  # last compared: (own, peer's)
 
-    def peer_mismatches(self) -> dict[str, tuple[str, ...]]:
+    def incompatible_peers(self) -> dict[str, tuple[str, ...]]:
         """Returns the incompatible peers, with reasons. This node is not ready while there are any."""
         return {peer: found for peer, found in self._differences.items() if found}
 
@@ -119,7 +125,7 @@ class ClusterHandshake:
         mine = _encoder.encode(self._build_handshake())
         data = await peers.call(peer, RpcMethod.FORMING, mine, deadline=deadline)
         try:
-            self._compare_with_peer(peer, _handshake_decoder.decode(data))
+            self._process_peer_handshake(peer, _handshake_decoder.decode(data))
         except msgspec.MsgspecError as error:
             raise TargetFailed(f"{peer} sent an invalid response: {error}") from error
         return self._differences.get(peer, ())
@@ -133,24 +139,26 @@ class ClusterHandshake:
             nothing_yet = WatermarkMessage((), ready=False)
             rollback_check = self._rollback_check()
             return _encoder.encode(
-                rollback_check.handle_watermarks(peer, request) if rollback_check else nothing_yet
+                rollback_check.handle_peer_watermarks(peer, request)
+                if rollback_check
+                else nothing_yet
             )
         if isinstance(request, HandshakeMessage):
-            self._compare_with_peer(peer, request)
+            self._process_peer_handshake(peer, request)
             return _encoder.encode(self._build_handshake())
         op: drive_ops.FormatRead | drive_ops.FormatWrite = drive_ops.FormatRead()
         if isinstance(request, WriteFormatRequest):
-            refusal = self._write_refusal_reason(request)
+            refusal = self._reason_to_refuse_format_write(request)
             if refusal:
                 return drive_ops.encode(drive_ops.Failed(DriveFault.BAD_REQUEST, refusal))
             op = drive_ops.FormatWrite(request.data)
-        if not 0 <= request.drive < self._bootstrap.drive_count:
+        if not 0 <= request.drive < self._bootstrap.local_drive_count:
             return drive_ops.encode(
                 drive_ops.Failed(DriveFault.BAD_REQUEST, "this node lists fewer drives")
             )
         try:
             return drive_ops.encode(
-                await self._gate.request_by_index(request.drive, op, deadline=deadline)
+                await self._gate.request_by_drive_index(request.drive, op, deadline=deadline)
             )
         except DriveFailed as error:
             return drive_ops.encode(drive_ops.Failed(error.fault, error.detail))
@@ -161,7 +169,7 @@ class ClusterHandshake:
             return HandshakeMessage(None)
         return HandshakeMessage(build_fingerprint(cluster, self._me), encode_format(cluster))
 
-    def _compare_with_peer(self, peer: str, hello: HandshakeMessage) -> None:
+    def _process_peer_handshake(self, peer: str, hello: HandshakeMessage) -> None:
         cluster = self._bootstrap.cluster
         if hello.fingerprint is None:
             return
@@ -171,7 +179,7 @@ class ClusterHandshake:
                 return  # unchanged
             self._met[peer] = (cluster, hello)
         mine = hello.fingerprint if cluster is None else build_fingerprint(cluster, self._me)
-        found = fingerprint_mismatches(mine, hello.fingerprint)
+        found = describe_fingerprint_mismatches(mine, hello.fingerprint)
         self._differences[peer] = tuple(found)
         if not found:
             try:
@@ -179,7 +187,7 @@ class ClusterHandshake:
             except FormatError as error:
                 self._differences[peer] = (f"{peer}: {error}",)
 
-    def _write_refusal_reason(self, request: WriteFormatRequest) -> str:
+    def _reason_to_refuse_format_write(self, request: WriteFormatRequest) -> str:
         """Returns why a peer may not write this format, or "" if it may."""
         try:
             written = decode_format(request.data)

@@ -5,7 +5,7 @@ one. Both timeouts adapt: a peer with irregular heartbeats, as on a starved mach
 deviations. They are capped, so a peer is always declared DEAD within 3 s of a power failure. Three cases are
 distinguished from an unresponsive peer:
 
-- This node's event loop stalled. `discount_stall` moves the time of the last activity forward.
+- This node's event loop stalled. `compensate_for_local_stall` moves the time of the last activity forward.
 - The peer's event loop stalled while its heartbeat thread runs. Its heartbeats carry the lag, which makes it
   SUSPECT beyond `suspect_s` and DEAD beyond `max_lag_s`.
 - The peer receives nothing from this node (a one-way partition). Its heartbeats carry the duration, which counts as
@@ -85,7 +85,7 @@ class FailureDetector:
         self.status = self._compute_status(now)
         return self.status
 
-    def discount_stall(self, seconds: float, now: float) -> None:
+    def compensate_for_local_stall(self, seconds: float, now: float) -> None:
         self.last_activity_at = min(now, self.last_activity_at + seconds)
         if self._last_beat_at is not None:
             self._last_beat_at = min(now, self._last_beat_at + seconds)
@@ -102,7 +102,7 @@ class FailureDetector:
         """Returns a value from 0 (just seen) to 1 (offline)."""
         if self.status in (PeerStatus.UNKNOWN, PeerStatus.DEAD):
             return 1.0
-        silence = (now - self.last_activity_at) / self._dead_after_s()
+        silence = (now - self.last_activity_at) / self._offline_timeout_s()
         return min(1.0, max(silence, self.lag_s / self._rules.max_lag_s))
 
     def _compute_status(self, now: float) -> PeerStatus:
@@ -110,20 +110,24 @@ class FailureDetector:
         silence_s = now - self.last_activity_at
         if max(silence_s, self.lag_s, self._unseen_s) < rules.suspect_s:
             return PeerStatus.UP  # fast path: no timeout below is shorter
-        dead_s = self._dead_after_s()
+        dead_s = self._offline_timeout_s()
         one_way_s = self._unseen_s if now - self._talking_since > rules.dead_cap_s else 0.0
         if silence_s >= dead_s or self.lag_s >= rules.max_lag_s or one_way_s > dead_s:
             return PeerStatus.DEAD
-        suspect_s = self._suspect_after_s()
+        suspect_s = self._suspect_timeout_s()
         if silence_s >= suspect_s or self.lag_s >= rules.suspect_s or one_way_s > suspect_s:
             return PeerStatus.SUSPECT
         return PeerStatus.UP
 
-    def _expected_gap_s(self) -> float:
+    def _expected_heartbeat_gap_s(self) -> float:
         return self._mean_s + _DEVIATIONS * self._deviation_s
 
-    def _suspect_after_s(self) -> float:
-        return min(self._rules.suspect_cap_s, max(self._rules.suspect_s, self._expected_gap_s()))
+    def _suspect_timeout_s(self) -> float:
+        return min(
+            self._rules.suspect_cap_s, max(self._rules.suspect_s, self._expected_heartbeat_gap_s())
+        )
 
-    def _dead_after_s(self) -> float:
-        return min(self._rules.dead_cap_s, max(self._rules.dead_s, 1.0 + self._expected_gap_s()))
+    def _offline_timeout_s(self) -> float:
+        return min(
+            self._rules.dead_cap_s, max(self._rules.dead_s, 1.0 + self._expected_heartbeat_gap_s())
+        )

@@ -6,14 +6,14 @@ import asyncio
 from collections.abc import Sequence
 from typing import Protocol
 
-from node.drives.format_file import DriveFormat, PoolState, encode_format
+from node.drives.format_file import BootstrapState, DriveFormat, encode_format
 from node.drives.startup_classification import ConfiguredDrive, DriveClassification, FormatResponse
 from node.errors import HoldfastError
 from node.limits import BOOTSTRAP_TIMEOUT_S
 from node.runtime.interfaces import Clock
 
 
-class FormatAccess(Protocol):
+class FormatFileClient(Protocol):
     """Reads and writes format.json of any listed drive by a deadline.
 
     Raises DriveFailed if the drive itself refuses, and another HoldfastError otherwise.
@@ -24,10 +24,10 @@ class FormatAccess(Protocol):
     async def write(self, node: str, drive: int, data: bytes, *, deadline: float) -> None: ...
 
 
-class FormatFiles:
+class MultiDriveFormatClient:
     """Accesses the format files of many drives, and reports failures per drive instead of raising."""
 
-    def __init__(self, access: FormatAccess, clock: Clock) -> None:
+    def __init__(self, access: FormatFileClient, clock: Clock) -> None:
         self._access = access
         self._clock = clock
 
@@ -43,13 +43,13 @@ class FormatFiles:
         return await asyncio.gather(*(one(place) for place in drives))
 
     async def write(
-        self, plan: DriveFormat, targets: Sequence[DriveClassification], state: PoolState
+        self, plan: DriveFormat, targets: Sequence[DriveClassification], state: BootstrapState
     ) -> list[str]:
         """Writes each drive's own format. Returns an error message per drive, "" on success."""
         deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
 
         async def one(target: DriveClassification) -> str:
-            data = encode_format(plan.for_drive(target.node, target.drive, state))
+            data = encode_format(plan.copy_for_drive(target.node, target.drive, state))
             try:
                 await self._access.write(target.node, target.drive, data, deadline=deadline)
             except HoldfastError as error:

@@ -62,20 +62,22 @@ class LockServer:
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        self._membership.on_change(self._on_peer_status)
+        self._membership.add_peer_status_listener(self._on_peer_status_change)
         for peer in self._membership.peer_states():
             # A peer that is still unseen when this server starts granting has been unresponsive longer than a
             # suspect.
             self._driver.set_suspected(peer.name, peer.status is not PeerStatus.UP)
         if not self._others:
             self.table.skip_recovery()
-            self._membership.publish(LOCKS_RECOVERING, 0)  # for the nodes of a later pool
+            self._membership.set_heartbeat_value(
+                LOCKS_RECOVERING, 0
+            )  # for the nodes of a later pool
             return
-        self._membership.publish(LOCKS_RECOVERING, 1)
+        self._membership.set_heartbeat_value(LOCKS_RECOVERING, 1)
         loop = asyncio.get_running_loop()
         self._tasks = [
             loop.create_task(self._driver.recover(self.transport, self._others, self._me)),
-            loop.create_task(self._detect_full_restart()),
+            loop.create_task(self._skip_recovery_if_all_restarted()),
         ]
 
     async def stop(self) -> None:
@@ -90,17 +92,17 @@ class LockServer:
         answer = self._driver.handle(message)
         return await answer if isinstance(answer, asyncio.Future) else answer
 
-    def handle_encoded(self, data: bytes) -> Reply | asyncio.Future[Reply]:
-        return self._driver.handle(decode_request(data))
+    def handle_encoded_request(self, data: bytes) -> Reply | asyncio.Future[Reply]:
+        return self._driver.handle(decode_lock_request(data))
 
-    def handle_one_way(self, data: bytes) -> None:
-        self._driver.handle(decode_request(data))
+    def handle_one_way_request(self, data: bytes) -> None:
+        self._driver.handle(decode_lock_request(data))
 
-    async def _detect_full_restart(self) -> None:
+    async def _skip_recovery_if_all_restarted(self) -> None:
         seen: set[str] = set()
         digest = 0
         while self.table.recovering:
-            digest = self._incarnations_digest()
+            digest = self._hash_server_incarnations()
             for peer in self._others:
                 state = self._membership.peer_state(peer)
                 recovering = state.versions.get(LOCKS_RECOVERING) == 1
@@ -112,16 +114,16 @@ class LockServer:
                 self.table.skip_recovery()
                 break
             await self._clock.sleep(LOCK_TICK_S)
-        self._membership.publish(LOCKS_MET, digest)
-        self._membership.publish(LOCKS_RECOVERING, 0)
+        self._membership.set_heartbeat_value(LOCKS_MET, digest)
+        self._membership.set_heartbeat_value(LOCKS_RECOVERING, 0)
 
-    def _incarnations_digest(self) -> int:
+    def _hash_server_incarnations(self) -> int:
         """Returns a digest of all lock servers' incarnations, equal on nodes that know the same ones."""
         known = {peer: self._membership.peer_state(peer).incarnation for peer in self._others}
         known[self._me] = self._membership.incarnation
         return zlib.crc32(repr(sorted(known.items())).encode())
 
-    def _on_peer_status(self, peer: str, _old: PeerStatus, new: PeerStatus) -> None:
+    def _on_peer_status_change(self, peer: str, _old: PeerStatus, new: PeerStatus) -> None:
         self._driver.set_suspected(peer, new in (PeerStatus.SUSPECT, PeerStatus.DEAD))
         incarnation = self._membership.peer_state(peer).incarnation
         if new is PeerStatus.UP and incarnation:
@@ -150,7 +152,7 @@ class PeerLockTransport:
         return reply
 
 
-def decode_request(data: bytes) -> Request:
+def decode_lock_request(data: bytes) -> Request:
     message = decode_message(data)
     if not isinstance(message, Request):
         raise TargetFailed("expected a lock request, received a reply")

@@ -33,7 +33,7 @@ from node.rpc.errors import BAD_MESSAGE, STALE_INCARNATION, UNKNOWN_NODE, WRONG_
 from node.rpc.link import NodeCredentials
 from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.interfaces import Clock, HeartbeatSender
-from node.runtime.scheduling import aligned_delay
+from node.runtime.scheduling import align_delay_to_tick
 
 __all__ = ["Membership", "PeerState", "PeerStatus"]
 
@@ -90,7 +90,7 @@ class _TrackedPeer:
         self.versions: dict[str, int] = {}
 
 
-def _unlisted_peer_state(name: str) -> PeerState:
+def _state_for_unknown_peer(name: str) -> PeerState:
     return PeerState(
         name=name,
         status=PeerStatus.DEAD,
@@ -138,7 +138,7 @@ class Membership:
         self._timer: asyncio.TimerHandle | None = None
         self._unlisted_seen_at: dict[str, float] = {}  # last heartbeat of unlisted nodes
         self.refused: dict[str, int] = {}  # refused heartbeats by reason
-        links.on_peer_activity(self.record_activity)
+        links.set_peer_activity_callback(self.record_peer_activity)
 
     # ---- lifecycle -------------------------------------------------------------------------------
     def start(self) -> None:
@@ -146,10 +146,10 @@ class Membership:
         self._heartbeats.start(
             tuple(self._peers),
             self._rules.interval_s,
-            self.heartbeat_if_due,
+            self.make_heartbeat_if_due,
             self.on_heartbeat_response,
         )
-        self._schedule_tick()
+        self._schedule_next_peer_check()
 
     def stop(self) -> None:
         self._heartbeats.stop()
@@ -157,15 +157,15 @@ class Membership:
             self._timer.cancel()
             self._timer = None
 
-    def _schedule_tick(self) -> None:
-        pause_s = aligned_delay(self._clock.monotonic(), TICK_S)
+    def _schedule_next_peer_check(self) -> None:
+        pause_s = align_delay_to_tick(self._clock.monotonic(), TICK_S)
         self._timer = asyncio.get_running_loop().call_later(pause_s, self._on_timer)
 
     def _on_timer(self) -> None:
-        self._schedule_tick()
-        self.check_peers()
+        self._schedule_next_peer_check()
+        self.update_peer_statuses()
 
-    def check_peers(self) -> None:
+    def update_peer_statuses(self) -> None:
         now = self._clock.monotonic()
         late_s = now - self._tick_at - TICK_S
         self._tick_at = now
@@ -173,7 +173,7 @@ class Membership:
         for peer in self._peers.values():
             detector = peer.detector
             if late_s > STANDSTILL_S:
-                detector.discount_stall(late_s, now)
+                detector.compensate_for_local_stall(late_s, now)
             before = detector.status
             after = detector.update_status(now)
             if after is not before:
@@ -187,7 +187,7 @@ class Membership:
         now = self._clock.monotonic()
         known = self._peers.get(peer)
         if known is None:
-            return _unlisted_peer_state(peer)
+            return _state_for_unknown_peer(peer)
         return PeerState(
             name=peer,
             status=known.detector.status,
@@ -199,8 +199,8 @@ class Membership:
             versions=dict(known.versions),
         )
 
-    def peer_value(self, peer: str, name: str) -> int:
-        """Returns a value from the peer's last heartbeat (see `publish`), or 0."""
+    def peer_heartbeat_value(self, peer: str, name: str) -> int:
+        """Returns a value from the peer's last heartbeat (see `set_heartbeat_value`), or 0."""
         known = self._peers.get(peer)
         return 0 if known is None else known.versions.get(name, 0)
 
@@ -211,11 +211,11 @@ class Membership:
         """Returns the peers that are UP or SUSPECT, in listed order."""
         return self._alive
 
-    def is_dead(self, peer: str) -> bool:
+    def is_offline(self, peer: str) -> bool:
         known = self._peers.get(peer)
         return known is None or known.detector.status is PeerStatus.DEAD
 
-    def is_quiet(self, peer: str) -> bool:
+    def has_no_recent_traffic(self, peer: str) -> bool:
         """Returns whether a peer was inactive for QUIET_AFTER_S. This is only a reason to prefer others."""
         known = self._peers.get(peer)
         return (
@@ -223,7 +223,7 @@ class Membership:
             or self._clock.monotonic() - known.detector.last_activity_at >= QUIET_AFTER_S
         )
 
-    def quiet_peers(self) -> list[str]:
+    def peers_without_recent_traffic(self) -> list[str]:
         now = self._clock.monotonic()
         return [
             p.name
@@ -231,15 +231,15 @@ class Membership:
             if now - p.detector.last_activity_at >= QUIET_AFTER_S
         ]
 
-    def is_suspect(self, peer: str) -> bool:
+    def is_suspect_or_offline(self, peer: str) -> bool:
         known = self._peers.get(peer)
         return known is None or known.detector.status in (PeerStatus.SUSPECT, PeerStatus.DEAD)
 
-    def is_unlisted_online(self, node: str) -> bool:
+    def is_unconfigured_node_online(self, node: str) -> bool:
         at = self._unlisted_seen_at.get(node)
         return at is not None and self._clock.monotonic() - at < STRANGER_S
 
-    def local_value(self, name: str) -> int:
+    def local_heartbeat_value(self, name: str) -> int:
         return self._versions.get(name, 0)
 
     @property
@@ -247,21 +247,21 @@ class Membership:
         return self._me.incarnation
 
     @property
-    def lag_s(self) -> float:
+    def event_loop_lag_s(self) -> float:
         return max(0.0, self._clock.monotonic() - self._tick_at - TICK_S)
 
-    def on_change(self, callback: OnChange) -> None:
+    def add_peer_status_listener(self, callback: OnChange) -> None:
         """Calls `callback(peer, old, new)` on the event loop at each change, after the RPC layer was notified."""
         self._callbacks.append(callback)
 
-    def publish(self, name: str, version: int) -> None:
-        """Adds a value to this node's heartbeats. Peers read it with `peer_value`."""
+    def set_heartbeat_value(self, name: str, version: int) -> None:
+        """Adds a value to this node's heartbeats. Peers read it with `peer_heartbeat_value`."""
         assert version >= 0, f"{name} is {version}: a negative value would break every heartbeat"
         if self._versions.get(name) != version:
             # Replaced rather than mutated, because the heartbeat thread may be reading the old dict.
             self._versions = {**self._versions, name: version}
 
-    def may_open_breaker(self, target: CallTarget, guard: Guard) -> bool:
+    def may_open_circuit_breaker(self, target: CallTarget, guard: Guard) -> bool:
         """Returns whether a circuit breaker may open. Errors alone must never cost a quorum.
 
         The breaker of an UP peer stays closed if opening it would leave more nodes without a closed breaker in this
@@ -281,7 +281,7 @@ class Membership:
         return others_open + 1 <= spare
 
     # ---- heartbeats ------------------------------------------------------------------------------------------
-    def heartbeat_if_due(self, peer: str) -> bytes:
+    def make_heartbeat_if_due(self, peer: str) -> bytes:
         """Returns the heartbeat to send to a peer now, or b"" if a recent response already carried one."""
         silent_s = self._clock.monotonic() - self._peers[peer].answered_at
         if peer < self._me.node and silent_s < ANSWERED_INTERVALS * self._rules.interval_s:
@@ -324,7 +324,7 @@ class Membership:
         self._observer.record_heartbeat_rtt(peer, rtt_s)
         self._record_heartbeat(beat)
 
-    def record_activity(self, peer: str) -> None:
+    def record_peer_activity(self, peer: str) -> None:
         """Records that a batch or a chunk of a transfer arrived from the peer."""
         known = self._peers.get(peer)
         if known is not None:
@@ -335,26 +335,28 @@ class Membership:
             sealed = pb.Sealed.FromString(data)
             beat = pb.Beat.FromString(sealed.body)
         except DecodeError:
-            raise self._count_refusal(PeerRefused(BAD_MESSAGE, "malformed heartbeat")) from None
+            raise self._record_rejected_heartbeat(
+                PeerRefused(BAD_MESSAGE, "malformed heartbeat")
+            ) from None
         if not self._me.keys.verify_heartbeat(sealed.body, sealed.macs):
-            raise self._count_refusal(wrong_secret_error(sender or beat.node))
+            raise self._record_rejected_heartbeat(wrong_secret_error(sender or beat.node))
         if beat.target != self._me.node:
-            raise self._count_refusal(
+            raise self._record_rejected_heartbeat(
                 PeerRefused(WRONG_TARGET, f"this is {self._me.node}, not {beat.target}")
             )
         if beat.node not in self._peers:
             self._unlisted_seen_at[beat.node] = self._clock.monotonic()
         if beat.node not in self._peers or (sender is not None and beat.node != sender):
-            raise self._count_refusal(
+            raise self._record_rejected_heartbeat(
                 PeerRefused(UNKNOWN_NODE, f"{beat.node} is not in the volume list")
             )
         if not self._roster.record_if_current(beat.node, beat.incarnation):
-            raise self._count_refusal(
+            raise self._record_rejected_heartbeat(
                 PeerRefused(STALE_INCARNATION, f"{beat.node}: heartbeat from a stale incarnation")
             )
         return beat
 
-    def _count_refusal(self, error: PeerRefused) -> PeerRefused:
+    def _record_rejected_heartbeat(self, error: PeerRefused) -> PeerRefused:
         self.refused[error.reason] = self.refused.get(error.reason, 0) + 1
         return error
 
@@ -374,7 +376,7 @@ class Membership:
         if after is not before:
             self._on_status_change(peer, before, after)
         elif after is not PeerStatus.DEAD:
-            self._links.retry_now(peer.name)
+            self._links.reconnect_and_probe(peer.name)
 
     def _on_peer_restart(self, peer: _TrackedPeer, incarnation: int, now: float) -> None:
         """Handles a new incarnation of a peer, which proves that the previous process is gone."""

@@ -6,7 +6,7 @@ Each command takes a cluster-wide lock, checks every node, and stores the next r
 
 A pool joins in two steps. The first lists its nodes, so that they start. The second gives it its share of the keys,
 and is taken by the first node that sees all of them serving (`run_once`; every node would produce the same
-revision). node.object_jobs.rebalance then relocates objects and ends the change (`finish_relocation`).
+revision). node.object_jobs.rebalance then relocates objects and ends the change (`finish_rebalance`).
 
 The new drives are written first, in state `forming`. If power fails before the revision that lists them is stored,
 the cluster is unchanged, and `pool add` continues with the ids already written.
@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from erasure.errors import ErasureError
 from erasure.geometry import Geometry
 from node.cluster.bootstrap import ClusterBootstrap
-from node.cluster.format_files import FormatAccess
+from node.cluster.format_files import FormatFileClient
 from node.cluster.lock_server import LOCKS_RECOVERING
 from node.cluster.membership import Membership, PeerStatus
 from node.cluster.topology import choose_parity
@@ -31,10 +31,10 @@ from node.config.feature_levels import OLDEST, POOLS
 from node.config.settings import ConfiguredPool, Settings
 from node.drives.format_file import (
     ID_BYTES,
+    BootstrapState,
     DriveFormat,
     FormatError,
     Pool,
-    PoolState,
     decode_format,
     encode_format,
     new_pool,
@@ -61,7 +61,7 @@ class PoolManager:
         *,
         settings: Settings,
         forming: ClusterBootstrap,
-        access: FormatAccess,
+        access: FormatFileClient,
         members: Membership,
         shake_hands: Callable[[str, float], Awaitable[tuple[str, ...]]],
         alone: Callable[[float], AbstractAsyncContextManager[Callable[[], None]]],
@@ -88,41 +88,45 @@ class PoolManager:
     async def add(self, parity: int | None, *, deadline: float) -> int:
         """Adds the first listed pool that is not yet part of the cluster. Returns its zero-based number."""
         async with self._topology_lock(deadline) as check_lock:
-            cluster = await self._require_stable_format(deadline)
+            cluster = await self._sync_format_and_require_no_rebalance(deadline)
             listed = self._find_new_pool(cluster)
-            await self._handshake_all(listed.nodes, deadline)
-            self._require_same_volumes((*cluster.nodes, *listed.nodes))
-            await self._wait_for_capacities((*cluster.nodes, *listed.nodes))
-            plan = await self._format_with_new_pool(cluster, listed, parity)
+            await self._handshake_with_nodes(listed.nodes, deadline)
+            self._require_same_volume_list((*cluster.nodes, *listed.nodes))
+            await self._wait_for_capacity_reports((*cluster.nodes, *listed.nodes))
+            plan = await self._build_format_with_new_pool(cluster, listed, parity)
             await self._format_new_drives(plan, listed)
             check_lock()
-            await self._commit_format(plan)
+            await self._commit_topology_change(plan)
         return len(plan.pools) - 1
 
     async def drain(self, number: int, *, force: bool, deadline: float) -> None:
         """Starts moving a pool's objects to the other pools. `force` skips the free space check."""
         async with self._topology_lock(deadline) as check_lock:
-            cluster = await self._require_stable_format(deadline)
+            cluster = await self._sync_format_and_require_no_rebalance(deadline)
             _require_pool(cluster, number)
             if not cluster.weights[number]:
                 raise ClientError(f"pool {number + 1} is already drained")
-            left = tuple(0 if i == number else w for i, w in enumerate(cluster.weights))
-            if not any(left):
+            remaining_weights = tuple(
+                0 if i == number else w for i, w in enumerate(cluster.weights)
+            )
+            if not any(remaining_weights):
                 raise ClientError(
                     f"pool {number + 1} is the only pool that accepts objects: add another one first"
                 )
-            await self._wait_for_capacities(cluster.nodes)
+            await self._wait_for_capacity_reports(cluster.nodes)
             if not force:
-                self._require_free_space(cluster, number, left)
+                self._require_space_to_drain_pool(cluster, number, remaining_weights)
             check_lock()
-            await self._commit_format(_with_new_weights(cluster, left))
+            await self._commit_topology_change(
+                _build_format_with_pool_weights(cluster, remaining_weights)
+            )
 
     async def remove(self, number: int, *, deadline: float) -> None:
         """Removes a drained pool. Its nodes may already be offline."""
         async with self._topology_lock(deadline) as check_lock:
-            known = self._require_format()
+            known = self._require_cluster_format()
             pool = _require_pool(known, number)
-            cluster = await self._require_stable_format(deadline, leaving=pool.nodes)
+            cluster = await self._sync_format_and_require_no_rebalance(deadline, leaving=pool.nodes)
             pool = _require_pool(cluster, number)
             if cluster.weights[number]:
                 raise ClientError(
@@ -131,12 +135,14 @@ class PoolManager:
             pools = list(cluster.pools)
             pools[number] = replace(pool, removed=True)
             check_lock()
-            await self._commit_format(_next_revision(cluster, pools=tuple(pools)))
+            await self._commit_topology_change(
+                _build_next_format_revision(cluster, pools=tuple(pools))
+            )
 
     async def replace_node(self, old: str, new: str, *, deadline: float) -> None:
         """Gives the slots of `old` to the node `new`, which has empty drives and replaces it in every volume list."""
         async with self._topology_lock(deadline) as check_lock:
-            known = self._require_format()
+            known = self._require_cluster_format()
             if old not in known.nodes:
                 raise ClientError(f"{old} is not a node of the cluster: {', '.join(known.nodes)}")
             if (old, new) not in find_node_replacements(self._settings, known):
@@ -145,20 +151,20 @@ class PoolManager:
                     f"{new} in HOLDFAST_VOLUMES on every node, start {new}, and restart the "
                     "others one by one"
                 )
-            if self._members.is_unlisted_online(old):
+            if self._members.is_unconfigured_node_online(old):
                 raise ClientError(f"{old} is still online: stop it permanently before replacing it")
-            cluster = await self._sync_format(deadline, leaving=(old,))
-            await self._handshake_all((new,), deadline)
-            self._require_same_volumes((*(node for node in cluster.nodes if node != old), new))
+            cluster = await self._sync_format_with_peers(deadline, leaving=(old,))
+            await self._handshake_with_nodes((new,), deadline)
+            self._require_same_volume_list((*(node for node in cluster.nodes if node != old), new))
             pools = tuple(
                 replace(p, nodes=tuple(new if n == old and not p.removed else n for n in p.nodes))
                 for p in cluster.pools
             )
             check_lock()
-            await self._commit_format(_next_revision(cluster, pools=pools))
+            await self._commit_topology_change(_build_next_format_revision(cluster, pools=pools))
 
     # ---- steps -----------------------------------------------------------------------------------
-    def is_due(self) -> bool:
+    def has_pending_pool_addition(self) -> bool:
         cluster = self._bootstrap.cluster
         return bool(self.awaited) or (cluster is not None and cluster.coming_weights is not None)
 
@@ -170,7 +176,9 @@ class PoolManager:
             return
         self.awaited = tuple(self._list_unready_nodes(cluster))
         if not self.awaited:
-            await self._commit_format(_with_new_weights(cluster, cluster.coming_weights))
+            await self._commit_topology_change(
+                _build_format_with_pool_weights(cluster, cluster.coming_weights)
+            )
 
     def _list_unready_nodes(self, cluster: DriveFormat) -> Iterable[str]:
         for node in cluster.nodes:
@@ -180,17 +188,17 @@ class PoolManager:
                 yield f"{node} is starting"
 
     # ---- preconditions ---------------------------------------------------------------------------
-    def _require_format(self) -> DriveFormat:
+    def _require_cluster_format(self) -> DriveFormat:
         cluster = self._bootstrap.cluster
         if cluster is None:
             raise Unavailable("the node is waiting for its cluster")
         return cluster
 
-    async def _require_stable_format(
+    async def _sync_format_and_require_no_rebalance(
         self, deadline: float, *, leaving: Collection[str] = ()
     ) -> DriveFormat:
         """Returns the format that all nodes agree on. Raises ClientError while another change is in progress."""
-        cluster = await self._sync_format(deadline, leaving=leaving)
+        cluster = await self._sync_format_with_peers(deadline, leaving=leaving)
         if cluster.is_placement_changing:
             raise ClientError(
                 "objects are being relocated between pools, and only one change can run at a "
@@ -198,31 +206,35 @@ class PoolManager:
             )
         return cluster
 
-    async def _sync_format(self, deadline: float, *, leaving: Collection[str]) -> DriveFormat:
+    async def _sync_format_with_peers(
+        self, deadline: float, *, leaving: Collection[str]
+    ) -> DriveFormat:
         """Exchanges formats with every node except those `leaving`, and returns the merged result."""
-        targets = [node for node in self._require_format().nodes if node not in leaving]
-        await self._handshake_all(targets, deadline)
+        targets = [node for node in self._require_cluster_format().nodes if node not in leaving]
+        await self._handshake_with_nodes(targets, deadline)
         self._require_feature_level(targets)
-        return self._require_format()
+        return self._require_cluster_format()
 
     def _require_feature_level(self, members: Collection[str]) -> None:
-        if old := self.nodes_below_level(POOLS, members):
+        if old := self.nodes_below_feature_level(POOLS, members):
             raise ClientError(
                 f"this needs feature level {POOLS}, which is not supported by "
                 f"{', '.join(old)}: upgrade them first, or unset their HOLDFAST_FEATURE_LEVEL"
             )
 
-    def nodes_below_level(self, wanted: int, members: Collection[str] = ()) -> tuple[str, ...]:
+    def nodes_below_feature_level(
+        self, required_level: int, members: Collection[str] = ()
+    ) -> tuple[str, ...]:
         """Returns the nodes below a feature level, among `members` and all listed nodes that were ever seen."""
-        me = (self._settings.node, self._members.local_value(LEVEL))
+        me = (self._settings.node, self._members.local_heartbeat_value(LEVEL))
         peers = [
             (state.name, state.versions.get(LEVEL, OLDEST))
             for state in self._members.peer_states()
             if state.versions or state.name in members
         ]
-        return tuple(name for name, level in (me, *peers) if level < wanted)
+        return tuple(name for name, level in (me, *peers) if level < required_level)
 
-    async def _handshake_all(self, nodes: Iterable[str], deadline: float) -> None:
+    async def _handshake_with_nodes(self, nodes: Iterable[str], deadline: float) -> None:
         targets = [node for node in nodes if node != self._settings.node]
         results = await asyncio.gather(
             *(
@@ -247,11 +259,11 @@ class PoolManager:
                 "replace the node first"
             )
 
-    def _require_same_volumes(self, nodes: Iterable[str]) -> None:
+    def _require_same_volume_list(self, nodes: Iterable[str]) -> None:
         other = [
             node
             for node in nodes
-            if self._heartbeat_value(node, LISTED) != self._members.local_value(LISTED)
+            if self._heartbeat_value(node, LISTED) != self._members.local_heartbeat_value(LISTED)
         ]
         if other:
             raise ClientError(
@@ -261,7 +273,7 @@ class PoolManager:
 
     def _heartbeat_value(self, node: str, name: str, default: int = 0) -> int:
         if node == self._settings.node:
-            return self._members.local_value(name)
+            return self._members.local_heartbeat_value(name)
         state = self._members.peer_state(node)
         return default if state.status is PeerStatus.DEAD else state.versions.get(name, default)
 
@@ -276,12 +288,12 @@ class PoolManager:
             "one by one"
         )
 
-    async def _format_with_new_pool(
+    async def _build_format_with_new_pool(
         self, cluster: DriveFormat, listed: ConfiguredPool, parity: int | None
     ) -> DriveFormat:
         """Returns the format of the first step, which includes the new pool with no share."""
         pool = new_pool(
-            nodes=listed.interleaved_nodes,
+            nodes=listed.nodes_interleaved_by_site,
             drives_per_node=listed.drives_per_node,
             parity=choose_parity(listed, parity),
             drive_ids=await self._assign_drive_ids(cluster, listed),
@@ -297,17 +309,21 @@ class PoolManager:
                 self._placement_weight(p) if w else 0
                 for p, w in zip(cluster.pools, weights, strict=True)
             )
-        return _next_revision(
+        return _build_next_format_revision(
             cluster,
             pools=(*cluster.pools, pool),
             weights=(*weights, 0),
             coming_weights=(*weights, self._placement_weight(pool)),
         )
 
-    def _require_free_space(self, cluster: DriveFormat, number: int, left: tuple[int, ...]) -> None:
+    def _require_space_to_drain_pool(
+        self, cluster: DriveFormat, number: int, remaining_weights: tuple[int, ...]
+    ) -> None:
         leaving = cluster.pools[number]
         held = self._placement_weight(leaving) - self._usable_gib(leaving, FREE)
-        others = [pool for pool, weight in zip(cluster.pools, left, strict=True) if weight]
+        others = [
+            pool for pool, weight in zip(cluster.pools, remaining_weights, strict=True) if weight
+        ]
         room = sum(self._usable_gib(pool, FREE) for pool in others)
         if held > room:
             raise ClientError(
@@ -315,7 +331,7 @@ class PoolManager:
                 "free: add a pool first, or use --force if other files use that space"
             )
 
-    async def _wait_for_capacities(self, nodes: Collection[str]) -> None:
+    async def _wait_for_capacity_reports(self, nodes: Collection[str]) -> None:
         """Waits until the nodes report their capacity, which a node knows after its first drive checks."""
         until = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
         while unknown := [node for node in nodes if not self._heartbeat_value(node, CAPACITY)]:
@@ -325,11 +341,13 @@ class PoolManager:
                 )
             await self._clock.sleep(POOLS_STEP_S)
 
-    def _usable_gib(self, pool: Pool, what: str) -> int:
+    def _usable_gib(self, pool: Pool, heartbeat_field: str) -> int:
         """Converts the raw GiB that a pool's nodes report in their heartbeats into GiB of object data."""
         n = len(pool.sets[0])
         return (
-            sum(self._heartbeat_value(node, what) for node in pool.nodes) * (n - pool.parity) // n
+            sum(self._heartbeat_value(node, heartbeat_field) for node in pool.nodes)
+            * (n - pool.parity)
+            // n
         )
 
     def _placement_weight(self, pool: Pool) -> int:
@@ -354,7 +372,7 @@ class PoolManager:
             elif isinstance(result, BaseException):
                 raise result
             elif result:
-                found = _parse_unfinished_format(result, cluster)
+                found = _parse_format_of_interrupted_add(result, cluster)
                 if found is None:
                     problems.append(f"{where} already belongs to a cluster: use an empty drive")
                 else:
@@ -366,12 +384,12 @@ class PoolManager:
         if problems:
             raise ClientError("; ".join(problems))
         blank = new_pool(
-            nodes=listed.interleaved_nodes,
+            nodes=listed.nodes_interleaved_by_site,
             drives_per_node=listed.drives_per_node,
             parity=0,
             drive_ids=tuple(self._rng.bytes(ID_BYTES) for _ in slots),
         )
-        by_place = {place: slot for slot, place in blank.slots.items()}
+        by_place = {place: slot for slot, place in blank.slots_by_drive.items()}
         return tuple(
             bytes.fromhex(written.get(by_place[row, position], drive_id))
             for row, ids in enumerate(blank.sets)
@@ -385,7 +403,7 @@ class PoolManager:
             *(
                 self._access.write(
                     *slot,
-                    encode_format(plan.for_drive(*slot, PoolState.FORMING)),
+                    encode_format(plan.copy_for_drive(*slot, BootstrapState.FORMING)),
                     deadline=deadline,
                 )
                 for slot in slots
@@ -401,22 +419,22 @@ class PoolManager:
             if isinstance(result, BaseException):
                 raise result
 
-    async def _commit_format(self, step: DriveFormat) -> None:
-        await self._bootstrap.commit_format(step)
+    async def _commit_topology_change(self, next_format: DriveFormat) -> None:
+        await self._bootstrap.commit_next_format_revision(next_format)
         self._log.info(
             "cluster topology changed",
-            revision=step.revision,
-            weights=step.weights,
+            revision=next_format.revision,
+            weights=next_format.weights,
         )
 
 
-def _next_revision(cluster: DriveFormat, **changes: object) -> DriveFormat:
+def _build_next_format_revision(cluster: DriveFormat, **changes: object) -> DriveFormat:
     return replace(cluster, revision=cluster.revision + 1, **changes)
 
 
-def _with_new_weights(cluster: DriveFormat, weights: tuple[int, ...]) -> DriveFormat:
+def _build_format_with_pool_weights(cluster: DriveFormat, weights: tuple[int, ...]) -> DriveFormat:
     """Returns the next revision, which places keys by `weights` and keeps the old weights for the relocation."""
-    return _next_revision(
+    return _build_next_format_revision(
         cluster,
         placement=cluster.placement + 1,
         weights=weights,
@@ -432,10 +450,10 @@ def _require_pool(cluster: DriveFormat, number: int) -> Pool:
     return cluster.pools[number]
 
 
-def _parse_unfinished_format(data: bytes, cluster: DriveFormat) -> DriveFormat | None:
+def _parse_format_of_interrupted_add(data: bytes, cluster: DriveFormat) -> DriveFormat | None:
     try:
         found = decode_format(data)
     except FormatError:
         return None
-    mine = found.cluster_id == cluster.cluster_id and found.state is PoolState.FORMING
+    mine = found.cluster_id == cluster.cluster_id and found.state is BootstrapState.FORMING
     return found if mine else None

@@ -91,17 +91,27 @@ class RollbackCheck:
             for drive in self._gate.local_drives()
             if drive.drive_id and drive.state in (DriveState.ONLINE, DriveState.STARTING)
         ]
-        await asyncio.gather(*(self._sync_drive(drive) for drive in drives))
+        await asyncio.gather(*(self._exchange_watermarks_with_drive(drive) for drive in drives))
         set_peers = self._erasure_set_peers()
-        self._restart_round_if_peer_lost(set_peers)
-        await asyncio.gather(*(self._sync_peer(peer) for peer in self._peers_to_sync(set_peers)))
+        self._discard_responses_if_peer_lost(set_peers)
+        await asyncio.gather(
+            *(
+                self._exchange_watermarks_with_peer(peer)
+                for peer in self._peers_to_contact(set_peers)
+            )
+        )
         if self._waiting and self._has_enough_responses(set_peers):
             await asyncio.gather(
-                *(self._sync_drive(d, pass_rollback_check=True) for d in tuple(self._waiting))
+                *(
+                    self._exchange_watermarks_with_drive(d, pass_rollback_check=True)
+                    for d in tuple(self._waiting)
+                )
             )
 
     # ---- this node's drives ------------------------------------------------------------------------
-    async def _sync_drive(self, drive: bytes, *, pass_rollback_check: bool = False) -> None:
+    async def _exchange_watermarks_with_drive(
+        self, drive: bytes, *, pass_rollback_check: bool = False
+    ) -> None:
         first = drive not in self._kept
         kept = Marks() if first else self._kept[drive]
         unsent = self._known.newer_than(kept)
@@ -110,11 +120,11 @@ class RollbackCheck:
         )
         deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
         try:
-            reply = await self._gate.request(drive, op, deadline=deadline)
+            reply = await self._gate.request_decoded_reply(drive, op, deadline=deadline)
         except HoldfastError:
             self._waiting.discard(drive)  # it is not serving; the gate has the reason
             self._kept.pop(drive, None)  # its process may be restarted
-            self._gate.check_now(drive)
+            self._gate.check_health_now(drive)
             return
         assert isinstance(reply, drive_ops.RollbackStatus)
         kept.add_all(unsent)
@@ -125,7 +135,7 @@ class RollbackCheck:
             self._waiting.add(drive)
         elif drive in self._waiting:
             self._waiting.discard(drive)
-            self._gate.check_now(drive)
+            self._gate.check_health_now(drive)
         if reply.rollback_checked:
             self._merge_watermarks((reply.mine,), self._me)
 
@@ -136,7 +146,7 @@ class RollbackCheck:
         shared = (s.nodes for s in self._topology.sets if self._me in s.nodes)
         return frozenset(node for nodes in shared for node in nodes) - {self._me}
 
-    def _restart_round_if_peer_lost(self, set_peers: frozenset[str]) -> None:
+    def _discard_responses_if_peer_lost(self, set_peers: frozenset[str]) -> None:
         """Restarts the round if an awaited peer went offline: the others must now report what it sent them."""
         awaited = frozenset(peer for peer in set_peers if self._may_be_online(peer))
         if self._waiting and not self._awaited <= awaited | self._responded:
@@ -149,7 +159,7 @@ class RollbackCheck:
             return self._clock.monotonic() - self._began < OFFLINE_AFTER_S
         return status is not PeerStatus.DEAD
 
-    def _peers_to_sync(self, set_peers: frozenset[str]) -> list[str]:
+    def _peers_to_contact(self, set_peers: frozenset[str]) -> list[str]:
         """Returns the peers to contact: those whose response is needed, and those missing some watermarks."""
         alive = set_peers.intersection(self._members.online_peers())
         return [
@@ -169,7 +179,7 @@ class RollbackCheck:
             self._sent[life] = Marks()
         return self._sent[life]
 
-    async def _sync_peer(self, peer: str) -> None:
+    async def _exchange_watermarks_with_peer(self, peer: str) -> None:
         peer_knows = self._watermarks_known_to(peer)
         unsent = self._known.newer_than(peer_knows)
         asked_at = self._asked_at.setdefault(peer, self._clock.monotonic())
@@ -191,7 +201,7 @@ class RollbackCheck:
             self._responded.add(peer)
         self._merge_watermarks(received.watermarks, peer)
 
-    def handle_watermarks(self, peer: str, received: WatermarkMessage) -> WatermarkMessage:
+    def handle_peer_watermarks(self, peer: str, received: WatermarkMessage) -> WatermarkMessage:
         answer = WatermarkMessage(tuple(self._known), self._has_read_local_watermarks())
         self._merge_watermarks(received.watermarks, peer)
         return answer

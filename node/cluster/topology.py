@@ -68,15 +68,17 @@ class Topology:
     sites: Mapping[str, str] = field(default_factory=dict)
 
     def set_for_key(self, bucket: str, key: str) -> ErasureSet:
-        return self._place_key(bucket, key, self.weights)
+        return self._set_for_key_with_weights(bucket, key, self.weights)
 
     def previous_set_for_key(self, bucket: str, key: str) -> ErasureSet | None:
         if self.former_weights is None:
             return None
-        found = self._place_key(bucket, key, self.former_weights)
+        found = self._set_for_key_with_weights(bucket, key, self.former_weights)
         return None if found.index == self.set_for_key(bucket, key).index else found
 
-    def _place_key(self, bucket: str, key: str, weights: tuple[int, ...]) -> ErasureSet:
+    def _set_for_key_with_weights(
+        self, bucket: str, key: str, weights: tuple[int, ...]
+    ) -> ErasureSet:
         pool = pool_index_for_key(self.cluster_id, bucket, key, weights)
         sets = self._sets_by_pool[pool]
         return sets[set_index_for_key(self.cluster_id, bucket, key, len(sets))]
@@ -86,7 +88,7 @@ class Topology:
         pools = dict.fromkeys(s.pool for s in self.sets)
         return {pool: tuple(s for s in self.sets if s.pool == pool) for pool in pools}
 
-    def pool_holds_keys(self, pool: int) -> bool:
+    def pool_may_hold_objects(self, pool: int) -> bool:
         return any(each[pool] for each in (self.weights, self.former_weights or self.weights))
 
     @cached_property
@@ -211,7 +213,9 @@ def topology_hash(cluster: DriveFormat) -> str:
     return blake2b(shape, digest_size=16).hexdigest()
 
 
-def fingerprint_mismatches(mine: ClusterFingerprint, theirs: ClusterFingerprint) -> list[str]:
+def describe_fingerprint_mismatches(
+    mine: ClusterFingerprint, theirs: ClusterFingerprint
+) -> list[str]:
     peer = theirs.node
     if mine.protocol != theirs.protocol:
         return [

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from node.config.sizes import parse_size
+from node.config.sizes import parse_binary_size
 from node.limits import GIB
 
 DRIVE_RESERVE_FRACTION = 0.01
@@ -35,7 +35,7 @@ def parse_reserve(text: str) -> DriveReserve:
     if match := re.fullmatch(r"(\d{1,2}(?:\.\d{1,3})?)\s*%", text):
         return DriveReserve(fraction=float(match[1]) / 100, size_bytes=0)
     try:
-        return DriveReserve(fraction=0.0, size_bytes=parse_size(text), max_fraction=1.0)
+        return DriveReserve(fraction=0.0, size_bytes=parse_binary_size(text), max_fraction=1.0)
     except ValueError:
         raise ValueError(
             f"{text!r} is not a valid reserve; use a percentage or a size, such as 2% or 10GiB"

@@ -11,9 +11,9 @@ from urllib.parse import unquote
 
 from node.config.drive_reserve import parse_reserve
 from node.config.feature_levels import NEWEST, OLDEST
-from node.config.sizes import parse_size
+from node.config.sizes import parse_binary_size
 from node.config.volumes import parse_volumes
-from node.config.workers import parse_workers
+from node.config.workers import parse_worker_count
 from node.limits import MIB, MIN_MEMORY_BYTES, MIN_PASSWORD_CHARACTERS
 
 MIN_USER_CHARACTERS = 3
@@ -45,7 +45,7 @@ class RemoteTargetConfig:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OpenIdLogin:
+class OpenIdProviderConfig:
     """An OpenID Connect provider for console login. A user gets the first of `roles` that they may assume."""
 
     issuer: str  # http(s)://host/path
@@ -80,7 +80,7 @@ def parse_listen_address(text: str) -> Address:
 
 
 def _parse_memory_limit(text: str) -> int:
-    size = parse_size(text)
+    size = parse_binary_size(text)
     if size < MIN_MEMORY_BYTES:
         raise ValueError(
             f"{text!r} is too small; a node needs at least {MIN_MEMORY_BYTES // MIB}MiB"
@@ -98,10 +98,12 @@ def _parse_root_user(text: str) -> str:
     return text
 
 
-def _secret_parser(minimum: int, what: str) -> Callable[[str], Secret]:
+def _make_secret_parser(min_length: int, description: str) -> Callable[[str], Secret]:
     def parse(text: str) -> Secret:
-        if len(text) < minimum:
-            raise ValueError(f"{what} needs at least {minimum} characters; it has {len(text)}")
+        if len(text) < min_length:
+            raise ValueError(
+                f"{description} needs at least {min_length} characters; it has {len(text)}"
+            )
         return Secret(text)
 
     return parse
@@ -119,7 +121,7 @@ def _parse_feature_level(text: str) -> int:
     return int(text)
 
 
-def _choice_parser(*choices: str) -> Callable[[str], str]:
+def _make_choice_parser(*choices: str) -> Callable[[str], str]:
     def parse(text: str) -> str:
         if text.lower() not in choices:
             raise ValueError(f"{text!r} is not one of {', '.join(choices)}")
@@ -128,7 +130,7 @@ def _choice_parser(*choices: str) -> Callable[[str], str]:
     return parse
 
 
-def _parse_day_length(text: str) -> float:
+def _parse_lifecycle_day_seconds(text: str) -> float:
     if not re.fullmatch(r"\d{1,6}", text) or not 0 < int(text) <= 86_400:
         raise ValueError(f"{text!r} is not a day length; use 1 to 86400 seconds")
     return float(text)
@@ -186,7 +188,7 @@ def _parse_remote_targets(text: str) -> dict[str, RemoteTargetConfig]:
                 "separated by spaces; append ?region=REGION unless the region is us-east-1"
             )
         name, scheme, access_key, secret, host, query = match.groups()
-        region, token = _parse_remote_query(name, query)
+        region, token = _parse_remote_target_url_query(name, query)
         if name in found:
             raise ValueError(f"the replication target {name} is listed twice")
         found[name] = RemoteTargetConfig(
@@ -199,7 +201,7 @@ def _parse_remote_targets(text: str) -> dict[str, RemoteTargetConfig]:
     return found
 
 
-def _parse_remote_query(name: str, query: str | None) -> tuple[str, Secret | None]:
+def _parse_remote_target_url_query(name: str, query: str | None) -> tuple[str, Secret | None]:
     """Returns the region and the session token. The error never quotes the query, which may hold the token."""
     found: dict[str, str] = {}
     for pair in query.split("&") if query else ():
@@ -255,7 +257,7 @@ def _parse_storage_classes(text: str) -> dict[str, str]:
     return found
 
 
-def _parse_openid_logins(text: str) -> dict[str, OpenIdLogin]:
+def _parse_openid_providers(text: str) -> dict[str, OpenIdProviderConfig]:
     """Parses OpenID Connect logins. The client ID and the secret may be percent-encoded."""
     found = {}
     for item in _split_named_urls(text):
@@ -273,7 +275,7 @@ def _parse_openid_logins(text: str) -> dict[str, OpenIdLogin]:
         name, scheme, client, secret, place, roles, scopes = match.groups()
         if name in found:
             raise ValueError(f"the login {name} is listed twice")
-        found[name] = OpenIdLogin(
+        found[name] = OpenIdProviderConfig(
             issuer=scheme + place.rstrip("/"),
             client=unquote(client),
             secret=Secret(unquote(secret)) if secret else None,
@@ -283,16 +285,16 @@ def _parse_openid_logins(text: str) -> dict[str, OpenIdLogin]:
     return found
 
 
-def _parse_proxies(text: str) -> tuple[str, ...]:
+def _parse_trusted_proxies(text: str) -> tuple[str, ...]:
     return tuple(
         str(ipaddress.ip_network(part)) for part in re.split(r"[\s,]+", text.strip()) if part
     )
 
 
-_password = _secret_parser(MIN_PASSWORD_CHARACTERS, "the root password")
-_cluster_secret = _secret_parser(MIN_CLUSTER_SECRET_CHARACTERS, "a cluster secret")
+_password = _make_secret_parser(MIN_PASSWORD_CHARACTERS, "the root password")
+_cluster_secret = _make_secret_parser(MIN_CLUSTER_SECRET_CHARACTERS, "a cluster secret")
 # The previous secret may be the root password, which is used when no cluster secret is set.
-_previous_secret = _secret_parser(MIN_PASSWORD_CHARACTERS, "the previous cluster secret")
+_previous_secret = _make_secret_parser(MIN_PASSWORD_CHARACTERS, "the previous cluster secret")
 
 OPTIONS: tuple[Option, ...] = (
     Option(name="volumes", parse=parse_volumes, help="drives of all nodes, such as node{1...4}:9002/data/disk{1...4}"),
@@ -315,7 +317,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(name="tls_ca", parse=str,
            help="PEM file with the CA that signed all node certificates; enables mutual TLS between nodes"),
     Option(name="parity", parse=_parse_parity, help="parity shards per stripe"),
-    Option(name="durability", parse=_choice_parser("strict", "relaxed"),
+    Option(name="durability", parse=_make_choice_parser("strict", "relaxed"),
            help="strict or relaxed; relaxed skips fsync and is only for benchmarks"),
     Option(name="region", parse=_parse_region, help="region that clients use to sign requests", default="us-east-1"),
     Option(name="domain", parse=_parse_domain, help="domain for virtual-hosted-style bucket addresses"),
@@ -328,21 +330,21 @@ OPTIONS: tuple[Option, ...] = (
     Option(name="memory_limit", parse=_parse_memory_limit,
            help="memory for a node and its drive processes, which determines the request limits; defaults to 512 MiB"
            " per worker, up to a quarter of the available memory"),
-    Option(name="workers", parse=parse_workers,
+    Option(name="workers", parse=parse_worker_count,
            help="processes that serve clients; defaults to one per core (one in total on one or two cores), and at "
            "most one per 512 MiB of the memory limit"),
     Option(name="drive_reserve", parse=parse_reserve,
            help="space kept free on each drive for deletes and repair, as a percentage (2%) or a size (10GiB); "
            "the default is 1 % of the drive or 1 GiB, whichever is larger, but 5 % on a drive under 20 GiB"),
-    Option(name="direct_io", parse=_choice_parser("on", "off"), default="on",
+    Option(name="direct_io", parse=_make_choice_parser("on", "off"), default="on",
            help="on: writes of large objects bypass the page cache on ext4 and XFS"),
-    Option(name="log_level", parse=_choice_parser("debug", "info", "warning", "error"), default="info",
+    Option(name="log_level", parse=_make_choice_parser("debug", "info", "warning", "error"), default="info",
            help="debug, info, warning or error"),
     Option(name="feature_level", parse=_parse_feature_level, default=str(NEWEST),
            help="set to an older version's level to keep a downgrade to that version possible"),
-    Option(name="lifecycle_day_s", parse=_parse_day_length, default="86400",
+    Option(name="lifecycle_day_s", parse=_parse_lifecycle_day_seconds, default="86400",
            help="length of a day in seconds for lifecycle rules and inventories; change it only in tests"),
-    Option(name="guard", parse=_choice_parser("on", "off"), default="on",
+    Option(name="guard", parse=_make_choice_parser("on", "off"), default="on",
            help="off: disables circuit breakers, timeouts and retries; only for measuring their overhead"),
     Option(name="webhooks", parse=_parse_webhooks, secret=True, from_file=True,
            help="destinations for event notifications, such as audit=https://user:password@host/path"),
@@ -361,12 +363,12 @@ OPTIONS: tuple[Option, ...] = (
            "https://user:password@host/path"),
     Option(name="audit_outbox", parse=_parse_path,
            help="directory for audit records that are queued for syslog or the webhook"),
-    Option(name="audit_when_full", parse=_choice_parser("drop", "refuse"), default="drop",
+    Option(name="audit_when_full", parse=_make_choice_parser("drop", "refuse"), default="drop",
            help="when the audit queue is full: drop serves requests without a record, refuse rejects them with 503"),
-    Option(name="openid_logins", parse=_parse_openid_logins, secret=True, from_file=True,
+    Option(name="openid_logins", parse=_parse_openid_providers, secret=True, from_file=True,
            help="OpenID Connect providers for console login, such as "
            "work=https://CLIENT:SECRET@id.example.com?role=staff"),
-    Option(name="trusted_proxies", parse=_parse_proxies, default="",
+    Option(name="trusted_proxies", parse=_parse_trusted_proxies, default="",
            help="networks whose X-Forwarded-* headers are trusted"),
 )  # fmt: skip
 BY_NAME = {option.name: option for option in OPTIONS}

@@ -16,16 +16,20 @@ from erasure.geometry import group_drives
 from erasure.sites import default_pool_parity, interleave_sites
 from node.config import feature_levels
 from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
-from node.config.options import BY_NAME, Address, OpenIdLogin, RemoteTargetConfig, Secret
+from node.config.options import BY_NAME, Address, OpenIdProviderConfig, RemoteTargetConfig, Secret
 from node.config.sources import (
     ResolvedSettings,
     SettingValue,
-    process_environment,
+    get_os_environ,
     resolve_settings,
 )
 from node.config.tls import TlsFiles
-from node.config.volumes import LOCAL_HOST, Volume, join_address, node_names, sites_by_node
-from node.config.workers import default_memory_limit, default_workers, memory_limit_error
+from node.config.volumes import LOCAL_HOST, Volume, format_host_port, node_names, sites_by_node
+from node.config.workers import (
+    default_memory_limit,
+    default_worker_count,
+    describe_insufficient_memory,
+)
 from node.errors import ConfigError
 from node.limits import MIB, MIN_PASSWORD_CHARACTERS
 
@@ -49,7 +53,7 @@ class ConfiguredPool:
     sites: tuple[str, ...] = ()
 
     @property
-    def interleaved_nodes(self) -> tuple[str, ...]:
+    def nodes_interleaved_by_site(self) -> tuple[str, ...]:
         """The permanent node order of a new pool, interleaved so that each erasure set has drives at every site."""
         return interleave_sites(self.nodes, self.sites)
 
@@ -77,7 +81,7 @@ class Settings:
     replication_targets: Mapping[str, RemoteTargetConfig] = field(default_factory=dict)  # by name
     replication_targets_file: str | None = None  # read again for renewed credentials
     storage_classes: Mapping[str, str] = field(default_factory=dict)  # TARGET/BUCKET by name
-    openid_logins: Mapping[str, OpenIdLogin] = field(default_factory=dict)  # by name
+    openid_logins: Mapping[str, OpenIdProviderConfig] = field(default_factory=dict)  # by name
     lifecycle_day_s: float = 86400.0
     endpoint: str | None = None
     memory_limit_bytes: int = 512 * MIB
@@ -102,7 +106,7 @@ class Settings:
         return node_names(self.volumes)
 
     @property
-    def local_paths(self) -> tuple[str, ...]:
+    def local_drive_paths(self) -> tuple[str, ...]:
         """The paths of this node's drives, ordered by drive index."""
         return tuple(volume.path for volume in self.volumes if volume.node == self.node)
 
@@ -117,11 +121,11 @@ def load_settings(
 ) -> Settings:
     """Returns the validated configuration. Raises InvalidConfig with every problem."""
     return build_settings(
-        resolve_settings(flags or {}, process_environment() if environ is None else environ)
+        resolve_settings(flags or {}, get_os_environ() if environ is None else environ)
     )
 
 
-def parse_values(resolved: ResolvedSettings, problems: list[str]) -> dict[str, Any]:
+def parse_setting_values(resolved: ResolvedSettings, problems: list[str]) -> dict[str, Any]:
     """Returns each option's parsed value, or None if it is unset or invalid. Appends errors to `problems`."""
     parsed: dict[str, Any] = {}
     for name, value in resolved.values.items():
@@ -143,7 +147,7 @@ def parse_values(resolved: ResolvedSettings, problems: list[str]) -> dict[str, A
 def build_settings(resolved: ResolvedSettings) -> Settings:
     """Validates the values individually and in combination. Raises InvalidConfig with every problem."""
     problems = list(resolved.problems)
-    parsed = parse_values(resolved, problems)
+    parsed = parse_setting_values(resolved, problems)
     for name, advice in _REQUIRED.items():
         variable = BY_NAME[name].env_variable
         if resolved.values[name].text is None and not any(p.startswith(variable) for p in problems):
@@ -155,9 +159,9 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         for pool, members in groupby(volumes, key=lambda volume: volume.pool):
             # The configured parity applies to the first pool.
             check_pool_geometry(tuple(members), None if pool else parsed["parity"], problems)
-    _set_default_peer_listen(volumes, node, resolved, parsed)
+    _set_default_peer_listen_address(volumes, node, resolved, parsed)
     _check_port_conflicts(parsed, problems)
-    _check_domains(parsed["domain"], parsed["website_domain"], problems)
+    _check_domains_do_not_overlap(parsed["domain"], parsed["website_domain"], problems)
     tls = _parse_tls_files(parsed, problems)
     _reject_placeholder_secrets(parsed, problems)
     if parsed["audit"] and parsed["audit"].value[0] != "/" and not parsed["audit_outbox"]:
@@ -172,7 +176,9 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
     if resolved.values["memory_limit"].text is None:
         parsed["memory_limit"] = default_memory_limit(parsed["workers"])
     if parsed["workers"] and parsed["memory_limit"]:
-        problems += filter(None, [memory_limit_error(parsed["workers"], parsed["memory_limit"])])
+        problems += filter(
+            None, [describe_insufficient_memory(parsed["workers"], parsed["memory_limit"])]
+        )
     if problems:
         raise InvalidConfig(tuple(problems))
     assert volumes is not None and node is not None
@@ -182,7 +188,8 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         root_user=parsed["root_user"],
         root_password=parsed["root_password"],
         cluster_secret=parsed["cluster_secret"],
-        previous_cluster_secret=parsed["cluster_secret_previous"] or _secret_with_bom(resolved),
+        previous_cluster_secret=parsed["cluster_secret_previous"]
+        or _legacy_secret_with_byte_order_mark(resolved),
         s3_listen=parsed["s3_listen"],
         console_listen=parsed["console_listen"],
         peer_listen=parsed["peer_listen"],
@@ -200,7 +207,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         lifecycle_day_s=parsed["lifecycle_day_s"],
         endpoint=parsed["endpoint"],
         memory_limit_bytes=parsed["memory_limit"],
-        workers=parsed["workers"] or default_workers(parsed["memory_limit"]),
+        workers=parsed["workers"] or default_worker_count(parsed["memory_limit"]),
         drive_reserve=parsed["drive_reserve"] or DEFAULT_RESERVE,
         direct_io=parsed["direct_io"] != "off",
         log_level=parsed["log_level"],
@@ -232,7 +239,7 @@ _REQUIRED = {
 _PLACEHOLDER = "replace-me"
 
 
-def _secret_with_bom(resolved: ResolvedSettings) -> Secret | None:
+def _legacy_secret_with_byte_order_mark(resolved: ResolvedSettings) -> Secret | None:
     """Returns the cluster secret with its file's byte order mark, which earlier versions treated as part of it.
 
     As the previous secret, it decrypts what those versions stored and authenticates their nodes.
@@ -306,7 +313,7 @@ def check_pool_geometry(
         )
 
 
-def _set_default_peer_listen(
+def _set_default_peer_listen_address(
     volumes: tuple[Volume, ...] | None,
     node: str | None,
     resolved: ResolvedSettings,
@@ -321,7 +328,7 @@ def _set_default_peer_listen(
         parsed["peer_listen"], origin = ("0.0.0.0", 9002), "default"
     else:
         parsed["peer_listen"], origin = ("0.0.0.0", mine.port), "default (port of this node)"
-    text = join_address(*parsed["peer_listen"])
+    text = format_host_port(*parsed["peer_listen"])
     resolved.values["peer_listen"] = SettingValue(option=value.option, text=text, origin=origin)
 
 
@@ -349,7 +356,9 @@ def _reject_placeholder_secrets(parsed: dict[str, Any], problems: list[str]) -> 
             )
 
 
-def _check_domains(domain: str | None, website: str | None, problems: list[str]) -> None:
+def _check_domains_do_not_overlap(
+    domain: str | None, website: str | None, problems: list[str]
+) -> None:
     if domain and website and f".{domain}".endswith(f".{website}"):
         problems.append(
             f"HOLDFAST_WEBSITE_DOMAIN {website} overlaps the host names of HOLDFAST_DOMAIN: "

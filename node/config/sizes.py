@@ -10,7 +10,7 @@ from node.limits import GIB, KIB, MIB
 _UNITS = {"": 1, "K": KIB, "M": MIB, "G": GIB, "T": 1024 * GIB}
 
 
-def parse_size(text: str) -> int:
+def parse_binary_size(text: str) -> int:
     """Returns the bytes of '4GiB', '512M' or '1073741824'. Units are powers of 1024."""
     match = re.fullmatch(r"(\d{1,15})\s*([KMGT]?)(?:i?B)?", text, re.IGNORECASE)
     if match is None:
@@ -18,7 +18,7 @@ def parse_size(text: str) -> int:
     return int(match[1]) * _UNITS[match[2].upper()]
 
 
-def parse_drive_size(text: str) -> int:
+def parse_decimal_or_binary_size(text: str) -> int:
     """Returns the bytes of a size as drives are sold: '4TB' and '1.92TB' are decimal, '4TiB' and '4T' are binary."""
     match = re.fullmatch(r"(\d{1,15}(?:\.\d{1,6})?)\s*([KMGT]?)(i?B)?", text, re.IGNORECASE)
     if match is None:

@@ -66,7 +66,7 @@ class ResolvedSettings:
     warnings: tuple[str, ...]
 
 
-def process_environment() -> Mapping[str, str]:
+def get_os_environ() -> Mapping[str, str]:
     return os.environ
 
 
@@ -76,7 +76,7 @@ def resolve_settings(
     """Returns every option's text and origin. The keys of `flags` are setting names, and "config" for the file."""
     problems: list[str] = []
     warnings: list[str] = []
-    _check_variable_names(environ, problems, warnings)
+    _report_unknown_env_variables(environ, problems, warnings)
     path = flags.get("config") or environ.get(f"{PREFIX}CONFIG") or None
     from_file = _read_config_file(Path(path), problems, warnings) if path else {}
     values: dict[str, SettingValue] = {}
@@ -90,7 +90,7 @@ def resolve_settings(
             origin = f"flag --{option.name.replace('_', '-')}"
             value = SettingValue(option=option, text=flag, origin=origin)
         values[option.name] = value if value.text else replace(value, text=None)
-    _report_foreign_variables(environ, values, problems, warnings)
+    _report_minio_and_rustfs_variables(environ, values, problems, warnings)
     return ResolvedSettings(values=values, problems=tuple(problems), warnings=tuple(warnings))
 
 
@@ -109,7 +109,7 @@ def _read_env_value(
         )
         return None
     try:
-        data = text_files.read_raw(Path(path))
+        data = text_files.read_bounded_bytes(Path(path))
         content = text_files.decode(data).strip("\n")
     except OSError as error:
         problems.append(
@@ -136,7 +136,7 @@ def _read_env_value(
     )
 
 
-def _check_variable_names(
+def _report_unknown_env_variables(
     environ: Mapping[str, str], problems: list[str], warnings: list[str]
 ) -> None:
     for name in sorted(environ):
@@ -145,11 +145,11 @@ def _check_variable_names(
         if name.startswith(_SERVICE_LINKS):
             warnings.append(f"{name} is ignored: it looks like a Kubernetes service link")
             continue
-        hint = _suggest_name(name, VARIABLES)
+        hint = _suggest_closest_name(name, VARIABLES)
         problems.append(f"{name} is unknown: {hint} If it is not for Holdfast, unset it")
 
 
-def _report_foreign_variables(
+def _report_minio_and_rustfs_variables(
     environ: Mapping[str, str],
     values: Mapping[str, SettingValue],
     problems: list[str],
@@ -170,7 +170,7 @@ def _report_foreign_variables(
             warnings.append(f"{theirs} is not read by Holdfast: the setting is called {name}")
 
 
-def _suggest_name(name: str, known: Iterable[str]) -> str:
+def _suggest_closest_name(name: str, known: Iterable[str]) -> str:
     return f"did you mean {difflib.get_close_matches(name, known, n=1, cutoff=0.0)[0]}?"
 
 
@@ -183,7 +183,7 @@ def _read_config_file(path: Path, problems: list[str], warnings: list[str]) -> d
     values: dict[str, str] = {}
     for name, value in table.items():
         if name not in BY_NAME:
-            hint = _suggest_name(name, BY_NAME)
+            hint = _suggest_closest_name(name, BY_NAME)
             problems.append(f"{path}: {name!r} is unknown: {hint} Correct or remove this key")
         elif isinstance(value, list) and all(isinstance(item, str) for item in value):
             values[name] = " ".join(value)

@@ -28,10 +28,10 @@ _UNMARKED = f"it looks like UTF-16 without a byte order mark: {_REMEDY}"
 
 def read(path: Path) -> str:
     """Returns the text with LF line endings and no byte order mark. Raises OSError or ValueError."""
-    return decode(read_raw(path))
+    return decode(read_bounded_bytes(path))
 
 
-def read_raw(path: Path) -> bytes:
+def read_bounded_bytes(path: Path) -> bytes:
     """Returns the bytes for `decode`. The file may be a pipe, which can be read only once."""
     with path.open("rb") as file:
         return file.read(MAX_CONFIG_BYTES + 1)

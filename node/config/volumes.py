@@ -53,13 +53,13 @@ class Volume:
 
     @property
     def node(self) -> str:
-        return join_address(self.host, self.port)
+        return format_host_port(self.host, self.port)
 
     def __str__(self) -> str:
         return f"{self.node}{self.path}"
 
 
-def join_address(host: str, port: int) -> str:
+def format_host_port(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
@@ -72,9 +72,9 @@ def parse_volumes(text: str) -> tuple[Volume, ...]:
             _require_nonempty_pool(volumes, pool)
             pool += 1
             continue
-        site, drives = _split_site(entry)
+        site, drives = _split_site_prefix(entry)
         volumes.extend(
-            replace(_parse_entry(name, pool), site=site) for name in _expand_ranges(drives)
+            replace(_parse_volume_entry(name, pool), site=site) for name in _expand_ranges(drives)
         )
         if len(volumes) > MAX_VOLUMES:
             raise ConfigError(f"more than {MAX_VOLUMES} drives: check {entry!r} for a typo")
@@ -88,7 +88,7 @@ def parse_volumes(text: str) -> tuple[Volume, ...]:
             "entry, or plain paths for every entry (single node)"
         )
     _reject_overlapping_paths(volumes)
-    _reject_multi_pool_nodes(volumes)
+    _reject_nodes_in_several_pools(volumes)
     _reject_inconsistent_sites(volumes)
     return tuple(volumes)
 
@@ -110,7 +110,7 @@ def volume_list_hash(volumes: Iterable[Volume]) -> int:
     return int.from_bytes(blake2b(text.encode(), digest_size=7).digest(), "big")
 
 
-def _split_site(entry: str) -> tuple[str, str]:
+def _split_site_prefix(entry: str) -> tuple[str, str]:
     """Splits 'bonn=node1:9002/data' into the site and the rest."""
     match = _SITE.fullmatch(entry)
     if match is None:
@@ -146,7 +146,7 @@ def _expand_ranges(entry: str) -> Iterator[str]:
         yield literals[0] + "".join(tail)
 
 
-def _parse_entry(entry: str, pool: int) -> Volume:
+def _parse_volume_entry(entry: str, pool: int) -> Volume:
     if "://" in entry:
         raise ConfigError(f"{entry!r}: omit the scheme, as in node1:9002/data/disk1")
     if "," in entry:
@@ -192,7 +192,7 @@ def _require_nonempty_pool(volumes: list[Volume], pool: int) -> None:
         raise ConfigError(f"{POOL_MARK!r} separates two pools: list drives on both sides of it")
 
 
-def _reject_multi_pool_nodes(volumes: list[Volume]) -> None:
+def _reject_nodes_in_several_pools(volumes: list[Volume]) -> None:
     pool_index_for_key: dict[str, int] = {}
     for volume in volumes:
         if pool_index_for_key.setdefault(volume.node, volume.pool) != volume.pool:

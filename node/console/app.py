@@ -14,7 +14,7 @@ from starlette.exceptions import HTTPException
 
 from iam.errors import IamError
 from node.admin_api.access_control import AccessControl
-from node.admin_api.errors import ErrorInfo, NotLoggedIn, translate_error
+from node.admin_api.errors import HttpErrorDetails, NotLoggedIn, translate_error
 from node.admin_api.interfaces import BucketAdmin, ClusterView, IdentityAccess, MigrationControl
 from node.admin_api.revoked_sessions import RevokedSessions
 from node.admin_api.routes import router as api
@@ -28,7 +28,7 @@ from node.console.pages.rendering import (
     PageModule,
     PageRenderer,
     build_page_router,
-    is_html_path,
+    is_html_page_path,
     redirect_to_login,
 )
 from node.errors import HoldfastError
@@ -51,7 +51,7 @@ class ConsoleApp(FastAPI):
         super().__init__(
             title="Holdfast administration",
             version=version("holdfast"),
-            openapi_url=None,  # see _serve_schema
+            openapi_url=None,  # see _serve_openapi_schema
             docs_url=None,  # these pages load third-party scripts
             redoc_url=None,
         )
@@ -61,7 +61,9 @@ class ConsoleApp(FastAPI):
             services, access, [link for module in PAGES for link in module.NAVIGATION]
         )
         _add_error_handlers(self, pages)
-        self.add_route(f"{api.PREFIX}/openapi.json", self._serve_schema, include_in_schema=False)
+        self.add_route(
+            f"{api.PREFIX}/openapi.json", self._serve_openapi_schema, include_in_schema=False
+        )
         # Not include_router: it builds every route a second time, during the first request and on the event loop.
         self.router.routes += api.build_admin_router(services, access).routes
         self.router.routes += build_json_router(services, access).routes
@@ -73,7 +75,7 @@ class ConsoleApp(FastAPI):
         else:
             await super().__call__(scope, receive, send)
 
-    def _serve_schema(self, request: Request) -> Response:
+    def _serve_openapi_schema(self, request: Request) -> Response:
         """Not a coroutine, so that it runs in a thread: the first call takes half a second."""
         return JSONResponse(self.openapi())
 
@@ -111,14 +113,14 @@ def create_console(
 
 
 def _add_error_handlers(app: FastAPI, pages: PageRenderer) -> None:
-    def respond(request: Request, fault: ErrorInfo) -> Response:
-        if is_html_path(request.url.path):
+    def respond(request: Request, fault: HttpErrorDetails) -> Response:
+        if is_html_page_path(request.url.path):
             return pages.render_error(request, fault)
         headers = {"retry-after": str(fault.retry_after_s)} if fault.retry_after_s else None
         return JSONResponse(fault.json_body, status_code=fault.status, headers=headers)
 
     async def handle_expected(request: Request, error: Exception) -> Response:
-        if isinstance(error, NotLoggedIn) and is_html_path(request.url.path):
+        if isinstance(error, NotLoggedIn) and is_html_page_path(request.url.path):
             return redirect_to_login(request)
         fault = translate_error(error)
         if fault is None:
@@ -133,13 +135,17 @@ def _add_error_handlers(app: FastAPI, pages: PageRenderer) -> None:
         )
         if len(error.errors()) > 5:
             problems += f"; and {len(error.errors()) - 5} more"
-        return respond(request, ErrorInfo(status=400, code="InvalidRequest", message=problems))
+        return respond(
+            request, HttpErrorDetails(status=400, code="InvalidRequest", message=problems)
+        )
 
     async def handle_http_error(request: Request, error: Exception) -> Response:
         assert isinstance(error, HTTPException)
         code = _CODES.get(error.status_code, "InvalidRequest")
         message = _MESSAGES.get(error.status_code, error.detail)
-        return respond(request, ErrorInfo(status=error.status_code, code=code, message=message))
+        return respond(
+            request, HttpErrorDetails(status=error.status_code, code=code, message=message)
+        )
 
     app.add_exception_handler(HoldfastError, handle_expected)
     app.add_exception_handler(IamError, handle_expected)

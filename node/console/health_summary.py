@@ -36,7 +36,7 @@ class HealthSummary:
 
 def summarize_health(status: ClusterStatus) -> HealthSummary:
     problems = [
-        *_list_notices(status),
+        *_list_remaining_notices(status),
         *_list_node_problems(status),
         *_list_drive_problems(status),
         *_list_repair_problems(status),
@@ -56,13 +56,13 @@ def summarize_health(status: ClusterStatus) -> HealthSummary:
     return HealthSummary(
         level=level,
         headline=headline,
-        tolerance=_describe_tolerance(status.sets),
+        tolerance=_describe_cluster_fault_tolerance(status.sets),
         problems=tuple(problems),
-        scan_outdated=_is_scan_outdated(status),
+        scan_outdated=_is_redundancy_scan_outdated(status),
     )
 
 
-def _is_scan_outdated(status: ClusterStatus) -> bool:
+def _is_redundancy_scan_outdated(status: ClusterStatus) -> bool:
     repair = status.repair
     if repair.census is None or not repair.census.whole:
         return False
@@ -70,18 +70,18 @@ def _is_scan_outdated(status: ClusterStatus) -> bool:
     return short or bool(repair.queue or repair.fills)
 
 
-def _describe_tolerance(sets: tuple[ErasureSet, ...]) -> str:
+def _describe_cluster_fault_tolerance(sets: tuple[ErasureSet, ...]) -> str:
     if not sets:
         return "erasure set status is not available yet"
     reads = min(sets, key=lambda found: found.read_tolerance)
     writes = min(sets, key=lambda found: found.write_tolerance)
     return (
-        f"reads {_format_tolerance(reads.read_tolerance, reads.drives_per_node)}; "
-        f"writes {_format_tolerance(writes.write_tolerance, writes.drives_per_node)}"
+        f"reads {_format_tolerated_failures(reads.read_tolerance, reads.drives_per_node)}; "
+        f"writes {_format_tolerated_failures(writes.write_tolerance, writes.drives_per_node)}"
     )
 
 
-def _format_tolerance(drives: int, per_node: int) -> str:
+def _format_tolerated_failures(drives: int, per_node: int) -> str:
     if drives < 0:
         return f"need {format_count(-drives, 'more drive')}"
     if drives == 0:
@@ -114,7 +114,7 @@ def _describe_node_state(node: Node, what: str) -> str:
     return f"{node.name} has been {what} for {format_duration(node.since_s)}"
 
 
-def _list_notices(status: ClusterStatus) -> list[str]:
+def _list_remaining_notices(status: ClusterStatus) -> list[str]:
     """Returns the node's notices, except those about unresponsive drives that are already listed."""
     listed = tuple(f"{drive}: does not respond" for drive in _find_failed_drives(status))
     return [notice for notice in status.notices if not notice.startswith(listed)]

@@ -38,7 +38,7 @@ def _add_login_routes(router: APIRouter, access: AccessControl) -> None:
             name=caller.name, root=caller.is_root, csrf=csrf, expires_s=expires_s
         )
         response = JSONResponse(answer.model_dump())
-        access.set_cookie(request, response, token)
+        access.set_session_cookies(request, response, token)
         return response
 
     @router.post("/logout", status_code=204)
@@ -46,5 +46,5 @@ def _add_login_routes(router: APIRouter, access: AccessControl) -> None:
         """Revokes the session, including any copies of its cookie."""
         await access.log_out(request)
         response = Response(status_code=204)
-        access.set_cookie(request, response, "")
+        access.set_session_cookies(request, response, "")
         return response

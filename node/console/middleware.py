@@ -12,7 +12,7 @@ import msgspec
 from starlette.types import ASGIApp
 
 from node import limits
-from node.admin_api.errors import ErrorInfo, translate_error
+from node.admin_api.errors import HttpErrorDetails, translate_error
 from node.admin_api.services import DEADLINE, RouteServices
 from node.errors import CodedError, Shed
 from node.guard.guard import Guard
@@ -60,7 +60,7 @@ _ARCHIVES = (
 _LONG = ("/operations/CopyObject", "/operations/CompleteMultipartUpload")
 
 
-def select_guard_policy(method: str, path: str) -> str:
+def select_request_limits_policy(method: str, path: str) -> str:
     """Returns the name of the timeout and concurrency policy in `ADMIN` that applies to a request."""
     if path.startswith("/api/buckets/"):
         if path.endswith("/object") and method != "DELETE":
@@ -107,7 +107,7 @@ class RequestMiddleware:
         self._log = services.log
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        policy_name = select_guard_policy(scope["method"], scope["path"])
+        policy_name = select_request_limits_policy(scope["method"], scope["path"])
         began = self._clock.monotonic()
         request_id = scope[REQUEST_ID] = self._rng.bytes(8).hex().upper()
         request_ids.set(request_id)  # each request is a task with its own context
@@ -132,7 +132,7 @@ class RequestMiddleware:
             await self._send_error(scope, reply, error)
         finally:
             if not scope["path"].startswith("/static/"):
-                audit.set_result(request_id, reply.status)
+                audit.record_result(request_id, reply.status)
             if reply.status >= 500:
                 self._log.warning(
                     "console request failed",
@@ -144,12 +144,12 @@ class RequestMiddleware:
     async def _send_error(self, scope: Scope, reply: _ResponseSender, error: Exception) -> None:
         fault = translate_error(error)
         if isinstance(error, Shed):
-            self._metrics.count_shed("console")
+            self._metrics.count_load_shedding("console")
         if fault is None:
             self._log.error(
                 "console request raised unexpected error", path=scope["path"], exc_info=error
             )
-            fault = ErrorInfo(
+            fault = HttpErrorDetails(
                 status=500, code="InternalError", message="An internal error occurred."
             )
         if reply.status:

@@ -17,9 +17,9 @@ from node import limits
 from node.admin_api import models
 from node.admin_api.access_control import AccessControl, Requester
 from node.admin_api.routes.buckets import describe_bucket, list_visible_buckets
-from node.admin_api.services import RouteServices, request_deadline
+from node.admin_api.services import RouteServices, get_request_deadline
 from node.console.object_transfer import ObjectDownload, require_content_length, transfer_timeout_s
-from node.console.zip_download import ZipDownload, assign_archive_paths, check_readable
+from node.console.zip_download import ZipDownload, assign_archive_paths, check_objects_readable
 from node.errors import CodedError
 from node.model.objects import MetadataEdit, ObjectReader
 
@@ -45,7 +45,7 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
     async def create_bucket(request: Request, new: models.NewBucket) -> models.Bucket:
         requester = await access.authenticate(request)
         made = await data.create_bucket(
-            request.scope, requester.caller, new.name, deadline=request_deadline(request)
+            request.scope, requester.caller, new.name, deadline=get_request_deadline(request)
         )
         return models.Bucket(
             name=made.name, created_s=made.created_s, owner=owner_display_name(made.owner)
@@ -54,7 +54,7 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
     @router.get("/buckets/{bucket}")
     async def get_bucket(request: Request, bucket: str) -> models.Bucket:
         """Returns the bucket's quota and whether it is public, without its usage."""
-        requester, deadline = await access.authenticate(request), request_deadline(request)
+        requester, deadline = await access.authenticate(request), get_request_deadline(request)
         info = await data.head_bucket(request.scope, requester.caller, bucket, deadline=deadline)
         return await describe_bucket(services, info, None, deadline)
 
@@ -62,8 +62,8 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
     async def check_master_key(request: Request, bucket: str, key: Key) -> None:
         """Fails if uploads could not be encrypted under the master key. Stores nothing."""
         requester = await access.authenticate(request)
-        await data.check_master_key(
-            request.scope, requester.caller, bucket, key, deadline=request_deadline(request)
+        await data.check_master_key_usable(
+            request.scope, requester.caller, bucket, key, deadline=get_request_deadline(request)
         )
 
     @router.delete("/buckets/{bucket}", status_code=204)
@@ -71,7 +71,7 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
         """Deletes an empty bucket."""
         requester = await access.authenticate(request)
         await data.delete_bucket(
-            request.scope, requester.caller, bucket, deadline=request_deadline(request)
+            request.scope, requester.caller, bucket, deadline=get_request_deadline(request)
         )
 
 
@@ -92,7 +92,7 @@ async def list_objects_page(
         delimiter=delimiter,
         after=after,
         limit=limits.CONSOLE_PAGE,
-        deadline=request_deadline(request),
+        deadline=get_request_deadline(request),
     )
     return models.ObjectListing(
         prefixes=page.common_prefixes,
@@ -161,12 +161,12 @@ def add_object_routes(router: APIRouter, services: RouteServices, access: Access
             bucket,
             key,
             version=version,
-            deadline=request_deadline(request),
+            deadline=get_request_deadline(request),
         )
 
     @router.post("/buckets/{bucket}/rewrite", status_code=204)
     async def rewrite(
-        request: Request, bucket: str, key: Key, wanted: models.ObjectRewrite
+        request: Request, bucket: str, key: Key, wanted: models.RewriteObjectRequest
     ) -> None:
         """Restores a version or edits metadata, and keeps all other properties of the object."""
         requester = await access.authenticate(request)
@@ -226,7 +226,7 @@ def add_object_routes(router: APIRouter, services: RouteServices, access: Access
             )
 
         if check:
-            await check_readable(keys, open_object)
+            await check_objects_readable(keys, open_object)
             return Response(status_code=204)
         name = chosen.prefix.rstrip("/").rpartition("/")[2] or bucket
         return ZipDownload(f"{name}.zip", assign_archive_paths(keys, chosen.prefix), open_object)

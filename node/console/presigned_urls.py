@@ -13,7 +13,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from iam.sigv4 import presign
 from node.admin_api.access_control import AccessControl
-from node.admin_api.services import RouteServices, request_deadline
+from node.admin_api.services import RouteServices, get_request_deadline
 from node.console.object_transfer import format_content_disposition
 from node.errors import CodedError
 
@@ -53,7 +53,7 @@ def add_presign_route(router: APIRouter, services: RouteServices, access: Access
     ) -> PresignedUrl:
         """Returns a presigned URL. A GET URL requires permission to read the object."""
         requester = await access.authenticate(request)
-        s3 = urlsplit(access.s3_url(request))
+        s3 = urlsplit(access.get_browser_s3_url(request))
         if not requester.secret or not s3.netloc:
             raise CodedError(
                 "InvalidRequest", "A presigned URL requires a console session and a Host header."
@@ -67,7 +67,7 @@ def add_presign_route(router: APIRouter, services: RouteServices, access: Access
                 bucket,
                 wanted.key,
                 query=dict(query),
-                deadline=request_deadline(request),
+                deadline=get_request_deadline(request),
             )
         if wanted.upload_id:
             query += [("uploadId", wanted.upload_id), ("partNumber", str(wanted.part))]

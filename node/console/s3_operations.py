@@ -12,7 +12,7 @@ from fastapi import APIRouter, Request
 from fastapi.responses import JSONResponse, Response
 
 from node.admin_api.access_control import AccessControl
-from node.admin_api.services import RouteServices, request_deadline
+from node.admin_api.services import RouteServices, get_request_deadline
 
 _HEADERS = frozenset({"content-disposition", "content-language", "cache-control", "expires"})
 # Settings that S3 returns as headers, and resets if the next PUT does not repeat them.
@@ -37,9 +37,13 @@ def add_s3_operation_route(
             bucket,
             key,
             query={name: value for name, value in request.query_params.items() if name != "key"},
-            headers={name: value for name, value in request.headers.items() if _is_forwarded(name)},
+            headers={
+                name: value
+                for name, value in request.headers.items()
+                if _should_forward_header(name)
+            },
             document=await request.body(),
-            deadline=request_deadline(request),
+            deadline=get_request_deadline(request),
         )
         headers = {
             name.decode().lower(): _decode_header_value(value) for name, value in reply.headers
@@ -53,7 +57,7 @@ def add_s3_operation_route(
         )
 
 
-def _is_forwarded(header: str) -> bool:
+def _should_forward_header(header: str) -> bool:
     return header in _HEADERS or (header.startswith("x-amz-") and header not in _SIGNING)
 
 

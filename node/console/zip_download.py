@@ -97,7 +97,7 @@ class ZipDownload(Response):
         yield out.drain()
 
 
-async def check_readable(keys: list[str], open_object: Open) -> None:
+async def check_objects_readable(keys: list[str], open_object: Open) -> None:
     """Raises an error that names the objects which the caller cannot read.
 
     A browser shows no reason for a download that breaks, so the page asks this before it starts one.

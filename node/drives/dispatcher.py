@@ -46,7 +46,7 @@ from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.runtime.arena import Slab
 from node.runtime.interfaces import Clock
-from node.runtime.scheduling import aligned_delay
+from node.runtime.scheduling import align_delay_to_tick
 
 T = TypeVar("T")
 ReplyCallback = Callable[[bytes | HoldfastError], None]
@@ -95,7 +95,7 @@ class DriveProcessClient(Protocol):
     on_failed: Callable[[bytes], None] | None
 
     @property
-    def running(self) -> bool: ...
+    def is_running(self) -> bool: ...
 
     def submit(self, frame: bytes, /) -> asyncio.Future[bytes]: ...
 
@@ -109,7 +109,7 @@ class DriveProcessClient(Protocol):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LocalDrive:
+class LocalDriveStatus:
     """The status of a local drive. `drive_id` is b"" until known; `usage` is from the last good check."""
 
     index: int
@@ -118,7 +118,7 @@ class LocalDrive:
     drive_id: bytes
     state: DriveState
     detail: str
-    usage: drive_ops.DriveUsage | None
+    usage: drive_ops.DriveHealthReport | None
     checked_at: float  # clock.monotonic() of the last good check; 0.0: never
     fault: str = ""  # the DriveFault of the last check, if it failed
 
@@ -138,7 +138,7 @@ class _MonitoredDrive:
         self.left_out = False  # the drive is not part of the known cluster
         self.state = DriveState.STARTING
         self.detail = ""
-        self.usage: drive_ops.DriveUsage | None = None
+        self.usage: drive_ops.DriveHealthReport | None = None
         self.checked_at = 0.0
         self.fault = ""
         self.passed_checks = 0
@@ -173,14 +173,16 @@ class DriveDispatcher:
         ]
         self._by_id: dict[bytes, _MonitoredDrive] = {}
         self._task: asyncio.Task[None] | None = None
-        self._listeners: list[Callable[[LocalDrive], None]] = []
-        self._full_listeners: list[Callable[[LocalDrive], None]] = []
+        self._listeners: list[Callable[[LocalDriveStatus], None]] = []
+        self._full_listeners: list[Callable[[LocalDriveStatus], None]] = []
         self._stripe_permits = asyncio.Semaphore(groups)
 
     # ---- lifecycle ----
     def start(self) -> None:
         for drive in self._drives:
-            drive.process.on_change = lambda up, d=drive: self._on_process_change(d, up)
+            drive.process.on_change = lambda is_running, d=drive: self._on_process_start_or_exit(
+                d, is_running
+            )
             drive.process.on_failed = lambda reply, d=drive: self._on_failed_reply(d, reply)
             drive.process.start()
         self._task = asyncio.get_running_loop().create_task(
@@ -204,31 +206,31 @@ class DriveDispatcher:
         if drive_id != drive.drive_id or not drive_id:
             drive.left_out, drive.fault = not drive_id, ""
             if self._task is not None:
-                asyncio.get_running_loop().call_soon(self._check_if_idle, drive)
+                asyncio.get_running_loop().call_soon(self._send_extra_health_check, drive)
         drive.drive_id = drive_id
         if drive_id:
             self._by_id[drive_id] = drive
         if label is not None:
             drive.label = label
 
-    def check_now(self, drive_id: bytes) -> None:
+    def check_health_now(self, drive_id: bytes) -> None:
         """Checks a drive immediately, because it may have become ready."""
         if (drive := self._by_id.get(drive_id)) is not None:
-            self._check_if_idle(drive)
+            self._send_extra_health_check(drive)
 
-    def on_state_change(self, listener: Callable[[LocalDrive], None]) -> None:
+    def add_state_listener(self, listener: Callable[[LocalDriveStatus], None]) -> None:
         self._listeners.append(listener)
 
-    def on_full_change(self, listener: Callable[[LocalDrive], None]) -> None:
+    def add_drive_full_listener(self, listener: Callable[[LocalDriveStatus], None]) -> None:
         self._full_listeners.append(listener)
 
-    def local_drives(self) -> tuple[LocalDrive, ...]:
-        return tuple(_snapshot_drive(drive) for drive in self._drives)
+    def local_drives(self) -> tuple[LocalDriveStatus, ...]:
+        return tuple(_build_drive_status(drive) for drive in self._drives)
 
-    def online_mask(self) -> int:
+    def online_drives_bitmask(self) -> int:
         return sum([1 << d.index for d in self._drives if d.state is DriveState.ONLINE])
 
-    def rebuilding_mask(self) -> int:
+    def rebuilding_drives_bitmask(self) -> int:
         return sum([1 << d.index for d in self._drives if d.usage and d.usage.rebuilding])
 
     def drive_state(self, drive_id: bytes) -> DriveState:
@@ -237,7 +239,7 @@ class DriveDispatcher:
         return DriveState.OFFLINE if drive is None else drive.state
 
     # ---- drive operations ----
-    def call(
+    def submit_op(
         self,
         drive_id: bytes,
         op: drive_ops.DriveOp | bytes,
@@ -250,20 +252,20 @@ class DriveDispatcher:
         drive = self._by_id.get(drive_id)
         if drive is None:
             detail = f"{drive_id.hex()} is not a drive of this node"
-            return _completed_reply(drive_ops.Failed(DriveFault.WRONG_DRIVE, detail))
-        return self._call_drive(drive, drive_id, op, operation, deadline, slabs)
+            return _make_resolved_future(drive_ops.Failed(DriveFault.WRONG_DRIVE, detail))
+        return self._submit_with_timeout(drive, drive_id, op, operation, deadline, slabs)
 
-    def call_group(
+    def submit_to_drives(
         self,
         calls: Sequence[tuple[bytes, bytes]],
-        made: Callable[[tuple[bytes, ...]], T],
+        combine_replies: Callable[[tuple[bytes, ...]], T],
         *,
         operation: str,
         deadline: float,
         late_s: float = LATE_DRIVE_S,
         slabs: Sequence[Slab] = (),
     ) -> asyncio.Future[T]:
-        """Sends each (drive id, encoded operation) and returns `made(replies)`, with the encoded replies in order.
+        """Sends each (drive id, encoded operation) and passes the encoded replies, in order, to `combine_replies`.
 
         A drive that fails, is rejected or lags behind the others yields an encoded Failed.
         """
@@ -281,7 +283,9 @@ class DriveDispatcher:
                 continue
             drive.count += 1
             if slabs or not drive.count % _SAMPLE:
-                send: Send = partial(self._send_timed, drive, drive_id + op, operation, slabs)
+                send: Send = partial(
+                    self._send_and_record_latency, drive, drive_id + op, operation, slabs
+                )
             else:
                 send = partial(drive.process.send, drive_id + op)
             sends.append((drive.target, send))
@@ -290,13 +294,13 @@ class DriveDispatcher:
             operation,
             DRIVE_OPERATIONS[operation],
             sends,
-            made,
-            stand_in=_encode_outcome,
+            combine_replies,
+            stand_in=_encode_reply_or_error,
             late_s=late_s,
             deadline=deadline,
         )
 
-    async def with_stripe_permit(self, call_group: Callable[[], asyncio.Future[T]]) -> T:
+    async def send_stripe_throttled(self, call_group: Callable[[], asyncio.Future[T]]) -> T:
         """Waits for a permit, sends a stripe, and holds the permit until the drives reply.
 
         Without this limit, concurrent uploads would queue past the timeout and healthy drives would appear hung.
@@ -318,7 +322,7 @@ class DriveDispatcher:
         if refuses and drive.state is DriveState.ONLINE:
             self._set_state(drive, DriveState.HUNG, "too many operations failed or were slow")
 
-    def _send_timed(
+    def _send_and_record_latency(
         self,
         drive: _MonitoredDrive,
         frame: bytes,
@@ -341,7 +345,7 @@ class DriveDispatcher:
 
         drive.process.send(frame, on_timed_reply)
 
-    async def request(
+    async def request_decoded_reply(
         self,
         drive_id: bytes,
         op: drive_ops.DriveOp,
@@ -350,16 +354,18 @@ class DriveDispatcher:
         slabs: Sequence[Slab] = (),
     ) -> drive_ops.Reply:
         """Sends an operation and returns the decoded reply. Raises DriveFailed for a Failed reply."""
-        return _decode_or_raise(await self.call(drive_id, op, deadline=deadline, slabs=slabs))
+        return _decode_or_raise(await self.submit_op(drive_id, op, deadline=deadline, slabs=slabs))
 
-    async def request_by_index(
+    async def request_by_drive_index(
         self, index: int, op: drive_ops.DriveOp, *, deadline: float
     ) -> drive_ops.Reply:
-        """Like `request`, but by index, for use before the id is known: FormatRead, FormatWrite, HealthCheck."""
+        """Addresses a drive by index, before its id is known: FormatRead, FormatWrite, HealthCheck."""
         drive = self._drives[index]
-        return _decode_or_raise(await self._call_drive(drive, NO_DRIVE, op, None, deadline, ()))
+        return _decode_or_raise(
+            await self._submit_with_timeout(drive, NO_DRIVE, op, None, deadline, ())
+        )
 
-    def _call_drive(
+    def _submit_with_timeout(
         self,
         drive: _MonitoredDrive,
         drive_id: bytes,
@@ -369,9 +375,9 @@ class DriveDispatcher:
         slabs: Sequence[Slab],
     ) -> asyncio.Future[bytes]:
         data = op if isinstance(op, bytes) else drive_ops.encode(op)
-        name = operation or operation_name_from_tag(data)
+        name = operation or peek_operation_name(data)
         if name is None:
-            return _completed_reply(
+            return _make_resolved_future(
                 drive_ops.Failed(DriveFault.BAD_REQUEST, "unknown drive operation")
             )
         if drive.state in _REFUSING:
@@ -385,7 +391,9 @@ class DriveDispatcher:
             name,
             DRIVE_OPERATIONS[name],
             drive.target,
-            (lambda: _submit_pinned(submit, frame, slabs)) if slabs else (lambda: submit(frame)),
+            (lambda: _pin_buffers_and_submit(submit, frame, slabs))
+            if slabs
+            else (lambda: submit(frame)),
             deadline=deadline,
         )
         drive.count += 1
@@ -412,20 +420,20 @@ class DriveDispatcher:
                     or now >= drive.due_at - DRIVE_UNRESPONSIVE_CHECK_S / 2
                 ):
                     drive.due_at = now + DRIVE_STATE_CHECK_S
-                    self._run_due_check(drive)
+                    self._run_scheduled_health_check(drive)
             await self._clock.sleep(
-                aligned_delay(self._clock.monotonic(), DRIVE_UNRESPONSIVE_CHECK_S)
+                align_delay_to_tick(self._clock.monotonic(), DRIVE_UNRESPONSIVE_CHECK_S)
             )
 
-    def _run_due_check(self, drive: _MonitoredDrive) -> None:
-        if not drive.process.running:
-            self._metrics.count_check_timeout(drive.label)
+    def _run_scheduled_health_check(self, drive: _MonitoredDrive) -> None:
+        if not drive.process.is_running:
+            self._metrics.count_state_check_timeout(drive.label)
             self._set_state(drive, DriveState.OFFLINE, "its process is not running")
         elif drive.check is not None and self._is_starting(drive):
             return
         elif drive.check is not None:
-            self._metrics.count_check_timeout(drive.label)
-            self._metrics.record_check(DRIVE_STATE_CHECK_S)
+            self._metrics.count_state_check_timeout(drive.label)
+            self._metrics.record_state_check(DRIVE_STATE_CHECK_S)
             self._set_state(drive, DriveState.HUNG, "a health check timed out")
         else:
             self._send_health_check(drive)
@@ -442,9 +450,9 @@ class DriveDispatcher:
             def on_reply(future: asyncio.Future[bytes]) -> None:
                 if drive.check is future:
                     drive.check = None
-                    if outer.done() and future.exception() is None and drive.process.running:
+                    if outer.done() and future.exception() is None and drive.process.is_running:
                         self._send_health_check(drive)  # recovered from a hang: check it again now
-                _forward_result(future, outer)
+                _copy_future_result(future, outer)
 
             sent.add_done_callback(on_reply)
             return outer
@@ -480,47 +488,49 @@ class DriveDispatcher:
             return
         if isinstance(error, DeadlineExceeded | TargetDown):
             # A check that the breaker rejected counts as a timeout too.
-            self._metrics.count_check_timeout(drive.label)
-            self._metrics.record_check(max(seconds, DRIVE_STATE_CHECK_S))
+            self._metrics.count_state_check_timeout(drive.label)
+            self._metrics.record_state_check(max(seconds, DRIVE_STATE_CHECK_S))
             drive.passed_checks = 0
             self._set_state(drive, DriveState.HUNG, str(error))
             return
         if error is not None:
-            if not drive.process.running:
+            if not drive.process.is_running:
                 self._set_state(drive, DriveState.OFFLINE, str(error))
             return
-        self._metrics.record_check(seconds)
+        self._metrics.record_state_check(seconds)
         reply = drive_ops.decode_reply(future.result())
-        if isinstance(reply, drive_ops.DriveUsage):
+        if isinstance(reply, drive_ops.DriveHealthReport):
             self._on_check_passed(drive, reply)
         elif isinstance(reply, drive_ops.Failed):
             self._on_check_failed(drive, reply)
 
-    def _on_check_passed(self, drive: _MonitoredDrive, usage: drive_ops.DriveUsage) -> None:
+    def _on_check_passed(self, drive: _MonitoredDrive, usage: drive_ops.DriveHealthReport) -> None:
         was_full = drive.usage is not None and drive.usage.full
         drive.usage = usage
         if usage.full is not was_full:
             for listener in self._full_listeners:
-                listener(_snapshot_drive(drive))
+                listener(_build_drive_status(drive))
         drive.checked_at = self._clock.monotonic()
         drive.fault = ""
         drive.passed_checks += 1
         self._metrics.set_drive_usage(
             drive.path, usage.total_bytes, usage.free_bytes, usage.reserve_bytes
         )
-        self._metrics.record_sync(drive.path, usage.sync_seconds)
+        self._metrics.record_sync_duration(drive.path, usage.sync_seconds)
         if (
             drive.needs_verification or drive.state is DriveState.HUNG
         ) and drive.passed_checks < _GOOD_CHECKS:
-            asyncio.get_running_loop().call_later(NEXT_PROBE_S, self._check_if_idle, drive)
+            asyncio.get_running_loop().call_later(
+                NEXT_PROBE_S, self._send_extra_health_check, drive
+            )
             return
         drive.needs_verification = False
         drive.restart_pause_s = DRIVE_STATE_CHECK_S
         self._set_state(drive, *_state_after_good_check(drive, usage))
 
-    def _check_if_idle(self, drive: _MonitoredDrive) -> None:
+    def _send_extra_health_check(self, drive: _MonitoredDrive) -> None:
         """Sends an extra check, unless one is outstanding or the breaker would reject it."""
-        if self._task is None or drive.check is not None or not drive.process.running:
+        if self._task is None or drive.check is not None or not drive.process.is_running:
             return
         if not drive.target.breaker.would_refuse(self._clock.monotonic()):
             self._send_health_check(drive)
@@ -541,10 +551,10 @@ class DriveDispatcher:
             drive.restart_pause_s = min(drive.restart_pause_s * 2, 3 * DRIVE_RESPAWN_MAX_S)
             drive.process.restart()
 
-    def _on_process_change(self, drive: _MonitoredDrive, up: bool) -> None:
+    def _on_process_start_or_exit(self, drive: _MonitoredDrive, is_running: bool) -> None:
         drive.passed_checks = 0
         drive.changes += 1
-        if not up:
+        if not is_running:
             drive.check = None
             self._set_state(drive, DriveState.OFFLINE, "its process exited")
             return
@@ -553,9 +563,9 @@ class DriveDispatcher:
             self._set_state(drive, DriveState.CONDEMNED, "being verified after a failed sync")
         else:
             self._set_state(drive, DriveState.STARTING, "")
-        self._guard.allow_probes(drive.path)
+        self._guard.allow_breaker_probes(drive.path)
         if self._task is not None:
-            asyncio.get_running_loop().call_soon(self._check_if_idle, drive)
+            asyncio.get_running_loop().call_soon(self._send_extra_health_check, drive)
 
     def _on_failed_reply(self, drive: _MonitoredDrive, reply: bytes) -> None:
         """Checks the drive immediately if a Failed reply suggests a device error."""
@@ -565,24 +575,26 @@ class DriveDispatcher:
                 DriveFault.CONDEMNED,
                 DriveFault.IO,
             ):
-                asyncio.get_running_loop().call_soon(self._check_if_idle, drive)
+                asyncio.get_running_loop().call_soon(self._send_extra_health_check, drive)
 
     def _set_state(self, drive: _MonitoredDrive, state: DriveState, detail: str) -> None:
         drive.detail = detail
         drive.needs_verification |= state is DriveState.CONDEMNED
         if state is DriveState.HUNG and drive.state is not DriveState.HUNG:
             drive.passed_checks = 0
-            asyncio.get_running_loop().call_later(_FIRST_PROBE_S, self._check_if_idle, drive)
+            asyncio.get_running_loop().call_later(
+                _FIRST_PROBE_S, self._send_extra_health_check, drive
+            )
         if state is drive.state:
             return
         drive.state = state
         self._metrics.set_drive_state(drive.path, int(state))
         for listener in self._listeners:
-            listener(_snapshot_drive(drive))
+            listener(_build_drive_status(drive))
 
 
 def _state_after_good_check(
-    drive: _MonitoredDrive, usage: drive_ops.DriveUsage
+    drive: _MonitoredDrive, usage: drive_ops.DriveHealthReport
 ) -> tuple[DriveState, str]:
     if not usage.formatted:
         return DriveState.UNFORMATTED, ""
@@ -595,7 +607,7 @@ def _state_after_good_check(
     return DriveState.ONLINE, ""
 
 
-def _submit_pinned(
+def _pin_buffers_and_submit(
     submit: Callable[[bytes], asyncio.Future[bytes]], frame: bytes, slabs: Sequence[Slab]
 ) -> asyncio.Future[bytes]:
     """Submits with the slabs pinned until the drive replies. Returns a future that the guard may fail earlier."""
@@ -607,13 +619,13 @@ def _submit_pinned(
     def on_reply(future: asyncio.Future[bytes]) -> None:
         for slab in slabs:
             slab.unpin()
-        _forward_result(future, outer)
+        _copy_future_result(future, outer)
 
     sent.add_done_callback(on_reply)
     return outer
 
 
-def _forward_result(future: asyncio.Future[bytes], outer: asyncio.Future[bytes]) -> None:
+def _copy_future_result(future: asyncio.Future[bytes], outer: asyncio.Future[bytes]) -> None:
     error = future.exception() if not future.cancelled() else TargetFailed("cancelled")
     if outer.done():
         return
@@ -630,13 +642,13 @@ def _decode_or_raise(data: bytes) -> drive_ops.Reply:
     return reply
 
 
-def _completed_reply(reply: drive_ops.Reply) -> asyncio.Future[bytes]:
+def _make_resolved_future(reply: drive_ops.Reply) -> asyncio.Future[bytes]:
     future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
     future.set_result(drive_ops.encode(reply))
     return future
 
 
-def _encode_outcome(response: Outcome) -> bytes:
+def _encode_reply_or_error(response: Outcome) -> bytes:
     if isinstance(response, bytes):
         return response
     if response is PENDING:
@@ -648,7 +660,7 @@ def _encode_outcome(response: Outcome) -> bytes:
     )
 
 
-def may_have_open_file(op: drive_ops.DriveOp, failed: drive_ops.Failed) -> bool:
+def may_leave_shard_file_open(op: drive_ops.DriveOp, failed: drive_ops.Failed) -> bool:
     """Returns whether a dropped drive may still have an open shard file because it only timed out.
 
     A drive discards a file whose operation failed, and a late StageSync leaves a complete file that a commit may
@@ -657,12 +669,12 @@ def may_have_open_file(op: drive_ops.DriveOp, failed: drive_ops.Failed) -> bool:
     return failed.fault == DriveFault.IO and not isinstance(op, drive_ops.StageSync)
 
 
-def operation_name_from_tag(data: bytes) -> str | None:
+def peek_operation_name(data: bytes) -> str | None:
     return _OPERATIONS.get(data[1]) if len(data) > 1 else None
 
 
-def _snapshot_drive(drive: _MonitoredDrive) -> LocalDrive:
-    return LocalDrive(
+def _build_drive_status(drive: _MonitoredDrive) -> LocalDriveStatus:
+    return LocalDriveStatus(
         index=drive.index,
         path=drive.path,
         label=drive.label,

@@ -38,7 +38,7 @@ class FormatError(ConfigError):
     """A format.json that is unusable or conflicts with the configuration. The message gives the remedy."""
 
 
-class PoolState(enum.StrEnum):
+class BootstrapState(enum.StrEnum):
     FORMING = "forming"
     FORMED = "formed"
 
@@ -57,20 +57,22 @@ class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     removed: bool = False
 
     @cached_property
-    def slots(self) -> dict[tuple[str, int], tuple[int, int]]:
+    def slots_by_drive(self) -> dict[tuple[str, int], tuple[int, int]]:
         """Maps (node, drive index) to (set, slot)."""
         return {
-            (self.nodes[node], drive): (number, position)
-            for number, members in enumerate(group_drives([self.drives_per_node] * len(self.nodes)))
+            (self.nodes[node], drive): (set_index, position)
+            for set_index, members in enumerate(
+                group_drives([self.drives_per_node] * len(self.nodes))
+            )
             for position, (node, drive) in enumerate(members)
         }
 
-    def merge_newest(self, other: Pool) -> Pool:
+    def merge_drive_replacements(self, other: Pool) -> Pool:
         """Returns this pool with, in each slot, the drive of the higher generation."""
         rows = [
             [max(one, two) for one, two in zip(mine, theirs, strict=True)]
             for mine, theirs in zip(
-                self._generations_and_ids(), other._generations_and_ids(), strict=True
+                self._zip_generations_with_ids(), other._zip_generations_with_ids(), strict=True
             )
         ]
         return msgspec.structs.replace(
@@ -79,7 +81,7 @@ class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             generations=tuple(tuple(generation for generation, _ in row) for row in rows),
         )
 
-    def _generations_and_ids(self) -> list[list[tuple[int, str]]]:
+    def _zip_generations_with_ids(self) -> list[list[tuple[int, str]]]:
         pairs = zip(self.generations, self.sets, strict=True)
         return [list(zip(numbers, ids, strict=True)) for numbers, ids in pairs]
 
@@ -99,7 +101,7 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     drive_id: str
     node: str
     drive: int
-    state: PoolState
+    state: BootstrapState
     created: str
     durability: str
     revision: int = 0
@@ -124,44 +126,46 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return tuple(node for pool in self.pools if not pool.removed for node in pool.nodes)
 
     @cached_property
-    def _slot_index(self) -> dict[tuple[str, int], tuple[int, int, int]]:
+    def _slots_by_drive(self) -> dict[tuple[str, int], tuple[int, int, int]]:
         """Maps (node, drive index) to (pool, set, slot). A removed pool's node may have joined another pool."""
         removed_first = sorted(enumerate(self.pools), key=lambda found: not found[1].removed)
         return {
-            slot: (number, *place)
-            for number, pool in removed_first
-            for slot, place in pool.slots.items()
+            slot: (set_index, *place)
+            for set_index, pool in removed_first
+            for slot, place in pool.slots_by_drive.items()
         }
 
     @property
-    def cluster_fields(self) -> object:
+    def cluster_wide_fields(self) -> object:
         fields = (self.weights, self.former_weights, self.coming_weights)
         return (self.revision, self.placement, fields, self.pools)
 
     @property
-    def _revision_order(self) -> tuple[int, bytes]:
+    def _revision_sort_key(self) -> tuple[int, bytes]:
         """Orders formats by age. The encoding breaks ties, although a revision should be created only once."""
         pools = [(pool.nodes, pool.parity, pool.removed) for pool in self.pools]
         fields = (pools, self.placement, self.weights, self.former_weights, self.coming_weights)
         return self.revision, msgspec.msgpack.encode(fields)
 
     def has_active_drive(self, node: str, drive: int) -> bool:
-        place = self._slot_index.get((node, drive))
+        place = self._slots_by_drive.get((node, drive))
         return place is not None and not self.pools[place[0]].removed
 
-    def lists_drive(self, node: str, drive: int) -> bool:
-        return (node, drive) in self._slot_index
+    def has_drive_in_any_pool(self, node: str, drive: int) -> bool:
+        return (node, drive) in self._slots_by_drive
 
     def drive_id_at(self, node: str, drive: int) -> str:
         """Returns the hex id of the drive in this slot."""
-        pool, number, position = self._slot_index[node, drive]
-        return self.pools[pool].sets[number][position]
+        pool, set_index, position = self._slots_by_drive[node, drive]
+        return self.pools[pool].sets[set_index][position]
 
-    def generation_at(self, node: str, drive: int) -> int:
-        pool, number, position = self._slot_index[node, drive]
-        return self.pools[pool].generations[number][position]
+    def replacement_count_at(self, node: str, drive: int) -> int:
+        pool, set_index, position = self._slots_by_drive[node, drive]
+        return self.pools[pool].generations[set_index][position]
 
-    def for_drive(self, node: str, drive: int, state: PoolState | None = None) -> DriveFormat:
+    def copy_for_drive(
+        self, node: str, drive: int, state: BootstrapState | None = None
+    ) -> DriveFormat:
         return msgspec.structs.replace(
             self,
             drive_id=self.drive_id_at(node, drive),
@@ -172,14 +176,14 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     def replace_drive(self, node: str, drive: int, drive_id: str) -> DriveFormat:
         """Returns the format with a new drive in this slot and the slot's generation incremented."""
-        number, row, position = self._slot_index[node, drive]
-        pool, generation = self.pools[number], self.generation_at(node, drive) + 1
+        set_index, row, position = self._slots_by_drive[node, drive]
+        pool, generation = self.pools[set_index], self.replacement_count_at(node, drive) + 1
         changed = msgspec.structs.replace(
             pool,
-            sets=_replace_slot(pool.sets, row, position, drive_id),
-            generations=_replace_slot(pool.generations, row, position, generation),
+            sets=_replace_matrix_cell(pool.sets, row, position, drive_id),
+            generations=_replace_matrix_cell(pool.generations, row, position, generation),
         )
-        pools = (*self.pools[:number], changed, *self.pools[number + 1 :])
+        pools = (*self.pools[:set_index], changed, *self.pools[set_index + 1 :])
         mine = drive_id if (node, drive) == (self.node, self.drive) else self.drive_id
         return msgspec.structs.replace(self, pools=pools, drive_id=mine)
 
@@ -189,16 +193,16 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         A forming format adds nothing to a formed one, because its bootstrap may never finish.
         """
         if self.state is not other.state:
-            return self if self.state is PoolState.FORMED else other
+            return self if self.state is BootstrapState.FORMED else other
         newer, older = (
-            (other, self) if other._revision_order > self._revision_order else (self, other)
+            (other, self) if other._revision_sort_key > self._revision_sort_key else (self, other)
         )
         pools = [
-            mine.merge_newest(theirs)
+            mine.merge_drive_replacements(theirs)
             for mine, theirs in zip(newer.pools, older.pools, strict=False)
         ]
         combined = msgspec.structs.replace(newer, pools=(*pools, *newer.pools[len(pools) :]))
-        return combined.for_drive(newer.node, newer.drive)
+        return combined.copy_for_drive(newer.node, newer.drive)
 
     def is_compatible(self, other: DriveFormat) -> bool:
         # A revision has exactly one node list; replacing a node creates a new revision.
@@ -209,11 +213,11 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         )
 
 
-def _replace_slot(
-    rows: tuple[tuple[T, ...], ...], number: int, position: int, value: T
+def _replace_matrix_cell(
+    rows: tuple[tuple[T, ...], ...], set_index: int, position: int, value: T
 ) -> tuple[tuple[T, ...], ...]:
-    row = (*rows[number][:position], value, *rows[number][position + 1 :])
-    return (*rows[:number], row, *rows[number + 1 :])
+    row = (*rows[set_index][:position], value, *rows[set_index][position + 1 :])
+    return (*rows[:set_index], row, *rows[set_index + 1 :])
 
 
 def new_pool(
@@ -239,7 +243,7 @@ def new_format(*, cluster_id: bytes, pool: Pool, durability: str, created: str) 
         drive_id=pool.sets[0][0],
         node=pool.nodes[0],
         drive=0,
-        state=PoolState.FORMING,
+        state=BootstrapState.FORMING,
         created=created,
         durability=durability,
         pools=(pool,),
@@ -336,7 +340,7 @@ def _validate_format(value: DriveFormat) -> None:
         all(_is_valid_id(text) for text in (value.cluster_id, value.drive_id, *ids)), "invalid id"
     )
     _require(value.durability in ("strict", "relaxed"), "unknown durability")
-    _require((value.node, value.drive) in value._slot_index, "its slot is not in the matrix")
+    _require((value.node, value.drive) in value._slots_by_drive, "its slot is not in the matrix")
     _require(
         value.drive_id_at(value.node, value.drive) == value.drive_id, "its id is not in its slot"
     )

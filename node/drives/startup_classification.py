@@ -15,10 +15,10 @@ from functools import partial
 from erasure.geometry import MAX_SET_DRIVES
 from node.config.settings import ConfiguredPool, Settings
 from node.drives.format_file import (
+    BootstrapState,
     DriveFormat,
     FormatError,
     Pool,
-    PoolState,
     decode_format,
     min_format_version,
 )
@@ -69,7 +69,7 @@ class ClassificationResult:
 
     @property
     def is_bootstrapped(self) -> bool:
-        return self.cluster is not None and self.cluster.state is PoolState.FORMED
+        return self.cluster is not None and self.cluster.state is BootstrapState.FORMED
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -115,7 +115,9 @@ def classify_drives(
             cluster = cluster.merge(drive_info.format)
     if known is None and cluster is not None:
         check_settings_match_format(settings, cluster)
-    classified = tuple(_check_membership(drive_info, cluster, cluster_id) for drive_info in first)
+    classified = tuple(
+        _reclassify_if_foreign(drive_info, cluster, cluster_id) for drive_info in first
+    )
     return ClassificationResult(drives=classified, cluster=cluster)
 
 
@@ -156,7 +158,7 @@ def find_node_replacements(settings: Settings, cluster: DriveFormat) -> tuple[tu
     found = []
     for pool in cluster.pools:
         for listed in settings.pools:
-            if pool.removed or not _has_same_layout(listed, pool):
+            if pool.removed or not _has_same_node_and_drive_counts(listed, pool):
                 continue
             gone = [node for node in pool.nodes if node not in listed.nodes]
             new = [node for node in listed.nodes if node not in pool.nodes]
@@ -175,7 +177,7 @@ def _has_same_nodes(listed: tuple[str, ...], stored: tuple[str, ...]) -> bool:
     return listed == stored
 
 
-def _has_same_layout(listed: ConfiguredPool, pool: Pool) -> bool:
+def _has_same_node_and_drive_counts(listed: ConfiguredPool, pool: Pool) -> bool:
     return (len(listed.nodes), listed.drives_per_node) == (len(pool.nodes), pool.drives_per_node)
 
 
@@ -252,7 +254,7 @@ def _majority_cluster_id(classified: Sequence[DriveClassification]) -> str | Non
     return counts[0][0] if counts else None
 
 
-def _check_membership(
+def _reclassify_if_foreign(
     drive_info: DriveClassification, cluster: DriveFormat | None, cluster_id: str | None
 ) -> DriveClassification:
     value = drive_info.format
@@ -274,7 +276,7 @@ def _check_membership(
             f"{drive_info.drive + 1} of {drive_info.node}: mount it at its original path",
         )
     if not cluster.has_active_drive(value.node, value.drive):
-        if value.state is PoolState.FORMING:
+        if value.state is BootstrapState.FORMING:
             return drive_info  # belongs to a pool that is joining the cluster
         return _mark_foreign(
             drive_info, "belongs to a pool or node that was removed from the cluster"

@@ -83,7 +83,7 @@ class CircuitBreaker:
         self._probe = 0  # ticket of the probe in flight, or 0
         self._next_probe = 1
 
-    def admit(self, now: float) -> int:
+    def request_ticket(self, now: float) -> int:
         """Returns REFUSED, PASS or a probe ticket. Every admitted call must report exactly one result."""
         if self.state is CLOSED:
             return PASS
@@ -98,7 +98,7 @@ class CircuitBreaker:
         return self._probe
 
     def would_refuse(self, now: float) -> bool:
-        """Returns whether `admit` would refuse, without taking the probe slot."""
+        """Returns whether `request_ticket` would refuse, without taking the probe slot."""
         if self.state is CLOSED:
             return False
         if self.state is BreakerState.OPEN:

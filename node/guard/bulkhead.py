@@ -25,11 +25,11 @@ class Bulkhead:
         self._queue: collections.deque[tuple[int, asyncio.Future[None]]] = collections.deque()
 
     @property
-    def waiting(self) -> int:
+    def waiter_count(self) -> int:
         return len(self._queue)
 
     @property
-    def free(self) -> int:
+    def free_permits(self) -> int:
         return self._max_running - self.running
 
     def try_acquire(self, weight: int = 1) -> bool:

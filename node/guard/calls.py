@@ -90,7 +90,7 @@ class Call(msgspec.Struct, Generic[T], eq=False):
                 outcome = guard.record_error(
                     target, self.ticket, error, seconds, expired_blames=self.blames
                 )
-        guard.observer.record_outcome(self.path, self.name, outcome, seconds)
+        guard.observer.record_call_durations(self.path, self.name, outcome, seconds)
 
 
 class _PendingResponse:
@@ -139,7 +139,7 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
             outcome = guard.record_error(
                 target, ticket, answer, seconds, expired_blames=self.blames
             )
-            guard.observer.record_outcome(self.path, self.name, outcome, seconds)
+            guard.observer.record_call_durations(self.path, self.name, outcome, seconds)
         else:
             self.good += 1
             self.took_s.append(seconds)
@@ -163,7 +163,7 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
         if self.cancel_late is not None:
             self.cancel_late()
         if self.took_s:
-            self.guard.observer.record_outcome(self.path, self.name, "ok", *self.took_s)
+            self.guard.observer.record_call_durations(self.path, self.name, "ok", *self.took_s)
             self.took_s.clear()
         if self.future.done():
             return

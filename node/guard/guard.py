@@ -42,7 +42,7 @@ from node.guard.breaker import (
 from node.guard.calls import PENDING, Call, CallGroup, Outcome, Send
 from node.guard.policy import CallPolicy as CallPolicy
 from node.guard.policy import RetryPolicy
-from node.guard.retry import backoff_s
+from node.guard.retry import backoff_delay_s
 from node.guard.targets import CallTarget, InFlightCount, PolicyState, RequestStats
 from node.guard.timer_wheel import TimerWheel
 from node.observe.metrics import Metrics
@@ -68,7 +68,7 @@ RULES: dict[str, BreakerThresholds] = {
 _DEFAULT_RULES = BreakerThresholds()
 
 
-def is_error_response(error: BaseException) -> bool:
+def is_error_from_target(error: BaseException) -> bool:
     """Returns whether the target itself returned this error, which shows that it is healthy."""
     return isinstance(error, ClientError) or bool(getattr(error, "answered", False))
 
@@ -114,7 +114,7 @@ class Guard:
     def list_targets(self, kind: str | None = None) -> tuple[CallTarget, ...]:
         return tuple(t for t in self._targets.values() if kind is None or t.kind == kind)
 
-    def set_open_veto(self, may_open: Callable[[CallTarget], bool]) -> None:
+    def set_breaker_open_veto(self, may_open: Callable[[CallTarget], bool]) -> None:
         """Lets `may_open` veto opening a breaker because of errors. It cannot veto an offline target."""
         self._may_open = may_open
 
@@ -125,17 +125,17 @@ class Guard:
             if target.name == name:
                 before = target.breaker.state
                 target.breaker.force_open()
-                self._report_if_changed(target, before)
+                self._report_breaker_change(target, before)
                 for fail in list(target.waiting.values()):
                     fail(error)
 
-    def allow_probes(self, name: str) -> None:
+    def allow_breaker_probes(self, name: str) -> None:
         """Lets the breakers of a peer that is responding again admit one probe immediately."""
         for target in self._targets.values():
             if target.name == name:
                 before = target.breaker.state
                 target.breaker.allow_probe()
-                self._report_if_changed(target, before)
+                self._report_breaker_change(target, before)
 
     # ---- one attempt --------------------------------------------------------------------------------
     def start_call(
@@ -144,17 +144,17 @@ class Guard:
         name: str,
         policy: CallPolicy,
         target: CallTarget | None,
-        begin: Callable[[], asyncio.Future[T]],
+        send_call: Callable[[], asyncio.Future[T]],
         *,
         deadline: float,
     ) -> asyncio.Future[T]:
-        """Makes one guarded attempt of the call that `begin` sends.
+        """Makes one guarded attempt of the call that `send_call` sends.
 
-        Returns `begin`'s future, or one that has already failed. The guard may complete the future first (timeout,
+        Returns `send_call`'s future, or one that has already failed. The guard may complete the future first (timeout,
         target offline), so its producer must check `done()`.
         """
         if not self._enabled:
-            return begin()
+            return send_call()
         now = self.clock.monotonic()
         bound = min(policy.attempt_s, deadline - now)
         if bound <= 0:
@@ -169,11 +169,11 @@ class Guard:
         ticket = PASS
         if target is not None and target.breaker.state is not CLOSED:
             try:
-                ticket = self._pass_breaker(target, now)
+                ticket = self._take_breaker_ticket(target, now)
             except TargetDown as down:
                 return self._reject_call(path, name, down)
         try:
-            future = begin()
+            future = send_call()
         except HoldfastError as error:
             future = asyncio.get_running_loop().create_future()
             future.set_exception(error)
@@ -226,9 +226,9 @@ class Guard:
                 if row.running >= policy.max_running:
                     raise Shed(f"{path} {name}: {row.running} calls in flight")
                 is_closed = target.breaker.state is CLOSED or not self._enabled
-                ticket = PASS if is_closed else self._pass_breaker(target, now)
+                ticket = PASS if is_closed else self._take_breaker_ticket(target, now)
             except HoldfastError as error:
-                self.observer.record_outcome(path, name, _outcome_label(error), 0.0)
+                self.observer.record_call_durations(path, name, _outcome_label(error), 0.0)
                 # The traceback would keep the payloads alive.
                 answers[index] = error.with_traceback(None)
                 continue
@@ -246,7 +246,7 @@ class Guard:
         return future
 
     def _reject_call(self, path: str, name: str, error: HoldfastError) -> asyncio.Future[T]:
-        self.observer.record_outcome(path, name, _outcome_label(error), 0.0)
+        self.observer.record_call_durations(path, name, _outcome_label(error), 0.0)
         refused: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         refused.set_exception(error)
         return refused
@@ -287,7 +287,7 @@ class Guard:
         finally:
             requests.running -= 1
             seconds = self.clock.monotonic() - began
-            self.observer.record_outcome(path, name, outcome, seconds)
+            self.observer.record_call_durations(path, name, outcome, seconds)
             if outcome == "ok":
                 requests.on_latency(seconds)
 
@@ -313,9 +313,9 @@ class Guard:
         began = clock.monotonic()
         outcome = "error"
         try:
-            await self._acquire_permit(row, path, name, deadline)
+            await self._acquire_bulkhead_permit(row, path, name, deadline)
             try:
-                result = await self._retry_attempts(
+                result = await self._run_retry_loop(
                     row, path, name, policy, target, attempt, deadline, retry_on
                 )
                 outcome = "ok"
@@ -329,9 +329,9 @@ class Guard:
             outcome = _outcome_label(error)
             raise
         finally:
-            self.observer.record_outcome(path, name, outcome, clock.monotonic() - began)
+            self.observer.record_call_durations(path, name, outcome, clock.monotonic() - began)
 
-    async def _acquire_permit(
+    async def _acquire_bulkhead_permit(
         self, row: PolicyState, path: str, name: str, deadline: float
     ) -> None:
         if row.bulkhead.try_acquire():
@@ -346,7 +346,7 @@ class Guard:
         except TimeoutError:
             raise Shed(f"{path} {name}: waited {left_s:.3g} s for a permit") from None
 
-    async def _retry_attempts(
+    async def _run_retry_loop(
         self,
         row: PolicyState,
         path: str,
@@ -365,12 +365,12 @@ class Guard:
             except retry_on:
                 if retry >= policy.retries or not policy.idempotent:
                     raise
-                pause_s = backoff_s(policy.backoff_s, retry, self._rng.uniform(0.0, 1.0))
+                pause_s = backoff_delay_s(policy.backoff_s, retry, self._rng.uniform(0.0, 1.0))
                 if self.clock.monotonic() + pause_s >= deadline:
                     raise
                 if not row.budget.try_spend_token():
                     raise
-                self.observer.record_outcome(path, name, "retried", 0.0)
+                self.observer.record_call_durations(path, name, "retried", 0.0)
             retry += 1
             await self.clock.sleep(pause_s)
 
@@ -387,7 +387,7 @@ class Guard:
         bound = min(policy.attempt_s, deadline - now)
         if bound <= 0:
             raise DeadlineExceeded(f"{path} {name}: deadline exceeded")
-        ticket = 0 if target is None else self._pass_breaker(target, now)
+        ticket = 0 if target is None else self._take_breaker_ticket(target, now)
         timeout = asyncio.timeout(bound)
         failed: list[HoldfastError] = []
 
@@ -433,9 +433,9 @@ class Guard:
         return result
 
     # ---- circuit breakers ----
-    def _pass_breaker(self, target: CallTarget, now: float) -> int:
+    def _take_breaker_ticket(self, target: CallTarget, now: float) -> int:
         before = target.breaker.state
-        ticket = target.breaker.admit(now)
+        ticket = target.breaker.request_ticket(now)
         if target.breaker.state is not before:
             self.report_breaker_state(target)
         if ticket == REFUSED:
@@ -446,7 +446,7 @@ class Guard:
 
     def admit_call(self, target: CallTarget) -> int:
         """Returns a ticket for `record_success` or `record_error`. Raises TargetDown if the breaker refuses."""
-        return self._pass_breaker(target, self.clock.monotonic())
+        return self._take_breaker_ticket(target, self.clock.monotonic())
 
     def record_success(self, target: CallTarget, ticket: int, seconds: float) -> None:
         if target.breaker.record_success(ticket, self.clock.monotonic(), seconds):
@@ -467,7 +467,7 @@ class Guard:
             return outcome
         breaker = target.breaker
         before = breaker.state
-        if is_error_response(error):
+        if is_error_from_target(error):
             breaker.record_success(ticket, self.clock.monotonic(), seconds)
         elif isinstance(error, TargetFailed) or (
             isinstance(error, DeadlineExceeded) and expired_blames
@@ -475,7 +475,7 @@ class Guard:
             breaker.record_failure(ticket, self.clock.monotonic(), self._rng.uniform(0.0, 1.0))
         else:
             breaker.record_inconclusive(ticket)
-        self._report_if_changed(target, before)
+        self._report_breaker_change(target, before)
         return outcome
 
     def record_probe_success(self, target: CallTarget) -> None:
@@ -483,9 +483,9 @@ class Guard:
         before = target.breaker.state
         if before is not BreakerState.CLOSED:
             target.breaker.mark_healthy()
-            self._report_if_changed(target, before)
+            self._report_breaker_change(target, before)
 
-    def _report_if_changed(self, target: CallTarget, before: BreakerState) -> None:
+    def _report_breaker_change(self, target: CallTarget, before: BreakerState) -> None:
         if target.breaker.state is not before:
             self.report_breaker_state(target)
 

@@ -238,9 +238,9 @@ def validate_policy_tables(peer_methods: Iterable[str]) -> None:
 
 
 def _assert_table_complete(
-    table: str, rows: Mapping[str, CallPolicy], wanted: frozenset[str]
+    table: str, rows: Mapping[str, CallPolicy], required_names: frozenset[str]
 ) -> None:
-    missing, unknown = wanted - rows.keys(), rows.keys() - wanted
+    missing, unknown = required_names - rows.keys(), rows.keys() - required_names
     assert not missing and not unknown, (
         f"{table}: missing {sorted(missing)}, unknown {sorted(unknown)}"
     )

@@ -25,7 +25,7 @@ class RetryBudget:
         return True
 
 
-def backoff_s(backoffs: tuple[float, ...], retry: int, jitter: float) -> float:
+def backoff_delay_s(backoffs: tuple[float, ...], retry: int, jitter: float) -> float:
     """Returns the delay before retry number `retry` (from 0), shortened by up to 20 % by `jitter` in [0, 1)."""
     if not backoffs:
         return 0.0

@@ -58,5 +58,5 @@ class RequestStats:
         # Receives the duration of each successful request.
         self.on_latency: Callable[[float], None] = lambda _seconds: None
 
-    def get_counts(self) -> tuple[int, int]:
+    def get_running_and_started(self) -> tuple[int, int]:
         return self.running, self.begun

@@ -33,13 +33,13 @@ class DirectBodyReader(asyncio.BufferedProtocol):
         transport: asyncio.Transport,
         flow: FlowControl,
         parser: asyncio.Protocol,
-        full: Callable[[], None],
+        on_buffer_full: Callable[[], None],
     ) -> None:
-        """Takes over the transport. `full` is called whenever an offered view is full."""
+        """Takes over the transport. `on_buffer_full` is called whenever an offered view is full."""
         self._loop = loop
         self._flow = flow
         self._parser = parser
-        self._on_full = full
+        self._on_full = on_buffer_full
         self._view = _NOTHING
         self._filled = 0
         self.last_progress_at = loop.time()  # when data last arrived, or the wait began

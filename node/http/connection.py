@@ -46,7 +46,7 @@ from node.http.request_head import (
     STATUS_LINES,
     headers_too_large_error,
     parse_body_framing,
-    split_target,
+    split_path_and_query,
     strip_upgrade_header,
 )
 
@@ -116,8 +116,8 @@ class HttpConnection(asyncio.Protocol):
             "type": "http",
             "asgi": _ASGI,
             "scheme": "https" if encrypted else "http",
-            "server": _get_address(transport, "sockname"),
-            "client": _get_address(transport, "peername"),
+            "server": _get_socket_address(transport, "sockname"),
+            "client": _get_socket_address(transport, "peername"),
             "root_path": "",
         }
         connection = transport.get_extra_info("socket")
@@ -126,7 +126,7 @@ class HttpConnection(asyncio.Protocol):
                 connection.setsockopt(level, option, value)
         self._opened_at = self.loop.time()
         if len(self._connections) > limits.MAX_CONNECTIONS and not self._close_idle_connections():
-            self._reject_request(Shed())
+            self._reject_malformed_request(Shed())
         else:
             self._set_timeout(limits.HEADER_TIMEOUT_S)
 
@@ -156,7 +156,7 @@ class HttpConnection(asyncio.Protocol):
         if self._timer is not None:
             self._timer.cancel()
         for exchange, _ in self._pending:
-            exchange.disconnect()
+            exchange.mark_disconnected()
         self._pending.clear()
         self.flow.resume_writing()
         self._latest = self._parser = None  # breaks the reference cycles
@@ -176,14 +176,14 @@ class HttpConnection(asyncio.Protocol):
             self._timer.cancel()
             self._timer = None
         if self._timer is None:
-            self._timer = self.loop.call_at(self._ends_at, self._on_timer)
+            self._timer = self.loop.call_at(self._ends_at, self._on_timeout_timer)
 
-    def _on_timer(self) -> None:
+    def _on_timeout_timer(self) -> None:
         self._timer = None
         if self.loop.time() >= self._ends_at:
             self.transport.close()
         elif self._ends_at < math.inf:
-            self._timer = self.loop.call_at(self._ends_at, self._on_timer)
+            self._timer = self.loop.call_at(self._ends_at, self._on_timeout_timer)
 
     # ---- input -----------------------------------------------------------------------------------
     def data_received(self, data: bytes) -> None:
@@ -201,22 +201,22 @@ class HttpConnection(asyncio.Protocol):
                 self._parser.feed_data(unparsed)
                 break
             except httptools.HttpParserUpgrade as upgrade:
-                unparsed = self._decline_upgrade(unparsed[upgrade.args[0] :])
+                unparsed = self._decline_protocol_upgrade(unparsed[upgrade.args[0] :])
             except httptools.HttpParserError as error:
                 cause = error.__context__
                 if not isinstance(cause, CodedError):
                     cause = CodedError("InvalidRequest", "The request is not well-formed HTTP/1.1.")
-                self._reject_request(cause)
+                self._reject_malformed_request(cause)
                 return
         if not self._in_header:
             return
         self._header_bytes += len(data) if all_header else 0
         if self._header_bytes > limits.MAX_HEADER_BYTES:
-            self._reject_request(headers_too_large_error())
+            self._reject_malformed_request(headers_too_large_error())
         elif not began_before and self._latest is not None and not self._pending:
             self._set_timeout(limits.HEADER_TIMEOUT_S)
 
-    def _decline_upgrade(self, rest: bytes) -> bytes:
+    def _decline_protocol_upgrade(self, rest: bytes) -> bytes:
         """Returns the bytes to parse next. The connection stays with HTTP/1.1 (RFC 9110, 7.8).
 
         The parser skips the body of a request that offers an upgrade, so a new one reads it without the offer.
@@ -236,12 +236,12 @@ class HttpConnection(asyncio.Protocol):
         latest, _ = self._pending[-1]
         latest.keep_alive = False
         if latest.more_body:
-            latest.mark_body_broken()
+            latest.mark_body_incomplete()
         return True
 
-    def open_body_reader(self, full: Callable[[], None]) -> DirectBodyReader:
+    def open_body_reader(self, on_buffer_full: Callable[[], None]) -> DirectBodyReader:
         """Switches to reading the rest of the request body directly, bypassing the parser."""
-        return DirectBodyReader(self.loop, self.transport, self.flow, self, full)
+        return DirectBodyReader(self.loop, self.transport, self.flow, self, on_buffer_full)
 
     def close_body_reader(self) -> None:
         if self._parser is not None:  # None after the connection was lost
@@ -255,10 +255,10 @@ class HttpConnection(asyncio.Protocol):
         parser.set_dangerous_leniencies(lenient_data_after_close=True)
         return parser
 
-    def _reject_request(self, error: HoldfastError) -> None:
+    def _reject_malformed_request(self, error: HoldfastError) -> None:
         """Sends an error for unparsable input. If a request is in progress, marks its body as broken instead."""
         if self._pending:
-            self._pending[-1][0].mark_body_broken()
+            self._pending[-1][0].mark_body_incomplete()
             self.flow.pause_reading()
             return
         status, headers, body = self._error_response(error)
@@ -270,7 +270,7 @@ class HttpConnection(asyncio.Protocol):
             + b"Connection: close\r\nContent-Length: %d\r\n\r\n" % len(body)
             + body
         )
-        self.close_lingering()
+        self.start_lingering_close()
 
     # ---- parser callbacks ----------------------------------------------------------------------------------
     def on_message_begin(self) -> None:
@@ -305,7 +305,7 @@ class HttpConnection(asyncio.Protocol):
             extensions[TLS] = self._tls
         if body.length:
             extensions[RECEIVE_INTO] = exchange.receive_into
-        raw_path, query = split_target(self._target)
+        raw_path, query = split_path_and_query(self._target)
         path = raw_path.decode("ascii")
         scope = {
             **self._base_scope,
@@ -320,7 +320,7 @@ class HttpConnection(asyncio.Protocol):
         self._pending.append((exchange, scope))
         if len(self._pending) > 1:
             self.flow.pause_reading()
-        elif (body.length or 0) <= limits.MIB or not self._reject_early(exchange, scope):
+        elif (body.length or 0) <= limits.MIB or not self._try_reject_upload_early(exchange, scope):
             self._start_request(exchange, scope)
 
     def on_body(self, body: bytes) -> None:
@@ -339,7 +339,7 @@ class HttpConnection(asyncio.Protocol):
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    def _reject_early(self, exchange: RequestResponseCycle, scope: Scope) -> bool:
+    def _try_reject_upload_early(self, exchange: RequestResponseCycle, scope: Scope) -> bool:
         """Rejects an upload that cannot be admitted. Runs inline, because a new task would wait behind all others."""
         if (
             self._would_reject_upload is None
@@ -365,7 +365,7 @@ class HttpConnection(asyncio.Protocol):
         else:
             self._set_timeout(limits.HEADER_TIMEOUT_S if self._in_header else KEEPALIVE_IDLE_S)
 
-    def close_lingering(self) -> None:
+    def start_lingering_close(self) -> None:
         self._lingering = True
         self._pending.clear()
         self.transport.set_protocol(self)  # a DirectBodyReader may be installed
@@ -384,6 +384,6 @@ class HttpConnection(asyncio.Protocol):
         self.flow.resume_writing()
 
 
-def _get_address(transport: asyncio.Transport, which: str) -> tuple[str, int] | None:
-    found = transport.get_extra_info(which)
+def _get_socket_address(transport: asyncio.Transport, info_name: str) -> tuple[str, int] | None:
+    found = transport.get_extra_info(info_name)
     return (str(found[0]), int(found[1])) if isinstance(found, tuple) else None

@@ -55,9 +55,9 @@ class FlowControl:
             self._transport.get_write_buffer_size(),
         )
 
-    def _abort_if_stalled(self, before: int) -> None:
+    def _abort_if_stalled(self, buffered_before: int) -> None:
         self._timer = None
-        if self._transport.get_write_buffer_size() >= before:
+        if self._transport.get_write_buffer_size() >= buffered_before:
             self._transport.abort()
         else:
             self._start_stall_timer()

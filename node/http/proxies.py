@@ -19,19 +19,19 @@ def resolve_client_origin(scope: Mapping[str, Any], trusted: tuple[str, ...]) ->
     """Returns the origin of a request. Each trusted proxy is believed only about its own direct peer."""
     client = scope.get("client")
     address, scheme = str(client[0]) if client else "", scope["scheme"]
-    if not trusted or not is_trusted(address, trusted):
+    if not trusted or not is_trusted_proxy(address, trusted):
         return ClientOrigin(address, scheme)
     hops = 1  # trusted proxies passed
-    for candidate in reversed(_split_header(scope, b"x-forwarded-for")):
+    for candidate in reversed(_split_header_values(scope, b"x-forwarded-for")):
         try:
             ipaddress.ip_address(candidate)
         except ValueError:
             break
         address = candidate
-        if not is_trusted(candidate, trusted):
+        if not is_trusted_proxy(candidate, trusted):
             break
         hops += 1
-    schemes = _split_header(scope, b"x-forwarded-proto")
+    schemes = _split_header_values(scope, b"x-forwarded-proto")
     if schemes:  # either one entry per proxy, or only the first proxy's
         forwarded = schemes[-min(hops, len(schemes))]
         scheme = "https" if forwarded.lower() == "https" else "http"
@@ -39,7 +39,7 @@ def resolve_client_origin(scope: Mapping[str, Any], trusted: tuple[str, ...]) ->
 
 
 @lru_cache(maxsize=4096)
-def is_trusted(address: str, trusted: tuple[str, ...]) -> bool:
+def is_trusted_proxy(address: str, trusted: tuple[str, ...]) -> bool:
     try:
         found = ipaddress.ip_address(address)
         return any(found in ipaddress.ip_network(net, strict=False) for net in trusted)
@@ -47,7 +47,7 @@ def is_trusted(address: str, trusted: tuple[str, ...]) -> bool:
         return False
 
 
-def _split_header(scope: Mapping[str, Any], header: bytes) -> list[str]:
+def _split_header_values(scope: Mapping[str, Any], header: bytes) -> list[str]:
     return [
         part.strip()
         for name, value in scope["headers"]

@@ -28,11 +28,11 @@ class Connection(Protocol):
 
     def start_next_request(self) -> None: ...
 
-    def close_lingering(self) -> None:
+    def start_lingering_close(self) -> None:
         """Closes gracefully after a complete response, while the client may still be sending."""
         ...
 
-    def open_body_reader(self, full: Callable[[], None]) -> DirectBodyReader: ...
+    def open_body_reader(self, on_buffer_full: Callable[[], None]) -> DirectBodyReader: ...
     def close_body_reader(self) -> None: ...
 
 
@@ -142,13 +142,13 @@ class RequestResponseCycle:
         self.more_body = False
         self._wake_waiter()
 
-    def mark_body_broken(self) -> None:
+    def mark_body_incomplete(self) -> None:
         """Marks the body as incomplete. The application may still respond; the connection then closes."""
         self.broken = True
         self.keep_alive = False
         self._wake_waiter()
 
-    def disconnect(self) -> None:
+    def mark_disconnected(self) -> None:
         self.disconnected = True
         self._wake_waiter()
 
@@ -156,21 +156,21 @@ class RequestResponseCycle:
         if self._changed is not None:
             self._changed.set()
 
-    async def _wait_for_change(self) -> None:
+    async def _wait_until_woken(self) -> None:
         if self._changed is None:
             self._changed = asyncio.Event()
         self._changed.clear()
         await self._changed.wait()
 
     # ---- request body ----------------------------------------------------------------------------
-    def _send_continue(self) -> None:
+    def _send_100_continue(self) -> None:
         if self._waits and not self._transport.is_closing():
             self._transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
             self._waits = False
 
     async def receive(self) -> Message:
         self._is_wanted = True
-        self._send_continue()
+        self._send_100_continue()
         if not self._has_message() and not await self._wait_for_message():
             return {"type": STALLED}
         if self.disconnected or self.responded:
@@ -195,16 +195,18 @@ class RequestResponseCycle:
         nothing for BODY_PROGRESS_TIMEOUT_S. `receive` still reports the end of the body.
         """
         assert self.left_to_come is not None, "the body has a length"
-        self._send_continue()
-        filled = self._copy_buffered(view)
+        self._send_100_continue()
+        filled = self._copy_buffered_body(view)
         space = min(len(view) - filled, self.left_to_come)
         if not space or self._is_finished():
             return filled
         if self._body_reader is None:
             self._body_reader = self._connection.open_body_reader(self._wake_waiter)
-        return filled + await self._read_direct(self._body_reader, view[filled : filled + space])
+        return filled + await self._read_from_socket(
+            self._body_reader, view[filled : filled + space]
+        )
 
-    def _copy_buffered(self, view: memoryview) -> int:
+    def _copy_buffered_body(self, view: memoryview) -> int:
         filled = 0
         while self._chunks and filled < len(view):
             chunk = self._chunks[0]
@@ -218,7 +220,7 @@ class RequestResponseCycle:
         self._buffered -= filled
         return filled
 
-    async def _read_direct(self, reader: DirectBodyReader, view: memoryview) -> int:
+    async def _read_from_socket(self, reader: DirectBodyReader, view: memoryview) -> int:
         loop = self._connection.loop
         timer: asyncio.TimerHandle | None = None
         stalled = False
@@ -236,7 +238,7 @@ class RequestResponseCycle:
         watch()
         try:
             while not (reader.is_full or stalled or self._is_finished()):
-                await self._wait_for_change()
+                await self._wait_until_woken()
         finally:
             if timer is not None:
                 timer.cancel()
@@ -269,7 +271,7 @@ class RequestResponseCycle:
         try:
             while not self._has_message() and not stalled:
                 self._flow.resume_reading()
-                await self._wait_for_change()
+                await self._wait_until_woken()
         finally:
             if timer is not None:
                 timer.cancel()
@@ -288,7 +290,7 @@ class RequestResponseCycle:
             return
         kind = message["type"]
         if kind == "http.response.start" and not self._started:
-            self._build_head(message["status"], message.get("headers", ()))
+            self._prepare_response_head(message["status"], message.get("headers", ()))
         elif kind == "http.response.body" and self._started and not self.responded:
             body = message.get("body", b"")
             more = message.get("more_body", False)
@@ -300,9 +302,9 @@ class RequestResponseCycle:
         else:
             raise RuntimeError(f"ASGI message {kind!r} is out of order")
 
-    def _build_head(self, status: int, headers: Iterable[tuple[bytes, bytes]]) -> None:
+    def _prepare_response_head(self, status: int, headers: Iterable[tuple[bytes, bytes]]) -> None:
         """Builds the status line and headers, which are sent with the first body chunk."""
-        keep_alive = self.keep_alive and not self._must_close()
+        keep_alive = self.keep_alive and not self._must_close_connection()
         length: int | None = None
         parts = [STATUS_LINES[status]]
         lines = 2  # the status line and the final blank line
@@ -335,7 +337,7 @@ class RequestResponseCycle:
         self.keep_alive = keep_alive
         self._started = True
 
-    def _must_close(self) -> bool:
+    def _must_close_connection(self) -> bool:
         if self._waits or self.broken or self._body_reader is not None:
             return True
         if not self.more_body:
@@ -371,11 +373,11 @@ class RequestResponseCycle:
         if self.keep_alive:
             self._connection.start_next_request()
         elif self.more_body or self.broken:
-            self._connection.close_lingering()
+            self._connection.start_lingering_close()
         else:
             self._transport.close()
 
     def abort(self) -> None:
         """Resets the connection, so that the client cannot mistake a partial response for a complete one."""
-        self.disconnect()
+        self.mark_disconnected()
         self._transport.abort()

@@ -61,7 +61,7 @@ def headers_too_large_error() -> CodedError:
     )
 
 
-def split_target(target: bytes) -> tuple[bytes, bytes]:
+def split_path_and_query(target: bytes) -> tuple[bytes, bytes]:
     """Returns the raw path and query of a request target, which may be in absolute form."""
     target = target.partition(b"#")[0]
     if target[:1] != b"/" and b"://" in target:

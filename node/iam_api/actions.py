@@ -33,7 +33,7 @@ _RESOURCE_PARAMETERS = frozenset(
 )
 
 
-def _action(
+def _define_action(
     name: str,
     handler: Handler,
     parameters: str = "",
@@ -58,42 +58,60 @@ def _action(
     )
 
 
-def _policy_actions(kind: str) -> tuple[ActionSpec, ...]:
-    on = f"{kind}Name"
+def _define_policy_actions(kind: str) -> tuple[ActionSpec, ...]:
+    target_parameter = f"{kind}Name"
     return (
-        _action(f"Attach{kind}Policy", policies.attach_policy, f"{on}! PolicyArn!"),
-        _action(f"Detach{kind}Policy", policies.detach_policy, f"{on}! PolicyArn!"),
-        _action(
+        _define_action(
+            f"Attach{kind}Policy", policies.attach_policy, f"{target_parameter}! PolicyArn!"
+        ),
+        _define_action(
+            f"Detach{kind}Policy", policies.detach_policy, f"{target_parameter}! PolicyArn!"
+        ),
+        _define_action(
             f"ListAttached{kind}Policies",
             policies.list_attached_policies,
-            f"{on}! PathPrefix" + _PAGE,
+            f"{target_parameter}! PathPrefix" + _PAGE,
         ),
-        _action(
+        _define_action(
             f"Put{kind}Policy",
             inline_policies.put_inline_policy,
-            f"{on}! PolicyName! PolicyDocument!",
+            f"{target_parameter}! PolicyName! PolicyDocument!",
         ),
-        _action(f"Get{kind}Policy", inline_policies.get_inline_policy, f"{on}! PolicyName!"),
-        _action(f"Delete{kind}Policy", inline_policies.delete_inline_policy, f"{on}! PolicyName!"),
-        _action(f"List{kind}Policies", inline_policies.list_policy_names, f"{on}!" + _PAGE),
+        _define_action(
+            f"Get{kind}Policy",
+            inline_policies.get_inline_policy,
+            f"{target_parameter}! PolicyName!",
+        ),
+        _define_action(
+            f"Delete{kind}Policy",
+            inline_policies.delete_inline_policy,
+            f"{target_parameter}! PolicyName!",
+        ),
+        _define_action(
+            f"List{kind}Policies", inline_policies.list_policy_names, f"{target_parameter}!" + _PAGE
+        ),
     )
 
 
-def _boundary_actions(kind: str) -> tuple[ActionSpec, ...]:
-    on = f"{kind}Name"
+def _define_boundary_actions(kind: str) -> tuple[ActionSpec, ...]:
+    target_parameter = f"{kind}Name"
     return (
-        _action(
-            f"Put{kind}PermissionsBoundary", boundaries.set_boundary, f"{on}! PermissionsBoundary!"
+        _define_action(
+            f"Put{kind}PermissionsBoundary",
+            boundaries.set_boundary,
+            f"{target_parameter}! PermissionsBoundary!",
         ),
-        _action(f"Delete{kind}PermissionsBoundary", boundaries.set_boundary, f"{on}!"),
+        _define_action(
+            f"Delete{kind}PermissionsBoundary", boundaries.set_boundary, f"{target_parameter}!"
+        ),
     )
 
 
-def _tag_actions(kind: str, on: str) -> tuple[ActionSpec, ...]:
+def _define_tag_actions(kind: str, target_parameter: str) -> tuple[ActionSpec, ...]:
     return (
-        _action(f"Tag{kind}", tags.add_tags, f"{on}! Tags!"),
-        _action(f"Untag{kind}", tags.remove_tags, f"{on}! TagKeys!"),
-        _action(f"List{kind}Tags", tags.list_tags, f"{on}!" + _PAGE),
+        _define_action(f"Tag{kind}", tags.add_tags, f"{target_parameter}! Tags!"),
+        _define_action(f"Untag{kind}", tags.remove_tags, f"{target_parameter}! TagKeys!"),
+        _define_action(f"List{kind}Tags", tags.list_tags, f"{target_parameter}!" + _PAGE),
     )
 
 
@@ -105,139 +123,149 @@ _SIMULATION = (
 _NOT_SIMULATED = "CallerArn ResourceHandlingOption ResourceOwner"
 
 _IAM = (
-    _action("CreateUser", users.create_user, "UserName! Path PermissionsBoundary Tags"),
-    _action("GetUser", users.get_user, "UserName"),
-    _action("ListUsers", users.list_users, "PathPrefix" + _PAGE),
-    _action("UpdateUser", users.update_user, "UserName! NewPath NewUserName"),
-    _action("DeleteUser", users.delete_user, "UserName!"),
-    _action("GetLoginProfile", users.reject_login_profile, "UserName"),
-    _action("DeleteLoginProfile", users.reject_login_profile, "UserName"),
-    _action("ListSSHPublicKeys", users.empty_list_handler("SSHPublicKeys"), "UserName" + _PAGE),
-    _action(
-        "ListSigningCertificates", users.empty_list_handler("Certificates"), "UserName" + _PAGE
+    _define_action("CreateUser", users.create_user, "UserName! Path PermissionsBoundary Tags"),
+    _define_action("GetUser", users.get_user, "UserName"),
+    _define_action("ListUsers", users.list_users, "PathPrefix" + _PAGE),
+    _define_action("UpdateUser", users.update_user, "UserName! NewPath NewUserName"),
+    _define_action("DeleteUser", users.delete_user, "UserName!"),
+    _define_action("GetLoginProfile", users.raise_no_login_profile, "UserName"),
+    _define_action("DeleteLoginProfile", users.raise_no_login_profile, "UserName"),
+    _define_action(
+        "ListSSHPublicKeys", users.make_empty_list_handler("SSHPublicKeys"), "UserName" + _PAGE
     ),
-    _action(
+    _define_action(
+        "ListSigningCertificates", users.make_empty_list_handler("Certificates"), "UserName" + _PAGE
+    ),
+    _define_action(
         "ListServiceSpecificCredentials",
-        users.empty_list_handler("ServiceSpecificCredentials"),
+        users.make_empty_list_handler("ServiceSpecificCredentials"),
         "UserName ServiceName AllUsers" + _PAGE,
     ),
-    _action("CreateAccessKey", access_keys.create_key, "UserName"),
-    _action("ListAccessKeys", access_keys.list_keys, "UserName" + _PAGE),
-    _action("GetAccessKeyLastUsed", access_keys.get_last_used, "AccessKeyId!"),
-    _action("UpdateAccessKey", access_keys.update_key, "UserName AccessKeyId! Status!"),
-    _action("DeleteAccessKey", access_keys.delete_key, "UserName AccessKeyId!"),
-    _action("CreateGroup", groups.create_group, "GroupName! Path"),
-    _action("GetGroup", groups.get_group, "GroupName!" + _PAGE),
-    _action("ListGroups", groups.list_groups, "PathPrefix" + _PAGE),
-    _action("ListGroupsForUser", groups.list_groups_for_user, "UserName!" + _PAGE),
-    _action("AddUserToGroup", groups.add_user_to_group, "GroupName! UserName!"),
-    _action("RemoveUserFromGroup", groups.remove_user_from_group, "GroupName! UserName!"),
-    _action("UpdateGroup", groups.update_group, "GroupName! NewPath NewGroupName"),
-    _action("DeleteGroup", groups.delete_group, "GroupName!"),
-    _action(
+    _define_action("CreateAccessKey", access_keys.create_key, "UserName"),
+    _define_action("ListAccessKeys", access_keys.list_keys, "UserName" + _PAGE),
+    _define_action("GetAccessKeyLastUsed", access_keys.get_key_last_used, "AccessKeyId!"),
+    _define_action("UpdateAccessKey", access_keys.update_key, "UserName AccessKeyId! Status!"),
+    _define_action("DeleteAccessKey", access_keys.delete_key, "UserName AccessKeyId!"),
+    _define_action("CreateGroup", groups.create_group, "GroupName! Path"),
+    _define_action("GetGroup", groups.get_group, "GroupName!" + _PAGE),
+    _define_action("ListGroups", groups.list_groups, "PathPrefix" + _PAGE),
+    _define_action("ListGroupsForUser", groups.list_groups_for_user, "UserName!" + _PAGE),
+    _define_action("AddUserToGroup", groups.add_user_to_group, "GroupName! UserName!"),
+    _define_action("RemoveUserFromGroup", groups.remove_user_from_group, "GroupName! UserName!"),
+    _define_action("UpdateGroup", groups.update_group, "GroupName! NewPath NewGroupName"),
+    _define_action("DeleteGroup", groups.delete_group, "GroupName!"),
+    _define_action(
         "CreateRole",
         roles.create_role,
         "RoleName! AssumeRolePolicyDocument! Path Description MaxSessionDuration "
         "PermissionsBoundary Tags",
         unsupported="MaxSigninSessionDuration",
     ),
-    _action("GetRole", roles.get_role, "RoleName!"),
-    _action("ListRoles", roles.list_roles, "PathPrefix" + _PAGE),
-    _action(
+    _define_action("GetRole", roles.get_role, "RoleName!"),
+    _define_action("ListRoles", roles.list_roles, "PathPrefix" + _PAGE),
+    _define_action(
         "UpdateRole",
         roles.update_role,
         "RoleName! Description MaxSessionDuration",
         unsupported="MaxSigninSessionDuration ResetMaxSigninSessionDuration",
     ),
-    _action("UpdateRoleDescription", roles.update_description, "RoleName! Description!"),
-    _action("UpdateAssumeRolePolicy", roles.update_trust_policy, "RoleName! PolicyDocument!"),
-    _action("DeleteRole", roles.delete_role, "RoleName!"),
+    _define_action("UpdateRoleDescription", roles.update_description, "RoleName! Description!"),
+    _define_action(
+        "UpdateAssumeRolePolicy", roles.update_trust_policy, "RoleName! PolicyDocument!"
+    ),
+    _define_action("DeleteRole", roles.delete_role, "RoleName!"),
     # Clients call this before deleting a role. The list is always empty.
-    _action("ListInstanceProfilesForRole", roles.list_instance_profiles, "RoleName!" + _PAGE),
-    _action(
+    _define_action(
+        "ListInstanceProfilesForRole", roles.list_instance_profiles, "RoleName!" + _PAGE
+    ),
+    _define_action(
         "CreatePolicy", policies.create_policy, "PolicyName! PolicyDocument! Path Description Tags"
     ),
-    _action("GetPolicy", policies.get_policy, "PolicyArn!"),
-    _action(
+    _define_action("GetPolicy", policies.get_policy, "PolicyArn!"),
+    _define_action(
         "ListPolicies",
         policies.list_policies,
         "Scope OnlyAttached PathPrefix PolicyUsageFilter" + _PAGE,
     ),
-    _action("DeletePolicy", policies.delete_policy, "PolicyArn!"),
-    _action(
+    _define_action("DeletePolicy", policies.delete_policy, "PolicyArn!"),
+    _define_action(
         "CreatePolicyVersion", policies.create_version, "PolicyArn! PolicyDocument! SetAsDefault"
     ),
-    _action("GetPolicyVersion", policies.get_version, "PolicyArn! VersionId!"),
-    _action("ListPolicyVersions", policies.list_versions, "PolicyArn!" + _PAGE),
-    _action("SetDefaultPolicyVersion", policies.set_default_version, "PolicyArn! VersionId!"),
-    _action("DeletePolicyVersion", policies.delete_version, "PolicyArn! VersionId!"),
-    _action(
+    _define_action("GetPolicyVersion", policies.get_version, "PolicyArn! VersionId!"),
+    _define_action("ListPolicyVersions", policies.list_versions, "PolicyArn!" + _PAGE),
+    _define_action(
+        "SetDefaultPolicyVersion", policies.set_default_version, "PolicyArn! VersionId!"
+    ),
+    _define_action("DeletePolicyVersion", policies.delete_version, "PolicyArn! VersionId!"),
+    _define_action(
         "ListEntitiesForPolicy",
-        policies.list_entities,
+        policies.list_entities_for_policy,
         "PolicyArn! EntityFilter PathPrefix PolicyUsageFilter" + _PAGE,
     ),
-    *_policy_actions("User"),
-    *_policy_actions("Group"),
-    *_policy_actions("Role"),
-    *_boundary_actions("User"),
-    *_boundary_actions("Role"),
-    *_tag_actions("User", "UserName"),
-    *_tag_actions("Role", "RoleName"),
-    *_tag_actions("Policy", "PolicyArn"),
-    _action("CreateVirtualMFADevice", mfa.create_device, "VirtualMFADeviceName! Path Tags"),
-    _action("ListVirtualMFADevices", mfa.list_devices, "AssignmentStatus" + _PAGE),
-    _action("DeleteVirtualMFADevice", mfa.delete_device, "SerialNumber!"),
-    _action("EnableMFADevice", mfa.enable_device, f"UserName! {_TWO_CODES}"),
-    _action("ResyncMFADevice", mfa.resync_device, f"UserName! {_TWO_CODES}"),
-    _action("DeactivateMFADevice", mfa.deactivate_device, "UserName SerialNumber!"),
-    _action("ListMFADevices", mfa.list_user_devices, "UserName" + _PAGE),
-    _action(
+    *_define_policy_actions("User"),
+    *_define_policy_actions("Group"),
+    *_define_policy_actions("Role"),
+    *_define_boundary_actions("User"),
+    *_define_boundary_actions("Role"),
+    *_define_tag_actions("User", "UserName"),
+    *_define_tag_actions("Role", "RoleName"),
+    *_define_tag_actions("Policy", "PolicyArn"),
+    _define_action("CreateVirtualMFADevice", mfa.create_device, "VirtualMFADeviceName! Path Tags"),
+    _define_action("ListVirtualMFADevices", mfa.list_devices, "AssignmentStatus" + _PAGE),
+    _define_action("DeleteVirtualMFADevice", mfa.delete_device, "SerialNumber!"),
+    _define_action("EnableMFADevice", mfa.enable_device, f"UserName! {_TWO_CODES}"),
+    _define_action("ResyncMFADevice", mfa.resync_device, f"UserName! {_TWO_CODES}"),
+    _define_action("DeactivateMFADevice", mfa.deactivate_device, "UserName SerialNumber!"),
+    _define_action("ListMFADevices", mfa.list_user_devices, "UserName" + _PAGE),
+    _define_action(
         "CreateOpenIDConnectProvider",
         oidc_providers.create_provider,
         "Url! ClientIDList ThumbprintList",
         unsupported="ContextProvider IdentityCenterInstanceArn Tags",
     ),
-    _action("GetOpenIDConnectProvider", oidc_providers.get_provider, "OpenIDConnectProviderArn!"),
-    _action("ListOpenIDConnectProviders", oidc_providers.list_providers),
-    _action(
+    _define_action(
+        "GetOpenIDConnectProvider", oidc_providers.get_provider, "OpenIDConnectProviderArn!"
+    ),
+    _define_action("ListOpenIDConnectProviders", oidc_providers.list_providers),
+    _define_action(
         "AddClientIDToOpenIDConnectProvider",
         oidc_providers.add_client_id,
         "OpenIDConnectProviderArn! ClientID!",
     ),
-    _action(
+    _define_action(
         "RemoveClientIDFromOpenIDConnectProvider",
         oidc_providers.remove_client_id,
         "OpenIDConnectProviderArn! ClientID!",
     ),
-    _action(
+    _define_action(
         "UpdateOpenIDConnectProviderThumbprint",
         oidc_providers.set_thumbprints,
         "OpenIDConnectProviderArn! ThumbprintList!",
     ),
-    _action(
+    _define_action(
         "DeleteOpenIDConnectProvider", oidc_providers.delete_provider, "OpenIDConnectProviderArn!"
     ),
-    _action(
+    _define_action(
         "SimulatePrincipalPolicy",
         simulation.simulate_principal_policy,
         "PolicySourceArn! PolicyInputList" + _SIMULATION,
         unsupported=f"{_NOT_SIMULATED} PolicyExclusionList",
     ),
-    _action(
+    _define_action(
         "SimulateCustomPolicy",
         simulation.simulate_custom_policy,
         "PolicyInputList!" + _SIMULATION,
         unsupported=f"{_NOT_SIMULATED} OrderedOrganizationPolicyInputList",
     ),
-    _action("GetAccountSummary", users.get_account_summary),
-    _action("CreateAccountAlias", users.create_alias, "AccountAlias!"),
-    _action("DeleteAccountAlias", users.delete_alias, "AccountAlias!"),
-    _action("ListAccountAliases", users.list_aliases, "Marker MaxItems"),
+    _define_action("GetAccountSummary", users.get_account_summary),
+    _define_action("CreateAccountAlias", users.create_alias, "AccountAlias!"),
+    _define_action("DeleteAccountAlias", users.delete_alias, "AccountAlias!"),
+    _define_action("ListAccountAliases", users.list_aliases, "Marker MaxItems"),
 )
 
 _STS = (
-    _action("GetCallerIdentity", sessions.get_caller_identity, service="sts", free=True),
-    _action(
+    _define_action("GetCallerIdentity", sessions.get_caller_identity, service="sts", free=True),
+    _define_action(
         "GetSessionToken",
         sessions.get_session_token,
         "DurationSeconds SerialNumber TokenCode",
@@ -245,7 +273,7 @@ _STS = (
         service="sts",
         free=True,
     ),
-    _action(
+    _define_action(
         "AssumeRole",
         sessions.assume_role,
         "RoleArn! RoleSessionName! Policy PolicyArns DurationSeconds ExternalId Tags "
@@ -254,7 +282,7 @@ _STS = (
         service="sts",
         free=True,
     ),
-    _action(
+    _define_action(
         "AssumeRoleWithWebIdentity",
         sessions.assume_role_with_web_identity,
         "RoleArn! RoleSessionName WebIdentityToken! Policy PolicyArns DurationSeconds",

@@ -34,7 +34,7 @@ from node.observe.log import Log, get_logger
 from node.observe.log import request_id as request_ids
 from node.observe.metrics.requests import RequestMetrics
 from node.runtime.interfaces import Clock, Rng
-from node.s3.errors import ErrorResponse, retry_headers
+from node.s3.errors import ErrorResponse, retry_after_headers
 
 # IAM is a global service: clients always sign for this region.
 _REGIONS = frozenset({"us-east-1"})
@@ -49,7 +49,7 @@ _HEADERS = (
 
 
 @dataclass(slots=True)
-class _ActionName:
+class _RequestedAction:
     name: str = "Unknown"
     service: str = "iam"
 
@@ -77,7 +77,7 @@ class IamApi:
         self._log = log if log is not None else get_logger("query")
 
     @staticmethod
-    def matches_request(scope: Connection) -> bool:
+    def is_iam_request(scope: Connection) -> bool:
         """Returns whether the request posts a form or an Action to the root path, which no S3 request does."""
         if scope["method"] != "POST" or scope["raw_path"] != b"/":
             return False
@@ -88,7 +88,7 @@ class IamApi:
         began = self._clock.monotonic()
         request_id = str(uuid.UUID(bytes=self._rng.bytes(16), version=4))
         request_ids.set(request_id)
-        action, code = _ActionName(), ""
+        action, code = _RequestedAction(), ""
         headers = [(b"x-amzn-RequestId", request_id.encode()), *_HEADERS]
         try:
             result = await self._guard.run_with_retries(
@@ -96,32 +96,34 @@ class IamApi:
                 "request",
                 ADMIN["query"],
                 None,
-                lambda until: self._handle_request(scope, receive, action, until),
+                lambda deadline: self._handle_request(scope, receive, action, deadline),
                 deadline=began + ADMIN["query"].total_s,
             )
             status = 200
-            text = responses.response_document(action.name, action.service, result, request_id)
+            text = responses.render_response_xml(action.name, action.service, result, request_id)
         except Exception as error:  # every failure becomes an error document
-            fault = errors.translate_error(error)
-            self._record_error(action.name, request_id, error, fault)
-            headers += retry_headers(fault.retry_after_s)
-            status, code = fault.status, fault.code
-            text = errors.error_document(fault, service=action.service, request_id=request_id)
+            response = errors.translate_error(error)
+            self._record_error(action.name, request_id, error, response)
+            headers += retry_after_headers(response.retry_after_s)
+            status, code = response.status, response.code
+            text = errors.render_error_xml(response, service=action.service, request_id=request_id)
         headers.append((b"Content-Length", str(len(text)).encode()))
         await send({"type": "http.response.start", "status": status, "headers": headers})
         await send({"type": "http.response.body", "body": text})
-        audit.set_result(request_id, status, error=code, sent_bytes=len(text))
+        audit.record_result(request_id, status, error=code, sent_bytes=len(text))
         self._metrics.record_request(action.name, status, self._clock.monotonic() - began)
 
     def _record_error(
-        self, name: str, request_id: str, error: Exception, fault: ErrorResponse
+        self, name: str, request_id: str, error: Exception, response: ErrorResponse
     ) -> None:
         if isinstance(error, Shed):
-            self._metrics.count_shed("query")
-        if fault.internal:
+            self._metrics.count_load_shedding("query")
+        if response.internal:
             self._log.error("unexpected error", action=name, request_id=request_id, exc_info=error)
         else:
-            self._log.info("request rejected", action=name, code=fault.code, request_id=request_id)
+            self._log.info(
+                "request rejected", action=name, code=response.code, request_id=request_id
+            )
 
     # ---- request handling ------------------------------------------------------------------------
     async def _read_form(self, scope: Connection, receive: Receive) -> tuple[dict[str, Any], bytes]:
@@ -141,45 +143,45 @@ class IamApi:
         return parameters.parse_nested_form(both), body
 
     async def _handle_request(
-        self, scope: Connection, receive: Receive, action: _ActionName, until: float
+        self, scope: Connection, receive: Receive, action: _RequestedAction, deadline: float
     ) -> responses.Element | None:
         """Returns the action's result. The body is read here, so that queued requests hold no body in memory."""
         form, body = await self._read_form(scope, receive)
-        row = _pop_action(form)
-        action.name, action.service = row.name, row.service
+        spec = _pop_action(form)
+        action.name, action.service = spec.name, spec.service
         caller = ANONYMOUS_CALLER
-        if row.signed:
-            caller = await self._authenticate(scope, row, body, until)
-        directory = await self._identity().get_directory(deadline=until)
-        given = parameters.parse_parameters(form, row.parameters, row.unsupported)
-        audit.set_action(f"{row.service}:{row.name}", given)
+        if spec.signed:
+            caller = await self._authenticate(scope, spec, body, deadline)
+        directory = await self._identity().get_directory(deadline=deadline)
+        given = parameters.parse_parameters(form, spec.parameters, spec.unsupported)
+        audit.record_action(f"{spec.service}:{spec.name}", given)
         call = IamRequest(
             caller=caller,
-            params=_match_name_case(
+            params=_use_stored_name_case(
                 given, directory.directories_by_account.get(caller.principal.account)
             ),
             identity=self._identity(),
             issuers=self._issuers,
             directory=directory,
-            deadline=until,
+            deadline=deadline,
             now_s=self._clock.now(),
-            context=authorization.request_condition_keys(
+            context=authorization.global_condition_keys(
                 scope, self._trusted_proxies, self._clock.now()
             ),
         )
-        if not row.skips_authorization:
-            self._authorize(call, row)
-        return await row.handler(call)
+        if not spec.skips_authorization:
+            self._authorize(call, spec)
+        return await spec.handler(call)
 
     async def _authenticate(
-        self, scope: Connection, row: ActionSpec, body: bytes, until: float
+        self, scope: Connection, spec: ActionSpec, body: bytes, deadline: float
     ) -> Caller:
         digest = hashlib.sha256(body).hexdigest()
         parts = RequestParts("POST", scope["raw_path"], scope["query_string"], scope["headers"])
         found = await self._identity().authenticate(
             parts,
-            deadline=until,
-            scope=SigningScope(services=(row.service,), regions=_REGIONS),
+            deadline=deadline,
+            scope=SigningScope(services=(spec.service,), regions=_REGIONS),
             payload_sha256=digest,
         )
         if found.auth.kind is not AuthKind.HEADER:
@@ -191,15 +193,15 @@ class IamApi:
                 raise content_sha256_mismatch(found.auth.payload_sha256, digest)
         elif found.auth.payload is not PayloadKind.UNSTATED:
             raise AuthError("SignatureDoesNotMatch", "The signature must cover the request body.")
-        audit.set_caller(found.caller.principal.arn, found.caller.access_key)
+        audit.record_caller(found.caller.principal.arn, found.caller.access_key)
         return found.caller
 
-    def _authorize(self, call: IamRequest, row: ActionSpec) -> None:
-        if denied := authorization.find_denied_permission(call, row):
+    def _authorize(self, call: IamRequest, spec: ActionSpec) -> None:
+        if denied := authorization.find_denied_permission(call, spec):
             raise IamApiError(
                 "AccessDenied",
                 f"User: {call.caller.principal.arn} is not authorized to perform: "
-                f"{authorization.describe_denied(row, denied)}",
+                f"{authorization.describe_denied_permission(spec, denied)}",
             )
 
 
@@ -220,20 +222,22 @@ def _pop_action(form: dict[str, Any]) -> ActionSpec:
     name, version = form.pop("Action", ""), form.pop("Version", "")
     if not isinstance(name, str) or not name:
         raise IamApiError("MissingAction", "The request must contain the parameter Action.")
-    row = ACTIONS.get(name)
-    if row is None or version not in ("", VERSIONS[row.service]):
+    spec = ACTIONS.get(name)
+    if spec is None or version not in ("", VERSIONS[spec.service]):
         raise IamApiError(
             "InvalidAction",
             f"Could not find operation {name[:128]} for version {str(version)[:32]}",
         )
-    return row
+    return spec
 
 
-def _match_name_case(given: Mapping[str, Any], directory: Directory | None) -> Mapping[str, Any]:
+def _use_stored_name_case(
+    parameters: Mapping[str, Any], directory: Directory | None
+) -> Mapping[str, Any]:
     """Replaces user, group and role names with their stored spelling, because IAM names ignore case."""
     if directory is None:
-        return given
-    found = dict(given)
+        return parameters
+    found = dict(parameters)
     indexes = (directory.user_index, directory.group_index, directory.role_index)
     for parameter, index in zip(("UserName", "GroupName", "RoleName"), indexes, strict=True):
         name = found.get(parameter)

@@ -13,9 +13,9 @@ from node.iam_api import responses
 from node.iam_api.types import (
     ActionSpec,
     IamRequest,
-    find_holder,
-    request_tag_keys,
-    resource_tag_keys,
+    find_identity,
+    request_tag_condition_keys,
+    resource_tag_condition_keys,
 )
 
 # Actions that create a resource: its type, and the parameter that names it.
@@ -41,7 +41,7 @@ class Permission(NamedTuple):
     resource: str
 
 
-def request_condition_keys(
+def global_condition_keys(
     scope: Scope, trusted_proxies: tuple[str, ...], now_s: float
 ) -> dict[str, str]:
     address, scheme = resolve_client_origin(scope, trusted_proxies)
@@ -60,9 +60,9 @@ def request_condition_keys(
     }
 
 
-def find_denied_permission(call: IamRequest, row: ActionSpec) -> Permission | None:
-    context = {**call.context, **action_condition_keys(call, row)}
-    for permission in required_permissions(call, row):
+def find_denied_permission(call: IamRequest, spec: ActionSpec) -> Permission | None:
+    context = {**call.context, **action_condition_keys(call, spec)}
+    for permission in required_permissions(call, spec):
         if not call.identity.is_allowed(
             call.caller, permission.action, permission.resource, context
         ):
@@ -70,60 +70,62 @@ def find_denied_permission(call: IamRequest, row: ActionSpec) -> Permission | No
     return None
 
 
-def required_permissions(call: IamRequest, row: ActionSpec) -> Iterator[Permission]:
-    action, resource = f"{row.service}:{row.name}", target_resource_arn(call, row)
+def required_permissions(call: IamRequest, spec: ActionSpec) -> Iterator[Permission]:
+    action, resource = f"{spec.service}:{spec.name}", target_resource_arn(call, spec)
     yield Permission(action, resource)
-    if call.tags and row.name in _TAGGING:
-        yield Permission(_TAGGING[row.name], resource)
-    if "NewPath" in row.parameters:  # policies may grant more to the new name or path
-        kind = row.resource.removesuffix("Name")
-        name = call.get(f"New{kind}Name") or call[row.resource]
+    if call.tags and spec.name in _TAGGING:
+        yield Permission(_TAGGING[spec.name], resource)
+    if "NewPath" in spec.parameters:  # policies may grant more to the new name or path
+        kind = spec.resource.removesuffix("Name")
+        name = call.get(f"New{kind}Name") or call[spec.resource]
         path = call.get("NewPath") or _path_from_arn(resource)
-        yield Permission(action, iam_arn(call.account, kind.lower(), name, path))
+        yield Permission(action, iam_arn(call.account_id, kind.lower(), name, path))
 
 
 def _path_from_arn(arn: str) -> str:
     return f"/{arn.partition('/')[2]}".rpartition("/")[0] + "/"
 
 
-def action_condition_keys(call: IamRequest, row: ActionSpec) -> dict[str, Any]:
+def action_condition_keys(call: IamRequest, spec: ActionSpec) -> dict[str, Any]:
     found: dict[str, Any] = {}
     if call.get("PolicyArn"):
         found["iam:PolicyARN"] = call["PolicyArn"]
-    found |= request_tag_keys(dict(call.tags))
+    found |= request_tag_condition_keys(dict(call.tags))
     if call.get("TagKeys"):
         found["aws:TagKeys"] = call["TagKeys"]
-    kind = row.resource.removesuffix("Name").lower()
-    entity = find_holder(call.identities, kind, call.get(row.resource))
+    kind = spec.resource.removesuffix("Name").lower()
+    entity = find_identity(call.account_directory, kind, call.get(spec.resource))
     if entity is not None and not isinstance(entity, Group):
-        found |= resource_tag_keys(entity.tags)
+        found |= resource_tag_condition_keys(entity.tags)
         if entity.boundary:
-            found["iam:PermissionsBoundary"] = responses.boundary_arn(call.identities, entity)
+            found["iam:PermissionsBoundary"] = responses.boundary_arn(
+                call.account_directory, entity
+            )
     if call.get("PermissionsBoundary"):
         found["iam:PermissionsBoundary"] = call["PermissionsBoundary"]
     return found
 
 
-def target_resource_arn(call: IamRequest, row: ActionSpec) -> str:
-    on, directory = row.resource, call.identities
+def target_resource_arn(call: IamRequest, spec: ActionSpec) -> str:
+    on, directory = spec.resource, call.account_directory
     if on == "":
-        for kind, name in _CREATED.get(row.name, {}).items():
-            return iam_arn(call.account, kind, call[name], call.get("Path", "/"))
+        for kind, name in _CREATED.get(spec.name, {}).items():
+            return iam_arn(call.account_id, kind, call[name], call.get("Path", "/"))
         return "*"
     if on.endswith("Arn") or on == "SerialNumber":
         return str(call[on])
     if on == "AccessKeyId":
         user, _ = directory.key_index.get(call[on], (None, None))
-        return "*" if user is None else iam_arn(call.account, "user", user.name, user.path)
+        return "*" if user is None else iam_arn(call.account_id, "user", user.name, user.path)
     kind = on.removesuffix("Name").lower()
     if kind == "user" and "UserName" not in call.params and call.caller.principal.arn:
         return call.caller.principal.arn
     name = call[on]
-    known = find_holder(directory, kind, name)
-    return iam_arn(call.account, kind, name, known.path if known else call.get("Path", "/"))
+    known = find_identity(directory, kind, name)
+    return iam_arn(call.account_id, kind, name, known.path if known else call.get("Path", "/"))
 
 
-def describe_denied(row: ActionSpec, permission: Permission) -> str:
+def describe_denied_permission(spec: ActionSpec, permission: Permission) -> str:
     """Describes a denied permission for an error message, without revealing who owns an access key."""
-    resource = "*" if row.resource == "AccessKeyId" else permission.resource
+    resource = "*" if spec.resource == "AccessKeyId" else permission.resource
     return f"{permission.action} on resource: {resource}"

@@ -9,7 +9,7 @@ from iam import errors as iam_errors
 from node import errors as node_errors
 from node.iam_api.responses import NAMESPACES
 from node.s3.errors import ErrorResponse
-from node.xml_writer import element, fields, replace_illegal_characters
+from node.xml_writer import element, elements, replace_illegal_characters
 
 _STATUS = {
     "AccessDenied": 403,
@@ -105,8 +105,10 @@ def translate_error(error: BaseException) -> ErrorResponse:
     )
 
 
-def error_document(fault: ErrorResponse, *, service: str, request_id: str) -> bytes:
-    kind = "Receiver" if fault.status >= 500 else "Sender"
-    error = fields(Type=kind, Code=fault.code, Message=replace_illegal_characters(fault.message))
-    content = fields(Error=error, RequestId=request_id)
+def render_error_xml(response: ErrorResponse, *, service: str, request_id: str) -> bytes:
+    kind = "Receiver" if response.status >= 500 else "Sender"
+    error = elements(
+        Type=kind, Code=response.code, Message=replace_illegal_characters(response.message)
+    )
+    content = elements(Error=error, RequestId=request_id)
     return element("ErrorResponse", content, attributes={"xmlns": NAMESPACES[service]}).encode("")

@@ -15,7 +15,7 @@ from node.http.asgi import Scope
 from node.iam_api import authorization, responses
 from node.iam_api.actions import ACTIONS
 from node.iam_api.handlers import users
-from node.iam_api.types import ActionSpec, IamRequest, find_holder
+from node.iam_api.types import ActionSpec, IamRequest, find_identity
 from node.identity.callers import ANONYMOUS_CALLER, Caller, Credential
 from node.identity.openid import IdTokenVerifier
 from node.identity.openid_login import OpenIdLoginFlow
@@ -35,11 +35,11 @@ class AuthorizedDirectory:
         self._call = call
         self.action = action
         self.now_s = call.now_s
-        self.root_key = call.identity.changes.root_key
+        self.root_key = call.identity.directory_writer.root_key
 
     @property
     def directory(self) -> Directory:
-        return self._call.identities
+        return self._call.account_directory
 
     def is_allowed(self, action: str, **given: str) -> bool:
         return _is_action_allowed(self._call, action, given)
@@ -50,7 +50,7 @@ class AuthorizedDirectory:
 
     def new_access_key(self, access_key: str, secret: str) -> AccessKey:
         """Returns a new, unassigned access key. An empty id or secret is generated randomly."""
-        return self._call.identity.changes.new_access_key(access_key, secret)
+        return self._call.identity.directory_writer.new_access_key(access_key, secret)
 
     async def update(self, modify: Callable[[Directory], Directory]) -> Directory:
         return await self._call.update_directory(modify)
@@ -90,7 +90,7 @@ class LocalIamClient:
         `given` contains the action's parameters, with PolicyName instead of PolicyArn.
         """
         call = await self._build_request(scope, caller, deadline)
-        wanted = action if isinstance(action, str) else action(call.identities)
+        wanted = action if isinstance(action, str) else action(call.account_directory)
         if not _is_action_allowed(call, wanted, given):
             raise AuthError("AccessDenied", "Access Denied")
         return AuthorizedDirectory(call, wanted)
@@ -108,7 +108,9 @@ class LocalIamClient:
         call = await self._build_request(scope, caller, deadline)
         row = ACTIONS[action.removeprefix("iam:")]
         given = {
-            name: _holder_arn(call.identities, *value) if isinstance(value, tuple) else value
+            name: _identity_arn(call.account_directory, *value)
+            if isinstance(value, tuple)
+            else value
             for name, value in given.items()
         }
         if not _is_action_allowed(call, action, given):
@@ -120,9 +122,9 @@ class LocalIamClient:
     ) -> tuple[Credential, str]:
         """Assumes a role with an OpenID Connect token for as long as allowed. Returns the credential and its token."""
         call = await self._build_request(scope, ANONYMOUS_CALLER, deadline)
-        found = call.identities.role_index.get(role)
+        found = call.account_directory.role_index.get(role)
         given = {
-            "RoleArn": _holder_arn(call.identities, "role", role),
+            "RoleArn": _identity_arn(call.account_directory, "role", role),
             "WebIdentityToken": token,
             "RoleSessionName": session,
             **({} if found is None else {"DurationSeconds": found.max_session_s}),
@@ -130,7 +132,7 @@ class LocalIamClient:
         result = await ACTIONS["AssumeRoleWithWebIdentity"].handler(replace(call, params=given))
         assert result is not None
         made = result["Credentials"]
-        credential = await self._identity().sessions.verify_token(
+        credential = await self._identity().token_service.verify_token(
             made["AccessKeyId"], made["SessionToken"], deadline=deadline
         )
         return credential, made["SessionToken"]
@@ -148,20 +150,20 @@ class LocalIamClient:
         )
 
     def _condition_keys(self, scope: Scope) -> dict[str, str]:
-        return authorization.request_condition_keys(scope, self._trusted_proxies, self._clock.now())
+        return authorization.global_condition_keys(scope, self._trusted_proxies, self._clock.now())
 
 
 def _is_action_allowed(call: IamRequest, action: str, given: Mapping[str, str]) -> bool:
     name = action.removeprefix("iam:")
     row = _SET_USER_ENABLED if name == _SET_USER_ENABLED.name else ACTIONS[name]
     if "PolicyArn" in row.parameters and "PolicyName" in given:
-        given = {**given, "PolicyArn": _policy_arn(call.identities, given["PolicyName"])}
+        given = {**given, "PolicyArn": _policy_arn(call.account_directory, given["PolicyName"])}
     return authorization.find_denied_permission(replace(call, params=given), row) is None
 
 
-def _holder_arn(directory: Directory, kind: str, name: str) -> str:
+def _identity_arn(directory: Directory, kind: str, name: str) -> str:
     """Returns the ARN of a user, group or role, whether or not it exists."""
-    found = find_holder(directory, kind, name)
+    found = find_identity(directory, kind, name)
     return iam_arn(directory.account, kind, name, found.path if found else "/")
 
 

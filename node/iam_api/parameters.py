@@ -39,19 +39,21 @@ def parse_nested_form(encoded: bytes) -> dict[str, Any]:
     for name, value in pairs:
         parts = name.split(".")
         if len(parts) > _MAX_DEPTH or not all(_PART.fullmatch(part) for part in parts):
-            raise invalid_parameter(name, "there is no such parameter")
+            raise invalid_parameter_error(name, "there is no such parameter")
         parent = found
         for part in parts[:-1]:
             parent = parent.setdefault(part, {})
             if not isinstance(parent, dict):
-                raise invalid_parameter(name, "it is specified both as a value and as a structure")
+                raise invalid_parameter_error(
+                    name, "it is specified both as a value and as a structure"
+                )
         if parts[-1] in parent:
-            raise invalid_parameter(name, "it is specified more than once")
+            raise invalid_parameter_error(name, "it is specified more than once")
         parent[parts[-1]] = value
     return found
 
 
-def invalid_parameter(name: str, why: str) -> IamApiError:
+def invalid_parameter_error(name: str, why: str) -> IamApiError:
     return IamApiError("ValidationError", f"The parameter {name[:128]} is not valid: {why}")
 
 
@@ -63,11 +65,11 @@ def _string_parser(low: int, high: int, pattern: str = "") -> Parser:
 
     def read(name: str, value: Any) -> str:
         if not isinstance(value, str):
-            raise invalid_parameter(name, "it must be a single value")
+            raise invalid_parameter_error(name, "it must be a single value")
         if not low <= len(value) <= high:
-            raise invalid_parameter(name, f"it must have {low} to {high} characters")
+            raise invalid_parameter_error(name, f"it must have {low} to {high} characters")
         if compiled is not None and not compiled.fullmatch(value):
-            raise invalid_parameter(name, f"it must match {pattern}")
+            raise invalid_parameter_error(name, f"it must match {pattern}")
         return value
 
     return read
@@ -77,7 +79,7 @@ def _integer_parser(low: int, high: int) -> Parser:
     def read(name: str, value: Any) -> int:
         text = _string_parser(1, 12, "-?[0-9]+")(name, value)
         if not low <= int(text) <= high:
-            raise invalid_parameter(name, f"it must be between {low} and {high}")
+            raise invalid_parameter_error(name, f"it must be between {low} and {high}")
         return int(text)
 
     return read
@@ -85,14 +87,14 @@ def _integer_parser(low: int, high: int) -> Parser:
 
 def _parse_boolean(name: str, value: Any) -> bool:
     if value not in ("true", "false"):
-        raise invalid_parameter(name, "it must be true or false")
+        raise invalid_parameter_error(name, "it must be true or false")
     return bool(value == "true")
 
 
 def _enum_parser(*allowed: str) -> Parser:
     def read(name: str, value: Any) -> str:
         if value not in allowed:
-            raise invalid_parameter(name, f"it must be one of {', '.join(allowed)}")
+            raise invalid_parameter_error(name, f"it must be one of {', '.join(allowed)}")
         return str(value)
 
     return read
@@ -104,12 +106,12 @@ def _list_parser(item: Parser, high: int) -> Parser:
             return ()
         members = value.get("member") if isinstance(value, Mapping) and len(value) == 1 else None
         if not isinstance(members, Mapping):
-            raise invalid_parameter(name, f"it must be a list, such as {name}.member.1")
+            raise invalid_parameter_error(name, f"it must be a list, such as {name}.member.1")
         if len(members) > high:
-            raise invalid_parameter(name, f"it must have at most {high} members")
+            raise invalid_parameter_error(name, f"it must have at most {high} members")
         wanted = [str(number) for number in range(1, len(members) + 1)]
         if set(members) != set(wanted):
-            raise invalid_parameter(name, "its members must be numbered consecutively from 1")
+            raise invalid_parameter_error(name, "its members must be numbered consecutively from 1")
         return tuple(item(f"{name}.member.{number}", members[number]) for number in wanted)
 
     return read
@@ -118,7 +120,7 @@ def _list_parser(item: Parser, high: int) -> Parser:
 def _structure_parser(fields: Mapping[str, Parser]) -> Parser:
     def read(name: str, value: Any) -> dict[str, Any]:
         if not isinstance(value, Mapping) or set(value) - set(fields):
-            raise invalid_parameter(
+            raise invalid_parameter_error(
                 name, f"it must be a structure with the fields {', '.join(fields)}"
             )
         return {field: fields[field](f"{name}.{field}", value[field]) for field in value}
@@ -129,7 +131,7 @@ def _structure_parser(fields: Mapping[str, Parser]) -> Parser:
 def _parse_condition_key(name: str, value: Any) -> str:
     key: str = _string_parser(5, 256)(name, value)
     if not is_known_key(key):
-        raise invalid_parameter(name, f"there is no condition key {key!r}")
+        raise invalid_parameter_error(name, f"there is no condition key {key!r}")
     return key
 
 
@@ -224,7 +226,7 @@ def parse_parameters(
         if name in unsupported:
             raise IamApiError("NotImplemented", f"The parameter {name} is not implemented.")
         if name not in names and value != "":
-            raise invalid_parameter(name, "this action does not accept it")
+            raise invalid_parameter_error(name, "this action does not accept it")
     for name, required in names.items():
         if required and name not in form:
             raise IamApiError("ValidationError", f"The request must contain the parameter {name}.")

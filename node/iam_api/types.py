@@ -38,14 +38,14 @@ class IamRequest:
         return self.params.get(name, default)
 
     @property
-    def account(self) -> str:
+    def account_id(self) -> str:
         return self.caller.principal.account
 
     @property
-    def identities(self) -> Directory:
+    def account_directory(self) -> Directory:
         """The identities of the caller's account when the request arrived."""
-        return self.directory.directories_by_account.get(self.account) or Directory(
-            account=self.account
+        return self.directory.directories_by_account.get(self.account_id) or Directory(
+            account=self.account_id
         )
 
     @property
@@ -62,12 +62,12 @@ class IamRequest:
     def paginate(self, items: Iterable[T], name: Callable[[T], str]) -> tuple[list[T], Element]:
         """Returns the requested page of `items`, sorted by name ignoring case, and the pagination elements."""
         marker, limit = self.get("Marker"), self.get("MaxItems", 100)
-        after = _sort_key(codec.parse_list_token(marker) if marker else "")
-        found = [item for item in items if _sort_key(name(item)) > after]
-        found.sort(key=lambda item: _sort_key(name(item)))
+        after = _case_insensitive_sort_key(codec.parse_continuation_token(marker) if marker else "")
+        found = [item for item in items if _case_insensitive_sort_key(name(item)) > after]
+        found.sort(key=lambda item: _case_insensitive_sort_key(name(item)))
         if len(found) <= limit:
             return found, {"IsTruncated": False}
-        marker = codec.encode_list_token(name(found[limit - 1]))
+        marker = codec.encode_continuation_token(name(found[limit - 1]))
         return found[:limit], {"IsTruncated": True, "Marker": marker}
 
     def paginate_by_path(self, items: Iterable[Named]) -> tuple[list[Named], Element]:
@@ -77,12 +77,12 @@ class IamRequest:
         return self.paginate(matching, lambda item: item.name)
 
     async def update_directory(self, modify: Callable[[Directory], Directory]) -> Directory:
-        return await self.identity.changes.modify_account(
-            self.account, modify, deadline=self.deadline
+        return await self.identity.directory_writer.modify_account(
+            self.account_id, modify, deadline=self.deadline
         )
 
     @property
-    def user_name(self) -> str:
+    def target_user_name(self) -> str:
         """The UserName parameter, or by default the caller's name."""
         name = self.params.get("UserName")
         if name:
@@ -94,11 +94,11 @@ class IamRequest:
         return self.caller.principal.name
 
 
-def _sort_key(name: str) -> tuple[str, str]:
+def _case_insensitive_sort_key(name: str) -> tuple[str, str]:
     return name.lower(), name
 
 
-def find_holder(directory: Directory, kind: str, name: str) -> Holder | None:
+def find_identity(directory: Directory, kind: str, name: str) -> Holder | None:
     """Returns the named "user", "group" or "role", or None if it does not exist or `kind` is another."""
     indexes: Mapping[str, Mapping[str, Holder]] = {
         "user": directory.user_index,
@@ -108,14 +108,14 @@ def find_holder(directory: Directory, kind: str, name: str) -> Holder | None:
     return indexes.get(kind, {}).get(name)
 
 
-def request_tag_keys(
+def request_tag_condition_keys(
     tags: Mapping[str, str | tuple[str, ...]],
 ) -> Mapping[str, str | tuple[str, ...]]:
     named = {f"aws:RequestTag/{name}": value for name, value in tags.items()}
     return {**named, "aws:TagKeys": tuple(tags)} if tags else {}
 
 
-def resource_tag_keys(tags: Tags) -> Mapping[str, str]:
+def resource_tag_condition_keys(tags: Tags) -> Mapping[str, str]:
     return {
         f"{service}:ResourceTag/{name}": value for name, value in tags for service in ("aws", "iam")
     }

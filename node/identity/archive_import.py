@@ -52,7 +52,7 @@ async def import_archive(
 
     found = _authorize_plan(identities, planned(identities.directory))
     lost = (*problems, *found.lost)
-    conflicts = (*found.conflicts, *map(_describe_outdated, found.outdated))
+    conflicts = (*found.conflicts, *map(_describe_outdated_policy, found.outdated))
     if not dry_run:
         _raise_if_problems("these items conflict with existing identities", conflicts)
         if not partial:
@@ -103,7 +103,7 @@ async def _apply_plan(
         await identities.update(modify)
 
 
-def _describe_outdated(found: OutdatedPolicy) -> str:
+def _describe_outdated_policy(found: OutdatedPolicy) -> str:
     what = "the policy of the access key" if found.owner else "the policy"
     return (
         f"{what} {found.name!r} was imported by an earlier version and grants different "

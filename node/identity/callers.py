@@ -26,8 +26,8 @@ class Caller:
         return self.principal.owner
 
     @property
-    def is_owner(self) -> bool:
-        return self.principal.is_owner
+    def owns_created_objects(self) -> bool:
+        return self.principal.owns_created_objects
 
 
 ANONYMOUS_CALLER = Caller(access_key="", name="", anonymous=True)

@@ -48,14 +48,14 @@ class _StoredDirectory(msgspec.Struct, frozen=True, kw_only=True):
     sealed: bytes
 
 
-class _StoredDriveCopy(msgspec.Struct, frozen=True, kw_only=True):
+class _StoredLocalCopy(msgspec.Struct, frozen=True, kw_only=True):
     format: int
     version: int
     document: bytes
     mac: bytes
 
 
-_Stored = TypeVar("_Stored", _StoredDirectory, _StoredDriveCopy)
+_Stored = TypeVar("_Stored", _StoredDirectory, _StoredLocalCopy)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,7 +120,7 @@ class DirectoryCipher:
         self._rng = rng
         self._aad = DOCUMENT.encode() + b"\0" + cluster_id
 
-    async def derive_key_for(self, data: bytes) -> None:
+    async def derive_kek_for_document(self, data: bytes) -> None:
         """Derives the root password's KEK if the document needs it. Call this before decrypting."""
         if self._first is None:
             return
@@ -130,9 +130,9 @@ class DirectoryCipher:
                 self._all[kek_id(kek)] = kek
                 self._first = None
 
-    async def derive_key_for_copy(self, data: bytes) -> None:
+    async def derive_kek_for_local_copy(self, data: bytes) -> None:
         with contextlib.suppress(CorruptDirectory):
-            await self.derive_key_for(_decode_copy(data).document)
+            await self.derive_kek_for_document(_decode_local_copy(data).document)
 
     def decrypt(self, data: bytes, remembered: bytes | None) -> DecryptedDirectory:
         """Decrypts a document. Raises WrongSecret, SealBroken or CorruptDirectory."""
@@ -170,21 +170,21 @@ class DirectoryCipher:
         return msgspec.msgpack.encode(_StoredDirectory(format=FORMAT, wraps=wraps, sealed=sealed))
 
     def encode_local_copy(self, document: bytes, version: int, data_key: bytes) -> bytes:
-        mac = self._compute_copy_mac(document, version, data_key)
+        mac = self._compute_local_copy_mac(document, version, data_key)
         return msgspec.msgpack.encode(
-            _StoredDriveCopy(format=FORMAT, version=version, document=document, mac=mac)
+            _StoredLocalCopy(format=FORMAT, version=version, document=document, mac=mac)
         )
 
     def decrypt_local_copy(self, data: bytes) -> tuple[int, DecryptedDirectory]:
         """Returns a local copy's version and contents. Raises WrongSecret, SealBroken or CorruptDirectory."""
-        copy = _decode_copy(data)
+        copy = _decode_local_copy(data)
         opened = self.decrypt(copy.document, None)
-        wanted = self._compute_copy_mac(copy.document, copy.version, opened.data_key)
+        wanted = self._compute_local_copy_mac(copy.document, copy.version, opened.data_key)
         if not hmac.compare_digest(wanted, copy.mac):
             raise SealBroken
         return copy.version, opened
 
-    def _compute_copy_mac(self, document: bytes, version: int, data_key: bytes) -> bytes:
+    def _compute_local_copy_mac(self, document: bytes, version: int, data_key: bytes) -> bytes:
         digest = hashlib.sha256(document).digest()
         prefix = b"holdfast identity copy 1" + version.to_bytes(8, "big") + self._cluster_id
         return hmac.digest(data_key, prefix + digest, "sha256")
@@ -193,7 +193,7 @@ class DirectoryCipher:
         return self._rng.bytes(KEY_BYTES)
 
 
-def _decode_stored(data: bytes, kind: type[_Stored], what: str) -> _Stored:
+def _decode_and_check_format(data: bytes, kind: type[_Stored], what: str) -> _Stored:
     try:
         stored = msgspec.msgpack.decode(data, type=kind)
     except (msgspec.DecodeError, RecursionError) as error:
@@ -204,11 +204,11 @@ def _decode_stored(data: bytes, kind: type[_Stored], what: str) -> _Stored:
 
 
 def _decode_directory(data: bytes) -> _StoredDirectory:
-    stored = _decode_stored(data, _StoredDirectory, "the identity document")
+    stored = _decode_and_check_format(data, _StoredDirectory, "the identity document")
     if not 0 < len(stored.wraps) <= _MAX_WRAPS:
         raise CorruptDirectory(f"the identity document has {len(stored.wraps)} wrapped keys")
     return stored
 
 
-def _decode_copy(data: bytes) -> _StoredDriveCopy:
-    return _decode_stored(data, _StoredDriveCopy, "the copy of the identities")
+def _decode_local_copy(data: bytes) -> _StoredLocalCopy:
+    return _decode_and_check_format(data, _StoredLocalCopy, "the copy of the identities")

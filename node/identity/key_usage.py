@@ -47,19 +47,19 @@ class KeyUsageTracker:
 
     async def read_last_used(self, *, deadline: float) -> Mapping[str, KeyLastUsed]:
         """Returns the last use of each key that was ever used. Raises Unavailable without a quorum."""
-        await self._load_stored(deadline)
-        return self._persisted | self._find_unsaved(1)
+        await self._load_usage_document(deadline)
+        return self._persisted | self._find_unsaved_uses(1)
 
     def needs_flush(self) -> bool:
-        return bool(self._find_unsaved(KEY_USE_RESOLUTION_S))
+        return bool(self._find_unsaved_uses(KEY_USE_RESOLUTION_S))
 
     async def flush(self, keys: Collection[str], *, deadline: float) -> None:
         """Writes new uses to the document, and drops the entries of keys that are not in `keys`."""
         self._local = {key: use for key, use in self._local.items() if key in keys}
-        version = await self._load_stored(deadline)
+        version = await self._load_usage_document(deadline)
         if not self.needs_flush():
             return  # another node has already stored them
-        every = self._persisted | self._find_unsaved(1)
+        every = self._persisted | self._find_unsaved_uses(1)
         merged = {key: use for key, use in every.items() if key in keys}
         # Another node wrote first; retry on the next run.
         with contextlib.suppress(DocumentConflict):
@@ -68,13 +68,13 @@ class KeyUsageTracker:
             )
             self._persisted = merged
 
-    async def _load_stored(self, deadline: float) -> int:
+    async def _load_usage_document(self, deadline: float) -> int:
         """Reads the document and returns its version, or 0 if it does not exist."""
         document = await self._documents.read(_NAME, deadline=deadline)
         self._persisted = {} if document is None else _stored.decode(document.data)
         return 0 if document is None else document.version
 
-    def _find_unsaved(self, older_s: int) -> dict[str, KeyLastUsed]:
+    def _find_unsaved_uses(self, older_s: int) -> dict[str, KeyLastUsed]:
         """Returns the uses whose stored entry is missing, at least `older_s` older, or dated in the future."""
         ahead_s = self._clock.now() + KEY_USE_RESOLUTION_S
         return {

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 
-from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDrive
+from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDriveStatus
 from node.errors import HoldfastError
 from node.protocol import drive_ops
 from node.runtime.interfaces import Clock
@@ -51,10 +51,10 @@ class LocalDirectoryCopies:
                 self._stored[drive.drive_id] = data
 
     async def _send_to_drive(
-        self, drive: LocalDrive, op: drive_ops.DriveOp
+        self, drive: LocalDriveStatus, op: drive_ops.DriveOp
     ) -> drive_ops.Reply | HoldfastError:
         deadline = self._clock.monotonic() + IDENTITY_COPY_TIMEOUT_S
         try:
-            return await self._gate.request(drive.drive_id, op, deadline=deadline)
+            return await self._gate.request_decoded_reply(drive.drive_id, op, deadline=deadline)
         except HoldfastError as error:
             return error

@@ -34,7 +34,7 @@ class MasterKeyRing:
         if master is None:
             if key_id:
                 raise _key_not_found_error(key_id)
-            master = await self._identity().changes.create_master_key(
+            master = await self._identity().directory_writer.create_master_key(
                 DEFAULT_KEY_NAME, deadline=self._new_deadline()
             )
         version = len(master.versions) - 1

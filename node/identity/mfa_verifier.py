@@ -29,7 +29,7 @@ class MfaVerifier:
         """
         now_s = self._clock.now()
         key = account, device
-        snapshot = await self._replica.get_current(deadline=deadline)
+        snapshot = await self._replica.get_current_snapshot(deadline=deadline)
         known = snapshot.directory.directories_by_account[account]
         stored = mfa.get_device(known, device, user)
         count, last_s = self._failures.get(key, (0, 0.0))

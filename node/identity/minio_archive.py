@@ -17,7 +17,7 @@ import msgspec
 
 from iam.canonical import format_iso_date
 from iam.errors import DirectoryError
-from iam.foreign_policies import inherits_user_policy, render_built_in
+from iam.foreign_policies import inherits_user_policy, render_built_in_policy
 from iam.imports import SAME, ForeignGroup, ForeignKey, ForeignUser, IamExport
 from iam.model import BUILT_IN_POLICIES, AccessKey, Directory, Holder, InlinePolicy, KeyStatus, User
 from node.model.archives import InvalidArchive, pack_archive, unpack_archive
@@ -46,14 +46,14 @@ class _ArchivedGroup(msgspec.Struct):
     status: str = ""
 
 
-class _PolicyMapping(msgspec.Struct):
+class _AttachedPolicies(msgspec.Struct):
     """The policies attached to a user or group, as comma-separated names."""
 
     policy: str = ""
     policies: str = ""  # the field's name in early versions of RustFS
 
 
-class _ArchivedKey(msgspec.Struct, rename="camel"):
+class _ArchivedAccessKey(msgspec.Struct, rename="camel"):
     parent: _Name
     secret_key: str
     status: str = ""
@@ -85,11 +85,14 @@ def read_archive(raw: bytes) -> tuple[IamExport, tuple[str, ...]]:
     problems += [f"{name} (missing from the archive)" for name in _FILES[:-1] if name not in files]
     users = _decode_file(files, _USERS, _ArchivedUser)
     of_users, of_groups = (
-        _decode_file(files, _OF_USERS, _PolicyMapping),
-        _decode_file(files, _OF_GROUPS, _PolicyMapping),
+        _decode_file(files, _OF_USERS, _AttachedPolicies),
+        _decode_file(files, _OF_GROUPS, _AttachedPolicies),
     )
     groups = _decode_file(files, _GROUPS, _ArchivedGroup)
-    others = {**_decode_file(files, _OF_OTHERS, _PolicyMapping), **of_users}.keys() - users.keys()
+    others = {
+        **_decode_file(files, _OF_OTHERS, _AttachedPolicies),
+        **of_users,
+    }.keys() - users.keys()
     found = IamExport(
         policies=_decode_file(files, _POLICIES, dict[str, Any]),
         users={
@@ -104,8 +107,8 @@ def read_archive(raw: bytes) -> tuple[IamExport, tuple[str, ...]]:
             for name, each in groups.items()
         },
         keys={
-            name: _parse_key(name, key)
-            for name, key in _decode_file(files, _KEYS, _ArchivedKey).items()
+            name: _parse_access_key(name, key)
+            for name, key in _decode_file(files, _KEYS, _ArchivedAccessKey).items()
         },
         attached={
             name: _parse_policy_names(of_users[name]) for name in of_users.keys() & users.keys()
@@ -138,12 +141,12 @@ def _is_enabled(name: str, status: str) -> bool:
     return found
 
 
-def _parse_policy_names(mapping: _PolicyMapping) -> tuple[str, ...]:
+def _parse_policy_names(mapping: _AttachedPolicies) -> tuple[str, ...]:
     listed = (mapping.policy or mapping.policies).split(",")
     return tuple(dict.fromkeys(name for each in listed if (name := each.strip())))
 
 
-def _parse_key(name: str, key: _ArchivedKey) -> ForeignKey:
+def _parse_access_key(name: str, key: _ArchivedAccessKey) -> ForeignKey:
     policy = key.session_policy
     if isinstance(policy, str) and policy:
         try:
@@ -202,7 +205,7 @@ def write_archive(directory: Directory) -> bytes:
                 mapping[holder.name] = {"version": 1, "policy": ",".join(names)}
             for name in attached.keys() - policies.keys():
                 found = BUILT_IN_POLICIES[SAME.get(name, name)]
-                policies[name] = json.loads(render_built_in(found.document))
+                policies[name] = json.loads(render_built_in_policy(found.document))
     texts = {
         _POLICIES: policies,
         _USERS: {user.name: _export_user(user) for user in directory.users},
@@ -211,7 +214,7 @@ def write_archive(directory: Directory) -> bytes:
             for group in directory.groups
         },
         _KEYS: {
-            key.id: _export_key(user, key)
+            key.id: _export_access_key(user, key)
             for user in directory.users
             for key in user.access_keys
             if key.id != user.name
@@ -247,7 +250,7 @@ def _export_user(user: User) -> dict[str, str]:
     return {"secretKey": secret, "status": "enabled" if user.enabled else "disabled"}
 
 
-def _export_key(user: User, key: AccessKey) -> dict[str, Any]:
+def _export_access_key(user: User, key: AccessKey) -> dict[str, Any]:
     own = "embedded-policy" if key.policy else "inherited-policy"
     return {
         "parent": user.name,

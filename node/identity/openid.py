@@ -22,7 +22,7 @@ from jwt.types import Options
 from iam.condition_keys import CLAIMS
 from iam.errors import AuthError
 from iam.model import Provider
-from iam.patterns import UNVERIFIED, normalize_key
+from iam.patterns import UNVERIFIED, normalize_condition_key
 from node import limits
 from node.errors import HoldfastError, Unavailable
 from node.guard.guard import Guard
@@ -75,7 +75,7 @@ class WebIdentity:
 
 
 @dataclass(slots=True)
-class _IssuerKeys:
+class _CachedSigningKeys:
     by_id: dict[str, jwt.PyJWK] = field(default_factory=dict)
     read_at: float = float("-inf")
     tried_at: float = float("-inf")
@@ -87,7 +87,7 @@ class IdTokenVerifier:
         self._fetch = fetch
         self._guard = guard
         self._clock = clock
-        self._keys: dict[str, _IssuerKeys] = {}
+        self._keys: dict[str, _CachedSigningKeys] = {}
 
     async def verify(
         self, token: str, providers: Mapping[str, Provider], *, deadline: float
@@ -129,7 +129,7 @@ class IdTokenVerifier:
     async def _get_signing_key(self, issuer: str, key_id: str, deadline: float) -> jwt.PyJWK:
         if len(self._keys) >= MAX_CACHED_ISSUERS:
             self._keys.clear()
-        keys = self._keys.setdefault(issuer, _IssuerKeys())
+        keys = self._keys.setdefault(issuer, _CachedSigningKeys())
         now = self._clock.monotonic()
         if now - keys.read_at > limits.OPENID_KEYS_TTL_S or _find_key(keys, key_id) is None:
             async with keys.reading:
@@ -140,7 +140,7 @@ class IdTokenVerifier:
             raise _invalid_token_error("its signing key is not published by its issuer")
         return found
 
-    async def _refresh_keys(self, issuer: str, keys: _IssuerKeys, deadline: float) -> None:
+    async def _refresh_keys(self, issuer: str, keys: _CachedSigningKeys, deadline: float) -> None:
         keys.tried_at = self._clock.monotonic()
         try:
             published = await self._guard.run_with_retries(
@@ -158,14 +158,16 @@ class IdTokenVerifier:
         keys.by_id, keys.read_at = published, self._clock.monotonic()
 
     async def _fetch_jwks(self, issuer: str) -> dict[str, jwt.PyJWK]:
-        url = discovery_endpoint(await self.fetch_configuration(issuer), issuer, "jwks_uri")
+        url = get_discovered_endpoint(
+            await self.fetch_discovery_document(issuer), issuer, "jwks_uri"
+        )
         try:
             found = jwt.PyJWKSet.from_dict(await self._fetch_json(url)).keys
         except (jwt.PyJWTError, ValueError, TypeError, KeyError, AttributeError) as error:
             raise HoldfastError(f"{url} has no usable keys: {error}") from None
         return {str(key.key_id or ""): key for key in found}
 
-    async def fetch_configuration(self, issuer: str) -> dict[str, Any]:
+    async def fetch_discovery_document(self, issuer: str) -> dict[str, Any]:
         """Returns the issuer's discovery document. Raises HoldfastError if it is missing or names another issuer."""
         found = await self._fetch_json(f"{issuer}/.well-known/openid-configuration")
         if str(found.get("issuer")).rstrip("/") != issuer:
@@ -188,7 +190,7 @@ class IdTokenVerifier:
         return found
 
 
-def discovery_endpoint(configuration: Mapping[str, Any], issuer: str, name: str) -> str:
+def get_discovered_endpoint(configuration: Mapping[str, Any], issuer: str, name: str) -> str:
     """Returns an endpoint from the discovery document. It must use HTTPS if the issuer does."""
     url = configuration.get(name)
     if not isinstance(url, str):
@@ -198,7 +200,7 @@ def discovery_endpoint(configuration: Mapping[str, Any], issuer: str, name: str)
     return url
 
 
-def _find_key(keys: _IssuerKeys, key_id: str) -> jwt.PyJWK | None:
+def _find_key(keys: _CachedSigningKeys, key_id: str) -> jwt.PyJWK | None:
     if not key_id and len(keys.by_id) == 1:
         return next(iter(keys.by_id.values()))
     return keys.by_id.get(key_id)
@@ -214,7 +216,7 @@ def email_is_unverified(claims: Mapping[str, Any]) -> bool:
 
 
 def _parse_identity(provider: Provider, claims: Mapping[str, Any]) -> WebIdentity:
-    _reject_omitted_claims(claims)
+    _reject_distributed_claims(claims)
     values = {name: _parse_claim_values(f"claim {name}", claims.get(name)) for name in CLAIMS}
     if not values["aud"]:
         raise _invalid_token_error("it has no audience")
@@ -230,7 +232,7 @@ def _parse_identity(provider: Provider, claims: Mapping[str, Any]) -> WebIdentit
         if texts
     }
     if values["email"] and email_is_unverified(claims):
-        conditions[UNVERIFIED] = normalize_key(f"{provider.name}:email")
+        conditions[UNVERIFIED] = normalize_condition_key(f"{provider.name}:email")
     tags = _parse_session_tags(claims.get(_TAGS))
     return WebIdentity(
         provider=provider,
@@ -238,11 +240,11 @@ def _parse_identity(provider: Provider, claims: Mapping[str, Any]) -> WebIdentit
         audience=meant[0],
         conditions=conditions,
         tags=tags,
-        transitive=_parse_transitive_keys(claims.get(_TAGS), tags),
+        transitive=_parse_transitive_tag_keys(claims.get(_TAGS), tags),
     )
 
 
-def _reject_omitted_claims(claims: Mapping[str, Any]) -> None:
+def _reject_distributed_claims(claims: Mapping[str, Any]) -> None:
     """Refuses a token that only refers to a claim, because a Deny on that claim would not apply.
 
     Entra ID sends such a reference, or `hasgroups`, for a user with too many groups.
@@ -303,7 +305,7 @@ def _parse_session_tags(claim: object) -> Claims:
     return found
 
 
-def _parse_transitive_keys(value: object, tags: Claims) -> tuple[str, ...]:
+def _parse_transitive_tag_keys(value: object, tags: Claims) -> tuple[str, ...]:
     names = value.get("transitive_tag_keys", []) if isinstance(value, dict) else []
     if not isinstance(names, list) or not all(
         isinstance(name, str) and name in tags for name in names

@@ -23,11 +23,11 @@ import jwt
 import msgspec
 
 from node import limits
-from node.config.options import OpenIdLogin
+from node.config.options import OpenIdProviderConfig
 from node.errors import CodedError, HoldfastError, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
-from node.identity.openid import IdTokenVerifier, discovery_endpoint, email_is_unverified
+from node.identity.openid import IdTokenVerifier, email_is_unverified, get_discovered_endpoint
 from node.runtime.http_client import HttpResponse
 from node.runtime.interfaces import Clock, Rng
 
@@ -44,7 +44,7 @@ class HttpSender(Protocol):
     ) -> Awaitable[HttpResponse]: ...
 
 
-class _LoginState(msgspec.Struct, frozen=True, array_like=True):
+class _PendingLogin(msgspec.Struct, frozen=True, array_like=True):
     login: str
     expires_s: int
     seed: bytes
@@ -75,7 +75,7 @@ class LoginResult:
 class OpenIdLoginFlow:
     def __init__(
         self,
-        logins: Mapping[str, OpenIdLogin],
+        logins: Mapping[str, OpenIdProviderConfig],
         issuers: IdTokenVerifier,
         send: HttpSender,
         guard: Guard,
@@ -92,17 +92,25 @@ class OpenIdLoginFlow:
         self._configurations: dict[str, tuple[float, dict[str, Any]]] = {}
 
     @property
-    def names(self) -> tuple[str, ...]:
+    def login_provider_names(self) -> tuple[str, ...]:
         return tuple(self._logins)
 
     async def start_login(
-        self, name: str, redirect_uri: str, then: str, keys: Sequence[bytes], *, deadline: float
+        self,
+        name: str,
+        redirect_uri: str,
+        next_page: str,
+        keys: Sequence[bytes],
+        *,
+        deadline: float,
     ) -> LoginRedirect:
-        """Starts a login. `then` is the page to open afterwards."""
+        """Starts a login. `next_page` is the page to open afterwards."""
         login = self._get_login_settings(name)
-        discovery = await self._get_configuration(login.issuer, deadline)
+        discovery = await self._get_discovery_document(login.issuer, deadline)
         expires_s = int(self._clock.now() + limits.OPENID_LOGIN_TIMEOUT_S)
-        ticket = msgspec.msgpack.encode(_LoginState(name, expires_s, self._rng.bytes(16), then))
+        ticket = msgspec.msgpack.encode(
+            _PendingLogin(name, expires_s, self._rng.bytes(16), next_page)
+        )
         challenge = hashlib.sha256(_compute_mac(keys[0], b"verifier", ticket).encode()).digest()
         request = {
             "response_type": "code",
@@ -114,7 +122,7 @@ class OpenIdLoginFlow:
             "code_challenge": _encode_base64url(challenge),
             "code_challenge_method": "S256",
         }
-        address = discovery_endpoint(discovery, login.issuer, "authorization_endpoint")
+        address = get_discovered_endpoint(discovery, login.issuer, "authorization_endpoint")
         joined = "&" if "?" in address else "?"
         return LoginRedirect(f"{address}{joined}{urlencode(request)}", _encode_base64url(ticket))
 
@@ -144,7 +152,7 @@ class OpenIdLoginFlow:
         if "code" not in given:
             reason = given.get("error_description") or given.get("error") or "nothing"
             raise _login_error(f"{name} returned an error: {reason[:300]}")
-        token = await self._exchange_code(
+        token = await self._exchange_code_for_token(
             login, given["code"], redirect_uri, key, raw_ticket, deadline
         )
         claims = _decode_claims(token)
@@ -163,31 +171,31 @@ class OpenIdLoginFlow:
         who = email or claims.get("preferred_username") or claims.get("sub")
         return LoginResult(token, str(who), login.roles, started.then)
 
-    def _get_login_settings(self, name: str) -> OpenIdLogin:
+    def _get_login_settings(self, name: str) -> OpenIdProviderConfig:
         login = self._logins.get(name)
         if login is None:
             raise CodedError("NoSuchPage", f"login provider {name} does not exist")
         return login
 
-    async def _get_configuration(self, issuer: str, deadline: float) -> dict[str, Any]:
+    async def _get_discovery_document(self, issuer: str, deadline: float) -> dict[str, Any]:
         read_at, found = self._configurations.get(issuer, (float("-inf"), {}))
         if self._clock.monotonic() - read_at > limits.OPENID_KEYS_TTL_S:
             found = await self._call_issuer(
-                lambda: self._issuers.fetch_configuration(issuer), deadline
+                lambda: self._issuers.fetch_discovery_document(issuer), deadline
             )
             self._configurations[issuer] = self._clock.monotonic(), found
         return found
 
-    async def _exchange_code(
+    async def _exchange_code_for_token(
         self,
-        login: OpenIdLogin,
+        login: OpenIdProviderConfig,
         code: str,
         redirect_uri: str,
         key: bytes,
         ticket: bytes,
         deadline: float,
     ) -> str:
-        discovery = await self._get_configuration(login.issuer, deadline)
+        discovery = await self._get_discovery_document(login.issuer, deadline)
         form = {
             "grant_type": "authorization_code",
             "code": code,
@@ -208,7 +216,7 @@ class OpenIdLoginFlow:
             form["client_id"] = login.client
             if login.secret is not None:
                 form["client_secret"] = login.secret.value
-        address = discovery_endpoint(discovery, login.issuer, "token_endpoint")
+        address = get_discovered_endpoint(discovery, login.issuer, "token_endpoint")
 
         data, max_bytes = urlencode(form).encode(), limits.OPENID_DOCUMENT_BYTES
         response = await self._call_issuer(
@@ -237,7 +245,9 @@ class OpenIdLoginFlow:
             raise Unavailable(f"the identity provider is not responding: {error}") from error
 
 
-def _choose_scopes(login: OpenIdLogin, configuration: Mapping[str, Any]) -> tuple[str, ...]:
+def _choose_scopes(
+    login: OpenIdProviderConfig, configuration: Mapping[str, Any]
+) -> tuple[str, ...]:
     """Returns the configured scopes, or the defaults. `groups` is not a standard scope, and some
     issuers refuse a login that requests it, so it is a default only where the issuer offers it."""
     if login.scopes:
@@ -260,10 +270,10 @@ def _encode_base64url(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
-def _decode_ticket(ticket: str) -> tuple[bytes, _LoginState]:
+def _decode_ticket(ticket: str) -> tuple[bytes, _PendingLogin]:
     try:
         data = base64.b64decode(ticket + "=" * (-len(ticket) % 4), altchars=b"-_", validate=True)
-        return data, msgspec.msgpack.decode(data, type=_LoginState)
+        return data, msgspec.msgpack.decode(data, type=_PendingLogin)
     except (ValueError, msgspec.MsgspecError):
         raise _login_error("it was not started in this browser") from None
 

@@ -26,11 +26,11 @@ from dataclasses import dataclass, field
 import msgspec
 import structlog
 
-from iam.actions import new_policy_warnings
+from iam.actions import changed_policy_warnings
 from iam.errors import IamError, LimitExceeded, NodesTooOld
 from iam.ids import assign_owner_names
 from iam.model import Directory
-from iam.stored import required_format
+from iam.stored import oldest_sufficient_format
 from node import limits
 from node.buckets.system_documents import DocumentConflict, DocumentStore, SystemDocument
 from node.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES
@@ -41,7 +41,7 @@ from node.identity.directory_encryption import DOCUMENT, DecryptedDirectory, Dir
 from node.identity.interfaces import DirectoryCopyStore, VersionBroadcaster
 from node.observe.metrics.identity import IdentityMetrics
 from node.runtime.interfaces import Clock, Rng
-from node.runtime.scheduling import aligned_delay
+from node.runtime.scheduling import align_delay_to_tick
 
 VERSION_NAME = "identity"  # in heartbeats
 _READ = JOBS["identity_refresh"]
@@ -128,8 +128,8 @@ class DirectoryReplica:
     @property
     def lag_s(self) -> float:
         """How long this node has known that its replica is stale."""
-        known = self.snapshot
-        if known is not None and known.version >= self._highest_seen():
+        snapshot = self.snapshot
+        if snapshot is not None and snapshot.version >= self._highest_seen():
             self._behind_since = None
             return 0.0
         now = self._clock.monotonic()
@@ -137,27 +137,27 @@ class DirectoryReplica:
             self._behind_since = now
         return now - self._behind_since
 
-    async def get_current(self, *, deadline: float) -> DirectorySnapshot:
+    async def get_current_snapshot(self, *, deadline: float) -> DirectorySnapshot:
         """Returns a snapshot at least as new as any peer has announced. Raises Unavailable otherwise."""
         wanted = self._highest_seen()
         try:
             return await self.wait_for_version(wanted, deadline=deadline)
         except Unavailable:
-            known = self.snapshot  # the local copy may have been loaded in the meantime
-            if known is None or known.version < wanted:
+            snapshot = self.snapshot  # the local copy may have been loaded in the meantime
+            if snapshot is None or snapshot.version < wanted:
                 raise
-            return known
+            return snapshot
 
     async def wait_for_version(self, version: int, *, deadline: float) -> DirectorySnapshot:
-        known = self.snapshot
-        if known is not None and known.version >= version:
-            return known
-        found = await self.read_latest(deadline=deadline)
+        snapshot = self.snapshot
+        if snapshot is not None and snapshot.version >= version:
+            return snapshot
+        found = await self.read_fresh_snapshot(deadline=deadline)
         if found.version < version:
             raise Unavailable(f"identities are at version {found.version}, {version} was announced")
         return found
 
-    async def read_latest(self, *, deadline: float) -> DirectorySnapshot:
+    async def read_fresh_snapshot(self, *, deadline: float) -> DirectorySnapshot:
         """Returns a snapshot from a read that began after this call."""
         since = self._clock.monotonic()
         while self._fresh_at < since:
@@ -214,18 +214,18 @@ class DirectoryReplica:
                 deadline=begun + _READ.total_s,
                 retry_on=(Unavailable,),
             )
-            if document is not None and self._is_newer(document):
-                await self._cipher.derive_key_for(document.data)
+            if document is not None and self._is_newer_than_replica(document):
+                await self._cipher.derive_kek_for_document(document.data)
             self._install_document(document)
             self._fresh_at = begun
         except Unavailable as error:
-            self._use_local_copy()
+            self._fall_back_to_local_copy()
             return error
         finally:
             self._metrics.record_config_read("iam", self._clock.monotonic() - begun)
         return None
 
-    def _is_newer(self, document: SystemDocument) -> bool:
+    def _is_newer_than_replica(self, document: SystemDocument) -> bool:
         return not self._verified or document.version > self._current_version()
 
     def _install_document(self, document: SystemDocument | None) -> None:
@@ -235,7 +235,7 @@ class DirectoryReplica:
                 self._verified = True
                 self._set_snapshot(DirectorySnapshot(Directory(), 0, None))
             return
-        if not self._is_newer(document):
+        if not self._is_newer_than_replica(document):
             return
         try:
             remembered = self.snapshot.data_key if self.snapshot else None
@@ -251,17 +251,17 @@ class DirectoryReplica:
         self._set_snapshot(DirectorySnapshot(opened.directory, document.version, opened.data_key))
         self._save_local_copy(document.version, document.data, opened.data_key)
 
-    def _set_snapshot(self, known: DirectorySnapshot) -> None:
-        self.snapshot = known
-        self._publish(VERSION_NAME, known.version)
-        self._metrics.set_identity_version(known.version)
+    def _set_snapshot(self, snapshot: DirectorySnapshot) -> None:
+        self.snapshot = snapshot
+        self._publish(VERSION_NAME, snapshot.version)
+        self._metrics.set_identity_version(snapshot.version)
 
     # ---- the copy on the local drives ------------------------------------------------------------------
     async def _load_local_copy(self) -> None:
         """Loads the copy from the local drives, and falls back to it if no quorum responds soon."""
         first = self._start_or_join_read()
         for data in await self._copies.read():
-            await self._cipher.derive_key_for_copy(data)
+            await self._cipher.derive_kek_for_local_copy(data)
             try:
                 version, opened = self._cipher.decrypt_local_copy(data)
             except IamError as error:
@@ -270,9 +270,9 @@ class DirectoryReplica:
             if self._local_copy is None or version > self._local_copy[0]:
                 self._local_copy = version, opened
         await asyncio.wait({first}, timeout=limits.IDENTITY_STARTUP_QUORUM_TIMEOUT_S)
-        self._use_local_copy()
+        self._fall_back_to_local_copy()
 
-    def _use_local_copy(self) -> None:
+    def _fall_back_to_local_copy(self) -> None:
         if self.snapshot is not None or self._local_copy is None:
             return
         version, opened = self._local_copy
@@ -283,9 +283,9 @@ class DirectoryReplica:
     def _save_local_copy(self, version: int, document: bytes, data_key: bytes) -> None:
         self._local_copy = None
         self._pending_copy = version, self._cipher.encode_local_copy(document, version, data_key)
-        self._schedule_copy_write()
+        self._schedule_local_copy_write()
 
-    def _schedule_copy_write(self) -> None:
+    def _schedule_local_copy_write(self) -> None:
         """Writes the current copy to the drives that lack it. Every refresh calls this again."""
         if self._pending_copy is None or (
             self._copy_task is not None and not self._copy_task.done()
@@ -301,17 +301,17 @@ class DirectoryReplica:
         while True:
             self._start_or_join_read()
             pause_s = limits.IDENTITY_REFRESH_INTERVAL_S * self._rng.uniform(0.9, 1.1)
-            await self._clock.sleep(aligned_delay(self._clock.monotonic(), pause_s))
+            await self._clock.sleep(align_delay_to_tick(self._clock.monotonic(), pause_s))
             succeeded_at = max(succeeded_at, self._fresh_at)
             if self._clock.monotonic() - succeeded_at >= _READ.attempt_s:
                 self._metrics.count_config_timeout("iam")
             self._metrics.set_identity_lag(self.lag_s)
-            self._schedule_copy_write()
+            self._schedule_local_copy_write()
             if self._rewrap:
                 with contextlib.suppress(HoldfastError, IamError):  # the next tick tries again
-                    await self._rewrap_document()
+                    await self._rewrap_data_key()
 
-    async def _rewrap_document(self) -> None:
+    async def _rewrap_data_key(self) -> None:
         """Rewrites the document after a change of the cluster secret, wrapping the data key with the new secret."""
         deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
         await self._compare_and_swap(lambda directory: directory, deadline, rewrap=True)
@@ -343,7 +343,7 @@ class DirectoryReplica:
     ) -> Directory:
         async with self._changing:
             while self._clock.monotonic() < deadline:
-                base = await self.read_latest(deadline=deadline)
+                base = await self.read_fresh_snapshot(deadline=deadline)
                 directory = modify(base.directory)
                 if directory is base.directory and not (rewrap and self._rewrap):
                     return directory
@@ -351,7 +351,7 @@ class DirectoryReplica:
                     IDENTITIES
                 ):  # older nodes identify owners by user name only
                     directory = assign_owner_names(base.directory, directory)
-                self._check_feature_level(base.directory, directory)
+                self._check_format_supported(base.directory, directory)
                 data_key = base.data_key or self._cipher.new_data_key()
                 data = self._cipher.encrypt(directory, data_key)
                 if len(data) > limits.IDENTITY_DOCUMENT_BYTES:
@@ -369,14 +369,14 @@ class DirectoryReplica:
                 break
             else:
                 raise Unavailable("the IAM directory kept changing concurrently; try again")
-        for policy, warnings in new_policy_warnings(base.directory, directory).items():
+        for policy, warnings in changed_policy_warnings(base.directory, directory).items():
             self._log.warning("policy has warnings", policy=policy, doubts=warnings)
-        await self._notify_quorum(written.version, deadline)
+        await self._announce_version_to_quorum(written.version, deadline)
         return directory
 
-    def _check_feature_level(self, old: Directory, new: Directory) -> None:
+    def _check_format_supported(self, old: Directory, new: Directory) -> None:
         """Rejects a format that some nodes cannot read, because they could then authenticate only root."""
-        if (needed := required_format(new)) > required_format(old):
+        if (needed := oldest_sufficient_format(new)) > oldest_sufficient_format(old):
             self.require_feature_level({2: IDENTITIES, 3: KEYS, 4: MINIO_POLICIES}[needed])
 
     def require_feature_level(self, level: int) -> None:
@@ -384,7 +384,7 @@ class DirectoryReplica:
         if nodes := self._nodes_below_level(level):
             raise NodesTooOld(level, nodes)
 
-    async def _notify_quorum(self, version: int, deadline: float) -> None:
+    async def _announce_version_to_quorum(self, version: int, deadline: float) -> None:
         others_needed = self.nodes // 2
         until = min(deadline, self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S)
         applied = await self._broadcaster.broadcast(version, needed=others_needed, deadline=until)
@@ -398,23 +398,23 @@ class DirectoryReplica:
         return -1 if self.snapshot is None else self.snapshot.version
 
     # ---- notifications from peers ---------------------------------------------------------------------
-    async def handle_announcement(self, payload: bytes) -> bytes:
+    async def handle_version_announcement(self, payload: bytes) -> bytes:
         """Applies a change that a peer announced, and responds with this node's version."""
-        version = decode_announcement(payload)
+        version = decode_version_announcement(payload)
         deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
         found = await self.wait_for_version(version, deadline=deadline)
-        return encode_announcement(found.version)
+        return encode_version_announcement(found.version)
 
 
-def encode_announcement(version: int) -> bytes:
+def encode_version_announcement(version: int) -> bytes:
     return msgspec.msgpack.encode(version)
 
 
 def confirms_version(response: bytes, version: int) -> bool:
-    return decode_announcement(response) >= version
+    return decode_version_announcement(response) >= version
 
 
-def decode_announcement(payload: bytes) -> int:
+def decode_version_announcement(payload: bytes) -> int:
     try:
         return msgspec.msgpack.decode(payload, type=int)
     except msgspec.DecodeError as error:

@@ -36,14 +36,14 @@ from node.identity.interfaces import DirectoryCopyStore, VersionBroadcaster
 from node.identity.key_usage import KeyUsageTracker
 from node.identity.mfa_verifier import MfaVerifier
 from node.identity.replica import DirectoryReplica, DirectorySnapshot
-from node.identity.service_roles import ServiceRoles
+from node.identity.service_roles import ServiceRoleProvider
 from node.identity.sessions import SessionTokenService
 from node.observe.metrics.identity import IdentityMetrics
 from node.runtime.interfaces import Clock, CpuExecutor, Rng
 
 
 class IdentityService:
-    """A node's authentication and authorization service. `changes` modifies the directory."""
+    """A node's authentication and authorization service. `directory_writer` modifies the directory."""
 
     def __init__(
         self,
@@ -65,10 +65,10 @@ class IdentityService:
         self.key_usage = uses
         self._callers: dict[str, Credential] = {}
         self._callers_of: DirectorySnapshot | None = None
-        self.changes = DirectoryWriter(root_user, replica, clock, rng)
+        self.directory_writer = DirectoryWriter(root_user, replica, clock, rng)
         self.mfa_verifier = MfaVerifier(replica, clock)
-        self.service_roles = ServiceRoles(replica)
-        self.sessions = SessionTokenService(
+        self.service_roles = ServiceRoleProvider(replica)
+        self.token_service = SessionTokenService(
             self.derive_session_keys("temporary credentials"),
             self.get_credential,
             replica,
@@ -87,8 +87,8 @@ class IdentityService:
         """Sets the cluster's node count, a majority of which must apply each change."""
         self.replica.nodes = nodes
 
-    async def handle_announcement(self, payload: bytes) -> bytes:
-        return await self.replica.handle_announcement(payload)
+    async def handle_version_announcement(self, payload: bytes) -> bytes:
+        return await self.replica.handle_version_announcement(payload)
 
     # ---- authentication -------------------------------------------------------------------------------
     async def authenticate(
@@ -142,7 +142,7 @@ class IdentityService:
 
     async def _get_signer_credential(self, auth: Authentication, deadline: float) -> Credential:
         if auth.session_token:
-            return await self.sessions.verify_token(
+            return await self.token_service.verify_token(
                 auth.access_key, auth.session_token, deadline=deadline
             )
         return await self.get_credential(auth.access_key, deadline=deadline)
@@ -154,12 +154,12 @@ class IdentityService:
         """
         if access_key == self._root.caller.access_key:
             return self._root
-        snapshot = await self.replica.get_current(deadline=deadline)
+        snapshot = await self.replica.get_current_snapshot(deadline=deadline)
         found = self._find_credential(snapshot, access_key)
         if found is None or self._is_expired(found):
             # Another node may have just created the key, so only a fresh read can reject it.
             found = self._find_credential(
-                await self.replica.read_latest(deadline=deadline), access_key
+                await self.replica.read_fresh_snapshot(deadline=deadline), access_key
             )
         if found is None or self._is_expired(found):
             raise AuthError(
@@ -188,7 +188,7 @@ class IdentityService:
 
     async def flush_key_usage(self, *, deadline: float) -> None:
         directory = await self.get_directory(deadline=deadline)
-        await self.key_usage.flush(directory.all_key_ids, deadline=deadline)
+        await self.key_usage.flush(directory.all_access_key_ids, deadline=deadline)
 
     def _find_credential(self, snapshot: DirectorySnapshot, access_key: str) -> Credential | None:
         if self._callers_of is not snapshot:
@@ -206,7 +206,7 @@ class IdentityService:
         return found
 
     # ---- authorization --------------------------------------------------------------------------------
-    def decide(
+    def evaluate_policies(
         self,
         caller: Caller,
         action: str,
@@ -249,27 +249,27 @@ class IdentityService:
     def is_allowed(
         self, caller: Caller, action: str, resource_arn: str, context: Mapping[str, ContextValue]
     ) -> bool:
-        return self.decide(caller, action, resource_arn, context) is Decision.ALLOW
+        return self.evaluate_policies(caller, action, resource_arn, context) is Decision.ALLOW
 
     async def resolve_principals(
         self, document: PolicyDocument, *, deadline: float
     ) -> ids.ResolvedPrincipals:
         """Resolves a policy's principals to ids. Raises Unavailable if the directory cannot be read."""
-        snapshot = await self.replica.get_current(deadline=deadline)
+        snapshot = await self.replica.get_current_snapshot(deadline=deadline)
         found = ids.resolve_principals(snapshot.directory, document)
         if found.missing:  # another node may have just created them
-            snapshot = await self.replica.read_latest(deadline=deadline)
+            snapshot = await self.replica.read_fresh_snapshot(deadline=deadline)
             found = ids.resolve_principals(snapshot.directory, document)
         return found
 
-    def render_policy(self, text: str, principals: Ids) -> str:
+    def refresh_principal_names(self, text: str, principals: Ids) -> str:
         return ids.refresh_principal_names(self._directory, text, principals)
 
     async def get_owner_name(self, canonical_id: str, *, deadline: float) -> str:
         """Returns the name for a canonical id, or "". Raises Unavailable if the directory cannot be read."""
-        snapshot = await self.replica.get_current(deadline=deadline)
+        snapshot = await self.replica.get_current_snapshot(deadline=deadline)
         if canonical_id not in snapshot.directory.names_by_canonical_id:
-            snapshot = await self.replica.read_latest(deadline=deadline)
+            snapshot = await self.replica.read_fresh_snapshot(deadline=deadline)
         return snapshot.directory.names_by_canonical_id.get(canonical_id, "")
 
     # ---- sessions -------------------------------------------------------------------------------------
@@ -291,16 +291,16 @@ class IdentityService:
         return self.replica.snapshot is not None
 
     @property
-    def lag_s(self) -> float:
+    def directory_lag_s(self) -> float:
         return self.replica.lag_s
 
     @property
-    def problem(self) -> str:
+    def directory_error_message(self) -> str:
         """Why this node cannot open the stored directory, or "" if it can."""
         return self.replica.problem
 
     async def get_directory(self, *, deadline: float) -> Directory:
-        return (await self.replica.get_current(deadline=deadline)).directory
+        return (await self.replica.get_current_snapshot(deadline=deadline)).directory
 
 
 _EMPTY = Directory()
@@ -309,7 +309,7 @@ _EMPTY = Directory()
 async def derive_node_keks(
     settings: Settings, cluster_id: bytes, cpu: CpuExecutor, snapshot: tuple[bytes, ...] = ()
 ) -> KeyEncryptionKeys:
-    """Derives the keys that `create_identity` needs. `snapshot` has those that another local process derived."""
+    """Derives the node's key-encryption keys. `snapshot` has those that another local process derived."""
     secrets = settings.cluster_secret, settings.previous_cluster_secret
     current, previous = (secret.value if secret else None for secret in secrets)
     return await derive_keks(
@@ -317,7 +317,7 @@ async def derive_node_keks(
     )
 
 
-def create_identity(
+def create_identity_service(
     settings: Settings,
     cluster_id: bytes,
     nodes: int,

@@ -14,16 +14,16 @@ from node.identity.sessions import assumed_role_arn
 S3 = "s3.amazonaws.com"  # the service principal in trust policies and iam:PassedToService
 
 
-class ServiceRoles:
+class ServiceRoleProvider:
     def __init__(self, replica: DirectoryReplica) -> None:
         self._replica = replica
 
     async def find_role_id(self, arn: str, *, deadline: float) -> str:
         """Returns the id of the role with this ARN, or "". Raises AccessDenied if the role does not trust S3."""
-        snapshot = await self._replica.get_current(deadline=deadline)
+        snapshot = await self._replica.get_current_snapshot(deadline=deadline)
         identifier = ids.find_role_id(snapshot.directory, arn)
         if not identifier:  # another node may have just created it
-            snapshot = await self._replica.read_latest(deadline=deadline)
+            snapshot = await self._replica.read_fresh_snapshot(deadline=deadline)
             identifier = ids.find_role_id(snapshot.directory, arn)
         if identifier and _build_role_principal(snapshot.directory, identifier) is None:
             raise AuthError("AccessDenied", f"The role {arn} does not trust {S3}")
@@ -31,7 +31,7 @@ class ServiceRoles:
 
     async def assume_role(self, identifier: str, *, deadline: float) -> Caller | None:
         """Returns a caller for S3 in the role, or None if the role was deleted or no longer trusts S3."""
-        snapshot = await self._replica.get_current(deadline=deadline)
+        snapshot = await self._replica.get_current_snapshot(deadline=deadline)
         principal = _build_role_principal(snapshot.directory, identifier)
         if principal is None:
             return None

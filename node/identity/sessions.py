@@ -23,7 +23,7 @@ from iam.secrets import (
     generate_access_key_id,
     generate_secret_key,
 )
-from iam.session import Session, compute_parent_mac, open_session, seal_session
+from iam.session import Session, compute_parent_key_mac, open_session, seal_session
 from node.identity.callers import Caller, Credential
 from node.identity.replica import DirectoryReplica
 from node.runtime.interfaces import Clock, Rng
@@ -59,7 +59,7 @@ class SessionTokenService:
         """Issues a session with the caller's own permissions, and returns it with its token."""
         parent = await self._find(caller.access_key, deadline=deadline)
         session = self._new_session(duration_s)
-        proof = compute_parent_mac(parent.secret, session.access_key_id)
+        proof = compute_parent_key_mac(parent.secret, session.access_key_id)
         return self._issue_token(session, mfa_s=mfa_s, parent=caller.access_key, proof=proof)
 
     def issue_for_role(
@@ -112,11 +112,11 @@ class SessionTokenService:
         if self._clock.now() >= session.expires_s:
             raise AuthError("ExpiredToken", "The provided token has expired.")
         if session.parent:
-            return await self._resolve_parent_key(session, deadline)
-        snapshot = await self._replica.get_current(deadline=deadline)
+            return await self._build_credential_from_parent(session, deadline)
+        snapshot = await self._replica.get_current_snapshot(deadline=deadline)
         principal = _find_role_principal(snapshot.directory, session)
         if principal is None:  # another node may have just created the role
-            snapshot = await self._replica.read_latest(deadline=deadline)
+            snapshot = await self._replica.read_fresh_snapshot(deadline=deadline)
             principal = _find_role_principal(snapshot.directory, session)
         if principal is None:
             raise _invalid_token_error()
@@ -133,13 +133,13 @@ class SessionTokenService:
                 self._opened[token] = session
         return session
 
-    async def _resolve_parent_key(self, session: Session, deadline: float) -> Credential:
+    async def _build_credential_from_parent(self, session: Session, deadline: float) -> Credential:
         try:
             parent = await self._find(session.parent, deadline=deadline)
         except AuthError:
             raise _invalid_token_error() from None
         if not hmac.compare_digest(
-            session.proof, compute_parent_mac(parent.secret, session.access_key_id)
+            session.proof, compute_parent_key_mac(parent.secret, session.access_key_id)
         ):
             raise _invalid_token_error()
         principal = msgspec.structs.replace(

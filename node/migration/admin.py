@@ -93,7 +93,7 @@ class MigrationAdmin:
         token = ""
         while True:
             query = (("continuation-token", token),) if token else ()
-            response = await source.bucket.request("GET", "", query, max_bytes=16 * MIB)
+            response = await source.bucket.send_request("GET", "", query, max_bytes=16 * MIB)
             if response.status != 200:
                 raise CodedError("SourceRefuses", f"{target} {error_from_response(response)}")
             root = parse_xml(response.body)
@@ -110,11 +110,11 @@ class MigrationAdmin:
                 )
 
     async def plan(
-        self, scope: Scope, caller: Caller, wanted: models.NewMigration, *, deadline: float
+        self, scope: Scope, caller: Caller, options: models.NewMigration, *, deadline: float
     ) -> models.MigrationPlan:
-        plan = await self._build_plan(scope, caller, wanted, deadline)
+        plan = await self._build_plan(scope, caller, options, deadline)
         return models.MigrationPlan(
-            bucket=wanted.into or wanted.bucket,
+            bucket=options.into or options.bucket,
             source=plan.source.name,
             versioned=plan.source.versioned,
             carried=plan.drafted.carried,
@@ -126,14 +126,16 @@ class MigrationAdmin:
         )
 
     async def _build_plan(
-        self, scope: Scope, caller: Caller, wanted: models.NewMigration, deadline: float
+        self, scope: Scope, caller: Caller, options: models.NewMigration, deadline: float
     ) -> _MigrationPlan:
         self._require_feature_level(MIGRATIONS)  # an older node would return 404 for uncopied keys
-        into = wanted.into or wanted.bucket
+        into = options.into or options.bucket
         check_bucket_name(into)
-        await self._check_name_available(into, f"{wanted.target}/{wanted.bucket}", caller, deadline)
+        await self._check_bucket_name_available(
+            into, f"{options.target}/{options.bucket}", caller, deadline
+        )
         plan = await self._inspect_source(
-            scope, caller, wanted.target, (wanted.bucket, into), deadline
+            scope, caller, options.target, (options.bucket, into), deadline
         )
         await _check_source_access(plan.source)
         return plan
@@ -150,7 +152,7 @@ class MigrationAdmin:
         )
         return _MigrationPlan(source, found, of_minio)
 
-    async def _check_name_available(
+    async def _check_bucket_name_available(
         self, into: str, source_path: str, caller: Caller, deadline: float
     ) -> None:
         """Checks that the bucket name is unused, or was created by an interrupted start of this migration."""
@@ -162,18 +164,18 @@ class MigrationAdmin:
             raise _bucket_exists_error(into)
 
     async def start(
-        self, scope: Scope, caller: Caller, wanted: models.NewMigration, *, deadline: float
+        self, scope: Scope, caller: Caller, options: models.NewMigration, *, deadline: float
     ) -> models.Migration:
         """Starts a migration. All validation happens before anything is created."""
-        into = wanted.into or wanted.bucket
-        plan = await self._build_plan(scope, caller, wanted, deadline)
-        accepted = _check_losses_accepted(plan, wanted)
-        if plan.drafted.master_key:
-            await self._create_key(plan.drafted.master_key, deadline)
+        into = options.into or options.bucket
+        plan = await self._build_plan(scope, caller, options, deadline)
+        accepted = _check_setting_losses_accepted(plan, options)
+        if plan.drafted.default_master_key_id:
+            await self._create_key(plan.drafted.default_master_key_id, deadline)
         job = Job(
             bucket=into,
-            target=wanted.target,
-            source=wanted.bucket,
+            target=options.target,
+            source=options.bucket,
             versioned=plan.source.versioned and VERSIONING in plan.drafted.settings,
             begun_s=self._clock.now(),
             accepted=accepted,
@@ -188,7 +190,7 @@ class MigrationAdmin:
             )
         except BucketAlreadyExists:
             try:
-                await self._check_name_available(into, job.source_path, caller, deadline)
+                await self._check_bucket_name_available(into, job.source_path, caller, deadline)
             except ClientError:
                 with suppress(HoldfastError):  # otherwise the worker deletes it later
                     await self._job_store.delete(into, deadline=deadline)
@@ -213,7 +215,7 @@ class MigrationAdmin:
         return job
 
     async def list_migrations(self, *, deadline: float) -> tuple[models.Migration, ...]:
-        names = await self._job_store.list_buckets(deadline=deadline)
+        names = await self._job_store.list_migrating_buckets(deadline=deadline)
         found = [await self._job_store.read(name, deadline=deadline) for name in names]
         return tuple(self._describe_job(job) for job in found if job is not None)
 
@@ -232,7 +234,7 @@ class MigrationAdmin:
         caller: Caller,
         bucket: str,
         task: str,
-        wanted: MigrationTaskOptions,
+        options: MigrationTaskOptions,
         *,
         deadline: float,
     ) -> models.Migration:
@@ -243,37 +245,41 @@ class MigrationAdmin:
         if task not in (*TaskKind,):
             raise CodedError("InvalidRequest", f"{task[:100]} is none of {', '.join(TaskKind)}")
         work = TaskKind(task)
-        _check_loss_names(wanted.accept_losses)
+        _check_accept_loss_values(options.accept_losses)
         if work is TaskKind.REPAIR:
             self._require_feature_level(RECHECKS)  # an older node could not read the document
         job = await self._job_store.read(bucket, deadline=deadline)
-        if job is None and wanted.target and work in COMPARISONS:
-            job = await self._create_verify_job(caller, bucket, wanted, deadline)
+        if job is None and options.target and work in COMPARISONS:
+            job = await self._create_post_migration_job(caller, bucket, options, deadline)
         if job is None:
             raise _no_migration_error(bucket)
-        _check_task_allowed(job, work, wanted)
+        _check_task_allowed(job, work, options)
         plan, differing = None, None
         if work not in (TaskKind.COPY, TaskKind.SWITCH):
-            plan, differing = await self._compare_settings(scope, caller, job, deadline)
+            plan, differing = await self._compare_bucket_settings(scope, caller, job, deadline)
         info = await self._objects.head_bucket(bucket, deadline=deadline)
 
         def request(now: Job) -> Job:
-            _check_task_allowed(now, work, wanted)
-            accepted = tuple(dict.fromkeys((*now.accepted, *wanted.accept_losses)))
+            _check_task_allowed(now, work, options)
+            accepted = tuple(dict.fromkeys((*now.accepted, *options.accept_losses)))
             now = _with(now, accepted=accepted)
             if differing is not None:
-                lines = tuple(_format_loss(loss) for loss in differing if loss.name not in accepted)
+                lines = tuple(
+                    _format_unsupported_setting(loss)
+                    for loss in differing
+                    if loss.name not in accepted
+                )
                 now = _with(now, settings=lines)
             if plan is not None:  # versioning may have been enabled on both sides since the start
                 has_versions = plan.source.versioned and VERSIONING in info.settings
                 now = _with(now, versioned=now.versioned or has_versions, of_minio=plan.of_minio)
             if work is TaskKind.REPAIR:
-                now = _with(now, prefix=wanted.prefix)
-            return jobs.queue_task(now, work)
+                now = _with(now, prefix=options.prefix)
+            return jobs.queue_task_if_absent(now, work)
 
         return await self._update_job(bucket, request, deadline)
 
-    async def _compare_settings(
+    async def _compare_bucket_settings(
         self, scope: Scope, caller: Caller, job: Job, deadline: float
     ) -> tuple[_MigrationPlan | None, list[UnsupportedSetting]]:
         """A failure counts as a difference that cannot be accepted, and does not stop the rest of the task."""
@@ -286,8 +292,8 @@ class MigrationAdmin:
         info = await self._objects.head_bucket(job.bucket, deadline=deadline)
         return plan, diff_settings(plan.drafted, info.settings)
 
-    async def _create_verify_job(
-        self, caller: Caller, bucket: str, wanted: MigrationTaskOptions, deadline: float
+    async def _create_post_migration_job(
+        self, caller: Caller, bucket: str, options: MigrationTaskOptions, deadline: float
     ) -> Job:
         """Creates the record for comparing a bucket whose migration has ended. The bucket itself is not changed."""
         self._require_feature_level(RECHECKS)  # an older node would not know that it must not copy
@@ -300,14 +306,14 @@ class MigrationAdmin:
                 "OperationAborted",
                 f"The start of the migration of {bucket} was interrupted: start it again.",
             )
-        name = wanted.source_bucket or bucket
-        versioned = await is_versioned(self._sources.for_target(wanted.target, name))
+        name = options.source_bucket or bucket
+        versioned = await is_versioned(self._sources.for_target(options.target, name))
         await _check_source_access(
-            self._sources.for_target(wanted.target, name, versioned=versioned)
+            self._sources.for_target(options.target, name, versioned=versioned)
         )
         job = Job(
             bucket=bucket,
-            target=wanted.target,
+            target=options.target,
             source=name,
             versioned=versioned,
             begun_s=max(self._clock.now(), info.created_s),
@@ -322,7 +328,7 @@ class MigrationAdmin:
         """Ends the migration. Raises NotProven if the bucket has not passed verification, unless `force` is set."""
 
         def end(job: Job) -> Job:
-            if not force and (why := self._unverified_reason(job)):
+            if not force and (why := self._reason_cannot_finish(job)):
                 raise CodedError(
                     "NotProven",
                     f"{bucket} has not passed verification: {why}. Run `holdfast migrate "
@@ -345,25 +351,27 @@ class MigrationAdmin:
         if nodes := self._nodes_below_level(level):
             raise NodesTooOld(level, nodes)
 
-    def _unverified_reason(self, job: Job) -> str:
+    def _reason_cannot_finish(self, job: Job) -> str:
         """Returns why the migration cannot finish, or "". Ending a recheck needs no verification."""
         return (
             ""
             if job.recheck
-            else jobs.unverified_reason(job, complete=not self._nodes_below_level(RECHECKS))
+            else jobs.reason_not_verified(job, complete=not self._nodes_below_level(RECHECKS))
         )
 
     def _describe_job(self, job: Job) -> models.Migration:
-        return _to_api_migration(job, self._unverified_reason(job))
+        return _to_api_migration(job, self._reason_cannot_finish(job))
 
 
-def _check_losses_accepted(plan: _MigrationPlan, wanted: models.NewMigration) -> tuple[str, ...]:
+def _check_setting_losses_accepted(
+    plan: _MigrationPlan, options: models.NewMigration
+) -> tuple[str, ...]:
     """Returns the names of the plan's losses. Raises CodedError unless the operator has accepted each."""
-    _check_loss_names(wanted.accept_losses)
+    _check_accept_loss_values(options.accept_losses)
     refused = [
         loss
         for loss in plan.drafted.losses
-        if loss.name not in wanted.accept_losses and (loss.name in CRITICAL or not wanted.accept)
+        if loss.name not in options.accept_losses and (loss.name in CRITICAL or not options.accept)
     ]
     if refused:
         missing = ", ".join(dict.fromkeys(loss.name for loss in refused))
@@ -373,28 +381,28 @@ def _check_losses_accepted(plan: _MigrationPlan, wanted: models.NewMigration) ->
             f"To start anyway, accept these losses by name: {missing}.",
         )
     names = [loss.name for loss in plan.drafted.losses]
-    return tuple(dict.fromkeys(names + [ATTRIBUTES] * (ATTRIBUTES in wanted.accept_losses)))
+    return tuple(dict.fromkeys(names + [ATTRIBUTES] * (ATTRIBUTES in options.accept_losses)))
 
 
-def _format_loss(loss: UnsupportedSetting) -> str:
+def _format_unsupported_setting(loss: UnsupportedSetting) -> str:
     return f"bucket {loss}" + (f" (--accept-loss {loss.name})" if loss.name else "")
 
 
-def _check_task_allowed(job: Job, task: TaskKind, wanted: MigrationTaskOptions) -> None:
+def _check_task_allowed(job: Job, task: TaskKind, options: MigrationTaskOptions) -> None:
     """Raises CodedError if the request does not fit the migration."""
-    source_path = f"{wanted.target}/{wanted.source_bucket or job.bucket}"
+    source_path = f"{options.target}/{options.source_bucket or job.bucket}"
     is_repairing = TaskKind.REPAIR in job.wanted or (
-        job.task is TaskKind.REPAIR and not job.is_idle
+        job.task is TaskKind.REPAIR and not job.is_between_tasks
     )
     refusals = {
         "its migration is being finished": job.ends,
-        f"its source is {job.source_path}": wanted.target and source_path != job.source_path,
+        f"its source is {job.source_path}": options.target and source_path != job.source_path,
         "its migration has ended, so it can only be verified and repaired": (
             job.recheck and task not in (*COMPARISONS, TaskKind.REPAIR)
         ),
-        "only a repair takes a prefix": wanted.prefix and task is not TaskKind.REPAIR,
+        "only a repair takes a prefix": options.prefix and task is not TaskKind.REPAIR,
         "a repair with another prefix is in progress": (
-            task is TaskKind.REPAIR and is_repairing and wanted.prefix != job.prefix
+            task is TaskKind.REPAIR and is_repairing and options.prefix != job.prefix
         ),
     }
     for reason, applies in refusals.items():
@@ -402,7 +410,7 @@ def _check_task_allowed(job: Job, task: TaskKind, wanted: MigrationTaskOptions) 
             raise CodedError("OperationAborted", f"{job.bucket}: {reason}.")
 
 
-def _check_loss_names(names: tuple[str, ...]) -> None:
+def _check_accept_loss_values(names: tuple[str, ...]) -> None:
     known = (*LOSS_NAMES, ATTRIBUTES)
     for name in names:
         if name not in known:
@@ -448,7 +456,7 @@ def _bucket_exists_error(bucket: str) -> CodedError:
     )
 
 
-def _to_api_migration(job: Job, unproven: str) -> models.Migration:
+def _to_api_migration(job: Job, unverified_reason: str) -> models.Migration:
     versions_per_s, bytes_per_s = jobs.recent_throughput(job)
     return models.Migration(
         bucket=job.bucket,
@@ -459,7 +467,7 @@ def _to_api_migration(job: Job, unproven: str) -> models.Migration:
         wanted=job.wanted,
         whole=job.whole,
         waits=job.waits,
-        unproven=unproven,
+        unproven=unverified_reason,
         accepted=job.accepted,
         recheck=job.recheck,
         versions=job.tally.versions,
@@ -482,7 +490,7 @@ def _to_api_state(job: Job) -> models.MigrationState:
         return "paused"
     if job.waits:
         return "waiting"
-    return "resting" if job.is_idle and not job.wanted else "working"
+    return "resting" if job.is_between_tasks and not job.wanted else "working"
 
 
 def _to_api_report(report: TaskReport) -> models.MigrationReport:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from node.model.cold_storage import STANDARD, headers_without_storage_state
+from node.model.cold_storage import STANDARD, headers_without_class_and_restore
 from node.model.encryption import KEY_ID, METHOD, SseMethod
-from node.model.object_lock_rules import ObjectLockState, initial_protection, parse_protection
+from node.model.object_lock_rules import ObjectLockState, initial_lock_state, parse_lock_state
 from node.protocol import record as records
 from node.protocol.record import CLASS_HEADER, Record
 
@@ -49,7 +49,7 @@ def is_encryption_preserved(source: Record, local: Record) -> bool:
 
 
 def _comparable_headers(record: Record) -> Mapping[str, str]:
-    headers = headers_without_storage_state(record)
+    headers = headers_without_class_and_restore(record)
     if headers.get("content-type") in _UNTYPED:
         del headers["content-type"]
     return headers
@@ -65,7 +65,7 @@ def _storage_class_matches(source: Record, local: Record) -> bool:
     return theirs == ours or ours not in (STANDARD, _REDUCED)
 
 
-def is_same_protection(first: ObjectLockState, second: ObjectLockState, now_s: float) -> bool:
+def is_same_lock_state(first: ObjectLockState, second: ObjectLockState, now_s: float) -> bool:
     """Servers differ in the precision of dates, and in whether they report a retention that has ended."""
 
     def effective(one: ObjectLockState) -> tuple[object, ...]:
@@ -75,18 +75,18 @@ def is_same_protection(first: ObjectLockState, second: ObjectLockState, now_s: f
     return effective(first) == effective(second)
 
 
-def last_synced_protection(record: Record) -> ObjectLockState:
+def last_synced_lock_state(record: Record) -> ObjectLockState:
     """Returns the last protection that both sides had. The side that differs from it is the one that changed."""
     return (
-        parse_protection(record.system[_AGREED])
+        parse_lock_state(record.system[_AGREED])
         if _AGREED in record.system
-        else initial_protection(record)
+        else initial_lock_state(record)
     )
 
 
-def record_synced_protection(protection: ObjectLockState) -> Callable[[Record], Record]:
+def synced_lock_state_updater(protection: ObjectLockState) -> Callable[[Record], Record]:
     def note(record: Record) -> Record:
-        if protection == last_synced_protection(record):
+        if protection == last_synced_lock_state(record):
             return record
         return records.replace(record, system={**record.system, _AGREED: str(protection)})
 

@@ -44,7 +44,7 @@ class PlannedSettings:
     losses: tuple[UnsupportedSetting, ...]
 
     @property
-    def master_key(self) -> str:
+    def default_master_key_id(self) -> str:
         """The master key that default encryption names, or ""."""
         return self.settings.get(DEFAULT_ENCRYPTION, "").partition(" ")[2]
 
@@ -64,7 +64,7 @@ async def plan_settings(
     Raises TargetFailed if the source is unreachable, and AuthError if the caller may not apply a setting here.
     """
     source_name, bucket = names
-    responses = await asyncio.gather(*(_get_setting(source, setting) for setting in SETTINGS))
+    responses = await asyncio.gather(*(_fetch_setting(source, setting) for setting in SETTINGS))
     draft = DryRunStore(services)
     await draft.client.create_bucket(scope, caller, bucket, deadline=deadline)
 
@@ -84,7 +84,9 @@ async def plan_settings(
             elif (root := _parse_setting(setting, response)) is not None:
                 return await foreign.apply_setting(setting, root, put)
         except ClientError as error:
-            return [foreign.unsupported_setting(setting, f"cannot be read at the source ({error})")]
+            return [
+                foreign.describe_unsupported(setting, f"cannot be read at the source ({error})")
+            ]
         return []
 
     carried, losses = list[str](), list[UnsupportedSetting]()
@@ -105,7 +107,7 @@ async def plan_settings(
 
 async def is_versioned(source: SourceBucket) -> bool:
     """Returns whether versioning is or was enabled. Raises CodedError if the keys or the bucket are wrong."""
-    response = await _get_setting(source, foreign.VERSIONING)
+    response = await _fetch_setting(source, foreign.VERSIONING)
     if response.status in (401, 403, 404):
         raise CodedError("SourceRefuses", f"{source.name} {error_from_response(response)}")
     try:
@@ -116,12 +118,16 @@ async def is_versioned(source: SourceBucket) -> bool:
 
 async def is_minio(source: SourceBucket) -> bool:
     """A proxy replaces the Server header, but passes on the headers in which MinIO explains a failed HEAD."""
-    response = await source.bucket.request("HEAD", "holdfast-probe", (("versionId", "invalid"),))
+    response = await source.bucket.send_request(
+        "HEAD", "holdfast-probe", (("versionId", "invalid"),)
+    )
     return response.headers.get("server") == "MinIO" or "x-minio-error-code" in response.headers
 
 
-async def _get_setting(source: SourceBucket, setting: SettingKind) -> HttpResponse:
-    return await source.bucket.request("GET", "", ((setting.query, ""),), max_bytes=_RESPONSE_BYTES)
+async def _fetch_setting(source: SourceBucket, setting: SettingKind) -> HttpResponse:
+    return await source.bucket.send_request(
+        "GET", "", ((setting.query, ""),), max_bytes=_RESPONSE_BYTES
+    )
 
 
 def _read_setting_body(response: HttpResponse) -> bytes:
@@ -141,7 +147,7 @@ def _parse_setting(setting: SettingKind, response: HttpResponse) -> Element | No
     if not body:
         return None
     root = foreign.parse_xml(body)
-    if foreign.has_settings(setting, root) and root.tag != _LISTING:
+    if foreign.document_has_settings(setting, root) and root.tag != _LISTING:
         return root
     if root.tag in ("html", "Error"):
         raise CodedError("SourceRefuses", f"returned an <{root.tag}> document")
@@ -156,7 +162,7 @@ def _parse_policy(response: HttpResponse) -> bytes:
 async def _fetch_quota(source: SourceBucket) -> str:
     """Returns the quota as MinIO, RustFS and Holdfast report it, or "". S3 has no quotas."""
     try:
-        response = await source.bucket.admin_request("get-bucket-quota")
+        response = await source.bucket.send_minio_admin_request("get-bucket-quota")
         reported = msgspec.json.decode(response.body, type=dict[str, object])
     except (TargetFailed, msgspec.DecodeError):
         return ""
@@ -169,19 +175,21 @@ async def _fetch_quota(source: SourceBucket) -> str:
     return response.body.decode() if response.status == 200 and is_set else ""
 
 
-def diff_settings(wanted: PlannedSettings, here: Mapping[str, str]) -> list[UnsupportedSetting]:
+def diff_settings(
+    planned: PlannedSettings, local_settings: Mapping[str, str]
+) -> list[UnsupportedSetting]:
     """Returns the settings in which the bucket here differs from the source, including those that are lost."""
-    found = list(wanted.losses)
+    found = list(planned.losses)
     lost = {loss.name for loss in found}
-    compared = [(s.name, s.title, _setting_key(s)) for s in SETTINGS if s.operation]
+    compared = [(s.name, s.title, _stored_setting_name(s)) for s in SETTINGS if s.operation]
     for name, title, key in (*compared, (foreign.QUOTA, "quota", QUOTA)):
-        if name in lost or _normalize_setting(wanted.settings.get(key)) == _normalize_setting(
-            here.get(key)
+        if name in lost or _normalize_setting(planned.settings.get(key)) == _normalize_setting(
+            local_settings.get(key)
         ):
             continue
-        if key not in here:
+        if key not in local_settings:
             reason = "is set at the source and not here"
-        elif key not in wanted.settings:
+        elif key not in planned.settings:
             reason = "is set here and not at the source"
         else:
             reason = "differs from the source"
@@ -189,7 +197,7 @@ def diff_settings(wanted: PlannedSettings, here: Mapping[str, str]) -> list[Unsu
     return found
 
 
-def _setting_key(setting: SettingKind) -> str:
+def _stored_setting_name(setting: SettingKind) -> str:
     return OBJECT_LOCK if setting is foreign.OBJECT_LOCK else setting.query
 
 

@@ -30,33 +30,38 @@ class MigrationCleanup:
         self._lister = lister
         self._clock = clock
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
     async def run(self, job: Job) -> None:
         try:
             info = await self._objects.configure_bucket(
-                job.bucket, _clear_migration_setting, at_once=True, deadline=self._deadline()
+                job.bucket, _clear_migration_setting, at_once=True, deadline=self._new_deadline()
             )
         except NoSuchBucket:
             pass
         else:
             if VERSIONING not in info.settings:
                 await self._remove_delete_markers(job.bucket)
-        await self._job_store.clear_all_deletions(job.bucket, deadline=self._deadline())
-        await self._job_store.delete(job.bucket, deadline=self._deadline())
+        await self._job_store.clear_all_client_deletions(job.bucket, deadline=self._new_deadline())
+        await self._job_store.delete(job.bucket, deadline=self._new_deadline())
 
     async def _remove_delete_markers(self, bucket: str) -> None:
-        """Deletes the delete markers that `VersionImporter.delete_with_marker` left in an unversioned bucket."""
+        """Deletes the delete markers that `VersionImporter.delete_and_block_recopy` left in an unversioned bucket."""
         after: bytes | None = b""
         while after is not None:
             entries, after = await self._lister.list_entries(
-                bucket, prefix=b"", after=after, limit=1000, markers=True, deadline=self._deadline()
+                bucket,
+                prefix=b"",
+                after=after,
+                limit=1000,
+                markers=True,
+                deadline=self._new_deadline(),
             )
             for entry in entries:
                 if entry.kind == RecordKind.MARKER:
                     await remove_delete_marker(
-                        self._objects, bucket, entry.key.decode(), self._deadline()
+                        self._objects, bucket, entry.key.decode(), self._new_deadline()
                     )
 
 
@@ -69,4 +74,4 @@ async def remove_delete_marker(
         return record.kind == RecordKind.MARKER
 
     with suppress(PreconditionFailed):
-        await objects.expire(bucket, key, "", is_marker, deadline=deadline)
+        await objects.expire_version(bucket, key, "", is_marker, deadline=deadline)

@@ -18,20 +18,20 @@ from node.migration.importer import (
     ETAG,
     LOST,
     VersionImporter,
-    is_legacy_copy,
-    mark_legacy_copy_checked,
+    is_copy_by_older_release,
+    mark_old_copy_as_checked,
 )
 from node.migration.source import SourceBucket, SourceChanged, SourceReader
-from node.migration.source_metadata import preserved_headers, required_encryption
+from node.migration.source_metadata import encryption_for_copy, headers_for_copy
 from node.migration.source_parts import part_count_from_etag
 from node.migration.source_versions import SourceVersion
 from node.model import cold_storage
-from node.model.checksums import COMPOSITE, FULL_OBJECT, combine_checksums
+from node.model.checksums import COMPOSITE, FULL_OBJECT, combine_part_checksums
 from node.model.encryption import KEY_ID, METHOD, VAULT_PREFIX
 from node.model.listings import CompletedPart
-from node.model.objects import BodyResult, NewObject
-from node.model.replication import ReplicaOrigin, replica_annotations, replica_of
-from node.model.versions import ORIGIN, public_id
+from node.model.objects import BodyDigests, NewObjectMetadata
+from node.model.replication import ReplicaOrigin, replica_origin_of, replica_origin_to_metadata
+from node.model.versions import ORIGIN, version_id_or_null
 from node.objects.store import ObjectStore
 from node.objects.upload_records import UploadRecords
 from node.protocol.record import Part, Record
@@ -64,51 +64,51 @@ class _Digests:
 class DigestMismatch(CodedError):
     """The data does not have the digests that were expected."""
 
-    def __init__(self, found: _Digests) -> None:
+    def __init__(self, actual: _Digests) -> None:
         super().__init__("BadDigest", "the source returned different data each time it was read")
-        self.found = found
+        self.found = actual
 
 
 @dataclass(frozen=True, slots=True)
 class _CopyPlan:
     """How a version is stored, and what its data must match before it is committed."""
 
-    new: NewObject
+    new: NewObjectMetadata
     parts: tuple[Part, ...]
     expected: _Digests
     lost: tuple[str, ...]
     is_etag_opaque: bool  # the source's ETag cannot be computed from the data
 
-    def check_digests(self, found: _Digests) -> None:
-        is_proven = self.is_etag_opaque and found.checksum == self.expected.checksum != ""
-        if found != self.expected and not is_proven:
-            raise DigestMismatch(found)
+    def check_digests(self, actual: _Digests) -> None:
+        is_proven = self.is_etag_opaque and actual.checksum == self.expected.checksum != ""
+        if actual != self.expected and not is_proven:
+            raise DigestMismatch(actual)
 
-    def with_actual_digests(self, found: _Digests) -> _CopyPlan:
+    def with_actual_digests(self, actual: _Digests) -> _CopyPlan:
         """Returns the plan for data that does not have the digests that the source states."""
         lost = self.lost
-        if found.etag != self.expected.etag and not self.is_etag_opaque:
+        if actual.etag != self.expected.etag and not self.is_etag_opaque:
             lost += (
-                f"the ETag {self.expected.etag} does not match the data and became {found.etag}",
+                f"the ETag {self.expected.etag} does not match the data and became {actual.etag}",
             )
-        if found.checksum != self.expected.checksum:
+        if actual.checksum != self.expected.checksum:
             name = self.new.checksum_algorithm
             lost += (f"the {name} checksum does not match the data and was computed again",)
-        return replace(self, expected=found, lost=lost)
+        return replace(self, expected=actual, lost=lost)
 
 
 class _VerifyingBody(CopySourceBody):
     """An upload body that computes the MD5 and one checksum, and passes both to `check` before the commit."""
 
     def __init__(
-        self, reading: SourceReader, algorithm: str, check: Callable[[_Digests], None] | None = None
+        self, reader: SourceReader, algorithm: str, check: Callable[[_Digests], None] | None = None
     ) -> None:
-        super().__init__(reading)
+        super().__init__(reader)
         self.checksum = algorithm
         self._check = check
 
-    async def finish(self) -> BodyResult:
-        result = await super().finish()
+    async def finish_and_verify(self) -> BodyDigests:
+        result = await super().finish_and_verify()
         if self._check is not None:
             self._check(_Digests(result.md5_hex, result.checksums.get(self.checksum, "")))
         return result
@@ -131,48 +131,59 @@ class VersionCopier:
         self._create_key = create_key
         self._clock = clock
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_WRITE_S
 
-    async def copy(self, source: SourceBucket, bucket: str, one: SourceVersion) -> CopyResult:
+    async def copy(self, source: SourceBucket, bucket: str, version: SourceVersion) -> CopyResult:
         """Raises SupersededByClient, SourceChanged, or CodedError if either side refuses the version."""
-        if one.is_marker:
+        if version.is_marker:
             await self._importer.delete(
-                bucket, one.key, system=self._build_system_metadata(one), deadline=self._deadline()
+                bucket,
+                version.key,
+                system=self._build_system_metadata(version),
+                deadline=self._new_deadline(),
             )
             return CopyResult(0, True)
-        reading = await source.open(one)
-        plan = self._plan_copy(one, reading, await source.fetch_parts(one))
-        return await self._execute_plan(self._importer, bucket, reading, plan)
+        reader = await source.open(version)
+        plan = self._plan_copy(version, reader, await source.fetch_parts(version))
+        return await self._execute_plan(self._importer, bucket, reader, plan)
 
-    async def repair(
-        self, source: SourceBucket, bucket: str, one: SourceVersion, record: Record
+    async def recopy_if_incomplete(
+        self, source: SourceBucket, bucket: str, version: SourceVersion, record: Record
     ) -> CopyResult | None:
         """Stores the copy `record` again if it lacks an attribute that can be kept. Returns None if it lacks none.
 
         The copy keeps its id, and the tags, retention and legal hold that it has here. Raises as `copy` does.
         """
-        reading = await source.open(one)
-        plan = self._plan_copy(one, reading, await source.fetch_parts(one))
-        if _matches_plan(cold_storage.with_original_parts(record), plan):
-            checked = partial(mark_legacy_copy_checked, one=one)
-            await self._objects.update_sync_status(
-                bucket, one.key, public_id(record), checked, deadline=self._deadline()
+        reader = await source.open(version)
+        plan = self._plan_copy(version, reader, await source.fetch_parts(version))
+        if _matches_plan(cold_storage.with_pre_transition_parts(record), plan):
+            checked = partial(mark_old_copy_as_checked, one=version)
+            await self._objects.update_replication_metadata(
+                bucket,
+                version.key,
+                version_id_or_null(record),
+                checked,
+                deadline=self._new_deadline(),
             )
             return None
         if cold_storage.cold_location_of(record) is not None:
             raise CodedError("InvalidObjectState", "its data is in a cold storage class")
-        return await self._execute_plan(self._importer.for_rewrite(record), bucket, reading, plan)
+        return await self._execute_plan(
+            self._importer.for_replacing_data_of(record), bucket, reader, plan
+        )
 
-    def _build_system_metadata(self, one: SourceVersion) -> dict[str, str]:
-        return replica_annotations(_to_replica(one)) | self._importer.origin_metadata(one)
+    def _build_system_metadata(self, version: SourceVersion) -> dict[str, str]:
+        return replica_origin_to_metadata(
+            _to_replica_origin(version)
+        ) | self._importer.build_copy_origin_metadata(version)
 
     def _plan_copy(
-        self, one: SourceVersion, reading: SourceReader, parts: tuple[Part, ...]
+        self, version: SourceVersion, reader: SourceReader, parts: tuple[Part, ...]
     ) -> _CopyPlan:
-        original, lost = reading.record, reading.lost
+        original, lost = reader.record, reader.lost
         algorithm, checksum = next(iter(original.checksums.items()), ("", ""))
-        lacks_parts = bool(part_count_from_etag(one.etag)) and not parts
+        lacks_parts = bool(part_count_from_etag(version.etag)) and not parts
         if lacks_parts:
             lost += ("the source does not reveal its parts, so it is stored as one part",)
             if "-" in checksum:
@@ -181,80 +192,86 @@ class VersionCopier:
         system = {
             name: text for name, text in original.system.items() if name not in (METHOD, KEY_ID)
         }
-        system |= self._build_system_metadata(one)
+        system |= self._build_system_metadata(version)
         is_etag_opaque = lacks_parts or METHOD in original.system
-        if is_etag_opaque and self._importer.preserves_source_ids and _is_header_safe(one.etag):
-            system[ETAG] = one.etag
-        new = NewObject(
-            headers=preserved_headers(original),
+        if (
+            is_etag_opaque
+            and self._importer.preserves_source_ids
+            and _is_etag_safe_for_headers(version.etag)
+        ):
+            system[ETAG] = version.etag
+        new = NewObjectMetadata(
+            headers=headers_for_copy(original),
             metadata=original.metadata,
             tags=original.tags,
             checksum_algorithm=algorithm if checksum else "",
             checksum_type=(COMPOSITE if "-" in checksum else FULL_OBJECT) if checksum else "",
             system=system,
-            encryption=required_encryption(original),
+            encryption=encryption_for_copy(original),
         )
         is_etag_opaque = ETAG in system
-        return _CopyPlan(new, parts, _Digests(one.etag, checksum), lost, is_etag_opaque)
+        return _CopyPlan(new, parts, _Digests(version.etag, checksum), lost, is_etag_opaque)
 
     async def _execute_plan(
-        self, importer: VersionImporter, bucket: str, reading: SourceReader, plan: _CopyPlan
+        self, importer: VersionImporter, bucket: str, reader: SourceReader, plan: _CopyPlan
     ) -> CopyResult:
         try:
-            record = await self._store_creating_master_key(importer, bucket, reading, plan)
+            record = await self._ensure_master_key_and_store(importer, bucket, reader, plan)
         except DigestMismatch as error:
             # The data cannot be verified in any other way, so two reads must match.
             plan = plan.with_actual_digests(error.found)
-            record = await self._store_creating_master_key(importer, bucket, reading.reopen(), plan)
-        return CopyResult(record.size, record.etag == reading.record.etag, plan.lost)
+            record = await self._ensure_master_key_and_store(
+                importer, bucket, reader.new_whole_version_reader(), plan
+            )
+        return CopyResult(record.size, record.etag == reader.record.etag, plan.lost)
 
-    async def _store_creating_master_key(
-        self, importer: VersionImporter, bucket: str, reading: SourceReader, plan: _CopyPlan
+    async def _ensure_master_key_and_store(
+        self, importer: VersionImporter, bucket: str, reader: SourceReader, plan: _CopyPlan
     ) -> Record:
         """Creates the version's master key if that is missing. Without the key the version is not stored."""
         try:
-            return await self._store_version(importer, bucket, reading, plan)
+            return await self._store_version(importer, bucket, reader, plan)
         except CodedError as error:
             name = plan.new.encryption.key_id if plan.new.encryption else ""
             if error.code != "KMS.NotFoundException" or not name or name.startswith(VAULT_PREFIX):
                 raise
         try:
-            await self._create_key(name, self._deadline())
+            await self._create_key(name, self._new_deadline())
         except DirectoryError as error:
             raise CodedError(
                 "KMS.NotFoundException", f"its master key cannot be created: {error}"
             ) from None
-        return await self._store_version(importer, bucket, reading, plan)
+        return await self._store_version(importer, bucket, reader, plan)
 
     async def _store_version(
-        self, importer: VersionImporter, bucket: str, reading: SourceReader, plan: _CopyPlan
+        self, importer: VersionImporter, bucket: str, reader: SourceReader, plan: _CopyPlan
     ) -> Record:
         new = plan.new
         if plan.lost:
             new = replace(new, system={**new.system, LOST: "\n".join(plan.lost)})
         if plan.parts:
-            return await self._store_multipart(importer, bucket, reading, plan, new)
-        body = _VerifyingBody(reading, new.checksum_algorithm, plan.check_digests)
-        return await importer.put(bucket, reading.key, body, new, deadline=self._deadline())
+            return await self._store_multipart(importer, bucket, reader, plan, new)
+        body = _VerifyingBody(reader, new.checksum_algorithm, plan.check_digests)
+        return await importer.put(bucket, reader.key, body, new, deadline=self._new_deadline())
 
     async def _store_multipart(
         self,
         importer: VersionImporter,
         bucket: str,
-        reading: SourceReader,
+        reader: SourceReader,
         plan: _CopyPlan,
-        new: NewObject,
+        new: NewObjectMetadata,
     ) -> Record:
-        key = reading.key
-        upload = await importer.create_upload(bucket, key, new, deadline=self._deadline())
+        key = reader.key
+        upload = await importer.create_upload(bucket, key, new, deadline=self._new_deadline())
         try:
             done, start = [], 0
             for part in plan.parts:
                 body = _VerifyingBody(
-                    reading.slice(start, start + part.size), new.checksum_algorithm
+                    reader.slice(start, start + part.size), new.checksum_algorithm
                 )
                 stored = await importer.upload_part(
-                    bucket, key, upload.upload_id, part.number, body, deadline=self._deadline()
+                    bucket, key, upload.upload_id, part.number, body, deadline=self._new_deadline()
                 )
                 done.append(Part(part.number, part.size, b"", 1, stored.etag, stored.checksums))
                 start += part.size
@@ -268,57 +285,63 @@ class VersionCopier:
                     for part in done
                 ),
                 checksums={},
-                deadline=self._deadline(),
+                deadline=self._new_deadline(),
             )
         except NoSuchUpload:
-            return await self._find_concurrent_copy(bucket, reading)
+            return await self._find_concurrent_copy(bucket, reader)
         except (
             HoldfastError
         ):  # `_abort_duplicate_uploads` aborts uploads that were cancelled instead
             with suppress(HoldfastError):
                 await importer.abort_upload(
-                    bucket, key, upload.upload_id, deadline=self._deadline()
+                    bucket, key, upload.upload_id, deadline=self._new_deadline()
                 )
             raise
-        await self._abort_duplicate_uploads(bucket, reading.version)
+        await self._abort_duplicate_uploads(bucket, reader.version)
         return record
 
-    async def _find_concurrent_copy(self, bucket: str, reading: SourceReader) -> Record:
+    async def _find_concurrent_copy(self, bucket: str, reader: SourceReader) -> Record:
         """Returns the copy that a concurrent attempt completed before it aborted this one. Raises SourceChanged."""
-        original = reading.record
+        original = reader.record
         record = await self._objects.find_version(
-            bucket, reading.key, public_id(original), deadline=self._deadline()
+            bucket, reader.key, version_id_or_null(original), deadline=self._new_deadline()
         )
-        if record is None or is_legacy_copy(record) or record.system.get(ORIGIN) != original.etag:
+        if (
+            record is None
+            or is_copy_by_older_release(record)
+            or record.system.get(ORIGIN) != original.etag
+        ):
             raise SourceChanged()
         return record
 
-    async def _abort_duplicate_uploads(self, bucket: str, one: SourceVersion) -> None:
+    async def _abort_duplicate_uploads(self, bucket: str, version: SourceVersion) -> None:
         """Aborts the other uploads of a version that is complete: concurrent ones, and those cut off by a crash."""
-        key, replica = one.key, _to_replica(one)
-        page = await self._importer.list_uploads(bucket, prefix=key, deadline=self._deadline())
+        key, replica = version.key, _to_replica_origin(version)
+        page = await self._importer.list_uploads(bucket, prefix=key, deadline=self._new_deadline())
         for upload in page.uploads:
             if upload.key != key:
                 continue
             with suppress(ClientError):
-                record = await self._uploads.find(bucket, key, upload.upload_id, self._deadline())
-                if replica_of(record) == replica:
+                record = await self._uploads.find_upload(
+                    bucket, key, upload.upload_id, self._new_deadline()
+                )
+                if replica_origin_of(record) == replica:
                     await self._importer.abort_upload(
-                        bucket, key, upload.upload_id, deadline=self._deadline()
+                        bucket, key, upload.upload_id, deadline=self._new_deadline()
                     )
 
 
-def _to_replica(one: SourceVersion) -> ReplicaOrigin:
-    return ReplicaOrigin(one.sort_key, one.mtime_ns, exact=True)
+def _to_replica_origin(version: SourceVersion) -> ReplicaOrigin:
+    return ReplicaOrigin(version.sort_key, version.mtime_ns, exact=True)
 
 
-def _is_header_safe(etag: str) -> bool:
+def _is_etag_safe_for_headers(etag: str) -> bool:
     return etag.isascii() and etag.replace("-", "").isalnum() and len(etag) <= 128
 
 
-def _multipart_digests(parts: list[Part], new: NewObject) -> _Digests:
+def _multipart_digests(parts: list[Part], new: NewObjectMetadata) -> _Digests:
     md5 = hashlib.md5(b"".join(bytes.fromhex(part.etag) for part in parts), usedforsecurity=False)
-    checksums = combine_checksums(new.checksum_algorithm, new.checksum_type, parts, {})
+    checksums = combine_part_checksums(new.checksum_algorithm, new.checksum_type, parts, {})
     return _Digests(f"{md5.hexdigest()}-{len(parts)}", checksums.get(new.checksum_algorithm, ""))
 
 

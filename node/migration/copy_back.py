@@ -12,16 +12,16 @@ from node.migration.cleanup import remove_delete_marker
 from node.migration.importer import mark_copied_back, read_copy_origin
 from node.migration.job import Job
 from node.migration.job_store import JobStore
-from node.migration.key_diff import KeyDiff, VersionState, version_id_suffixes
-from node.migration.key_result import KeyResult
+from node.migration.key_diff import KeyDiff, VersionCopyState, local_and_source_id_suffixes
+from node.migration.key_result import KeyTaskResult
 from node.migration.source import SourceBucket
 from node.migration.source_probe import source_has_version
 from node.migration.source_versions import SourceVersion
 from node.model.encryption import KEY_ID, METHOD, SseMethod
 from node.model.grants import ACL
-from node.model.object_lock_rules import ObjectLockState, initial_protection
+from node.model.object_lock_rules import ObjectLockState, initial_lock_state
 from node.model.objects import Subresource
-from node.model.versions import public_id
+from node.model.versions import version_id_or_null
 from node.objects.store import ObjectStore
 from node.protocol.record import CLASS_HEADER, Record, RecordKind
 from node.remote_s3.client import AmbiguousRemoteError, RemoteBucket
@@ -48,26 +48,32 @@ class ReverseCopier:
         self._write_back = write_back
         self._clock = clock
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def run(self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyResult) -> None:
+    async def copy_key_back(
+        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
+    ) -> None:
         """Writes before it deletes, so that the key is never absent at the source. Running it again is harmless."""
         states = list(diff.classify_versions())
-        counterparts = {public_id(record): one for one, _, record in states if record is not None}
-        local = [one.record for one in diff.local[: None if source.versioned else 1]]
+        counterparts = {
+            version_id_or_null(record): version
+            for version, _, record in states
+            if record is not None
+        }
+        local = [version.record for version in diff.local[: None if source.versioned else 1]]
         # Other servers take what they receive last for the newest version.
         newest_shared = next(
             (n for n, record in enumerate(local) if _exists_at_source(record, counterparts)),
             len(local),
         )
         # An interrupted run may have written a version without noting it here.
-        unnoted = states[0][0] if states and states[0][1] is VersionState.MISSING else None
+        unnoted = states[0][0] if states and states[0][1] is VersionCopyState.MISSING else None
         for number, record in reversed(list(enumerate(local))):
-            remote = counterparts.get(public_id(record))
+            remote = counterparts.get(version_id_or_null(record))
             try:
                 if read_copy_origin(record) is not None:
-                    await self._sync_protection(job, source, remote, record, outcome)
+                    await self._push_lock_state_if_changed(job, source, remote, record, outcome)
                     continue
                 outcome.add_counts(versions=1, size_bytes=record.size)
                 if (
@@ -80,13 +86,17 @@ class ReverseCopier:
                     job, source, diff.key, record, remote, outcome, (number, newest_shared)
                 )
             except _REFUSALS as error:
-                outcome.report_problem(public_id(record), f"was not copied back: {error}", failed=1)
-        for one, state, copy in states:
-            if state is VersionState.SUPERSEDED and copy is None:
-                await self._delete_at_source(job, source, one, outcome)
+                outcome.report_problem(
+                    version_id_or_null(record), f"was not copied back: {error}", failed=1
+                )
+        for version, state, copy in states:
+            if state is VersionCopyState.SUPERSEDED and copy is None:
+                await self._delete_at_source(job, source, version, outcome)
         for record in local:
             if ACL in record.system:
-                outcome.report_problem(public_id(record), "its ACL was not copied back", failed=1)
+                outcome.report_problem(
+                    version_id_or_null(record), "its ACL was not copied back", failed=1
+                )
 
     async def _copy_version_back(
         self,
@@ -95,7 +105,7 @@ class ReverseCopier:
         key: str,
         record: Record,
         remote: SourceVersion | None,
-        outcome: KeyResult,
+        outcome: KeyTaskResult,
         position: tuple[int, int],
     ) -> None:
         """Copies one version back. `position` is its index in the key's versions, and that of the source's newest."""
@@ -107,24 +117,27 @@ class ReverseCopier:
             remote = await self._write_to_source(job, source, key, record, remote, outcome)
         if remote is None:
             return
-        if remote.is_null and record.version_id and number:
+        if remote.is_null_version and record.version_id and number:
             raise CodedError("InvalidRequest", "the source keeps only one version of this key")
-        protection = await self._get_protection(job, key, record)
-        if not remote.is_marker and await self._sync_metadata(source, remote, record, protection):
+        protection = await self._get_local_lock_state(job, key, record)
+        if not remote.is_marker and await self._push_tags_and_lock_state(
+            source, remote, record, protection
+        ):
             outcome.add_counts(copied=not is_written)
 
         def annotate(now: Record) -> Record:
             is_unchanged = (
-                _content_identity(now) == _content_identity(record) and now.tags == record.tags
+                _content_fingerprint(now) == _content_fingerprint(record)
+                and now.tags == record.tags
             )
             return (
-                attribute_diff.record_synced_protection(protection)(mark_copied_back(now, remote))
+                attribute_diff.synced_lock_state_updater(protection)(mark_copied_back(now, remote))
                 if is_unchanged
                 else now
             )
 
-        await self._objects.update_sync_status(
-            job.bucket, key, public_id(record), annotate, deadline=self._deadline()
+        await self._objects.update_replication_metadata(
+            job.bucket, key, version_id_or_null(record), annotate, deadline=self._new_deadline()
         )
 
     async def _matches_source(
@@ -133,13 +146,13 @@ class ReverseCopier:
         """Returns whether the source has this version, apart from its tags and its protection."""
         if remote.is_marker or record.kind == RecordKind.MARKER:
             return remote.is_marker and record.kind == RecordKind.MARKER
-        if not remote.is_null and remote.id_suffix in version_id_suffixes(record):
+        if not remote.is_null_version and remote.id_suffix in local_and_source_id_suffixes(record):
             return True
         if (remote.etag, remote.size) != (record.etag, record.size):
             return False
-        described = await source.fetch_metadata(remote)
-        is_protected = METHOD not in record.system or METHOD in described.system
-        return is_protected and not attribute_diff.diff_immutable_attributes(described, record)
+        source_record = await source.fetch_metadata(remote)
+        is_protected = METHOD not in record.system or METHOD in source_record.system
+        return is_protected and not attribute_diff.diff_immutable_attributes(source_record, record)
 
     async def _write_to_source(
         self,
@@ -148,7 +161,7 @@ class ReverseCopier:
         key: str,
         record: Record,
         before: SourceVersion | None,
-        outcome: KeyResult,
+        outcome: KeyTaskResult,
     ) -> SourceVersion | None:
         """Returns the version at the source, or None for a deletion that leaves no delete marker there."""
         is_marker = record.kind == RecordKind.MARKER
@@ -161,13 +174,17 @@ class ReverseCopier:
             outcome.add_counts(copied=1, copied_bytes=record.size)
         versions = await source.lister.list_key_versions(key)
         found = next(
-            (v for v in versions if v.id_suffix in version_id_suffixes(record) and not v.is_null),
+            (
+                v
+                for v in versions
+                if v.id_suffix in local_and_source_id_suffixes(record) and not v.is_null_version
+            ),
             None,
         )
         found = found or (versions[0] if versions else None)
         if is_marker and found is None:
             if not record.version_id:
-                await remove_delete_marker(self._objects, job.bucket, key, self._deadline())
+                await remove_delete_marker(self._objects, job.bucket, key, self._new_deadline())
             return None
         if found is None or (found.is_marker, found.size) != (is_marker, record.size):
             raise CodedError("InvalidRequest", "the source acknowledged it, but does not list it")
@@ -175,7 +192,7 @@ class ReverseCopier:
             raise CodedError("InvalidRequest", "the source lists data that differs from the upload")
         return found
 
-    async def _sync_metadata(
+    async def _push_tags_and_lock_state(
         self,
         source: SourceBucket,
         remote: SourceVersion,
@@ -183,80 +200,82 @@ class ReverseCopier:
         protection: ObjectLockState,
     ) -> bool:
         """Sends the tags and the protection if they differ, and checks the result. Returns whether it sent any."""
-        described = await source.fetch_metadata(remote)
-        if subresources := self._diff_subresources(described, record, protection):
+        source_record = await source.fetch_metadata(remote)
+        if subresources := self._diff_tags_and_lock_state(source_record, record, protection):
             version = (("versionId", remote.version),) if remote.version else ()
-            await RemoteMetadataWriter(source.copy_back, remote.key, version).update(
+            await RemoteMetadataWriter(source.copy_back, remote.key, version).put_subresources(
                 record, without_expired_retention(protection, self._clock.now()), subresources, str
             )
-            described = await source.fetch_metadata(remote)
-        dropped: list[str] = [*self._diff_subresources(described, record, protection)]
-        dropped += attribute_diff.diff_immutable_attributes(described, record)
+            source_record = await source.fetch_metadata(remote)
+        dropped: list[str] = [*self._diff_tags_and_lock_state(source_record, record, protection)]
+        dropped += attribute_diff.diff_immutable_attributes(source_record, record)
         if (
             METHOD in record.system
-            and METHOD not in described.system
-            and remote.id_suffix not in version_id_suffixes(record)
+            and METHOD not in source_record.system
+            and remote.id_suffix not in local_and_source_id_suffixes(record)
         ):
             dropped.append("encryption")
         if dropped:
             raise CodedError("InvalidRequest", f"the source did not keep its {', '.join(dropped)}")
         return bool(subresources)
 
-    def _diff_subresources(
-        self, described: Record, record: Record, ours: ObjectLockState
+    def _diff_tags_and_lock_state(
+        self, source_record: Record, record: Record, local_state: ObjectLockState
     ) -> list[Subresource]:
-        theirs = initial_protection(described)
-        retention = replace(theirs, legal_hold=ours.legal_hold)
+        theirs = initial_lock_state(source_record)
+        retention = replace(theirs, legal_hold=local_state.legal_hold)
         differs = {
-            Subresource.TAGS: described.tags != record.tags,
-            Subresource.RETENTION: not attribute_diff.is_same_protection(
-                retention, ours, self._clock.now()
+            Subresource.TAGS: source_record.tags != record.tags,
+            Subresource.RETENTION: not attribute_diff.is_same_lock_state(
+                retention, local_state, self._clock.now()
             ),
-            Subresource.LEGAL_HOLD: bool(theirs.legal_hold) != bool(ours.legal_hold),
+            Subresource.LEGAL_HOLD: bool(theirs.legal_hold) != bool(local_state.legal_hold),
         }
         return [subresource for subresource, is_different in differs.items() if is_different]
 
-    async def _sync_protection(
+    async def _push_lock_state_if_changed(
         self,
         job: Job,
         source: SourceBucket,
         remote: SourceVersion | None,
         record: Record,
-        outcome: KeyResult,
+        outcome: KeyTaskResult,
     ) -> None:
         """A change of retention or legal hold leaves no trace in the record of a copy."""
         if remote is None or remote.is_marker:
             return
-        protection = await self._get_protection(job, remote.key, record)
-        agreed = attribute_diff.last_synced_protection(record)
-        if attribute_diff.is_same_protection(protection, agreed, self._clock.now()):
+        protection = await self._get_local_lock_state(job, remote.key, record)
+        agreed = attribute_diff.last_synced_lock_state(record)
+        if attribute_diff.is_same_lock_state(protection, agreed, self._clock.now()):
             return
         outcome.add_counts(versions=1, size_bytes=record.size)
-        outcome.add_counts(copied=await self._sync_metadata(source, remote, record, protection))
-        await self._objects.update_sync_status(
+        outcome.add_counts(
+            copied=await self._push_tags_and_lock_state(source, remote, record, protection)
+        )
+        await self._objects.update_replication_metadata(
             job.bucket,
             remote.key,
-            public_id(record),
-            attribute_diff.record_synced_protection(protection),
-            deadline=self._deadline(),
+            version_id_or_null(record),
+            attribute_diff.synced_lock_state_updater(protection),
+            deadline=self._new_deadline(),
         )
 
-    async def _get_protection(self, job: Job, key: str, record: Record) -> ObjectLockState:
-        return await self._objects.get_protection(
-            job.bucket, key, record, deadline=self._deadline()
+    async def _get_local_lock_state(self, job: Job, key: str, record: Record) -> ObjectLockState:
+        return await self._objects.get_object_lock_state(
+            job.bucket, key, record, deadline=self._new_deadline()
         )
 
     async def _delete_at_source(
-        self, job: Job, source: SourceBucket, one: SourceVersion, outcome: KeyResult
+        self, job: Job, source: SourceBucket, one: SourceVersion, outcome: KeyTaskResult
     ) -> None:
         """Deletes a version that a client deleted here by its id."""
         version = (("versionId", one.version),)
         try:
             try:
-                await source.copy_back.request_or_raise("DELETE", one.key, version)
+                await source.copy_back.send_or_raise("DELETE", one.key, version)
             except _REFUSALS:  # the client that deleted it here was allowed to bypass its retention
                 bypass = {"x-amz-bypass-governance-retention": "true"}
-                await source.copy_back.request_or_raise("DELETE", one.key, version, bypass)
+                await source.copy_back.send_or_raise("DELETE", one.key, version, bypass)
             if await source_has_version(source, one.key, one.version):
                 raise CodedError("InvalidRequest", "the source acknowledged it, but still has it")
         except _REFUSALS as error:
@@ -265,18 +284,18 @@ class ReverseCopier:
             )
             return
         outcome.add_counts(dropped=1)
-        await self._job_store.clear_deletion(
-            job.bucket, one.key, one.id_suffix, deadline=self._deadline()
+        await self._job_store.clear_client_deletion(
+            job.bucket, one.key, one.id_suffix, deadline=self._new_deadline()
         )
 
 
 def _exists_at_source(record: Record, counterparts: Mapping[str, SourceVersion]) -> bool:
     """The null version of a client has the id of the one that it replaced, but not its data."""
     has_own_id = bool(record.version_id) or read_copy_origin(record) is not None
-    return has_own_id and public_id(record) in counterparts
+    return has_own_id and version_id_or_null(record) in counterparts
 
 
-def _content_identity(record: Record) -> tuple[int, int, str]:
+def _content_fingerprint(record: Record) -> tuple[int, int, str]:
     return record.kind, record.mtime_ns, record.etag
 
 
@@ -298,9 +317,9 @@ async def _check_source_encrypts(
     remote: RemoteBucket, key: str, headers: Mapping[str, str]
 ) -> None:
     """Raises CodedError unless the source confirms the encryption of an empty upload: some ignore the header."""
-    begun = await remote.request_or_raise("POST", key, (("uploads", ""),), headers)
+    begun = await remote.send_or_raise("POST", key, (("uploads", ""),), headers)
     upload = parse_xml(begun.body).findtext("UploadId", "")
     if upload:
-        await remote.request_or_raise("DELETE", key, (("uploadId", upload),))
+        await remote.send_or_raise("DELETE", key, (("uploadId", upload),))
     if _SSE not in begun.headers:
         raise CodedError("InvalidRequest", "the source would store it without encryption")

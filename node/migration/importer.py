@@ -1,7 +1,7 @@
 """Writes source versions into local buckets, keeping their timestamps and order and never replacing client writes.
 
 In a versioned bucket, the id of a version determines its position (node.objects.versions). In an unversioned
-bucket, a copy is written only if no client has written the key. To detect client deletes too, `delete_with_marker`
+bucket, a copy is written only if no client has written the key. To detect client deletes too, `delete_and_block_recopy`
 leaves a delete marker. Quotas do not apply to copies.
 """
 
@@ -17,17 +17,17 @@ from node.config.feature_levels import SOURCE_NAMES
 from node.errors import CodedError, PreconditionFailed
 from node.migration.source_versions import SourceVersion, version_id_suffix
 from node.model.buckets import BucketInfo
-from node.model.conditions import Condition, write_condition
+from node.model.conditions import Condition, build_write_condition
 from node.model.encryption import CONTEXT, KEY_ID, METHOD, SEALS, WRAPPED
 from node.model.objects import NO_CONDITIONS, Conditions
-from node.model.replication import as_replica, replica_of
+from node.model.replication import replica_origin_of, with_replica_origin
 from node.model.versions import (
     NULL,
     ORIGIN,
     SHOWS_SOURCE_ID,
     SOURCE_ID,
     VERSIONING,
-    is_source_id,
+    is_foreign_version_id,
     sort_key_of,
 )
 from node.objects.object_committer import ObjectCommitter
@@ -35,7 +35,7 @@ from node.objects.use_cases.base import StoreDependencies
 from node.objects.use_cases.deleting import DeleteOperations
 from node.objects.use_cases.multipart_uploads import MultipartOperations
 from node.objects.use_cases.writing import WriteOperations
-from node.objects.versions import PlacedKey
+from node.objects.versions import KeyLocation
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Record, RecordKind
@@ -80,7 +80,7 @@ def mark_copied_back(record: Record, there: SourceVersion) -> Record:
     note = {
         ORIGIN: there.etag,
         RETURNED: f"{there.id_suffix} {there.mtime_ns}",
-        RETURNED_ID: "" if there.is_null else there.version,
+        RETURNED_ID: "" if there.is_null_version else there.version,
     }
     return records.replace(record, system={**record.system, **note})
 
@@ -105,22 +105,22 @@ def source_version_id(record: Record) -> str:
     return str(uuid) if uuid.int and record.version_id else ""
 
 
-def is_legacy_copy(record: Record) -> bool:
+def is_copy_by_older_release(record: Record) -> bool:
     """Returns whether a copy was made without encryption, exact parts and checksums. The repair task corrects it."""
     system = record.system
     is_copy = record.kind == RecordKind.OBJECT and ORIGIN in system and RETURNED not in system
     return is_copy and SOURCE_ID not in system
 
 
-def mark_legacy_copy_checked(record: Record, one: SourceVersion) -> Record:
+def mark_old_copy_as_checked(record: Record, one: SourceVersion) -> Record:
     """Returns an outdated copy that was found to lack nothing, so that it is not examined again."""
-    if not is_legacy_copy(record) or record.mtime_ns != one.mtime_ns:
+    if not is_copy_by_older_release(record) or record.mtime_ns != one.mtime_ns:
         return record
-    source_id = "" if one.is_null else one.version
+    source_id = "" if one.is_null_version else one.version
     return records.replace(record, system={**record.system, SOURCE_ID: source_id})
 
 
-def lost_attributes(record: Record) -> tuple[str, ...]:
+def attributes_lost_in_copy(record: Record) -> tuple[str, ...]:
     return tuple(record.system.get(LOST, "").splitlines())
 
 
@@ -140,7 +140,7 @@ class _CommitOptions(TypedDict, total=False):
     deadline: Required[float]
 
 
-class _CopyCommitter(ObjectCommitter):
+class _ImportCommitter(ObjectCommitter):
     """Commits a version that was copied from the source, unless that would replace a client's write."""
 
     async def commit(
@@ -151,7 +151,7 @@ class _CopyCommitter(ObjectCommitter):
         make: RecordFactory,
         **options: Unpack[_CommitOptions],
     ) -> Record | None:
-        replica = replica_of(make(ep.ZERO, ep.ZERO))
+        replica = replica_origin_of(make(ep.ZERO, ep.ZERO))
         if replica is None:
             return await super().commit(view, info, key, make, **options)
 
@@ -166,7 +166,7 @@ class _CopyCommitter(ObjectCommitter):
                 return
             if ORIGIN not in there.system:
                 raise SupersededByClient()
-            has_versions = there.version_id or replica.public_id != NULL
+            has_versions = there.version_id or replica.version_id_or_null != NULL
             if has_versions and sort_key_of(there) < replica.version_id:
                 raise CodedError(
                     "InvalidBucketState",
@@ -175,11 +175,15 @@ class _CopyCommitter(ObjectCommitter):
 
         options["condition"] = only_ours
         return await super().commit(
-            view, info, key, lambda epoch, base: as_replica(exact(epoch, base), replica), **options
+            view,
+            info,
+            key,
+            lambda epoch, base: with_replica_origin(exact(epoch, base), replica),
+            **options,
         )
 
 
-class _RewriteCommitter(ObjectCommitter):
+class _DataReplacingCommitter(ObjectCommitter):
     """Replaces the data of the migrated version `old`, keeping its id, time, tags, ACL and Object Lock state."""
 
     def __init__(self, deps: StoreDependencies, old: Record) -> None:
@@ -196,9 +200,9 @@ class _RewriteCommitter(ObjectCommitter):
     ) -> Record | None:
         def rewritten(epoch: bytes, base: bytes, stored: Record) -> Record:
             new = make(epoch, base)
-            replica = replica_of(new)
+            replica = replica_origin_of(new)
             assert replica is not None
-            new = _apply_source_etag(as_replica(new, replica))
+            new = _apply_source_etag(with_replica_origin(new, replica))
             data = {n: text for n, text in new.system.items() if n in _OF_DATA}
             rest = {n: text for n, text in stored.system.items() if n not in _OF_DATA}
             return records.replace(
@@ -213,7 +217,7 @@ class _RewriteCommitter(ObjectCommitter):
             )
 
         return await self._versions.rewrite_version(
-            PlacedKey(view, info.name, key),
+            KeyLocation(view, info.name, key),
             self._old,
             rewritten,
             shards=options.get("shards"),
@@ -232,7 +236,7 @@ class VersionImporter(WriteOperations, MultipartOperations, DeleteOperations):
 
     def __init__(self, deps: StoreDependencies, commits: ObjectCommitter | None = None) -> None:
         self._local = deps
-        commits = commits or _CopyCommitter(deps.buckets, deps.writer, deps.versions)
+        commits = commits or _ImportCommitter(deps.buckets, deps.writer, deps.versions)
         quotas = _UnlimitedQuotas(deps.usage_reader, deps.cluster.clock)
         super().__init__(replace(deps, commits=commits, quotas=quotas))
 
@@ -242,18 +246,21 @@ class VersionImporter(WriteOperations, MultipartOperations, DeleteOperations):
 
         An older node would refuse that id, and would send that ETag to a replication target as Content-MD5.
         """
-        return self._local.cluster.supports_level(SOURCE_NAMES)
+        return self._local.cluster.supports_feature_level(SOURCE_NAMES)
 
-    def origin_metadata(self, one: SourceVersion) -> dict[str, str]:
-        found = {ORIGIN: one.etag, SOURCE_ID: "" if one.is_null else one.version}
-        if is_source_id(one.version) and self.preserves_source_ids:
+    def build_copy_origin_metadata(self, version: SourceVersion) -> dict[str, str]:
+        found = {
+            ORIGIN: version.etag,
+            SOURCE_ID: "" if version.is_null_version else version.version,
+        }
+        if is_foreign_version_id(version.version) and self.preserves_source_ids:
             found[SHOWS_SOURCE_ID] = ""
         return found
 
-    def for_rewrite(self, old: Record) -> VersionImporter:
-        return VersionImporter(self._local, _RewriteCommitter(self._local, old))
+    def for_replacing_data_of(self, old: Record) -> VersionImporter:
+        return VersionImporter(self._local, _DataReplacingCommitter(self._local, old))
 
-    async def delete_with_marker(
+    async def delete_and_block_recopy(
         self, bucket: str, key: str, *, conditions: Conditions = NO_CONDITIONS, deadline: float
     ) -> Record:
         """Deletes a key in an unversioned bucket and blocks later copies of it. Returns the same as `delete`."""
@@ -267,7 +274,7 @@ class VersionImporter(WriteOperations, MultipartOperations, DeleteOperations):
 
         view = local.cluster.set_for_key(bucket, key)
         written = await local.commits.commit(
-            view, info, key, make, condition=write_condition(conditions), deadline=deadline
+            view, info, key, make, condition=build_write_condition(conditions), deadline=deadline
         )
         assert written is not None
         return records.replace(written, kind=RecordKind.TOMBSTONE)

@@ -37,7 +37,7 @@ COMPARISONS = (TaskKind.VERIFY, TaskKind.CONTENT)
 COPYING = (TaskKind.COPY, TaskKind.SWITCH, TaskKind.REPAIR)
 
 
-class Counters(msgspec.Struct, frozen=True):
+class TaskCounters(msgspec.Struct, frozen=True):
     """Counts the versions that a task processed. `dropped` were deleted, and `etags` got a new ETag."""
 
     versions: int = 0
@@ -49,9 +49,9 @@ class Counters(msgspec.Struct, frozen=True):
     failed: int = 0
     different: int = 0
 
-    def __add__(self, other: Counters) -> Counters:
+    def __add__(self, other: TaskCounters) -> TaskCounters:
         mine, others = msgspec.structs.astuple(self), msgspec.structs.astuple(other)
-        return Counters(*map(int.__add__, mine, others))
+        return TaskCounters(*map(int.__add__, mine, others))
 
 
 class KeyRange(msgspec.Struct, frozen=True):
@@ -63,7 +63,7 @@ class KeyRange(msgspec.Struct, frozen=True):
     until: str
 
     @property
-    def is_listing_check(self) -> bool:
+    def is_listing_check_placeholder(self) -> bool:
         return self.after == self.until == _NO_KEYS
 
 
@@ -108,7 +108,7 @@ class TaskReport(msgspec.Struct, frozen=True):
 
     begun_s: float
     finished_s: float
-    tally: Counters
+    tally: TaskCounters
     named: tuple[str, ...] = ()
     unnamed: int = 0
     totals: ListingTotals | None = None
@@ -144,7 +144,7 @@ class Job(msgspec.Struct, frozen=True):
     cursor: str | None = None
     numbers: int = 0
     ranges: tuple[KeyRange, ...] = ()
-    tally: Counters = Counters()
+    tally: TaskCounters = TaskCounters()
     named: tuple[str, ...] = ()
     marks: tuple[ProgressSample, ...] = ()
     wanted: tuple[TaskKind, ...] = (TaskKind.COPY,)
@@ -169,21 +169,25 @@ class Job(msgspec.Struct, frozen=True):
         return f"{self.target}/{self.source}"
 
     @property
-    def is_idle(self) -> bool:
+    def is_between_tasks(self) -> bool:
         return self.cursor is None and not self.ranges
 
 
 _with = msgspec.structs.replace
 
 
-def format_report_line(key: str, version: str, what: str) -> str:
-    return f"{key} (version {version}): {what}" if version not in ("", "null") else f"{key}: {what}"
+def format_report_line(key: str, version: str, problem: str) -> str:
+    return (
+        f"{key} (version {version}): {problem}"
+        if version not in ("", "null")
+        else f"{key}: {problem}"
+    )
 
 
-def start_next_task(job: Job, now_s: float) -> Job:
-    if not job.is_idle or (not job.wanted and (job.recheck or now_s < job.next_s)):
+def start_next_task_if_due(job: Job, now_s: float) -> Job:
+    if not job.is_between_tasks or (not job.wanted and (job.recheck or now_s < job.next_s)):
         return job
-    if _should_copy_first(job):
+    if _needs_copy_before_verify(job):
         job = _with(job, wanted=(TaskKind.COPY, *job.wanted), retried=True)
     elif job.retried:
         job = _with(job, retried=False)
@@ -198,14 +202,14 @@ def start_next_task(job: Job, now_s: float) -> Job:
         numbers=job.numbers + 1,
         ranges=(cross_check,) if task in COMPARISONS else (),
         cross_checked=None,
-        tally=Counters(),
+        tally=TaskCounters(),
         named=(),
         unnamed=0,
         marks=(ProgressSample(now_s, 0, 0),),
     )
 
 
-def _should_copy_first(job: Job) -> bool:
+def _needs_copy_before_verify(job: Job) -> bool:
     """A comparison would report as missing what the last round left for the next, so that one runs before it."""
     is_comparison = bool(job.wanted) and job.wanted[0] in COMPARISONS
     return (
@@ -222,10 +226,12 @@ def claim_range(job: Job, node: str, until: str | None) -> tuple[Job, KeyRange]:
     ), key_range
 
 
-def take_over_range(job: Job, node: str, alive: Collection[str]) -> tuple[Job, KeyRange] | None:
+def take_over_range(
+    job: Job, node: str, online_nodes: Collection[str]
+) -> tuple[Job, KeyRange] | None:
     """Assigns to `node` a range that it held before a restart, or that an offline node holds."""
     for key_range in job.ranges:
-        if key_range.node == node or key_range.node not in alive:
+        if key_range.node == node or key_range.node not in online_nodes:
             mine = _with(key_range, node=node)
             return _with(job, ranges=tuple(mine if s is key_range else s for s in job.ranges)), mine
     return None
@@ -234,8 +240,8 @@ def take_over_range(job: Job, node: str, alive: Collection[str]) -> tuple[Job, K
 def complete_range(
     job: Job,
     key_range: KeyRange,
-    counters: Counters,
-    named: Collection[str],
+    counters: TaskCounters,
+    report_lines: Collection[str],
     now_s: float,
     cross_checked: ListingCheckResult | None = None,
 ) -> Job:
@@ -249,13 +255,14 @@ def complete_range(
         job,
         ranges=left,
         tally=counters,
-        named=(*job.named, *named)[:MAX_MIGRATION_REPORT_LINES],
-        unnamed=job.unnamed + max(0, len(job.named) + len(named) - MAX_MIGRATION_REPORT_LINES),
+        named=(*job.named, *report_lines)[:MAX_MIGRATION_REPORT_LINES],
+        unnamed=job.unnamed
+        + max(0, len(job.named) + len(report_lines) - MAX_MIGRATION_REPORT_LINES),
         cross_checked=cross_checked or job.cross_checked,
         marks=(*job.marks[-MIGRATION_RATE_SAMPLES:], mark),
         waits="",
     )
-    return _finish_task(job, now_s) if job.is_idle else job
+    return _finish_task(job, now_s) if job.is_between_tasks else job
 
 
 def _finish_task(job: Job, now_s: float) -> Job:
@@ -286,30 +293,32 @@ def _build_report(job: Job, now_s: float) -> TaskReport:
     if checked is not None and not job.unnamed:
         known = "".join(f"\0{text}" for text in job.named)
         first += [
-            format_report_line(key, "", what)
-            for key, what in checked.findings.items()
+            format_report_line(key, "", problem)
+            for key, problem in checked.findings.items()
             if f"\0{key}: " not in known and f"\0{key} (version " not in known
         ]
         uncounted = checked.unnamed
     count = len(first) + uncounted
-    more = Counters(failed=count) if job.task is TaskKind.BACK else Counters(different=count)
-    named = (*first, *job.named)
+    more = (
+        TaskCounters(failed=count) if job.task is TaskKind.BACK else TaskCounters(different=count)
+    )
+    report_lines = (*first, *job.named)
     return TaskReport(
         job.task_begun_s,
         now_s,
         job.tally + more,
-        named[:MAX_MIGRATION_REPORT_LINES],
-        job.unnamed + uncounted + len(named[MAX_MIGRATION_REPORT_LINES:]),
+        report_lines[:MAX_MIGRATION_REPORT_LINES],
+        job.unnamed + uncounted + len(report_lines[MAX_MIGRATION_REPORT_LINES:]),
         checked.totals if checked is not None and job.settings is not None else None,
     )
 
 
-def queue_task(job: Job, task: TaskKind) -> Job:
+def queue_task_if_absent(job: Job, task: TaskKind) -> Job:
     wanted = job.wanted if task in job.wanted else (*job.wanted, task)
     return _with(job, wanted=wanted, paused=False)
 
 
-def unverified_reason(job: Job, *, complete: bool = False) -> str:
+def reason_not_verified(job: Job, *, complete: bool = False) -> str:
     """Returns why the bucket is not verified to match its source, or "".
 
     `complete` requires a comparison with totals, which only nodes at feature level 4 produce.
@@ -325,7 +334,7 @@ def unverified_reason(job: Job, *, complete: bool = False) -> str:
         return "the last comparison with --content found differences, and only another one can clear them"
     moved = [job.reports[task] for task in COPYING if task in job.reports]
     changed_s = max([job.changed_s, *(r.finished_s for r in moved if r.tally.copied)])
-    if changed_s > last.begun_s or (not job.is_idle and _task_found_changes(job)):
+    if changed_s > last.begun_s or (not job.is_between_tasks and _task_found_changes(job)):
         return "the source or the copy has changed since the last comparison"
     if complete and last.totals is None:
         return "a node of an earlier version took part in the last comparison"
@@ -346,7 +355,7 @@ def recent_throughput(job: Job) -> tuple[float, float]:
 def estimated_remaining_s(job: Job) -> float | None:
     """Returns the estimated seconds until the task completes, or None if unknown."""
     versions, size_bytes = recent_throughput(job)
-    if job.is_idle or job.ahead.after is not None or not versions:
+    if job.is_between_tasks or job.ahead.after is not None or not versions:
         return None
     by_bytes = (job.ahead.size_bytes - job.tally.size_bytes) / size_bytes if size_bytes else 0.0
     return max((job.ahead.versions - job.tally.versions) / versions, by_bytes, 0.0)

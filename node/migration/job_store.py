@@ -28,7 +28,7 @@ class JobStore:
         self._documents = documents
         self._lister = lister
 
-    async def list_buckets(self, *, deadline: float) -> list[str]:
+    async def list_migrating_buckets(self, *, deadline: float) -> list[str]:
         names = await self._list_document_names(_JOBS, "", "", deadline)
         return [name.removeprefix(_JOBS) for name in names]
 
@@ -71,11 +71,13 @@ class JobStore:
     async def delete(self, bucket: str, *, deadline: float) -> None:
         await self._documents.delete(_JOBS + bucket, expected=None, deadline=deadline)
 
-    async def record_deletion(self, bucket: str, key: str, suffix: str, *, deadline: float) -> None:
+    async def record_client_deletion(
+        self, bucket: str, key: str, suffix: str, *, deadline: float
+    ) -> None:
         name = f"{_DELETED}{bucket}/{key}\0{suffix}"
         await self._documents.write(name, b"-", expected=None, deadline=deadline)
 
-    async def list_deletions(
+    async def list_client_deletions(
         self, bucket: str, after: str, until: str, *, deadline: float
     ) -> dict[str, set[str]]:
         """Returns the id suffixes of deleted versions by key, after `after` up to `until` ("" for no limit)."""
@@ -86,16 +88,18 @@ class JobStore:
             found.setdefault(key, set()).add(suffix)
         return found
 
-    async def list_key_deletions(self, bucket: str, key: str, *, deadline: float) -> set[str]:
+    async def list_deletions_of_key(self, bucket: str, key: str, *, deadline: float) -> set[str]:
         """Returns the id suffixes of one key's deleted versions."""
         names = await self._list_document_names(f"{_DELETED}{bucket}/{key}\0", "", "", deadline)
         return {name.rpartition("\0")[2] for name in names}
 
-    async def clear_deletion(self, bucket: str, key: str, suffix: str, *, deadline: float) -> None:
+    async def clear_client_deletion(
+        self, bucket: str, key: str, suffix: str, *, deadline: float
+    ) -> None:
         name = f"{_DELETED}{bucket}/{key}\0{suffix}"
         await self._documents.delete(name, expected=None, deadline=deadline)
 
-    async def clear_all_deletions(self, bucket: str, *, deadline: float) -> None:
+    async def clear_all_client_deletions(self, bucket: str, *, deadline: float) -> None:
         for name in await self._list_document_names(f"{_DELETED}{bucket}/", "", "", deadline):
             await self._documents.delete(name, expected=None, deadline=deadline)
 

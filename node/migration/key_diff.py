@@ -13,7 +13,7 @@ from node.model.versions import NULL
 from node.protocol.record import Record
 
 
-class VersionState(Enum):
+class VersionCopyState(Enum):
     """Whether a source version has been copied to this cluster."""
 
     PRESENT = auto()
@@ -31,42 +31,49 @@ class KeyDiff:
     local: tuple[ListedVersion, ...] = ()
     deleted: frozenset[str] = frozenset()
 
-    def classify_versions(self) -> Iterator[tuple[SourceVersion, VersionState, Record | None]]:
+    def classify_versions(self) -> Iterator[tuple[SourceVersion, VersionCopyState, Record | None]]:
         by_suffix = {
-            suffix: one.record
-            for one in self.local[::-1]
-            for suffix in version_id_suffixes(one.record)
+            suffix: version.record
+            for version in self.local[::-1]
+            for suffix in local_and_source_id_suffixes(version.record)
         }
-        null = next((one.record for one in self.local if one.version_id == NULL), None)
-        for one in self.source:
-            record = by_suffix.get(one.id_suffix) or (null if one.is_null else None)
-            yield one, self._classify_version(one, record), record
+        null = next((version.record for version in self.local if version.version_id == NULL), None)
+        for version in self.source:
+            record = by_suffix.get(version.id_suffix) or (null if version.is_null_version else None)
+            yield version, self._classify_version(version, record), record
 
-    def _classify_version(self, one: SourceVersion, record: Record | None) -> VersionState:
+    def _classify_version(self, version: SourceVersion, record: Record | None) -> VersionCopyState:
         if record is None:
             return (
-                VersionState.SUPERSEDED if one.id_suffix in self.deleted else VersionState.MISSING
+                VersionCopyState.SUPERSEDED
+                if version.id_suffix in self.deleted
+                else VersionCopyState.MISSING
             )
         origin = read_copy_origin(record)
         if origin is None:
-            return VersionState.SUPERSEDED
-        if one.is_null and (origin.etag, origin.mtime_ns) != (one.etag, one.mtime_ns):
-            return VersionState.CHANGED
-        return VersionState.PRESENT
+            return VersionCopyState.SUPERSEDED
+        if version.is_null_version and (origin.etag, origin.mtime_ns) != (
+            version.etag,
+            version.mtime_ns,
+        ):
+            return VersionCopyState.CHANGED
+        return VersionCopyState.PRESENT
 
     def find_deleted_at_source(self) -> tuple[ListedVersion, ...]:
-        suffixes = {one.id_suffix for one in self.source}
-        has_null = any(one.is_null for one in self.source)
+        suffixes = {version.id_suffix for version in self.source}
+        has_null = any(version.is_null_version for version in self.source)
 
-        def is_gone(one: ListedVersion, origin: CopyOrigin | None) -> bool:
+        def is_gone(version: ListedVersion, origin: CopyOrigin | None) -> bool:
             if origin is None or origin.mark in suffixes:
                 return False
-            return one.version_id != NULL or not has_null
+            return version.version_id != NULL or not has_null
 
-        return tuple(one for one in self.local if is_gone(one, read_copy_origin(one.record)))
+        return tuple(
+            version for version in self.local if is_gone(version, read_copy_origin(version.record))
+        )
 
 
-def version_id_suffixes(record: Record) -> tuple[str, ...]:
+def local_and_source_id_suffixes(record: Record) -> tuple[str, ...]:
     """Returns the id suffixes of a local version: its own and, after a copy back, that of its copy at the source."""
     own, there = version_id_suffix(record), record.system.get(RETURNED, "").partition(" ")[0]
     return (own,) if there in ("", own) else (own, there)

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from node.migration.job import Counters, format_report_line
+from node.migration.job import TaskCounters, format_report_line
 
 
-class KeyResult:
+class KeyTaskResult:
     def __init__(self, key: str) -> None:
-        self.counters = Counters()
+        self.counters = TaskCounters()
         self.problems: list[str] = []
         self._key = key
 
     def add_counts(self, **counts: int) -> None:
-        self.counters += Counters(**counts)
+        self.counters += TaskCounters(**counts)
 
-    def report_problem(self, version: str, what: str, **counts: int) -> None:
-        self.problems.append(format_report_line(self._key, version, what))
+    def report_problem(self, version: str, problem: str, **counts: int) -> None:
+        self.problems.append(format_report_line(self._key, version, problem))
         self.add_counts(**counts)

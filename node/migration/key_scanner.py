@@ -21,7 +21,7 @@ _PAGE = 1000
 
 
 @dataclass(frozen=True, slots=True)
-class KeyBatch:
+class KeyDiffBatch:
     """The source and local versions of consecutive keys, up to and including `until` ("": the end of the bucket)."""
 
     diffs: tuple[KeyDiff, ...]
@@ -36,16 +36,16 @@ class KeyScanner:
         self._job_store = job_store
         self._clock = clock
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
     async def scan_range(
         self, source: SourceBucket, job: Job, after: str, until: str
-    ) -> AsyncIterator[KeyBatch]:
+    ) -> AsyncIterator[KeyDiffBatch]:
         """Yields the keys of either side after `after`, up to `until` ("" for no limit)."""
         at_source = await self._list_source_keys(source, after, until)
-        deleted = await self._job_store.list_deletions(
-            job.bucket, after, until, deadline=self._deadline()
+        deleted = await self._job_store.list_client_deletions(
+            job.bucket, after, until, deadline=self._new_deadline()
         )
         more = True
         while more:
@@ -66,13 +66,13 @@ class KeyScanner:
                 )
                 for key in sorted(keys, key=str.encode)
             )
-            yield KeyBatch(diffs, end)
+            yield KeyDiffBatch(diffs, end)
             after = end
 
     async def diff_key(self, source: SourceBucket, job: Job, key: str) -> KeyDiff:
-        local = await list_local_versions(self._objects, job.bucket, key, self._deadline())
-        deleted = await self._job_store.list_key_deletions(
-            job.bucket, key, deadline=self._deadline()
+        local = await list_local_versions(self._objects, job.bucket, key, self._new_deadline())
+        deleted = await self._job_store.list_deletions_of_key(
+            job.bucket, key, deadline=self._new_deadline()
         )
         return KeyDiff(
             key=key,
@@ -102,7 +102,7 @@ class KeyScanner:
         key, version = after, ""
         while True:
             page = await self._objects.list_versions(
-                bucket, after=key, after_version=version, limit=_PAGE, deadline=self._deadline()
+                bucket, after=key, after_version=version, limit=_PAGE, deadline=self._new_deadline()
             )
             versions += page.versions
             found = {k: tuple(each) for k, each in groupby(versions, key=lambda one: one.key)}

@@ -22,7 +22,7 @@ from node.limits import MAX_MIGRATION_REPORT_LINES, MIB, MIGRATION_DEADLINE_S
 from node.migration.importer import read_copy_origin
 from node.migration.job import Job, ListingCheckResult, ListingTotals
 from node.migration.job_store import JobStore
-from node.migration.key_diff import version_id_suffixes
+from node.migration.key_diff import local_and_source_id_suffixes
 from node.migration.source_versions import SourceVersion, assign_sort_keys
 from node.model.listings import ListedVersion
 from node.model.versions import NULL
@@ -63,7 +63,7 @@ class _LocalVersions(NamedTuple):
 
 
 @dataclass(slots=True)
-class ListingCheckScan:
+class ListingCheckProgress:
     """The progress of checking a second listing of the source. A node that restarts begins again."""
 
     routes: list[_ListingMethod]
@@ -77,7 +77,7 @@ class ListingCheckScan:
     )  # a key's versions may fill many pages
 
     @classmethod
-    def for_job(cls, job: Job) -> ListingCheckScan:
+    def for_job(cls, job: Job) -> ListingCheckProgress:
         return cls([_VERSIONS, _OBJECTS_V2] if job.versioned else [_OBJECTS])
 
     @property
@@ -93,7 +93,7 @@ class ListingCheckScan:
             self.counts[total] = self.counts.get(total, 0) + more
 
 
-class _EntriesByState(NamedTuple):
+class _EntriesByCopyState(NamedTuple):
     copied: list[_SourceEntry]
     superseded: list[_SourceEntry]
     missing: list[_SourceEntry]
@@ -105,49 +105,59 @@ class ListingChecker:
         self._job_store = job_store
         self._clock = clock
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def check_next_page(self, job: Job, remote: RemoteBucket, scan: ListingCheckScan) -> None:
+    async def check_next_page(
+        self, job: Job, remote: RemoteBucket, scan: ListingCheckProgress
+    ) -> None:
         """Checks the next page. After an error the scan is unchanged, so the call can be repeated."""
-        route = scan.routes[0]
-        by_key, markers = await _fetch_source_page(remote, route, scan.markers)
-        classify = _classify_versions if route is not _OBJECTS_V2 else _classify_current
-        local = await self._read_local_keys(job.bucket, sorted(by_key, key=str.encode), scan.last)
+        method = scan.routes[0]
+        by_key, markers = await _fetch_source_page(remote, method, scan.markers)
+        classify = _classify_versions if method is not _OBJECTS_V2 else _classify_current_objects
+        local = await self._read_versions_of_keys(
+            job.bucket, sorted(by_key, key=str.encode), scan.last
+        )
         verdicts = {key: classify(by_key[key], local[key]) for key in by_key}
-        for key in [key for key, verdict in verdicts.items() if verdict.missing]:
+        for key in [key for key, classified in verdicts.items() if classified.missing]:
             # A listing is not a snapshot: a client may have changed the key in the middle of it.
-            verdicts[key] = classify(by_key[key], await self._read_local_key(job.bucket, key))
-        for key, verdict in verdicts.items():
-            _record_findings(scan, route, key, verdict)
+            verdicts[key] = classify(
+                by_key[key], await self._read_versions_of_one_key(job.bucket, key)
+            )
+        for key, classified in verdicts.items():
+            _record_totals_and_missing(scan, method, key, classified)
         if local:
             scan.last = next(reversed(local.items()))
         scan.markers = markers
         if not markers:
             del scan.routes[0]
 
-    async def _read_local_keys(
+    async def _read_versions_of_keys(
         self, bucket: str, keys: Sequence[str], known: tuple[str, _LocalVersions]
     ) -> dict[str, _LocalVersions]:
         if not keys:
             return {}
         first, last = keys[0], keys[-1]
         found = {
-            first: known[1] if known[0] == first else await self._read_local_key(bucket, first)
+            first: known[1]
+            if known[0] == first
+            else await self._read_versions_of_one_key(bucket, first)
         }
         if first != last:
             versions = await self._list_local_versions(bucket, "", first, last)
-            deleted = await self._job_store.list_deletions(
-                bucket, first, last, deadline=self._deadline()
+            deleted = await self._job_store.list_client_deletions(
+                bucket, first, last, deadline=self._new_deadline()
             )
             for key in keys[1:]:
                 found[key] = _LocalVersions(versions.get(key, ()), frozenset(deleted.get(key, ())))
         return found
 
-    async def _read_local_key(self, bucket: str, key: str) -> _LocalVersions:
+    async def _read_versions_of_one_key(self, bucket: str, key: str) -> _LocalVersions:
         """Reads the notes last, because a client's delete writes its note first."""
         versions = await self._list_local_versions(bucket, key, "", key)
-        deleted = await self._job_store.list_key_deletions(bucket, key, deadline=self._deadline())
+        deleted = await self._job_store.list_deletions_of_key(
+            bucket, key, deadline=self._new_deadline()
+        )
         return _LocalVersions(versions.get(key, ()), frozenset(deleted))
 
     async def _list_local_versions(
@@ -157,7 +167,11 @@ class ListingChecker:
         version = ""
         while True:
             page = await self._objects.list_versions(
-                bucket, prefix=prefix, after=after, after_version=version, deadline=self._deadline()
+                bucket,
+                prefix=prefix,
+                after=after,
+                after_version=version,
+                deadline=self._new_deadline(),
             )
             for one in page.versions:
                 found.setdefault(one.key, []).append(one)
@@ -167,12 +181,12 @@ class ListingChecker:
 
 
 async def _fetch_source_page(
-    remote: RemoteBucket, route: _ListingMethod, markers: Mapping[str, str]
+    remote: RemoteBucket, method: _ListingMethod, markers: Mapping[str, str]
 ) -> tuple[dict[str, list[_SourceEntry]], dict[str, str]]:
     """Returns the entries by key, and the markers of the next page if there is one. Raises TargetFailed."""
-    query = {**route.query, **markers, "encoding-type": "url", "max-keys": _PAGE}
+    query = {**method.query, **markers, "encoding-type": "url", "max-keys": _PAGE}
     plain = {"accept-encoding": "identity"}
-    response = await remote.request_or_raise(
+    response = await remote.send_or_raise(
         "GET", "", tuple(query.items()), plain, max_bytes=_PAGE_BYTES
     )
     by_key: dict[str, list[_SourceEntry]] = {}
@@ -194,64 +208,72 @@ async def _fetch_source_page(
         return by_key, {}
     following = {
         parameter: decode(text) if parameter in ("key-marker", "marker") else text
-        for element, parameter in route.markers.items()
+        for element, parameter in method.markers.items()
         if (text := root.findtext(element))
     }
-    if route is _OBJECTS and key:  # S3 sends NextMarker only for listings with a delimiter
+    if method is _OBJECTS and key:  # S3 sends NextMarker only for listings with a delimiter
         following.setdefault("marker", key)
     if not following or following == markers:
         raise TargetFailed("the source truncated a listing without a new continuation marker")
     return by_key, following
 
 
-def _classify_versions(entries: Sequence[_SourceEntry], local: _LocalVersions) -> _EntriesByState:
+def _classify_versions(
+    entries: Sequence[_SourceEntry], local: _LocalVersions
+) -> _EntriesByCopyState:
     """Each version must have a copy of the same size, unless a client replaced or deleted it here."""
     by_mark = {
-        mark: one for one in reversed(local.versions) for mark in version_id_suffixes(one.record)
+        mark: one
+        for one in reversed(local.versions)
+        for mark in local_and_source_id_suffixes(one.record)
     }
     null = next((one for one in local.versions if one.version_id == NULL), None)
-    verdict = _EntriesByState([], [], [])
+    classified = _EntriesByCopyState([], [], [])
     for entry in entries:
-        mark = _entry_id_suffix(entry)
+        mark = _entry_version_id_suffix(entry)
         copy = by_mark.get(mark) or (null if entry.version == NULL else None)
         if copy is None:
-            found = verdict.superseded if mark in local.deleted else verdict.missing
+            found = classified.superseded if mark in local.deleted else classified.missing
         elif entry.version == NULL and read_copy_origin(copy.record) is None:
-            found = verdict.superseded
+            found = classified.superseded
         else:
-            found = verdict.copied if copy.size == entry.size else verdict.missing
+            found = classified.copied if copy.size == entry.size else classified.missing
         found.append(entry)
-    return verdict
+    return classified
 
 
-def _classify_current(entries: Sequence[_SourceEntry], local: _LocalVersions) -> _EntriesByState:
+def _classify_current_objects(
+    entries: Sequence[_SourceEntry], local: _LocalVersions
+) -> _EntriesByCopyState:
     """The current version here must be a copy of the same size, unless a client changed the key here."""
     newest = local.versions[0] if local.versions else None
     if local.deleted or (newest is not None and read_copy_origin(newest.record) is None):
-        return _EntriesByState([], [*entries], [])
-    if newest is not None and not newest.is_marker and newest.size == entries[0].size:
-        return _EntriesByState([*entries], [], [])
-    return _EntriesByState([], [], [*entries])
+        return _EntriesByCopyState([], [*entries], [])
+    if newest is not None and not newest.is_delete_marker and newest.size == entries[0].size:
+        return _EntriesByCopyState([*entries], [], [])
+    return _EntriesByCopyState([], [], [*entries])
 
 
-def _entry_id_suffix(entry: _SourceEntry) -> str:
+def _entry_version_id_suffix(entry: _SourceEntry) -> str:
     one = SourceVersion(key=entry.key, version=entry.version, etag="", size=0, mtime_ns=0)
     return assign_sort_keys([one])[0].id_suffix
 
 
-def _record_findings(
-    scan: ListingCheckScan, route: _ListingMethod, key: str, verdict: _EntriesByState
+def _record_totals_and_missing(
+    scan: ListingCheckProgress, method: _ListingMethod, key: str, classified: _EntriesByCopyState
 ) -> None:
-    entries = [*verdict.copied, *verdict.superseded, *verdict.missing]
-    if route is not _VERSIONS:
+    entries = [*classified.copied, *classified.superseded, *classified.missing]
+    if method is not _VERSIONS:
         scan.add_to_totals("objects", entries)
-    if route is not _OBJECTS_V2:
+    if method is not _OBJECTS_V2:
         scan.add_to_totals("versions", entries)
-        scan.add_to_totals("copied", verdict.copied)
-        scan.add_to_totals("superseded", verdict.superseded)
-    if not verdict.missing or key in scan.findings:
+        scan.add_to_totals("copied", classified.copied)
+        scan.add_to_totals("superseded", classified.superseded)
+    if not classified.missing or key in scan.findings:
         return
-    what = f"version {verdict.missing[0].version}" if route is _VERSIONS else "the current object"
+    what = (
+        f"version {classified.missing[0].version}" if method is _VERSIONS else "the current object"
+    )
     if len(scan.findings) < MAX_MIGRATION_REPORT_LINES:
         scan.findings[key] = f"a second listing of the source shows {what}, which has no copy here"
     else:

@@ -45,7 +45,7 @@ def parse_xml(data: bytes) -> Element:
 def parse_page(data: bytes, *, with_versions: bool) -> ListingResponse:
     """Raises TargetFailed unless the response states whether and where the listing continues."""
     root = parse_xml(data)
-    fields = _child_texts(root)
+    fields = _child_text_by_tag(root)
     truncated = fields.get("IsTruncated", "").strip().lower()
     if truncated not in ("true", "false"):
         raise TargetFailed("returned a listing that does not say whether it is complete")
@@ -53,13 +53,15 @@ def parse_page(data: bytes, *, with_versions: bool) -> ListingResponse:
     wanted = ("Version", "DeleteMarker") if with_versions else ("Contents",)
     versions, prefixes = [], []
     for element in root:
-        if (name := _local_tag(element)) in wanted:
-            entry = _child_texts(element)
+        if (name := _tag_without_namespace(element)) in wanted:
+            entry = _child_text_by_tag(element)
             versions.append(
                 _parse_version(entry, decode(entry.get("Key", "")), name == "DeleteMarker")
             )
         elif name == "CommonPrefixes":
-            prefixes += [decode(one.text or "") for one in element if _local_tag(one) == "Prefix"]
+            prefixes += [
+                decode(one.text or "") for one in element if _tag_without_namespace(one) == "Prefix"
+            ]
     markers: Markers | None = None
     if truncated == "true":
         if with_versions:
@@ -106,9 +108,9 @@ def parse_time_ns(text: str) -> int:
     return int(when.timestamp()) * 1_000_000_000 + when.microsecond * 1000
 
 
-def _local_tag(element: Element) -> str:
+def _tag_without_namespace(element: Element) -> str:
     return element.tag.rpartition("}")[2]
 
 
-def _child_texts(element: Element) -> dict[str, str]:
-    return {_local_tag(child): child.text or "" for child in element}
+def _child_text_by_tag(element: Element) -> dict[str, str]:
+    return {_tag_without_namespace(child): child.text or "" for child in element}

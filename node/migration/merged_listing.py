@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from node.buckets.listing import common_prefix
-from node.buckets.version_listing import versions_after
+from node.buckets.version_listing import versions_after_marker
 from node.migration.importer import VersionImporter
 from node.migration.job import Job
 from node.migration.job_store import JobStore
-from node.migration.key_diff import KeyDiff, VersionState
+from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_scanner import list_local_versions
 from node.migration.on_demand_copy import OnDemandCopier
 from node.migration.source import SourceBucket
@@ -67,7 +67,7 @@ class MergedListing:
             for row in page.rows:
                 if isinstance(row, str):
                     rows.append(row)
-                elif not row[0].is_marker:
+                elif not row[0].is_delete_marker:
                     rows.append(_to_listed_object(row[0], info.owner))
             last = page.after
         shown = rows[: request.limit]
@@ -83,7 +83,7 @@ class MergedListing:
     ) -> VersionListing:
         rows: list[str | ListedVersion] = []
         if after_version:
-            rows += await self._list_remaining_versions(job, request, after, after_version)
+            rows += await self._list_key_versions_after(job, request, after, after_version)
         last: str | None = after
         while last is not None and len(rows) <= request.limit:
             page = await self._merge_page(job, request, last)
@@ -91,11 +91,13 @@ class MergedListing:
                 if isinstance(row, str):
                     rows.append(row)
                 else:  # without versioning, a delete marker only hides the source's object
-                    rows += [one for one in row if job.versioned or not one.is_marker]
+                    rows += [
+                        version for version in row if job.versioned or not version.is_delete_marker
+                    ]
             last = page.after
         return _to_version_listing(rows, request.limit)
 
-    async def _list_remaining_versions(
+    async def _list_key_versions_after(
         self, job: Job, request: ListRequest, key: str, after_version: str
     ) -> tuple[ListedVersion, ...]:
         if common_prefix(key, request.prefix, request.delimiter) or not key.startswith(
@@ -104,17 +106,19 @@ class MergedListing:
             return ()
         diff = KeyDiff(
             key=key,
-            source=await self._fetcher.source_for(job).lister.list_key_versions(key),
+            source=await self._fetcher.source_bucket_for(job).lister.list_key_versions(key),
             local=await list_local_versions(self._objects, job.bucket, key, request.deadline),
             deleted=frozenset(
-                await self._job_store.list_key_deletions(job.bucket, key, deadline=request.deadline)
+                await self._job_store.list_deletions_of_key(
+                    job.bucket, key, deadline=request.deadline
+                )
             ),
         )
-        return tuple(versions_after(self._merge_versions(diff), after_version))
+        return tuple(versions_after_marker(self._merge_versions(diff), after_version))
 
     async def _merge_page(self, job: Job, request: ListRequest, after: str) -> _MergedPage:
         """Merges one page of each side, up to the last key that both cover."""
-        source: SourceBucket = self._fetcher.source_for(job)
+        source: SourceBucket = self._fetcher.source_bucket_for(job)
         source_page = await source.lister.list_page(
             after, prefix=request.prefix, delimiter=request.delimiter, limit=request.limit
         )
@@ -129,23 +133,23 @@ class MergedListing:
         ends = [end for end in (source_page.after, local_page.next_key or None) if end is not None]
         until = min(ends, key=str.encode, default=None)
         local: dict[str, list[ListedVersion]] = {}
-        for one in local_page.versions:
-            local.setdefault(one.key, []).append(one)
+        for version in local_page.versions:
+            local.setdefault(version.key, []).append(version)
         if (
             local_page.next_version and until == local_page.next_key
         ):  # the page ends within this key
             local[until] = [
                 *await list_local_versions(self._objects, job.bucket, until, request.deadline)
             ]
-        deleted = await self._job_store.list_deletions(
+        deleted = await self._job_store.list_client_deletions(
             job.bucket, after, until or "", deadline=request.deadline
         )
         rows: dict[str, Row] = {}
         for name in (*source_page.prefixes, *local_page.common_prefixes):
-            if _is_up_to(name, until) and name != after:
+            if _is_at_or_before(name, until) and name != after:
                 rows[name] = name
         for key in {*source_page.keys, *local}:
-            if _is_up_to(key, until):
+            if _is_at_or_before(key, until):
                 diff = KeyDiff(
                     key=key,
                     source=source_page.keys.get(key, ()),
@@ -159,11 +163,11 @@ class MergedListing:
     def _merge_versions(self, diff: KeyDiff) -> tuple[ListedVersion, ...]:
         """Returns a key's versions from both sides, newest first."""
         missing = [
-            _to_record(one, self._importer.origin_metadata(one))
-            for one, state, _ in diff.classify_versions()
-            if state is VersionState.MISSING
+            _source_version_to_record(version, self._importer.build_copy_origin_metadata(version))
+            for version, state, _ in diff.classify_versions()
+            if state is VersionCopyState.MISSING
         ]
-        every = sorted([*missing, *(one.record for one in diff.local)], key=sort_key_of)
+        every = sorted([*missing, *(version.record for version in diff.local)], key=sort_key_of)
         return tuple(
             ListedVersion(
                 key=diff.key,
@@ -175,22 +179,26 @@ class MergedListing:
         )
 
 
-def _is_up_to(name: str, until: str | None) -> bool:
+def _is_at_or_before(name: str, until: str | None) -> bool:
     return until is None or name.encode() <= until.encode()
 
 
-def _to_record(one: SourceVersion, system: dict[str, str]) -> Record:
+def _source_version_to_record(version: SourceVersion, system: dict[str, str]) -> Record:
     return Record(
         epoch=ep.ZERO,
         base=ep.ZERO,
-        kind=RecordKind.MARKER if one.is_marker else RecordKind.OBJECT,
-        mtime_ns=one.mtime_ns,
-        version_id="" if one.is_null else one.sort_key,
-        size=one.size,
-        etag=one.etag,
-        headers={CLASS_HEADER: REDUCED} if one.storage_class == REDUCED else {},
+        kind=RecordKind.MARKER if version.is_marker else RecordKind.OBJECT,
+        mtime_ns=version.mtime_ns,
+        version_id="" if version.is_null_version else version.sort_key,
+        size=version.size,
+        etag=version.etag,
+        headers={CLASS_HEADER: REDUCED} if version.storage_class == REDUCED else {},
         system=system
-        | ({NULL_SORT_KEY: one.sort_key.removesuffix(NULL_SUFFIX)} if one.is_null else {}),
+        | (
+            {NULL_SORT_KEY: version.sort_key.removesuffix(NULL_SUFFIX)}
+            if version.is_null_version
+            else {}
+        ),
     )
 
 
@@ -207,13 +215,13 @@ def _to_version_listing(rows: Sequence[str | ListedVersion], limit: int) -> Vers
     )
 
 
-def _to_listed_object(one: ListedVersion, owner: str) -> ListedObject:
+def _to_listed_object(version: ListedVersion, owner: str) -> ListedObject:
     return ListedObject(
-        key=one.key,
-        size=one.size,
-        etag=one.etag,
-        mtime_ns=one.mtime_ns,
-        owner=one.owner or owner,
-        checksums=one.record.checksums,
-        storage_class=storage_class_of(one.record),
+        key=version.key,
+        size=version.size,
+        etag=version.etag,
+        mtime_ns=version.mtime_ns,
+        owner=version.owner or owner,
+        checksums=version.record.checksums,
+        storage_class=storage_class_of(version.record),
     )

@@ -15,7 +15,7 @@ from node.limits import BUCKET_CACHE_S
 from node.migration.copier import VersionCopier
 from node.migration.job import MIGRATION, Job
 from node.migration.job_store import JobStore
-from node.migration.key_diff import KeyDiff, VersionState
+from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_scanner import KeyScanner
 from node.migration.source import SourceBucket, SourceBucketFactory
 from node.migration.source_versions import SourceVersion
@@ -26,7 +26,7 @@ MIGRATION_FETCHES = 64  # concurrent on-demand copies
 
 
 @dataclass(frozen=True, slots=True)
-class FetchRequest:
+class OnDemandCopyPlan:
     """The source version to copy for a client. `first` lists other versions that must be copied before it."""
 
     source: SourceBucket
@@ -76,12 +76,12 @@ class OnDemandCopier:
             )
         return None
 
-    def source_for(self, job: Job) -> SourceBucket:
+    def source_bucket_for(self, job: Job) -> SourceBucket:
         return self._sources.for_job(job)
 
-    async def find_uncopied(
+    async def plan_copy_if_missing(
         self, bucket: str, key: str, version: str, *, deleting: bool = False, deadline: float
-    ) -> FetchRequest | None:
+    ) -> OnDemandCopyPlan | None:
         """Returns what to copy if `version` ("" for the current one) exists only at the source, else None.
 
         Raises Unavailable if the source is unreachable, unless the bucket is fully copied. With `deleting`, the
@@ -102,58 +102,62 @@ class OnDemandCopier:
             if job.whole:
                 return None
             raise
-        wanted = _plan_fetch(source, diff, version)
-        return _add_next_current(source, diff, wanted) if deleting else wanted
+        plan = _plan_on_demand_copy(source, diff, version)
+        return _include_next_newest_version(source, diff, plan) if deleting else plan
 
-    async def copy_and_wait(self, bucket: str, wanted: FetchRequest, *, deadline: float) -> None:
+    async def copy_and_wait(self, bucket: str, plan: OnDemandCopyPlan, *, deadline: float) -> None:
         """Waits for the copy. Raises DeadlineExceeded on timeout, while the copy continues."""
-        coming = self.start_copy(bucket, wanted)
+        coming = self.start_copy(bucket, plan)
         left_s = max(0.0, deadline - self._clock.monotonic())
         done, _ = await asyncio.wait({coming}, timeout=left_s)
         if not done:
             raise DeadlineExceeded(
-                f"{wanted.version.key} is still being copied from {wanted.source.name}"
+                f"{plan.version.key} is still being copied from {plan.source.name}"
             )
         coming.result()
 
-    def start_copy(self, bucket: str, wanted: FetchRequest) -> asyncio.Future[None]:
+    def start_copy(self, bucket: str, plan: OnDemandCopyPlan) -> asyncio.Future[None]:
         """Starts the copy or joins one in progress. Raises Shed if too many are running."""
-        name = (bucket, wanted.version.key, wanted.version.sort_key)
+        name = (bucket, plan.version.key, plan.version.sort_key)
         coming = self._in_flight.get(name)
         if coming is None:
             if len(self._in_flight) >= MIGRATION_FETCHES:
                 raise Shed(f"{len(self._in_flight)} objects are being copied for clients")
-            coming = self._cluster.spawn_task(self._copy_versions(bucket, wanted))
+            coming = self._cluster.spawn_task(self._copy_versions(bucket, plan))
             self._in_flight[name] = coming
             coming.add_done_callback(lambda _: self._in_flight.pop(name, None))
         return coming
 
-    async def _copy_versions(self, bucket: str, wanted: FetchRequest) -> None:
-        for one in (*wanted.first, wanted.version):
+    async def _copy_versions(self, bucket: str, plan: OnDemandCopyPlan) -> None:
+        for one in (*plan.first, plan.version):
             with suppress(PreconditionFailed):  # a client wrote the key, or the source changed
-                await self._copier.copy(wanted.source, bucket, one)
+                await self._copier.copy(plan.source, bucket, one)
 
 
-def _add_next_current(
-    source: SourceBucket, diff: KeyDiff, wanted: FetchRequest | None
-) -> FetchRequest | None:
+def _include_next_newest_version(
+    source: SourceBucket, diff: KeyDiff, plan: OnDemandCopyPlan | None
+) -> OnDemandCopyPlan | None:
     """Adds the newest other missing version if an older one is here, which would otherwise become current."""
-    coming = (*wanted.first, wanted.version) if wanted else ()
+    coming = (*plan.first, plan.version) if plan else ()
     for one, state, _ in diff.classify_versions():
-        if state is VersionState.MISSING and one not in coming:
+        if state is VersionCopyState.MISSING and one not in coming:
             if any(sort_key_of(local.record) > one.sort_key for local in diff.local):
-                return FetchRequest(source, one, coming)
+                return OnDemandCopyPlan(source, one, coming)
             break
-    return wanted
+    return plan
 
 
-def _plan_fetch(source: SourceBucket, diff: KeyDiff, version: str) -> FetchRequest | None:
+def _plan_on_demand_copy(
+    source: SourceBucket, diff: KeyDiff, version: str
+) -> OnDemandCopyPlan | None:
     """Copies the newest version before an older one, which would otherwise appear to be current."""
-    missing = [one for one, state, _ in diff.classify_versions() if state is VersionState.MISSING]
+    missing = [
+        one for one, state, _ in diff.classify_versions() if state is VersionCopyState.MISSING
+    ]
     if not version:
-        return FetchRequest(source, missing[0]) if missing and not diff.local else None
+        return OnDemandCopyPlan(source, missing[0]) if missing and not diff.local else None
     for one in missing:
-        if version in ((NULL,) if one.is_null else (one.sort_key, one.version)):
+        if version in ((NULL,) if one.is_null_version else (one.sort_key, one.version)):
             first = () if diff.local or one is missing[0] else (missing[0],)
-            return FetchRequest(source, one, first)
+            return OnDemandCopyPlan(source, one, first)
     return None

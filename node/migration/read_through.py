@@ -28,12 +28,12 @@ from node.limits import MIB, MIGRATION_CONCURRENCY
 from node.migration.importer import VersionImporter, mark_client_modified
 from node.migration.job import MIGRATION, Job
 from node.migration.job_store import JobStore
-from node.migration.key_diff import version_id_suffixes
+from node.migration.key_diff import local_and_source_id_suffixes
 from node.migration.merged_listing import ListRequest, MergedListing
-from node.migration.on_demand_copy import FetchRequest, OnDemandCopier
-from node.migration.source_metadata import preserved_headers
+from node.migration.on_demand_copy import OnDemandCopier, OnDemandCopyPlan
+from node.migration.source_metadata import headers_for_copy
 from node.model.buckets import NO_SETTINGS
-from node.model.conditions import check_read
+from node.model.conditions import check_read_preconditions
 from node.model.listings import ObjectListing, VersionListing
 from node.model.object_lock_rules import ObjectLockState
 from node.model.objects import (
@@ -55,7 +55,7 @@ from node.quorum.lookup import LookupResult
 # Larger objects are streamed from the source while they are copied.
 STREAM_ABOVE_BYTES = 16 * MIB
 T = TypeVar("T")
-StreamFromSource = Callable[[FetchRequest], Awaitable[T]]
+StreamFromSource = Callable[[OnDemandCopyPlan], Awaitable[T]]
 
 
 class ReadThroughStore(ObjectStore):
@@ -76,7 +76,7 @@ class ReadThroughStore(ObjectStore):
         self._listing = MergedListing(local, job_store, importer, fetcher)
 
     async def _is_migrating(self, bucket: str, deadline: float) -> bool:
-        info = self.deps.buckets.get_cached_if_valid(bucket)
+        info = self.deps.buckets.get_cached_unless_invalidated(bucket)
         if info is None:
             try:
                 info = await self.deps.buckets.get(bucket, deadline=deadline)
@@ -88,16 +88,16 @@ class ReadThroughStore(ObjectStore):
         info = await self.deps.buckets.get(bucket, deadline=deadline)
         return VERSIONING in info.settings
 
-    async def _fetch_for_conditions(
+    async def _prefetch_if_conditional_write(
         self, bucket: str, key: str, conditions: Conditions, deadline: float
     ) -> None:
         """Copies the current version, because conditions also apply to one that exists only at the source."""
         if conditions and await self._is_migrating(bucket, deadline):
-            wanted = await self._fetcher.find_uncopied(bucket, key, "", deadline=deadline)
-            if wanted is not None:
-                await self._fetcher.copy_and_wait(bucket, wanted, deadline=deadline)
+            plan = await self._fetcher.plan_copy_if_missing(bucket, key, "", deadline=deadline)
+            if plan is not None:
+                await self._fetcher.copy_and_wait(bucket, plan, deadline=deadline)
 
-    async def _retry_after_fetch(
+    async def _run_with_source_fallback(
         self,
         bucket: str,
         key: str,
@@ -114,25 +114,27 @@ class ReadThroughStore(ObjectStore):
                 raise
             is_deleted = isinstance(error, LatestIsDeleteMarker)
         if not is_deleted and (
-            wanted := await self._fetcher.find_uncopied(bucket, key, version, deadline=deadline)
+            plan := await self._fetcher.plan_copy_if_missing(
+                bucket, key, version, deadline=deadline
+            )
         ):
-            if stream is not None and wanted.version.size > STREAM_ABOVE_BYTES:
-                return await stream(wanted)
-            await self._fetcher.copy_and_wait(bucket, wanted, deadline=deadline)
+            if stream is not None and plan.version.size > STREAM_ABOVE_BYTES:
+                return await stream(plan)
+            await self._fetcher.copy_and_wait(bucket, plan, deadline=deadline)
             with suppress(NoSuchKey, NoSuchVersion):
                 return await attempt()
-            if await self._fetcher.find_uncopied(bucket, key, version, deadline=deadline):
+            if await self._fetcher.plan_copy_if_missing(bucket, key, version, deadline=deadline):
                 raise Unavailable(f"{key} changed at the source while it was being copied")
         try:
             return await attempt()
         except LatestIsDeleteMarker:
             if await self._is_versioned(bucket, deadline):
                 raise
-            raise NoSuchKey(key=key) from None  # see VersionImporter.delete_with_marker
+            raise NoSuchKey(key=key) from None  # see VersionImporter.delete_and_block_recopy
 
-    def _preview_copy(self, wanted: FetchRequest, existing: Record) -> Record:
-        system = existing.system | self._importer.origin_metadata(wanted.version)
-        return records.replace(existing, headers=preserved_headers(existing), system=system)
+    def _record_as_if_copied(self, plan: OnDemandCopyPlan, existing: Record) -> Record:
+        system = existing.system | self._importer.build_copy_origin_metadata(plan.version)
+        return records.replace(existing, headers=headers_for_copy(existing), system=system)
 
     # ---- reading --------------------------------------------------------------------------------
     async def head(
@@ -149,12 +151,12 @@ class ReadThroughStore(ObjectStore):
                 bucket, key, version=version, conditions=conditions, deadline=deadline
             )
 
-        async def stream(wanted: FetchRequest) -> Record:
-            record = self._preview_copy(wanted, await wanted.source.fetch_metadata(wanted.version))
-            check_read(record, conditions)
+        async def stream(plan: OnDemandCopyPlan) -> Record:
+            record = self._record_as_if_copied(plan, await plan.source.fetch_metadata(plan.version))
+            check_read_preconditions(record, conditions)
             return record
 
-        return await self._retry_after_fetch(bucket, key, version, attempt, deadline, stream)
+        return await self._run_with_source_fallback(bucket, key, version, attempt, deadline, stream)
 
     def get(
         self,
@@ -180,20 +182,20 @@ class ReadThroughStore(ObjectStore):
             deadline=deadline,
         )
 
-        async def stream(wanted: FetchRequest) -> ObjectReader:
-            self._fetcher.start_copy(bucket, wanted)
-            reading = await wanted.source.open(wanted.version)
-            reading.record = self._preview_copy(wanted, reading.record)
-            check_read(reading.record, conditions)
+        async def stream(plan: OnDemandCopyPlan) -> ObjectReader:
+            self._fetcher.start_copy(bucket, plan)
+            reading = await plan.source.open(plan.version)
+            reading.record = self._record_as_if_copied(plan, reading.record)
+            check_read_preconditions(reading.record, conditions)
             check_customer_key(reading.record, customer_key)
             if part_number is not None:
-                parts = await wanted.source.fetch_parts(wanted.version) or (
-                    Part(1, wanted.version.size, b"", 1),
+                parts = await plan.source.fetch_parts(plan.version) or (
+                    Part(1, plan.version.size, b"", 1),
                 )
                 reading.record = records.replace(reading.record, parts=parts)
             return reading.slice(*resolve_range(reading.record, byte_range, part_number))
 
-        return self._retry_after_fetch(bucket, key, version, attempt, deadline, stream)
+        return self._run_with_source_fallback(bucket, key, version, attempt, deadline, stream)
 
     async def list_objects(
         self,
@@ -205,7 +207,7 @@ class ReadThroughStore(ObjectStore):
         limit: int = 1000,
         deadline: float,
     ) -> ObjectListing:
-        job = await self._get_unfinished_job(bucket, deadline)
+        job = await self._get_job_unless_fully_copied(bucket, deadline)
         if job is not None and limit > 0:
             request = ListRequest(prefix, delimiter, limit, deadline)
             return await self._listing.list_objects(job, request, after)
@@ -224,7 +226,7 @@ class ReadThroughStore(ObjectStore):
         limit: int = 1000,
         deadline: float,
     ) -> VersionListing:
-        job = await self._get_unfinished_job(bucket, deadline)
+        job = await self._get_job_unless_fully_copied(bucket, deadline)
         if job is not None and limit > 0:
             request = ListRequest(prefix, delimiter, limit, deadline)
             return await self._listing.list_versions(job, request, after, after_version)
@@ -238,7 +240,7 @@ class ReadThroughStore(ObjectStore):
             deadline=deadline,
         )
 
-    async def _get_unfinished_job(self, bucket: str, deadline: float) -> Job | None:
+    async def _get_job_unless_fully_copied(self, bucket: str, deadline: float) -> Job | None:
         if not await self._is_migrating(bucket, deadline):
             return None
         job = await self._fetcher.get_job(bucket, deadline=deadline)
@@ -249,9 +251,9 @@ class ReadThroughStore(ObjectStore):
         self, bucket: str, key: str, version: str, deadline: float
     ) -> LookupResult:
         find = partial(super()._find_copy_source, bucket, key, version, deadline)
-        return await self._retry_after_fetch(bucket, key, version, find, deadline)
+        return await self._run_with_source_fallback(bucket, key, version, find, deadline)
 
-    async def update_protection(
+    async def update_object_lock_state(
         self,
         bucket: str,
         key: str,
@@ -262,11 +264,11 @@ class ReadThroughStore(ObjectStore):
         deadline: float,
     ) -> ObjectLockState:
         def protect() -> Awaitable[ObjectLockState]:
-            return self._local.update_protection(
+            return self._local.update_object_lock_state(
                 bucket, key, change, aspect=aspect, version=version, deadline=deadline
             )
 
-        return await self._retry_after_fetch(bucket, key, version, protect, deadline)
+        return await self._run_with_source_fallback(bucket, key, version, protect, deadline)
 
     async def update_metadata(
         self,
@@ -284,7 +286,7 @@ class ReadThroughStore(ObjectStore):
             return records.replace(record, system=mark_client_modified(record.system))
 
         own = changed if await self._is_migrating(bucket, deadline) else change
-        return await self._retry_after_fetch(
+        return await self._run_with_source_fallback(
             bucket,
             key,
             version,
@@ -318,24 +320,24 @@ class ReadThroughStore(ObjectStore):
 
         if not await self._is_migrating(bucket, deadline):
             return await delete()
-        await self._fetch_for_conditions(bucket, key, conditions, deadline)
+        await self._prefetch_if_conditional_write(bucket, key, conditions, deadline)
         if not await self._is_versioned(bucket, deadline):
             if version not in ("", NULL):  # no such version exists, and the key must stay
                 return await delete()
-            return await self._importer.delete_with_marker(
+            return await self._importer.delete_and_block_recopy(
                 bucket, key, conditions=conditions, deadline=deadline
             )
         if not version:
             return await delete()
-        wanted = await self._fetcher.find_uncopied(
+        plan = await self._fetcher.plan_copy_if_missing(
             bucket, key, version, deleting=True, deadline=deadline
         )
-        if wanted is not None:  # it may be locked, which only its copy can show
-            await self._fetcher.copy_and_wait(bucket, wanted, deadline=deadline)
+        if plan is not None:  # it may be locked, which only its copy can show
+            await self._fetcher.copy_and_wait(bucket, plan, deadline=deadline)
         existing = await self._local.find_version(bucket, key, version, deadline=deadline)
         if existing is not None:
-            for suffix in version_id_suffixes(existing):
-                await self._job_store.record_deletion(bucket, key, suffix, deadline=deadline)
+            for suffix in local_and_source_id_suffixes(existing):
+                await self._job_store.record_client_deletion(bucket, key, suffix, deadline=deadline)
         return await delete()
 
     async def delete_batch(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.buckets.system_documents import DocumentStore
-from node.buckets.throttle import Throttle
+from node.buckets.throttle import BackgroundThrottle
 from node.migration.cleanup import MigrationCleanup
 from node.migration.copier import CreateKey, VersionCopier
 from node.migration.copy_back import ReverseCopier, WriteBack
@@ -31,7 +31,7 @@ class MigrationService:
         documents: DocumentStore,
         write_back: WriteBack,
         endpoints: RemoteTargets,
-        throttle: Throttle,
+        throttle: BackgroundThrottle,
         log: Log,
         create_key: CreateKey,
     ) -> None:

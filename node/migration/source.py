@@ -71,65 +71,78 @@ class SourceBucket:
         self._clock = clock
         self.lister = SourceLister(name, bucket, versioned)
 
-    async def open(self, one: SourceVersion) -> SourceReader:
+    async def open(self, version: SourceVersion) -> SourceReader:
         """Returns the version with its description. Raises SourceChanged, or CodedError if the source refuses it.
 
         A small object costs one request. A large one starts with a HEAD, because a range comes without the checksum.
         """
-        is_small = one.size <= MIGRATION_RANGE_BYTES
-        response = await self._request_object("GET" if is_small else "HEAD", one, _WITH_CHECKSUM)
-        if is_small and len(response.body) != one.size:
+        is_small = version.size <= MIGRATION_RANGE_BYTES
+        response = await self._request_object(
+            "GET" if is_small else "HEAD", version, _WITH_CHECKSUM
+        )
+        if is_small and len(response.body) != version.size:
             raise SourceChanged()
-        record = await self._build_record(one, response.headers)
+        record = await self._build_record(version, response.headers)
         return SourceReader(
-            self, one, record, 0, one.size, response.body, unsupported_attributes(response.headers)
+            self,
+            version,
+            record,
+            0,
+            version.size,
+            response.body,
+            unsupported_attributes(response.headers),
         )
 
-    async def can_read(self, one: SourceVersion) -> bool:
-        response = await self._send_request(one, "HEAD", (), {})
+    async def can_read(self, version: SourceVersion) -> bool:
+        response = await self._send_request(version, "HEAD", (), {})
         return response.status not in (401, 403)
 
-    async def fetch_metadata(self, one: SourceVersion) -> Record:
+    async def fetch_metadata(self, version: SourceVersion) -> Record:
         """Returns the version's headers, metadata, tags, protection, encryption, checksum and parts."""
-        response = await self._request_object("HEAD", one, _WITH_CHECKSUM)
-        record = await self._build_record(one, response.headers)
-        return records.replace(record, parts=await self.fetch_parts(one))
+        response = await self._request_object("HEAD", version, _WITH_CHECKSUM)
+        record = await self._build_record(version, response.headers)
+        return records.replace(record, parts=await self.fetch_parts(version))
 
-    async def fetch_parts(self, one: SourceVersion) -> tuple[Part, ...]:
+    async def fetch_parts(self, version: SourceVersion) -> tuple[Part, ...]:
         """Returns the parts of a multipart object, or () for any other or if the source does not reveal them."""
-        count = part_count_from_etag(one.etag)
+        count = part_count_from_etag(version.etag)
         return (
-            await discover_parts(partial(self._send_request, one), one.size, count) if count else ()
+            await discover_parts(partial(self._send_request, version), version.size, count)
+            if count
+            else ()
         )
 
-    async def read_range(self, one: SourceVersion, start: int, end: int) -> bytes:
+    async def read_range(self, version: SourceVersion, start: int, end: int) -> bytes:
         began = self._clock.monotonic()
-        response = await self._request_object("GET", one, {"range": f"bytes={start}-{end - 1}"})
+        response = await self._request_object("GET", version, {"range": f"bytes={start}-{end - 1}"})
         if len(response.body) != end - start:
             raise SourceChanged()
         await self._throttle(self._clock.monotonic() - began)
         return response.body
 
     async def _send_request(
-        self, one: SourceVersion, method: str, query: Pairs, headers: Mapping[str, str]
+        self, version: SourceVersion, method: str, query: Pairs, headers: Mapping[str, str]
     ) -> HttpResponse:
-        return await self.bucket.request(
+        return await self.bucket.send_request(
             method,
-            one.key,
-            (*query, *_version_query(one)),
+            version.key,
+            (*query, *_version_id_query_params(version)),
             {**PLAIN, **headers},
             max_bytes=MIGRATION_RANGE_BYTES + MIB,
         )
 
     async def _request_object(
-        self, method: str, one: SourceVersion, headers: Mapping[str, str]
+        self, method: str, version: SourceVersion, headers: Mapping[str, str]
     ) -> HttpResponse:
         # SeaweedFS compares If-Match with the current version, whichever version the request names.
-        same = {"if-match": f'"{one.etag}"'} if one.etag and not one.version else {}
+        same = {"if-match": f'"{version.etag}"'} if version.etag and not version.version else {}
         response = self._check_response(
-            await self._send_request(one, method, (), {**same, **headers})
+            await self._send_request(version, method, (), {**same, **headers})
         )
-        if one.etag and unquote_etag(response.headers.get("etag") or one.etag) != one.etag:
+        if (
+            version.etag
+            and unquote_etag(response.headers.get("etag") or version.etag) != version.etag
+        ):
             raise SourceChanged()
         return response
 
@@ -146,21 +159,21 @@ class SourceBucket:
             raise CodedError(error.code, f"{self.name} {error}; {hint}")
         raise SourceChanged() if response.status in _GONE else error
 
-    async def _build_record(self, one: SourceVersion, headers: Mapping[str, str]) -> Record:
+    async def _build_record(self, version: SourceVersion, headers: Mapping[str, str]) -> Record:
         tags: dict[str, str] = {}
         if headers.get("x-amz-tagging-count", "0") != "0":
             response = self._check_response(
-                await self._send_request(one, "GET", (("tagging", ""),), {})
+                await self._send_request(version, "GET", (("tagging", ""),), {})
             )
             tags = {
                 tag.findtext("{*}Key", ""): tag.findtext("{*}Value", "")
                 for tag in parse_xml(response.body).iterfind("{*}TagSet/{*}Tag")
             }
-        return record_from_headers(one, headers, tags)
+        return record_from_headers(version, headers, tags)
 
 
-def _version_query(one: SourceVersion) -> Pairs:
-    return (("versionId", one.version),) if one.version else ()
+def _version_id_query_params(version: SourceVersion) -> Pairs:
+    return (("versionId", version.version),) if version.version else ()
 
 
 class SourceReader:
@@ -169,7 +182,7 @@ class SourceReader:
     def __init__(
         self,
         source: SourceBucket,
-        one: SourceVersion,
+        version: SourceVersion,
         record: Record,
         start: int,
         end: int,
@@ -183,7 +196,7 @@ class SourceReader:
         self.end = end
         self.min_memory_bytes = min(end - start, MIGRATION_RANGE_BYTES)
         self._source = source
-        self.version = one
+        self.version = version
         self._head = head
 
     @property
@@ -193,7 +206,7 @@ class SourceReader:
     def slice(self, start: int, end: int) -> SourceReader:
         return SourceReader(self._source, self.version, self.record, start, end, self._head)
 
-    def reopen(self) -> SourceReader:
+    def new_whole_version_reader(self) -> SourceReader:
         return SourceReader(self._source, self.version, self.record, 0, self.record.size)
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:

@@ -102,14 +102,16 @@ class SourceLister:
         limit = _SHORT_PAGE
         while True:
             found: dict[str, SourceVersion] = {}
-            async for raw in self._iter_responses(key, "", "/", limit):
-                found |= {one.version: one for one in raw.versions if one.key == key}
+            async for listing in self._iter_listing_responses(key, "", "/", limit):
+                found |= {one.version: one for one in listing.versions if one.key == key}
                 if len(found) > MIGRATION_KEY_VERSIONS:
                     raise TargetFailed(
                         f"{self._name} has more than {MIGRATION_KEY_VERSIONS} versions of {key}"
                     )
-                last = max(raw.keys_and_prefixes, default=key)
-                if raw.markers is None or (last > key and self._is_past_key(key, last)):
+                last = max(listing.keys_and_prefixes, default=key)
+                if listing.markers is None or (
+                    last > key and self._has_listing_passed_key(key, last)
+                ):
                     return assign_sort_keys(found.values())
                 if last > key:
                     break  # the markers would skip the key, so only a longer page can reach it
@@ -117,7 +119,7 @@ class SourceLister:
             if limit > MIGRATION_KEY_VERSIONS:
                 raise TargetFailed(f"{self._name} cannot list {key}: too many keys start with it")
 
-    def _is_past_key(self, key: str, last: str) -> bool:
+    def _has_listing_passed_key(self, key: str, last: str) -> bool:
         return not (self._versioned and self._walks_directories) or last > key + "/"
 
     async def _list_prefix(
@@ -125,7 +127,7 @@ class SourceLister:
     ) -> _ListedRange:
         found = await self._list_first_page(prefix, after, delimiter, limit)
         if not self._walks_directories:
-            await self._confirm_listing_end(found, prefix, after, delimiter, limit)
+            await self._add_keys_after_early_end(found, prefix, after, delimiter, limit)
             return found
         if not self._versioned and prefix.rpartition("/")[2] and after.startswith(prefix + "/"):
             # With the prefix a and a start inside a/, the source lists nothing beyond that directory.
@@ -134,21 +136,21 @@ class SourceLister:
             ).filter_by_prefix(prefix)
         last = found.until or ""
         if not self._versioned:  # the source has left a/ behind when it starts after a-b
-            for stem, following in _order_sensitive_prefixes(after, prefix):
+            for stem, following in _prefixes_where_orders_differ(after, prefix):
                 if following != "/" and found.covers(stem + "/"):
                     found.merge(await self._list_prefix(stem + "/", "", delimiter, limit))
-        for stem, following in _order_sensitive_prefixes(last, prefix):
+        for stem, following in _prefixes_where_orders_differ(last, prefix):
             if self._versioned and stem > after and found.covers(stem):
                 found.keys.pop(stem, None)
                 if versions := await self.list_key_versions(stem):
                     found.keys[stem] = versions
             if following == "/" and after < stem + "/":
-                for sibling in await self._list_sibling_prefixes(stem):
-                    if found.covers(sibling) and _may_sort_after(sibling, after):
+                for sibling in await self._list_prefixes_before_slash(stem):
+                    if found.covers(sibling) and _prefix_may_have_keys_after(sibling, after):
                         found.merge(await self._list_prefix(sibling, after, delimiter, limit))
         return found
 
-    async def _confirm_listing_end(
+    async def _add_keys_after_early_end(
         self, found: _ListedRange, prefix: str, after: str, delimiter: str, limit: int
     ) -> None:
         """Adds what follows `after` in each directory above it, with requests that start in no subdirectory."""
@@ -172,20 +174,20 @@ class SourceLister:
         self, prefix: str, after: str, delimiter: str, limit: int
     ) -> _ListedRange:
         """Returns the first response that has anything after `after`, with all versions of its last key."""
-        async for raw in self._iter_responses(
+        async for listing in self._iter_listing_responses(
             prefix, after if after >= prefix else "", delimiter, limit
         ):
             listed: dict[str, list[SourceVersion]] = {}
-            for one in raw.versions:
+            for one in listing.versions:
                 if one.key > after:
                     listed.setdefault(one.key, []).append(one)
             found = _ListedRange(
                 {key: assign_sort_keys(versions) for key, versions in listed.items()},
-                {name for name in raw.prefixes if _may_sort_after(name, after)},
+                {name for name in listing.prefixes if _prefix_may_have_keys_after(name, after)},
             )
-            if raw.markers is None:
+            if listing.markers is None:
                 return found
-            if (last := max(raw.keys_and_prefixes, default="")) > after:
+            if (last := max(listing.keys_and_prefixes, default="")) > after:
                 found.until = last
                 if self._versioned and last in found.keys:
                     del found.keys[last]
@@ -194,15 +196,15 @@ class SourceLister:
                 return found
         raise AssertionError("the last response has no markers")
 
-    async def _list_sibling_prefixes(self, stem: str) -> list[str]:
+    async def _list_prefixes_before_slash(self, stem: str) -> list[str]:
         """Returns the prefixes of the keys that sort between `stem` and its directory."""
-        raw = await self._request_page(stem, (), "/", _SHORT_PAGE)
-        if raw.markers is not None and max(raw.keys_and_prefixes, default="") <= stem + "/":
+        listing = await self._request_page(stem, (), "/", _SHORT_PAGE)
+        if listing.markers is not None and max(listing.keys_and_prefixes, default="") <= stem + "/":
             return [stem + character for character in _BEFORE_SLASH]
-        starts = {name[: len(stem) + 1] for name in raw.keys_and_prefixes}
+        starts = {name[: len(stem) + 1] for name in listing.keys_and_prefixes}
         return sorted(start for start in starts if stem < start < stem + "/")
 
-    async def _iter_responses(
+    async def _iter_listing_responses(
         self, prefix: str, after: str, delimiter: str, limit: int
     ) -> AsyncIterator[ListingResponse]:
         """Follows the source's markers to the end of the listing."""
@@ -214,9 +216,9 @@ class SourceLister:
             if len(seen) >= _MAX_REQUESTS:
                 raise TargetFailed(f"{self._name} returned {len(seen)} pages without progress")
             seen.add(markers)
-            raw = await self._request_page(prefix, markers, delimiter, limit)
-            yield raw
-            markers, limit = raw.markers, max(limit, _PAGE)
+            listing = await self._request_page(prefix, markers, delimiter, limit)
+            yield listing
+            markers, limit = listing.markers, max(limit, _PAGE)
 
     async def _request_page(
         self, prefix: str, markers: Markers, delimiter: str, limit: int
@@ -228,39 +230,41 @@ class SourceLister:
             ("max-keys", str(limit)),
             *((name, text) for name, text in parameters if text),
         )
-        response = await self._bucket.request_or_raise(
+        response = await self._bucket.send_or_raise(
             "GET", "", query, PLAIN, max_bytes=_LISTING_BYTES
         )
         try:
-            raw = parse_page(response.body, with_versions=self._versioned)
-            if response.headers.get("server", "").startswith("SeaweedFS") or _is_directory_order(
-                raw
-            ):
+            listing = parse_page(response.body, with_versions=self._versioned)
+            if response.headers.get("server", "").startswith(
+                "SeaweedFS"
+            ) or _is_in_directory_walk_order(listing):
                 self._walks_directories = True
         except TargetFailed as error:
             raise TargetFailed(f"{self._name} {error}") from None
-        return raw
+        return listing
 
 
-def _is_directory_order(raw: ListingResponse) -> bool:
+def _is_in_directory_walk_order(listing: ListingResponse) -> bool:
     """Recognizes a source that walks directories where a proxy hides its name.
 
     Raises TargetFailed for any other order, because a range of keys means nothing at such a source.
     """
-    keys = [one.key for one in raw.versions if not one.is_marker]  # some sources list markers last
+    keys = [
+        one.key for one in listing.versions if not one.is_marker
+    ]  # some sources list markers last
     if all(first <= second for first, second in pairwise(keys)):
-        return any(_SEAWEEDFS_ID.fullmatch(one.version) for one in raw.versions)
+        return any(_SEAWEEDFS_ID.fullmatch(one.version) for one in listing.versions)
     if all(first.split("/") <= second.split("/") for first, second in pairwise(keys)):
         return True
     raise TargetFailed("does not list its keys in order")
 
 
-def _order_sensitive_prefixes(name: str, prefix: str) -> Iterator[tuple[str, str]]:
+def _prefixes_where_orders_differ(name: str, prefix: str) -> Iterator[tuple[str, str]]:
     """Yields each beginning of `name` where directory order can differ from byte order, and the next character."""
     for at in range(max(len(prefix), 1), len(name)):
         if name[at] <= "/" and name[at - 1] != "/":
             yield name[:at], name[at]
 
 
-def _may_sort_after(prefix: str, after: str) -> bool:
+def _prefix_may_have_keys_after(prefix: str, after: str) -> bool:
     return prefix > after or after.startswith(prefix)

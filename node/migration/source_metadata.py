@@ -16,7 +16,7 @@ from node.model.object_lock_rules import (
     UNPROTECTED,
     ObjectLockState,
     RetentionMode,
-    protection_annotations,
+    lock_state_to_metadata,
 )
 from node.protocol import epoch as ep
 from node.protocol.record import CLASS_HEADER, Record, RecordKind
@@ -28,29 +28,30 @@ _KEPT_CLASSES = (STANDARD, REDUCED)
 
 
 def record_from_headers(
-    one: SourceVersion, headers: Mapping[str, str], tags: dict[str, str]
+    version: SourceVersion, headers: Mapping[str, str], tags: dict[str, str]
 ) -> Record:
     """Returns the version as the source describes it. Raises CodedError if its metadata exceeds a limit here."""
-    stored = wire.select_stored_headers(headers)
+    stored = wire.select_headers_to_store(headers)
     if (storage_class := headers.get(CLASS_HEADER) or STANDARD) != STANDARD:
         stored[CLASS_HEADER] = storage_class
     return Record(
         epoch=ep.ZERO,
         base=ep.ZERO,
         kind=RecordKind.OBJECT,
-        mtime_ns=one.mtime_ns,
-        version_id="" if one.is_null else one.sort_key,
-        size=one.size,
-        etag=one.etag,
+        mtime_ns=version.mtime_ns,
+        version_id="" if version.is_null_version else version.sort_key,
+        size=version.size,
+        etag=version.etag,
         headers=stored,
         metadata=wire.parse_user_metadata(headers),
-        checksums=_parse_checksums(headers, part_count_from_etag(one.etag)),
+        checksums=_parse_checksums(headers, part_count_from_etag(version.etag)),
         tags=tags,
-        system=protection_annotations(parse_lock_headers(headers)) | _parse_encryption(headers),
+        system=lock_state_to_metadata(parse_object_lock_headers(headers))
+        | _parse_encryption(headers),
     )
 
 
-def parse_lock_headers(headers: Mapping[str, str]) -> ObjectLockState:
+def parse_object_lock_headers(headers: Mapping[str, str]) -> ObjectLockState:
     mode = headers.get("x-amz-object-lock-mode")
     until = headers.get("x-amz-object-lock-retain-until-date")
     hold = headers.get("x-amz-object-lock-legal-hold")
@@ -84,7 +85,7 @@ def _parse_checksums(headers: Mapping[str, str], parts: int) -> dict[str, str]:
     return {}
 
 
-def required_encryption(original: Record) -> EncryptionSettings | None:
+def encryption_for_copy(original: Record) -> EncryptionSettings | None:
     """Returns how the copy of a version must be encrypted, or None if the bucket decides."""
     if METHOD not in original.system:
         return None
@@ -93,7 +94,7 @@ def required_encryption(original: Record) -> EncryptionSettings | None:
     )
 
 
-def preserved_headers(original: Record) -> dict[str, str]:
+def headers_for_copy(original: Record) -> dict[str, str]:
     """Returns the headers of the copy. A class such as GLACIER would mean to clients that the data is unavailable."""
     if original.headers.get(CLASS_HEADER, STANDARD) in _KEPT_CLASSES:
         return original.headers

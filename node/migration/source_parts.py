@@ -30,12 +30,12 @@ def part_count_from_etag(etag: str) -> int:
 
 async def discover_parts(send: SendRequest, size: int, count: int) -> tuple[Part, ...]:
     """Returns the parts in order, or () if the source does not reveal them."""
-    sizes = await _list_part_sizes(send, count)
+    sizes = await _part_sizes_from_attributes(send, count)
     if sum(sizes.values()) > size:
         sizes = {number: _minio_plaintext_size(stored) for number, stored in sizes.items()}
     if sum(sizes.values()) != size or len(sizes) != count:
         numbers = sorted(sizes) if len(sizes) == count else range(1, MAX_PARTS + 1)
-        sizes = await _probe_part_sizes(send, numbers, size, count)
+        sizes = await _part_sizes_from_head_requests(send, numbers, size, count)
     if sum(sizes.values()) != size or len(sizes) != count:
         return ()
     return tuple(Part(number, sizes[number], b"", 1) for number in sorted(sizes))
@@ -46,7 +46,7 @@ def _minio_plaintext_size(stored: int) -> int:
     return max(stored - packages * _PACKAGE_OVERHEAD, 0)
 
 
-async def _list_part_sizes(send: SendRequest, count: int) -> dict[int, int]:
+async def _part_sizes_from_attributes(send: SendRequest, count: int) -> dict[int, int]:
     """Returns the sizes by part number, as far as GetObjectAttributes gives them."""
     sizes: dict[int, int] = {}
     # The range keeps a source that ignores the subresource from sending the whole object.
@@ -72,7 +72,7 @@ async def _list_part_sizes(send: SendRequest, count: int) -> dict[int, int]:
     return sizes
 
 
-async def _probe_part_sizes(
+async def _part_sizes_from_head_requests(
     send: SendRequest, numbers: Sequence[int], size: int, count: int
 ) -> dict[int, int]:
     """Returns the sizes by part number, from a HEAD for each number until the parts cover the object."""

@@ -17,7 +17,7 @@ async def source_has_version(source: SourceBucket, key: str, version: str) -> bo
     because the 404 of a HEAD does not distinguish a missing version from a missing bucket or a proxy error.
     """
     query = (("versionId", version),) if version else ()
-    response = await source.bucket.request("GET", key, query, {"range": "bytes=0-0"})
+    response = await source.bucket.send_request("GET", key, query, {"range": "bytes=0-0"})
     if response.status in (200, 206, 405, 416):  # 405: a delete marker; 416: an empty object
         return True
     error = error_from_response(response)

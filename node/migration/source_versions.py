@@ -15,11 +15,11 @@ from node.model.versions import (
     LAST,
     NULL,
     NULL_SUFFIX,
-    is_native_id,
+    foreign_id_to_sort_suffix,
+    is_holdfast_version_id,
     sort_key_of,
     sort_key_suffix,
-    source_id_suffix,
-    timestamp_us,
+    sort_key_timestamp_us,
 )
 from node.protocol.record import Record
 
@@ -46,7 +46,7 @@ class SourceVersion:
         return sort_key_suffix(self.sort_key)
 
     @property
-    def is_null(self) -> bool:
+    def is_null_version(self) -> bool:
         return self.version in ("", NULL)
 
 
@@ -57,21 +57,24 @@ def version_id_suffix(record: Record) -> str:
 def assign_sort_keys(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ...]:
     """Returns one key's versions newest first, each with its sort key. The input is in listing order."""
     known = list(versions)
-    if all(is_native_id(one.version) for one in known):
+    if all(is_holdfast_version_id(one.version) for one in known):
         found = [replace(one, sort_key=one.version) for one in known]
         return tuple(sorted(found, key=lambda one: one.sort_key))
     result: list[SourceVersion] = []
     moment = 0
     for one in reversed(_sort_newest_first(known)):
         moment = max(one.mtime_ns // 1000, moment + 1)
-        if is_native_id(one.version):  # mixed with a null version or with migrated versions
-            moment = max(moment, timestamp_us(one.version))
+        if is_holdfast_version_id(
+            one.version
+        ):  # mixed with a null version or with migrated versions
+            moment = max(moment, sort_key_timestamp_us(one.version))
             sort_key = one.version
         else:
-            sort_key = (
-                f"{LAST - moment:016x}{_NO_MARK if one.is_null else source_id_suffix(one.version)}"
-            )
-        result.append(replace(one, sort_key=sort_key + (NULL_SUFFIX if one.is_null else "")))
+            suffix = _NO_MARK if one.is_null_version else foreign_id_to_sort_suffix(one.version)
+            sort_key = f"{LAST - moment:016x}{suffix}"
+        result.append(
+            replace(one, sort_key=sort_key + (NULL_SUFFIX if one.is_null_version else ""))
+        )
     return tuple(reversed(result))
 
 
@@ -84,7 +87,7 @@ def _sort_newest_first(listed: list[SourceVersion]) -> list[SourceVersion]:
         return listed
     runs: dict[tuple[bool, bool], list[tuple[int, SourceVersion]]] = {}
     for position, one in enumerate(listed):
-        runs.setdefault((one.is_marker, one.is_null), []).append((position, one))
+        runs.setdefault((one.is_marker, one.is_null_version), []).append((position, one))
     for run in runs.values():
         if run[-1][1].is_latest and not run[0][1].is_latest:  # the source lists the oldest first
             run[:] = [(-position, one) for position, one in reversed(run)]

@@ -13,21 +13,21 @@ from node.migration.copier import CopyResult, VersionCopier
 from node.migration.copy_back import ReverseCopier
 from node.migration.importer import RETURNED, RETURNED_ID, read_copy_origin, source_version_id
 from node.migration.job import Job, TaskKind
-from node.migration.key_diff import KeyDiff, VersionState
-from node.migration.key_result import KeyResult
+from node.migration.key_diff import KeyDiff, VersionCopyState
+from node.migration.key_result import KeyTaskResult
 from node.migration.source import SourceBucket, SourceChanged
 from node.migration.source_probe import source_has_version
 from node.migration.source_versions import SourceVersion
-from node.migration.verifier import CopyVerifier, diff_stored_attributes, is_migrated_copy
-from node.model.object_lock_rules import ObjectLockState, initial_protection
+from node.migration.verifier import CopyVerifier, diff_attributes_needing_recopy, is_migrated_copy
+from node.model.object_lock_rules import ObjectLockState, initial_lock_state
 from node.model.objects import Subresource
-from node.model.versions import NULL, SOURCE_ID, VERSIONING, public_id
+from node.model.versions import NULL, SOURCE_ID, VERSIONING, version_id_or_null
 from node.objects.store import ObjectStore
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.runtime.interfaces import Clock
 
-_Work = Callable[[Job, SourceBucket, KeyDiff, KeyResult], Awaitable[None]]
+_Work = Callable[[Job, SourceBucket, KeyDiff, KeyTaskResult], Awaitable[None]]
 
 
 class TaskRunner:
@@ -47,52 +47,54 @@ class TaskRunner:
         self._clock = clock
         self._work: dict[TaskKind, _Work] = {
             TaskKind.COPY: self._copy_key,
-            TaskKind.SWITCH: self._copy_and_prune,
-            TaskKind.VERIFY: verifier.run,
-            TaskKind.CONTENT: verifier.run,
-            TaskKind.BACK: copy_back.run,
+            TaskKind.SWITCH: self._copy_and_mirror_deletes,
+            TaskKind.VERIFY: verifier.verify_key,
+            TaskKind.CONTENT: verifier.verify_key,
+            TaskKind.BACK: copy_back.copy_key_back,
             TaskKind.REPAIR: self._repair_key,
         }
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def run(self, job: Job, source: SourceBucket, diff: KeyDiff) -> KeyResult:
+    async def run(self, job: Job, source: SourceBucket, diff: KeyDiff) -> KeyTaskResult:
         """A problem with one version is part of the outcome."""
-        outcome = KeyResult(diff.key)
+        outcome = KeyTaskResult(diff.key)
         if job.task is not TaskKind.REPAIR or diff.key.startswith(job.prefix):
             await self._work[job.task](job, source, diff, outcome)
         return outcome
 
     async def _copy_key(
-        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyResult
+        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
     ) -> None:
         """Copies the newest version first, so that clients get the right one soonest.
 
         If that one cannot be copied, no older one is: clients would take it for the current version.
         """
         covered, blocked = bool(diff.local), False
-        for one, state, _record in diff.classify_versions():
-            outcome.add_counts(versions=1, size_bytes=one.size)
+        for version, state, _record in diff.classify_versions():
+            outcome.add_counts(versions=1, size_bytes=version.size)
             if blocked:
                 outcome.report_problem(
-                    one.version, "blocked because a newer version could not be copied", failed=1
+                    version.version, "blocked because a newer version could not be copied", failed=1
                 )
                 continue
             failed = outcome.counters.failed
             try:
-                if state is VersionState.CHANGED and source.versioned:
-                    await self._delete_null_version(job, source, diff, one)
-                if state in (VersionState.MISSING, VersionState.CHANGED):
-                    _count_copy(outcome, one, await self._copier.copy(source, job.bucket, one))
+                if state is VersionCopyState.CHANGED and source.versioned:
+                    await self._delete_null_version(job, source, diff, version)
+                if state in (VersionCopyState.MISSING, VersionCopyState.CHANGED):
+                    _record_copy_result(
+                        outcome, version, await self._copier.copy(source, job.bucket, version)
+                    )
                     covered = True
             except SourceChanged:
                 outcome.report_problem(
-                    one.version, "changed at the source; the next round retries it", failed=1
+                    version.version, "changed at the source; the next round retries it", failed=1
                 )
             except ClientError as error:
                 if error.code != "PreconditionFailed":  # a client wrote the key first
-                    outcome.report_problem(one.version, str(error), failed=1)
+                    outcome.report_problem(version.version, str(error), failed=1)
             blocked = not covered and outcome.counters.failed > failed
 
     async def _delete_null_version(
@@ -103,65 +105,79 @@ class TaskRunner:
             await source.fetch_metadata(new)  # raises SourceChanged unless it has the listed ETag
         elif await source_has_version(source, diff.key, "") and new is diff.source[0]:
             raise SourceChanged()
-        for one in diff.local:
-            if one.version_id == NULL:
-                await self._delete_local_copy(job.bucket, diff.key, one.record)
+        for version in diff.local:
+            if version.version_id == NULL:
+                await self._delete_local_copy(job.bucket, diff.key, version.record)
 
-    async def _copy_and_prune(
-        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyResult
+    async def _copy_and_mirror_deletes(
+        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
     ) -> None:
         await self._copy_key(job, source, diff, outcome)
-        for one in diff.find_deleted_at_source():
+        for version in diff.find_deleted_at_source():
             try:
-                if await _source_has_original(source, diff.key, one.record):
+                if await _source_has_original(source, diff.key, version.record):
                     what = "is kept: the source does not list it, but still serves it"
-                    outcome.report_problem(one.version_id, what, failed=1)
+                    outcome.report_problem(version.version_id, what, failed=1)
                     continue
-                await self._delete_local_copy(job.bucket, diff.key, one.record)
+                await self._delete_local_copy(job.bucket, diff.key, version.record)
                 outcome.add_counts(dropped=1)
             except ClientError as error:  # such as a retention that remains only here
-                outcome.report_problem(one.version_id, f"cannot be deleted: {error}", failed=1)
+                outcome.report_problem(version.version_id, f"cannot be deleted: {error}", failed=1)
 
     async def _delete_local_copy(self, bucket: str, key: str, record: Record) -> None:
         """Deletes this very copy. Raises PreconditionFailed if it was replaced or changed meanwhile."""
-        info = await self._objects.head_bucket(bucket, deadline=self._deadline())
-        version = public_id(record) if VERSIONING in info.settings else ""
+        info = await self._objects.head_bucket(bucket, deadline=self._new_deadline())
+        version = version_id_or_null(record) if VERSIONING in info.settings else ""
         origin = read_copy_origin(record)
-        await self._objects.expire(
+        await self._objects.expire_version(
             bucket,
             key,
             version,
-            lambda there, _: origin is not None and read_copy_origin(there) == origin,
-            deadline=self._deadline(),
+            lambda original, _: origin is not None and read_copy_origin(original) == origin,
+            deadline=self._new_deadline(),
         )
 
     async def _repair_key(
-        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyResult
+        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
     ) -> None:
         await self._copy_key(job, source, diff, outcome)
-        for one, state, record in diff.classify_versions():
-            if record is None or one.is_marker or not is_migrated_copy(one, state, record):
+        for version, state, record in diff.classify_versions():
+            if record is None or version.is_marker or not is_migrated_copy(version, state, record):
                 continue
             try:
-                there = await source.fetch_metadata(one)
+                original = await source.fetch_metadata(version)
                 copied = None
-                if RETURNED not in record.system and diff_stored_attributes(there, record):
-                    copied = await self._copier.repair(source, job.bucket, one, record)
+                if RETURNED not in record.system and diff_attributes_needing_recopy(
+                    original, record
+                ):
+                    copied = await self._copier.recopy_if_incomplete(
+                        source, job.bucket, version, record
+                    )
                 if copied is not None:
-                    _count_copy(outcome, one, copied)
+                    _record_copy_result(outcome, version, copied)
                 # After a migration has ended, nothing records which side changed these.
-                if not job.recheck and await self._sync_metadata(job, one.key, there, record):
+                if not job.recheck and await self._pull_tags_and_lock_state(
+                    job, version.key, original, record
+                ):
                     outcome.add_counts(copied=copied is None)
             except ClientError as error:
-                outcome.report_problem(one.version, f"cannot be repaired: {error}", failed=1)
+                outcome.report_problem(version.version, f"cannot be repaired: {error}", failed=1)
 
-    async def _sync_metadata(self, job: Job, key: str, there: Record, record: Record) -> bool:
+    async def _pull_tags_and_lock_state(
+        self, job: Job, key: str, original: Record, record: Record
+    ) -> bool:
         """Applies the tags and the protection that changed at the source. Returns whether there were any."""
-        bucket, version, theirs = job.bucket, public_id(record), initial_protection(there)
+        bucket, version, theirs = (
+            job.bucket,
+            version_id_or_null(record),
+            initial_lock_state(original),
+        )
 
         def retag(now: Record) -> Record:
             return (
-                records.replace(now, tags=there.tags) if read_copy_origin(now) is not None else now
+                records.replace(now, tags=original.tags)
+                if read_copy_origin(now) is not None
+                else now
             )
 
         def protect(now: ObjectLockState) -> ObjectLockState:
@@ -169,32 +185,32 @@ class TaskRunner:
             retained = now.with_retention(theirs.mode, theirs.until_ns, now_ns, bypass=True)
             return replace(retained, legal_hold=theirs.legal_hold)
 
-        has_tags = read_copy_origin(record) is not None and there.tags != record.tags
+        has_tags = read_copy_origin(record) is not None and original.tags != record.tags
         if has_tags:
             await self._objects.update_metadata(
-                bucket, key, retag, version=version, deadline=self._deadline()
+                bucket, key, retag, version=version, deadline=self._new_deadline()
             )
-        if not await self._verifier.protection_changed_at_source(job, key, there, record):
+        if not await self._verifier.has_source_lock_state_changed(job, key, original, record):
             return has_tags
-        await self._objects.update_protection(
+        await self._objects.update_object_lock_state(
             bucket,
             key,
             protect,
             aspect=Subresource.RETENTION,
             version=version,
-            deadline=self._deadline(),
+            deadline=self._new_deadline(),
         )
-        annotate = attribute_diff.record_synced_protection(theirs)
-        await self._objects.update_sync_status(
-            bucket, key, version, annotate, deadline=self._deadline()
+        annotate = attribute_diff.synced_lock_state_updater(theirs)
+        await self._objects.update_replication_metadata(
+            bucket, key, version, annotate, deadline=self._new_deadline()
         )
         return True
 
 
-def _count_copy(outcome: KeyResult, one: SourceVersion, copied: CopyResult) -> None:
+def _record_copy_result(outcome: KeyTaskResult, version: SourceVersion, copied: CopyResult) -> None:
     outcome.add_counts(copied=1, copied_bytes=copied.size, etags=not copied.etag)
     if copied.lost:
-        outcome.report_problem(one.version, "; ".join(copied.lost))
+        outcome.report_problem(version.version, "; ".join(copied.lost))
 
 
 async def _source_has_original(source: SourceBucket, key: str, record: Record) -> bool:
@@ -210,7 +226,7 @@ async def _source_has_original(source: SourceBucket, key: str, record: Record) -
     if is_known or source_id == NULL:
         return await source_has_version(source, key, source_id)
     # A copy by an earlier release keeps only an id suffix, which gives the id only at MinIO or Holdfast.
-    for version in (source_id, public_id(record)):
+    for version in (source_id, version_id_or_null(record)):
         with suppress(CodedError):
             if await source_has_version(source, key, version):
                 return True

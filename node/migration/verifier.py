@@ -8,23 +8,23 @@ from dataclasses import replace
 from node.errors import ClientError
 from node.limits import MIGRATION_DEADLINE_S
 from node.migration import attribute_diff
-from node.migration.importer import RETURNED, lost_attributes, read_copy_origin
+from node.migration.importer import RETURNED, attributes_lost_in_copy, read_copy_origin
 from node.migration.job import ATTRIBUTES, Job, TaskKind
 from node.migration.job_store import JobStore
-from node.migration.key_diff import KeyDiff, VersionState
-from node.migration.key_result import KeyResult
+from node.migration.key_diff import KeyDiff, VersionCopyState
+from node.migration.key_result import KeyTaskResult
 from node.migration.key_scanner import list_local_versions
 from node.migration.source import SourceBucket
 from node.migration.source_versions import SourceVersion
 from node.model import cold_storage
-from node.model.object_lock_rules import initial_protection
+from node.model.object_lock_rules import initial_lock_state
 from node.model.objects import ObjectReader
-from node.model.versions import public_id
+from node.model.versions import version_id_or_null
 from node.objects.store import ObjectStore
 from node.protocol.record import Record, RecordKind
 from node.runtime.interfaces import Clock
 
-_SETTLED = (VersionState.PRESENT, VersionState.SUPERSEDED)
+_SETTLED = (VersionCopyState.PRESENT, VersionCopyState.SUPERSEDED)
 
 
 class CopyVerifier:
@@ -33,38 +33,44 @@ class CopyVerifier:
         self._job_store = job_store
         self._clock = clock
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def run(self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyResult) -> None:
+    async def verify_key(
+        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
+    ) -> None:
         if any(state not in _SETTLED for _, state, _ in diff.classify_versions()):
-            diff = await self._reload_local_side(job, diff)
+            diff = await self._reload_local_versions(job, diff)
         order: list[str] = []
-        for one, state, record in diff.classify_versions():
-            outcome.add_counts(versions=1, size_bytes=one.size)
-            if state is VersionState.MISSING:
-                outcome.report_problem(one.version, "is missing in this cluster", different=1)
-            elif state is VersionState.CHANGED:
-                outcome.report_problem(one.version, "was overwritten at the source", different=1)
-            elif record is not None and is_migrated_copy(one, state, record):
+        for version, state, record in diff.classify_versions():
+            outcome.add_counts(versions=1, size_bytes=version.size)
+            if state is VersionCopyState.MISSING:
+                outcome.report_problem(version.version, "is missing in this cluster", different=1)
+            elif state is VersionCopyState.CHANGED:
+                outcome.report_problem(
+                    version.version, "was overwritten at the source", different=1
+                )
+            elif record is not None and is_migrated_copy(version, state, record):
                 order += [record.version_id] if record.version_id else []
                 try:
-                    await self._compare_version(job, source, one, record, outcome)
+                    await self._compare_version(job, source, version, record, outcome)
                 except ClientError as error:
-                    outcome.report_problem(one.version, f"cannot be compared: {error}", failed=1)
+                    outcome.report_problem(
+                        version.version, f"cannot be compared: {error}", failed=1
+                    )
         for gone in diff.find_deleted_at_source():
             outcome.report_problem(gone.version_id, "was deleted at the source", different=1)
         if order != sorted(order):
             outcome.report_problem("", "its versions are in a different order", different=1)
 
-    async def _reload_local_side(self, job: Job, diff: KeyDiff) -> KeyDiff:
+    async def _reload_local_versions(self, job: Job, diff: KeyDiff) -> KeyDiff:
         """Reads this side again: a client may have fetched or deleted a version since the range was listed.
 
         The notes are read last, because a client's delete writes its note first.
         """
-        local = await list_local_versions(self._objects, job.bucket, diff.key, self._deadline())
-        deleted = await self._job_store.list_key_deletions(
-            job.bucket, diff.key, deadline=self._deadline()
+        local = await list_local_versions(self._objects, job.bucket, diff.key, self._new_deadline())
+        deleted = await self._job_store.list_deletions_of_key(
+            job.bucket, diff.key, deadline=self._new_deadline()
         )
         return replace(diff, local=local, deleted=frozenset(deleted))
 
@@ -72,68 +78,75 @@ class CopyVerifier:
         self,
         job: Job,
         source: SourceBucket,
-        one: SourceVersion,
+        version: SourceVersion,
         record: Record,
-        outcome: KeyResult,
+        outcome: KeyTaskResult,
     ) -> None:
-        if found := _diff_listing_entry(one, record):
-            outcome.report_problem(one.version, found, different=1)
+        if found := _diff_listing_entry(version, record):
+            outcome.report_problem(version.version, found, different=1)
             return
-        if one.is_marker:
+        if version.is_marker:
             return
-        outcome.add_counts(etags=record.etag != one.etag)
-        original = await source.fetch_metadata(one)
-        names = diff_stored_attributes(original, record)
+        outcome.add_counts(etags=record.etag != version.etag)
+        original = await source.fetch_metadata(version)
+        names = diff_attributes_needing_recopy(original, record)
         if read_copy_origin(record) is not None and original.tags != record.tags:
             names.append(attribute_diff.TAGS)
-        if await self.protection_changed_at_source(job, one.key, original, record):
+        if await self.has_source_lock_state_changed(job, version.key, original, record):
             names.append(attribute_diff.PROTECTION)
-        if job.task is TaskKind.CONTENT and not await self._has_same_data(job, source, one, record):
+        if job.task is TaskKind.CONTENT and not await self._has_same_data(
+            job, source, version, record
+        ):
             names.append("data")
         found_lines = [f"differs in {', '.join(names)}"] if names else []
         if ATTRIBUTES not in job.accepted:
             found_lines += [
-                f"{lost} (--accept-loss {ATTRIBUTES})" for lost in lost_attributes(record)
+                f"{lost} (--accept-loss {ATTRIBUTES})" for lost in attributes_lost_in_copy(record)
             ]
         if found_lines:
-            outcome.report_problem(one.version, "; ".join(found_lines), different=1)
+            outcome.report_problem(version.version, "; ".join(found_lines), different=1)
 
-    async def protection_changed_at_source(
+    async def has_source_lock_state_changed(
         self, job: Job, key: str, original: Record, record: Record
     ) -> bool:
         """A retention or legal hold that only a client here has changed is no difference."""
-        theirs, now_s = initial_protection(original), self._clock.now()
-        if attribute_diff.is_same_protection(
-            theirs, attribute_diff.last_synced_protection(record), now_s
+        theirs, now_s = initial_lock_state(original), self._clock.now()
+        if attribute_diff.is_same_lock_state(
+            theirs, attribute_diff.last_synced_lock_state(record), now_s
         ):
             return False
-        ours = await self._objects.get_protection(
-            job.bucket, key, record, deadline=self._deadline()
+        ours = await self._objects.get_object_lock_state(
+            job.bucket, key, record, deadline=self._new_deadline()
         )
-        return not attribute_diff.is_same_protection(theirs, ours, now_s)
+        return not attribute_diff.is_same_lock_state(theirs, ours, now_s)
 
     async def _has_same_data(
-        self, job: Job, source: SourceBucket, one: SourceVersion, record: Record
+        self, job: Job, source: SourceBucket, version: SourceVersion, record: Record
     ) -> bool:
-        theirs = await _sha256_of_stream(await source.open(one))
+        theirs = await _sha256_of_stream(await source.open(version))
         here = await self._objects.get(
-            job.bucket, one.key, version=public_id(record), deadline=self._deadline()
+            job.bucket,
+            version.key,
+            version=version_id_or_null(record),
+            deadline=self._new_deadline(),
         )
         return theirs == await _sha256_of_stream(here)
 
 
-def is_migrated_copy(one: SourceVersion, state: VersionState, record: Record) -> bool:
+def is_migrated_copy(version: SourceVersion, state: VersionCopyState, record: Record) -> bool:
     """A version with an id remains a copy when a client changes its tags; a null version may have been replaced."""
-    return state is VersionState.PRESENT or (state is VersionState.SUPERSEDED and not one.is_null)
+    return state is VersionCopyState.PRESENT or (
+        state is VersionCopyState.SUPERSEDED and not version.is_null_version
+    )
 
 
-def diff_stored_attributes(original: Record, record: Record) -> list[str]:
+def diff_attributes_needing_recopy(original: Record, record: Record) -> list[str]:
     names = attribute_diff.diff_immutable_attributes(original, record)
     if RETURNED in record.system:  # the source chose its ETag, its checksum and its key
         return names
-    if not lost_attributes(record):
+    if not attributes_lost_in_copy(record):
         names += attribute_diff.diff_upload_layout(
-            original, cold_storage.with_original_parts(record)
+            original, cold_storage.with_pre_transition_parts(record)
         )
     return (
         names
@@ -142,22 +155,22 @@ def diff_stored_attributes(original: Record, record: Record) -> list[str]:
     )
 
 
-def _diff_listing_entry(one: SourceVersion, record: Record) -> str:
-    if (record.kind == RecordKind.MARKER) != one.is_marker:
+def _diff_listing_entry(version: SourceVersion, record: Record) -> str:
+    if (record.kind == RecordKind.MARKER) != version.is_marker:
         return "is a delete marker on one side only"
-    if record.size != one.size:
-        return f"has {record.size} bytes here and {one.size} at the source"
+    if record.size != version.size:
+        return f"has {record.size} bytes here and {version.size} at the source"
     origin = read_copy_origin(record)
-    if origin is not None and origin.mtime_ns != one.mtime_ns:
+    if origin is not None and origin.mtime_ns != version.mtime_ns:
         return "has a different modification time"
     return ""
 
 
-async def _sha256_of_stream(reading: ObjectReader) -> str:
+async def _sha256_of_stream(reader: ObjectReader) -> str:
     digest = hashlib.sha256()
     try:
-        async for chunk in reading.chunks():
+        async for chunk in reader.chunks():
             digest.update(chunk)
     finally:
-        await reading.close()
+        await reader.close()
     return digest.hexdigest()

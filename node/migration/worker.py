@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from node.buckets.throttle import Throttle
+from node.buckets.throttle import BackgroundThrottle
 from node.errors import CodedError, HoldfastError, NoSuchBucket, TargetFailed
 from node.limits import (
     MIGRATION_BATCH,
@@ -23,11 +23,11 @@ from node.limits import (
 )
 from node.migration import job as jobs
 from node.migration.cleanup import MigrationCleanup
-from node.migration.job import COPYING, MIGRATION, Counters, Job, KeyRange, SourceSize, TaskKind
+from node.migration.job import COPYING, MIGRATION, Job, KeyRange, SourceSize, TaskCounters, TaskKind
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff
 from node.migration.key_scanner import KeyScanner
-from node.migration.listing_check import ListingChecker, ListingCheckScan
+from node.migration.listing_check import ListingChecker, ListingCheckProgress
 from node.migration.source import SourceBucket, SourceBucketFactory
 from node.migration.task_runner import TaskRunner, error_text
 from node.model.versions import VERSIONING
@@ -53,9 +53,9 @@ class _RangeProgress:
     after: str
     is_complete: bool = False
     done: set[str] = field(default_factory=set)
-    counters: Counters = field(default_factory=Counters)
+    counters: TaskCounters = field(default_factory=TaskCounters)
     problems: list[str] = field(default_factory=list)
-    scan: ListingCheckScan | None = None  # of the cross-check
+    scan: ListingCheckProgress | None = None  # of the cross-check
 
 
 class MigrationWorker:
@@ -71,7 +71,7 @@ class MigrationWorker:
         tasks: TaskRunner,
         cross_check: ListingChecker,
         cleanup: MigrationCleanup,
-        throttle: Throttle,
+        throttle: BackgroundThrottle,
         log: Log,
     ) -> None:
         self._cluster = cluster
@@ -89,7 +89,7 @@ class MigrationWorker:
         self._retry_at: dict[str, float] = {}  # by bucket, after a failure
         self._progress: dict[str, _RangeProgress] = {}  # by bucket
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
     def wake(self) -> None:
@@ -103,7 +103,7 @@ class MigrationWorker:
         if now < self._next_run_at:
             return
         self._next_run_at = now + MIGRATION_POLL_INTERVAL_S
-        buckets = await self._job_store.list_buckets(deadline=self._deadline())
+        buckets = await self._job_store.list_migrating_buckets(deadline=self._new_deadline())
         self._progress = {name: one for name, one in self._progress.items() if name in buckets}
         while buckets and self._clock.monotonic() < now + MIGRATION_RUN_S:
             buckets = [bucket for bucket in buckets if await self._run_next_range(bucket)]
@@ -118,18 +118,20 @@ class MigrationWorker:
             job = await self._job_store.update(
                 bucket,
                 lambda job: (
-                    None if job.paused or job.ends else jobs.start_next_task(job, self._clock.now())
+                    None
+                    if job.paused or job.ends
+                    else jobs.start_next_task_if_due(job, self._clock.now())
                 ),
-                deadline=self._deadline(),
+                deadline=self._new_deadline(),
             )
             if job is not None and job.ends and self._cluster.is_leader():
                 await self._cleanup.run(job)
-            if job is None or job.ends or job.paused or job.is_idle:
+            if job is None or job.ends or job.paused or job.is_between_tasks:
                 return False
-            if not await self._check_job_bucket(job):
+            if not await self._confirm_bucket_or_drop_job(job):
                 return False
             source = self._sources.for_job(job, self._throttle.sleep_after_work)
-            await self._measure_source(job, source)
+            await self._count_source_versions(job, source)
             key_range = await self._claim_range(job, source)
             if key_range is None:
                 return False
@@ -137,14 +139,14 @@ class MigrationWorker:
         except MigrationStopped:
             return False
         except HoldfastError as error:
-            await self._record_blocked(bucket, error_text(error))
+            await self._record_blocked_reason(bucket, error_text(error))
             return False
         return True
 
-    async def _check_job_bucket(self, job: Job) -> bool:
+    async def _confirm_bucket_or_drop_job(self, job: Job) -> bool:
         """Returns whether the job's bucket exists. Deletes a job whose start was interrupted before creating it."""
         try:
-            info = await self._objects.head_bucket(job.bucket, deadline=self._deadline())
+            info = await self._objects.head_bucket(job.bucket, deadline=self._new_deadline())
         except NoSuchBucket:
             info = None
         if info is not None and (
@@ -159,18 +161,18 @@ class MigrationWorker:
                 )
             return True
         if self._clock.now() > job.begun_s + MIGRATION_BEGIN_S:
-            await self._job_store.delete(job.bucket, deadline=self._deadline())
+            await self._job_store.delete(job.bucket, deadline=self._new_deadline())
             self._log.warning("incomplete migration start discarded", bucket=job.bucket)
         return False
 
-    async def _record_blocked(self, bucket: str, reason: str) -> None:
+    async def _record_blocked_reason(self, bucket: str, reason: str) -> None:
         self._retry_at[bucket] = self._clock.monotonic() + MIGRATION_RETRY_S
         self._log.warning("migration blocked", bucket=bucket, reason=reason)
         try:
             await self._job_store.update(
                 bucket,
                 lambda job: msgspec.structs.replace(job, waits=reason),
-                deadline=self._deadline(),
+                deadline=self._new_deadline(),
             )
         except HoldfastError as error:  # the next failure tries to record it again
             self._log.warning("migration state write failed", reason=error_text(error))
@@ -194,12 +196,12 @@ class MigrationWorker:
             found.append(taken[1])
             return taken[0]
 
-        stored = await self._job_store.update(job.bucket, inherit, deadline=self._deadline())
+        stored = await self._job_store.update(job.bucket, inherit, deadline=self._new_deadline())
         while not found and stored is not None and stored.cursor is not None and is_current(stored):
             after = stored.cursor
             page = await source.lister.list_page(after, limit=MIGRATION_BATCH)
             if not after and not page.keys and page.after is None:
-                _refuse_empty_source(stored)
+                _raise_if_source_became_empty(stored)
 
             def take(now: Job, after: str = after, until: str | None = page.after) -> Job | None:
                 found.clear()
@@ -209,7 +211,7 @@ class MigrationWorker:
                 found.append(key_range)
                 return taken
 
-            stored = await self._job_store.update(job.bucket, take, deadline=self._deadline())
+            stored = await self._job_store.update(job.bucket, take, deadline=self._new_deadline())
         return found[0] if found else None
 
     async def _run_range(self, job: Job, source: SourceBucket, key_range: KeyRange) -> None:
@@ -218,8 +220,8 @@ class MigrationWorker:
             progress = _RangeProgress(job.begun_s, key_range, key_range.after)
             self._progress[job.bucket] = progress
         checked = None
-        if key_range.is_listing_check:
-            progress.scan = progress.scan or ListingCheckScan.for_job(job)
+        if key_range.is_listing_check_placeholder:
+            progress.scan = progress.scan or ListingCheckProgress.for_job(job)
             if progress.scan.result is None:
                 began = self._clock.monotonic()
                 await self._cross_check.check_next_page(job, source.bucket, progress.scan)
@@ -234,7 +236,7 @@ class MigrationWorker:
             lambda now: jobs.complete_range(
                 now, key_range, progress.counters, progress.problems, now_s, checked
             ),
-            deadline=self._deadline(),
+            deadline=self._new_deadline(),
         )
         del self._progress[job.bucket]
 
@@ -254,7 +256,7 @@ class MigrationWorker:
         until = progress.key_range.until
         async for batch in self._scanner.scan_range(source, job, progress.after, until):
             left = [diff for diff in batch.diffs if diff.key not in progress.done]
-            await self._throttle.run_each(
+            await self._throttle.run_throttled(
                 left, one, concurrency=MIGRATION_CONCURRENCY, until=math.inf
             )
             progress.after = batch.until
@@ -262,11 +264,11 @@ class MigrationWorker:
         progress.is_complete = True
 
     async def _raise_if_stopped(self, job: Job) -> None:
-        now = await self._job_store.read(job.bucket, deadline=self._deadline())
+        now = await self._job_store.read(job.bucket, deadline=self._new_deadline())
         if now is None or now.paused or now.ends or now.begun_s != job.begun_s:
             raise MigrationStopped()
 
-    async def _measure_source(self, job: Job, source: SourceBucket) -> None:
+    async def _count_source_versions(self, job: Job, source: SourceBucket) -> None:
         """Counts more of the source's versions for the time estimate. Only the leader node does this."""
         if job.ahead.after is None or not self._cluster.is_leader():
             return
@@ -286,11 +288,11 @@ class MigrationWorker:
             lambda now: (
                 msgspec.structs.replace(now, ahead=ahead) if now.ahead == job.ahead else None
             ),
-            deadline=self._deadline(),
+            deadline=self._new_deadline(),
         )
 
 
-def _refuse_empty_source(job: Job) -> None:
+def _raise_if_source_became_empty(job: Job) -> None:
     """Refuses to delete all copies after an empty listing, which a source that lost its drive also returns."""
     seen = max((report.tally.versions for report in job.reports.values()), default=0)
     if job.task is TaskKind.SWITCH and seen:

@@ -19,8 +19,8 @@ from iam.foreign_policies import (
 )
 from iam.model import AccessKey, Directory, Holder, KeyStatus, PrincipalKind, User
 from node.iam_api.local_client import AuthorizedDirectory
-from node.minio_admin.policies import to_minio_document, to_stored_document
-from node.minio_admin.types import MinioAdminError, MinioAdminRequest, invalid_argument
+from node.minio_admin.policies import from_minio_document, to_minio_document
+from node.minio_admin.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
 
 _STATUS = {"on": KeyStatus.ACTIVE, "off": KeyStatus.INACTIVE}
 
@@ -51,7 +51,7 @@ def _parse_key_policy(raw: msgspec.Raw) -> str:
     return (
         ""
         if not source or inherits_user_policy(msgspec.json.decode(source))
-        else to_stored_document(source)
+        else from_minio_document(source)
     )
 
 
@@ -73,7 +73,7 @@ def _get_caller_name(call: MinioAdminRequest) -> str:
 async def add_key(call: MinioAdminRequest) -> Any:
     wanted = call.parse_body(_AddKeyRequest)
     owner = wanted.target_user or _get_caller_name(call)
-    allowed = await call.authorize("iam:CreateAccessKey", UserName=owner)
+    allowed = await call.authorize_iam_action("iam:CreateAccessKey", UserName=owner)
     key = msgspec.structs.replace(
         allowed.new_access_key(wanted.access_key, wanted.secret_key),
         policy=_parse_key_policy(wanted.policy),
@@ -94,7 +94,7 @@ async def add_key(call: MinioAdminRequest) -> Any:
 async def update_key(call: MinioAdminRequest) -> None:
     wanted = call.parse_body(_UpdateKeyRequest)
     if wanted.new_status and wanted.new_status not in _STATUS:
-        raise invalid_argument("the status must be on or off")
+        raise invalid_argument_error("the status must be on or off")
     allowed, owner, _ = await _authorize_key_action(call, "iam:UpdateAccessKey")
     if wanted.new_secret_key or wanted.new_policy:
         for action in ("iam:CreateAccessKey", "iam:DeleteAccessKey"):  # equivalent to a new key
@@ -145,7 +145,7 @@ async def _authorize_key_action(
             given["UserName"] = current.key_index[identifier][0].name
         return action
 
-    allowed = await call.authorize(of_its_user, given)
+    allowed = await call.authorize_iam_action(of_its_user, given)
     owner, key = _get_service_account(allowed.directory, identifier)
     return allowed, owner, key
 
@@ -168,19 +168,19 @@ def _render_user_keys(user: User) -> list[dict[str, Any]]:
 
 async def list_keys(call: MinioAdminRequest) -> Any:
     name = call.get_parameter("user") or _get_caller_name(call)
-    allowed = await call.authorize("iam:ListAccessKeys", UserName=name)
+    allowed = await call.authorize_iam_action("iam:ListAccessKeys", UserName=name)
     user = ops.get_user(allowed.directory, name)
     return {"accounts": _render_user_keys(user)}
 
 
-async def list_keys_bulk(call: MinioAdminRequest) -> Any:
+async def list_keys_of_users(call: MinioAdminRequest) -> Any:
     """Lists the access keys of several users. Temporary credentials are not stored, so they are never listed."""
     all_users = call.get_parameter("all") == "true"
     wanted = call.query.get("users", ())
     if not all_users and not wanted:
         wanted = (_get_caller_name(call),)
     action = "iam:ListUsers" if all_users else "iam:ListAccessKeys"
-    allowed = await call.authorize(action, {} if all_users else {"UserName": wanted[0]})
+    allowed = await call.authorize_iam_action(action, {} if all_users else {"UserName": wanted[0]})
     shows = call.get_parameter("listType") in ("", "all", "svcacc-only")
     found = {}
     for name in allowed.directory.user_index if all_users else wanted:

@@ -34,14 +34,14 @@ from node.minio_admin.types import (
     MinioAdminError,
     MinioAdminRequest,
     Route,
-    invalid_argument,
+    invalid_argument_error,
 )
 from node.observe import audit
 from node.observe.log import Log, get_logger
 from node.observe.log import request_id as request_ids
 from node.observe.metrics.requests import RequestMetrics
 from node.runtime.interfaces import Clock, Rng
-from node.s3.errors import ErrorResponse, retry_headers
+from node.s3.errors import ErrorResponse, retry_after_headers
 
 _POLICY = ADMIN["query"]
 _SCOPE = SigningScope(services=("s3",), regions=frozenset({""}))
@@ -89,9 +89,9 @@ class MinioAdminApi:
         except Exception as error:  # every failure becomes an error document
             fault = errors.translate_error(error)
             self._record_error(name, error, fault)
-            headers += retry_headers(fault.retry_after_s)
+            headers += retry_after_headers(fault.retry_after_s)
             status, code = fault.status, fault.code
-            body = errors.error_document(
+            body = errors.encode_error_body(
                 fault, resource=unquote(scope["path"]), request_id=request_id
             )
         if status != 204:
@@ -100,12 +100,12 @@ class MinioAdminApi:
         headers.append((b"Content-Type", kind))
         await send({"type": "http.response.start", "status": status, "headers": headers})
         await send({"type": "http.response.body", "body": body})
-        audit.set_result(request_id, status, error=code, sent_bytes=len(body))
+        audit.record_result(request_id, status, error=code, sent_bytes=len(body))
         self._metrics.record_request(name, status, self._clock.monotonic() - began)
 
     def _record_error(self, name: str, error: Exception, fault: ErrorResponse) -> None:
         if isinstance(error, Shed):
-            self._metrics.count_shed("madmin")
+            self._metrics.count_load_shedding("madmin")
         if fault.internal:
             self._log.error("unexpected error", action=name, exc_info=error)
         else:
@@ -118,8 +118,8 @@ class MinioAdminApi:
             scope["method"], scope["raw_path"], scope["query_string"], scope["headers"]
         )
         found = await self._identity().authenticate(parts, deadline=until, scope=_SCOPE)
-        audit.set_caller(found.caller.principal.arn, found.caller.access_key)
-        audit.set_action(f"minio:{path}")
+        audit.record_caller(found.caller.principal.arn, found.caller.access_key)
+        audit.record_action(f"minio:{path}")
         if route is None:
             raise MinioAdminError(
                 "NotImplemented",
@@ -127,12 +127,14 @@ class MinioAdminApi:
             )
         body = await read_body(receive, route.max_bytes)
         if body is None:
-            raise invalid_argument("the request body is incomplete")
+            raise invalid_argument_error("the request body is incomplete")
         if len(body) > route.max_bytes:
-            raise invalid_argument(f"the request body must not exceed {route.max_bytes} bytes")
+            raise invalid_argument_error(
+                f"the request body must not exceed {route.max_bytes} bytes"
+            )
         digest = hashlib.sha256(body).hexdigest()
         if found.auth.kind is not AuthKind.HEADER or found.auth.payload is not PayloadKind.SIGNED:
-            raise invalid_argument(
+            raise invalid_argument_error(
                 "the signature must cover the body's SHA-256 in x-amz-content-sha256"
             )
         if not hmac.compare_digest(found.auth.payload_sha256, digest):
@@ -144,7 +146,7 @@ class MinioAdminApi:
             try:
                 body = await self._sealer.decrypt(secret, body)
             except DecryptionFailed:
-                raise invalid_argument(
+                raise invalid_argument_error(
                     "the body is not encrypted with the caller's secret key"
                 ) from None
         call = MinioAdminRequest(

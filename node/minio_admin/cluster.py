@@ -53,7 +53,7 @@ def _render_drive(
     }
 
 
-def _render_backend(status: models.ClusterStatus) -> dict[str, Any]:
+def _render_erasure_summary(status: models.ClusterStatus) -> dict[str, Any]:
     drives = [drive for node in status.nodes for drive in _render_drives(status, node)]
     online = sum(drive["state"] == "ok" for drive in drives)
     return {
@@ -90,7 +90,7 @@ async def _fetch_usage_totals(call: MinioAdminRequest, buckets: list[str]) -> di
 
 
 async def get_server_info(call: MinioAdminRequest) -> Any:
-    call.require_allowed("admin:GetCluster")
+    call.require_cluster_permission("admin:GetCluster")
     status = call.services.view.cluster_status()
     buckets = await call.services.store.list_buckets(deadline=call.deadline)
     states = {node.name: _ONLINE if node.state == "up" else "offline" for node in status.nodes}
@@ -100,7 +100,7 @@ async def get_server_info(call: MinioAdminRequest) -> Any:
         "deploymentID": status.cluster_id,
         "buckets": {"count": len(buckets)},
         **await _fetch_usage_totals(call, [bucket.name for bucket in buckets]),
-        "backend": _render_backend(status),
+        "backend": _render_erasure_summary(status),
         "servers": [
             {
                 "state": states[node.name],
@@ -118,7 +118,7 @@ async def get_server_info(call: MinioAdminRequest) -> Any:
 
 
 async def get_storage_info(call: MinioAdminRequest) -> Any:
-    call.require_allowed("admin:GetCluster")
+    call.require_cluster_permission("admin:GetCluster")
     status = call.services.view.cluster_status()
     drives = {node.name: _render_drives(status, node) for node in status.nodes}
 
@@ -140,7 +140,7 @@ async def get_storage_info(call: MinioAdminRequest) -> Any:
 
 
 async def get_data_usage(call: MinioAdminRequest) -> Any:
-    call.require_allowed("admin:ListBuckets")
+    call.require_cluster_permission("admin:ListBuckets")
     store, status = call.services.store, call.services.view.cluster_status()
     names = [bucket.name for bucket in await store.list_buckets(deadline=call.deadline)]
     found = await store.get_usage(names, deadline=call.deadline) if names else {}
@@ -169,7 +169,7 @@ async def get_data_usage(call: MinioAdminRequest) -> Any:
 
 
 async def get_heal_status(call: MinioAdminRequest) -> Any:
-    call.require_allowed("admin:GetRepair")
+    call.require_cluster_permission("admin:GetRepair")
     status = call.services.view.cluster_status()
     drives = [drive for node in status.nodes for drive in _render_drives(status, node)]
     census = status.repair.census
@@ -202,7 +202,7 @@ async def restart_cluster(call: MinioAdminRequest) -> Any:
             "NotImplemented",
             f"the action {action[:32]!r} is not supported; use `holdfast node stop` to stop a node",
         )
-    call.require_allowed("admin:RestartNode")
+    call.require_cluster_permission("admin:RestartNode")
     status = call.services.view.cluster_status()
     names = sorted((node.name for node in status.nodes), key=status.node.__eq__)
     dry_run = call.get_parameter("dry-run") == "true"
@@ -216,7 +216,7 @@ async def restart_cluster(call: MinioAdminRequest) -> Any:
 
 
 async def get_bucket_quota(call: MinioAdminRequest) -> Any:
-    call.require_allowed("admin:ListBuckets")
+    call.require_cluster_permission("admin:ListBuckets")
     bucket, buckets = call["bucket"], await call.services.store.list_buckets(deadline=call.deadline)
     found = next((each for each in buckets if each.name == bucket), None)
     if found is None:
@@ -226,8 +226,8 @@ async def get_bucket_quota(call: MinioAdminRequest) -> Any:
     return {"quota": size, "size": size, "rate": 0, "requests": 0, "quotatype": kind}
 
 
-async def put_quota(call: MinioAdminRequest) -> None:
-    call.require_allowed("admin:SetBucketQuota")
+async def put_bucket_quota(call: MinioAdminRequest) -> None:
+    call.require_cluster_permission("admin:SetBucketQuota")
     wanted = call.parse_body(_Quota)
     if wanted.rate or wanted.requests:
         raise MinioAdminError(

@@ -18,7 +18,7 @@ class MinioAdminDispatcher:
         self._inner = inner
 
     @staticmethod
-    def matches_request(scope: Scope) -> bool:
+    def is_iam_request(scope: Scope) -> bool:
         return scope["raw_path"].startswith(PREFIX) and any(
             name == b"authorization" and _SIGNED in value for name, value in scope["headers"]
         )

@@ -48,7 +48,7 @@ def translate_error(error: BaseException) -> ErrorResponse:
     return s3.to_error_response(error)
 
 
-def error_document(fault: ErrorResponse, *, resource: str, request_id: str) -> bytes:
+def encode_error_body(fault: ErrorResponse, *, resource: str, request_id: str) -> bytes:
     return msgspec.json.encode(
         {
             "Code": fault.code,

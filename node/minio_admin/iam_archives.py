@@ -17,7 +17,7 @@ _ADDED = {
 
 async def export_archive(call: MinioAdminRequest) -> bytes:
     """Exports identities with their secrets. The caller must be allowed to create access keys for every user."""
-    allowed = await call.authorize("iam:ListUsers")
+    allowed = await call.authorize_iam_action("iam:ListUsers")
     allowed.require_allowed("iam:ListGroups")
     for user in allowed.directory.users:
         allowed.require_allowed("iam:CreateAccessKey", UserName=user.name)
@@ -43,7 +43,7 @@ async def import_archive_v2(call: MinioAdminRequest) -> Any:
 
 async def _run_import(call: MinioAdminRequest) -> archive_import.ImportResult:
     """Imports all or nothing. The protocol has no dry run, so the error lists what cannot be imported."""
-    allowed = await call.authorize("iam:ListUsers")
+    allowed = await call.authorize_iam_action("iam:ListUsers")
     return await archive_import.import_archive(
         allowed, call.body, root="", partial=False, dry_run=False
     )

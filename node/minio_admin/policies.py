@@ -10,10 +10,10 @@ from iam import policies as ops
 from iam.canonical import format_iso_date
 from iam.directory import get_holder
 from iam.errors import MalformedPolicy, NoSuchPolicy, PolicyExists
-from iam.foreign_policies import render_built_in, strip_dialect_marker, translate_policy_text
+from iam.foreign_policies import render_built_in_policy, strip_dialect_marker, translate_policy_text
 from iam.model import Directory, Holder, Policy
 from node.minio_admin import policy_names
-from node.minio_admin.types import MinioAdminError, MinioAdminRequest, invalid_argument
+from node.minio_admin.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
 
 
 class _AttachmentRequest(msgspec.Struct):
@@ -22,7 +22,7 @@ class _AttachmentRequest(msgspec.Struct):
     group: str = ""
 
 
-def to_stored_document(source: bytes) -> str:
+def from_minio_document(source: bytes) -> str:
     """Returns the stored form of a policy. Raises MalformedPolicy, also if a part of it would have no effect."""
     try:
         text, lost = translate_policy_text(source.decode("utf-8-sig"))
@@ -35,7 +35,7 @@ def to_stored_document(source: bytes) -> str:
 
 def to_minio_document(policy: Policy) -> str:
     return (
-        render_built_in(policy.document)
+        render_built_in_policy(policy.document)
         if policy.built_in
         else strip_dialect_marker(policy.document)
     )
@@ -43,7 +43,7 @@ def to_minio_document(policy: Policy) -> str:
 
 # ---- documents --------------------------------------------------------------------------------------
 async def list_policies(call: MinioAdminRequest) -> Any:
-    allowed = await call.authorize("iam:ListPolicies")
+    allowed = await call.authorize_iam_action("iam:ListPolicies")
     return {
         policy_names.to_minio(name): msgspec.Raw(to_minio_document(policy).encode())
         for name, policy in allowed.directory.policy_index.items()
@@ -53,7 +53,9 @@ async def list_policies(call: MinioAdminRequest) -> Any:
 
 async def get_policy(call: MinioAdminRequest) -> Any:
     name = call["name"]
-    allowed = await call.authorize("iam:GetPolicyVersion", PolicyName=policy_names.from_minio(name))
+    allowed = await call.authorize_iam_action(
+        "iam:GetPolicyVersion", PolicyName=policy_names.from_minio(name)
+    )
     found = allowed.directory.policy_index.get(policy_names.from_minio(name))
     if found is None:
         raise NoSuchPolicy(name)
@@ -66,12 +68,12 @@ async def get_policy(call: MinioAdminRequest) -> Any:
 
 
 async def put_policy(call: MinioAdminRequest) -> None:
-    name, text = policy_names.from_minio(call["name"]), to_stored_document(call.body)
+    name, text = policy_names.from_minio(call["name"]), from_minio_document(call.body)
 
     def action(current: Directory) -> str:
         return "iam:CreatePolicyVersion" if name in current.policy_index else "iam:CreatePolicy"
 
-    allowed = await call.authorize(action, PolicyName=name)
+    allowed = await call.authorize_iam_action(action, PolicyName=name)
     authorized = action(allowed.directory)
 
     def store(current: Directory) -> Directory:
@@ -90,37 +92,39 @@ async def put_policy(call: MinioAdminRequest) -> None:
 
 async def remove_policy(call: MinioAdminRequest) -> None:
     name = policy_names.from_minio(call["name"])
-    allowed = await call.authorize("iam:DeletePolicy", PolicyName=name)
+    allowed = await call.authorize_iam_action("iam:DeletePolicy", PolicyName=name)
     await allowed.update(lambda directory: ops.remove_policy(directory, name))
 
 
 # ---- attachments ---------------------------------------------------------------------------------
-async def replace_attachments(call: MinioAdminRequest) -> None:
+async def replace_attached_policies(call: MinioAdminRequest) -> None:
     kind = "Group" if call.get_parameter("isGroup") == "true" else "User"
-    await _update_attachments(
+    await _update_attached_policies(
         call,
         kind,
         call["userOrGroup"],
-        policy_names.split_names(call.get_parameter("policyName")),
+        policy_names.parse_minio_name_list(call.get_parameter("policyName")),
         None,
     )
 
 
 async def attach_policies(call: MinioAdminRequest) -> Any:
-    return await _attach_or_detach(call, attaches=True)
+    return await _handle_attachment_request(call, attaches=True)
 
 
 async def detach_policies(call: MinioAdminRequest) -> Any:
-    return await _attach_or_detach(call, attaches=False)
+    return await _handle_attachment_request(call, attaches=False)
 
 
-async def _attach_or_detach(call: MinioAdminRequest, *, attaches: bool) -> Any:
+async def _handle_attachment_request(call: MinioAdminRequest, *, attaches: bool) -> Any:
     wanted = call.parse_body(_AttachmentRequest)
     if bool(wanted.user) == bool(wanted.group):
-        raise invalid_argument("specify either a user or a group")
+        raise invalid_argument_error("specify either a user or a group")
     kind = "User" if wanted.user else "Group"
-    policies = policy_names.split_names(",".join(wanted.policies))
-    changed = await _update_attachments(call, kind, wanted.user or wanted.group, policies, attaches)
+    policies = policy_names.parse_minio_name_list(",".join(wanted.policies))
+    changed = await _update_attached_policies(
+        call, kind, wanted.user or wanted.group, policies, attaches
+    )
     if not changed:
         raise MinioAdminError(
             "XMinioAdminPolicyChangeAlreadyApplied",
@@ -131,12 +135,12 @@ async def _attach_or_detach(call: MinioAdminRequest, *, attaches: bool) -> Any:
     return {member: names, "updatedAt": format_iso_date(call.services.clock.now())}
 
 
-async def _update_attachments(
+async def _update_attached_policies(
     call: MinioAdminRequest, kind: str, name: str, policies: tuple[str, ...], attaches: bool | None
 ) -> tuple[str, ...]:
     """Attaches or detaches policies and returns those that changed. If `attaches` is None, replaces all of them."""
     given, holder = {f"{kind}Name": name}, {kind.lower(): name}
-    allowed = await call.authorize(f"iam:ListAttached{kind}Policies", given)
+    allowed = await call.authorize_iam_action(f"iam:ListAttached{kind}Policies", given)
 
     def missing(directory: Directory) -> tuple[str, ...]:
         has = get_holder(directory, **holder).policies
@@ -165,7 +169,7 @@ async def _update_attachments(
 
 
 async def list_policy_entities(call: MinioAdminRequest) -> Any:
-    allowed = await call.authorize("iam:ListPolicies")
+    allowed = await call.authorize_iam_action("iam:ListPolicies")
     directory = allowed.directory
     users, groups, policies = (
         frozenset(call.query.get(name, ())) for name in ("user", "group", "policy")

@@ -17,11 +17,11 @@ def to_minio(name: str) -> str:
     return _MINIO_NAMES.get(name, name)
 
 
-def join_names(policies: Iterable[str]) -> str:
+def format_minio_name_list(policies: Iterable[str]) -> str:
     return ",".join(map(to_minio, policies))
 
 
-def split_names(text: str) -> tuple[str, ...]:
+def parse_minio_name_list(text: str) -> tuple[str, ...]:
     return tuple(
         dict.fromkeys(from_minio(name.strip()) for name in text.split(",") if name.strip())
     )

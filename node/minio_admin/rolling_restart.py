@@ -54,17 +54,17 @@ class RollingRestart:
         while True:
             try:
                 return await self._view.stop_node(
-                    name, restart=True, force=False, deadline=self._request_deadline()
+                    name, restart=True, force=False, deadline=self._new_deadline()
                 )
             except HoldfastError:
-                await self._sleep_or_time_out(end)
+                await self._sleep_or_raise_timeout(end)
 
     async def _wait_until_ready(self, name: str, incarnation: int) -> None:
         end = self._clock.monotonic() + limits.NODE_RESTART_TIMEOUT_S
         while True:
-            await self._sleep_or_time_out(end)
+            await self._sleep_or_raise_timeout(end)
             with suppress(HoldfastError):  # the node is still starting
-                now = await self._view.fetch_readiness(name, deadline=self._request_deadline())
+                now = await self._view.fetch_readiness(name, deadline=self._new_deadline())
                 if now.incarnation != incarnation and now.takes_writes:
                     return
 
@@ -72,17 +72,17 @@ class RollingRestart:
         """Waits until the writes that a node missed have been repaired, so that the next node can be stopped."""
         back = self._clock.monotonic()
         while True:
-            await self._sleep_or_time_out(back + limits.NODE_RESTART_TIMEOUT_S)
+            await self._sleep_or_raise_timeout(back + limits.NODE_RESTART_TIMEOUT_S)
             since_s, repair = self._clock.monotonic() - back, self._view.repair_status()
             if since_s >= limits.REPAIR_STATUS_DELAY_S and (
                 not repair.queue or repair.oldest_s + limits.REPAIR_RUN_S < since_s
             ):
                 return
 
-    def _request_deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + _REQUEST_TIMEOUT_S
 
-    async def _sleep_or_time_out(self, end: float) -> None:
+    async def _sleep_or_raise_timeout(self, end: float) -> None:
         if self._clock.monotonic() >= end:
             raise CodedError("OperationAborted", "a step of the rolling restart timed out")
         await self._clock.sleep(limits.NODE_POLL_INTERVAL_S)

@@ -15,7 +15,7 @@ ROUTES: Mapping[tuple[str, str], Route] = {
     ("POST", "background-heal/status"): Route(cluster.get_heal_status),
     ("POST", "service"): Route(cluster.restart_cluster),
     ("GET", "get-bucket-quota"): Route(cluster.get_bucket_quota),
-    ("PUT", "set-bucket-quota"): Route(cluster.put_quota),
+    ("PUT", "set-bucket-quota"): Route(cluster.put_bucket_quota),
     ("GET", "list-users"): Route(users.list_users, encrypted_response=True),
     ("GET", "user-info"): Route(users.get_user),
     ("PUT", "add-user"): Route(users.put_user, encrypted_request=True),
@@ -23,13 +23,13 @@ ROUTES: Mapping[tuple[str, str], Route] = {
     ("PUT", "set-user-status"): Route(users.set_user_status),
     ("GET", "groups"): Route(users.list_groups),
     ("GET", "group"): Route(users.get_group),
-    ("PUT", "update-group-members"): Route(users.change_members),
+    ("PUT", "update-group-members"): Route(users.update_group_members),
     ("PUT", "set-group-status"): Route(users.set_group_status),
     ("GET", "list-canned-policies"): Route(policies.list_policies),
     ("GET", "info-canned-policy"): Route(policies.get_policy),
     ("PUT", "add-canned-policy"): Route(policies.put_policy),
     ("DELETE", "remove-canned-policy"): Route(policies.remove_policy),
-    ("PUT", "set-user-or-group-policy"): Route(policies.replace_attachments),
+    ("PUT", "set-user-or-group-policy"): Route(policies.replace_attached_policies),
     ("POST", "idp/builtin/policy/attach"): Route(
         policies.attach_policies, encrypted_request=True, encrypted_response=True
     ),
@@ -47,7 +47,9 @@ ROUTES: Mapping[tuple[str, str], Route] = {
     ),
     ("DELETE", "delete-service-account"): Route(access_keys.remove_key, status=204),
     ("GET", "list-service-accounts"): Route(access_keys.list_keys, encrypted_response=True),
-    ("GET", "list-access-keys-bulk"): Route(access_keys.list_keys_bulk, encrypted_response=True),
+    ("GET", "list-access-keys-bulk"): Route(
+        access_keys.list_keys_of_users, encrypted_response=True
+    ),
     ("GET", "info-service-account"): Route(access_keys.get_key, encrypted_response=True),
     ("GET", "info-access-key"): Route(access_keys.get_key, encrypted_response=True),
     ("GET", "export-iam"): Route(iam_archives.export_archive, max_bytes=limits.ARCHIVE_BYTES),

@@ -26,7 +26,7 @@ class MinioAdminError(CodedError):
     """A rejected request. `code` is a MinIO error code."""
 
 
-def invalid_argument(message: str) -> MinioAdminError:
+def invalid_argument_error(message: str) -> MinioAdminError:
     return MinioAdminError("XMinioAdminInvalidArgument", message)
 
 
@@ -58,7 +58,7 @@ class MinioAdminRequest:
     def __getitem__(self, name: str) -> str:
         value = self.get_parameter(name)
         if not value:
-            raise invalid_argument(f"the parameter {name} is missing")
+            raise invalid_argument_error(f"the parameter {name} is missing")
         return value
 
     def get_parameter(self, name: str) -> str:
@@ -68,9 +68,9 @@ class MinioAdminRequest:
         try:
             return msgspec.json.decode(self.body, type=kind)
         except (msgspec.DecodeError, RecursionError) as error:
-            raise invalid_argument(f"the request body is not valid: {error}") from None
+            raise invalid_argument_error(f"the request body is not valid: {error}") from None
 
-    async def authorize(
+    async def authorize_iam_action(
         self,
         action: str | Callable[[Directory], str],
         given: Mapping[str, str] | None = None,
@@ -82,7 +82,7 @@ class MinioAdminRequest:
             self.scope, self.caller, action, given, deadline=self.deadline
         )
 
-    def require_allowed(self, action: str) -> None:
+    def require_cluster_permission(self, action: str) -> None:
         if not self.services.authorizer.is_allowed(self.scope, self.caller, action):
             raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
 

@@ -12,7 +12,7 @@ from iam.canonical import format_iso_date
 from iam.model import Directory, User
 from node.iam_api.local_client import AuthorizedDirectory
 from node.minio_admin import policy_names
-from node.minio_admin.types import MinioAdminError, MinioAdminRequest, invalid_argument
+from node.minio_admin.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
 
 _ENABLED = {"": True, "enabled": True, "disabled": False}
 
@@ -29,9 +29,9 @@ class _GroupMembersRequest(msgspec.Struct):
     is_remove: bool = msgspec.field(default=False, name="isRemove")
 
 
-def _parse_status(status: str) -> bool:
+def _parse_enabled_status(status: str) -> bool:
     if status not in _ENABLED:
-        raise invalid_argument("the status must be enabled or disabled")
+        raise invalid_argument_error("the status must be enabled or disabled")
     return _ENABLED[status]
 
 
@@ -40,7 +40,7 @@ def _render_user(allowed: AuthorizedDirectory, user: User) -> dict[str, Any]:
     directory = allowed.directory
     sees = allowed.is_allowed("iam:ListAttachedUserPolicies", UserName=user.name)
     return {
-        "policyName": policy_names.join_names(user.policies) if sees else "",
+        "policyName": policy_names.format_minio_name_list(user.policies) if sees else "",
         "status": "enabled" if user.enabled else "disabled",
         "memberOf": [group.name for group in directory.groups_by_user.get(user.name, ())],
         "updatedAt": format_iso_date(user.created_s),
@@ -48,13 +48,13 @@ def _render_user(allowed: AuthorizedDirectory, user: User) -> dict[str, Any]:
 
 
 async def list_users(call: MinioAdminRequest) -> Any:
-    allowed = await call.authorize("iam:ListUsers")
+    allowed = await call.authorize_iam_action("iam:ListUsers")
     return {user.name: _render_user(allowed, user) for user in allowed.directory.users}
 
 
 async def get_user(call: MinioAdminRequest) -> Any:
     name = call["accessKey"]
-    allowed = await call.authorize("iam:GetUser", UserName=name)
+    allowed = await call.authorize_iam_action("iam:GetUser", UserName=name)
     user = ops.get_user(allowed.directory, name)
     return _render_user(allowed, user)
 
@@ -62,20 +62,20 @@ async def get_user(call: MinioAdminRequest) -> Any:
 async def put_user(call: MinioAdminRequest) -> None:
     """Creates a user, or updates an existing user's secret, status or policies."""
     name, wanted = call["accessKey"], call.parse_body(_AddUserRequest)
-    enabled = _parse_status(wanted.status)
-    allowed = await call.authorize(
+    enabled = _parse_enabled_status(wanted.status)
+    allowed = await call.authorize_iam_action(
         lambda current: "iam:SetUserEnabled" if name in current.user_index else "iam:CreateUser",
         UserName=name,
     )
     before = allowed.directory.user_index.get(name)
     if before is None and not wanted.secret_key:
-        raise invalid_argument("a new user needs a secret key")
+        raise invalid_argument_error("a new user needs a secret key")
     key = allowed.new_access_key(name, wanted.secret_key)
     if wanted.secret_key:
         allowed.require_allowed("iam:CreateAccessKey", UserName=name)
         if before is not None:
             allowed.require_allowed("iam:DeleteAccessKey", UserName=name)
-    attached = policy_names.split_names(wanted.policy)
+    attached = policy_names.parse_minio_name_list(wanted.policy)
     for policy in attached:
         allowed.require_allowed("iam:AttachUserPolicy", UserName=name, PolicyName=policy)
 
@@ -100,44 +100,44 @@ async def put_user(call: MinioAdminRequest) -> None:
 
 async def remove_user(call: MinioAdminRequest) -> None:
     name = call["accessKey"]
-    allowed = await call.authorize("iam:DeleteUser", UserName=name)
+    allowed = await call.authorize_iam_action("iam:DeleteUser", UserName=name)
     await allowed.update(lambda directory: ops.remove_user(directory, name))
 
 
 async def set_user_status(call: MinioAdminRequest) -> None:
-    name, enabled = call["accessKey"], _parse_status(call["status"])
-    allowed = await call.authorize("iam:SetUserEnabled", UserName=name)
+    name, enabled = call["accessKey"], _parse_enabled_status(call["status"])
+    allowed = await call.authorize_iam_action("iam:SetUserEnabled", UserName=name)
     await allowed.update(lambda directory: ops.set_user_enabled(directory, name, enabled))
 
 
 # ---- groups -----------------------------------------------------------------------------------------
 async def list_groups(call: MinioAdminRequest) -> Any:
-    allowed = await call.authorize("iam:ListGroups")
+    allowed = await call.authorize_iam_action("iam:ListGroups")
     return [group.name for group in allowed.directory.groups]
 
 
 async def get_group(call: MinioAdminRequest) -> Any:
     name = call["group"]
-    allowed = await call.authorize("iam:GetGroup", GroupName=name)
+    allowed = await call.authorize_iam_action("iam:GetGroup", GroupName=name)
     found = ops.get_group(allowed.directory, name)
     sees = allowed.is_allowed("iam:ListAttachedGroupPolicies", GroupName=name)
     return {
         "name": name,
         "status": "enabled",
         "members": found.members,
-        "policy": policy_names.join_names(found.policies) if sees else "",
+        "policy": policy_names.format_minio_name_list(found.policies) if sees else "",
         "updatedAt": format_iso_date(found.created_s),
     }
 
 
-async def change_members(call: MinioAdminRequest) -> None:
+async def update_group_members(call: MinioAdminRequest) -> None:
     """Adds members, creating the group if necessary, or removes them. Removing no members deletes the group."""
     wanted = call.parse_body(_GroupMembersRequest)
     name, members = wanted.group, wanted.members or []
     if wanted.is_remove:
-        await _remove_members(call, name, members)
+        await _remove_group_members(call, name, members)
         return
-    allowed = await call.authorize(
+    allowed = await call.authorize_iam_action(
         lambda current: "iam:AddUserToGroup" if name in current.group_index else "iam:CreateGroup",
         GroupName=name,
     )
@@ -155,9 +155,9 @@ async def change_members(call: MinioAdminRequest) -> None:
     await allowed.update(add)
 
 
-async def _remove_members(call: MinioAdminRequest, name: str, members: list[str]) -> None:
+async def _remove_group_members(call: MinioAdminRequest, name: str, members: list[str]) -> None:
     action = "iam:RemoveUserFromGroup" if members else "iam:DeleteGroup"
-    allowed = await call.authorize(action, GroupName=name)
+    allowed = await call.authorize_iam_action(action, GroupName=name)
 
     def take_out(directory: Directory) -> Directory:
         if not members:
@@ -171,8 +171,8 @@ async def _remove_members(call: MinioAdminRequest, name: str, members: list[str]
 
 async def set_group_status(call: MinioAdminRequest) -> None:
     """Accepts "enabled" for an existing group. Groups cannot be disabled."""
-    name, enabled = call["group"], _parse_status(call["status"])
-    allowed = await call.authorize("iam:GetGroup", GroupName=name)
+    name, enabled = call["group"], _parse_enabled_status(call["status"])
+    allowed = await call.authorize_iam_action("iam:GetGroup", GroupName=name)
     ops.get_group(allowed.directory, name)
     if not enabled:
         raise MinioAdminError(

@@ -86,7 +86,7 @@ def base64_digest(digest: Digest) -> str:
     return base64.b64encode(digest.digest()).decode()
 
 
-def check_algorithm(expected: str, actual: str) -> None:
+def check_algorithms_match(expected: str, actual: str) -> None:
     """Raises InvalidRequest unless a part's checksum algorithm is that of its upload. "" matches any."""
     if expected and actual and expected != actual:
         raise CodedError(
@@ -96,20 +96,20 @@ def check_algorithm(expected: str, actual: str) -> None:
         )
 
 
-def client_checksum(checksums: Mapping[str, str]) -> dict[str, str]:
+def client_chosen_checksum(checksums: Mapping[str, str]) -> dict[str, str]:
     """Returns the checksum that the client chose for a part, which precedes any that the server added."""
     return dict(list(checksums.items())[:1])
 
 
-def check_completion(
-    algorithm: str, kind: str, asked: str, claimed: Iterable[tuple[int, Collection[str]]]
+def check_multipart_checksum_settings(
+    algorithm: str, kind: str, requested_kind: str, claimed: Iterable[tuple[int, Collection[str]]]
 ) -> None:
     """Raises CodedError unless CompleteMultipartUpload matches the checksum settings of the upload.
 
-    `asked` is the request's checksum type, if any. `claimed` has each part's number and checksum algorithms.
+    `requested_kind` is the request's checksum type, if any. `claimed` has each part's number and checksum algorithms.
     """
     kind = kind if algorithm else FULL_OBJECT
-    if asked not in ("", kind):
+    if requested_kind not in ("", kind):
         raise CodedError(
             "InvalidRequest",
             f"The upload was created using the {kind} checksum mode. The complete request must use the same "
@@ -137,7 +137,7 @@ def missing_part_checksum_error(algorithm: str, number: int) -> CodedError:
     )
 
 
-def combine_checksums(
+def combine_part_checksums(
     algorithm: str, kind: str, parts: Sequence[Part], claimed: Mapping[str, str]
 ) -> dict[str, str]:
     """Returns {algorithm: base64} for a multipart object, with a -N suffix if composite, or {} if parts lack it.
@@ -150,8 +150,8 @@ def combine_checksums(
     for name, stated in claimed.items():
         # Clients send part checksums even if the upload was created without an algorithm.
         kinds = (kind,) if name == algorithm else ALGORITHMS[name].kinds
-        if not _all_parts_have(name, parts):
-            check_algorithm(algorithm, name)
+        if not _all_parts_have_checksum(name, parts):
+            check_algorithms_match(algorithm, name)
         elif not any(
             stated in (v := _compute_object_checksum(name, k, parts), v.partition("-")[0])
             for k in kinds
@@ -159,12 +159,12 @@ def combine_checksums(
             raise CodedError("BadDigest", f"The {name} you specified did not match the object.")
     return (
         {algorithm: _compute_object_checksum(algorithm, kind, parts)}
-        if _all_parts_have(algorithm, parts)
+        if _all_parts_have_checksum(algorithm, parts)
         else {}
     )
 
 
-def _all_parts_have(algorithm: str, parts: Sequence[Part]) -> bool:
+def _all_parts_have_checksum(algorithm: str, parts: Sequence[Part]) -> bool:
     return all(algorithm in part.checksums for part in parts)
 
 

@@ -1,8 +1,8 @@
 """Defines how an object's metadata record shows that its data is in cold storage at a remote target.
 
 The record keeps all metadata that clients see. Its parts, which name shard files, move into an annotation together
-with the remote location, so that no job searches for shards that are gone. `with_original_parts` puts them back. A
-restored object has local parts again until the restore expires, and keeps its remote location.
+with the remote location, so that no job searches for shards that are gone. `with_pre_transition_parts` puts them back.
+A restored object has local parts again until the restore expires, and keeps its remote location.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def is_remote_only(record: Record) -> bool:
     return not record.parts and _LOCATION in record.system
 
 
-def with_original_parts(record: Record) -> Record:
+def with_pre_transition_parts(record: Record) -> Record:
     """Returns the record with the part layout that clients see."""
     if not is_remote_only(record):
         return record
@@ -57,7 +57,7 @@ def with_original_parts(record: Record) -> Record:
     return records.replace(record, parts=location.parts)
 
 
-def headers_without_storage_state(record: Record) -> dict[str, str]:
+def headers_without_class_and_restore(record: Record) -> dict[str, str]:
     """Returns the headers without storage class and restore status, which a copy does not inherit."""
     return {n: v for n, v in record.headers.items() if n not in (CLASS_HEADER, RESTORE_HEADER)}
 
@@ -65,11 +65,11 @@ def headers_without_storage_state(record: Record) -> dict[str, str]:
 def with_cold_location(record: Record, name: str, location: ColdLocation) -> Record:
     """Returns the record after its transition to `location`, in the storage class `name`."""
     system = {**record.system, _LOCATION: base64.b64encode(_encode(location)).decode()}
-    headers = {**headers_without_storage_state(record), CLASS_HEADER: name}
+    headers = {**headers_without_class_and_restore(record), CLASS_HEADER: name}
     return records.replace(record, parts=(), headers=headers, system=system)
 
 
-def with_restore(record: Record, until_s: float) -> Record:
+def with_restore_expiry(record: Record, until_s: float) -> Record:
     """Returns the record with a restore that lasts until `until_s`. An existing restore gets the new expiry."""
     if is_remote_only(record):
         header = 'ongoing-request="true"'
@@ -82,7 +82,7 @@ def with_restore(record: Record, until_s: float) -> Record:
     )
 
 
-def without_restore(record: Record) -> Record:
+def without_restored_copy(record: Record) -> Record:
     headers = {name: text for name, text in record.headers.items() if name != RESTORE_HEADER}
     system = {name: text for name, text in record.system.items() if name != _UNTIL}
     return records.replace(record, parts=(), headers=headers, system=system)

@@ -13,7 +13,7 @@ from node.protocol.record import Record, RecordKind
 Condition = Callable[[Record | None], None]
 
 
-class DestinationOccupied(PreconditionFailed):
+class RelocationTargetOccupied(PreconditionFailed):
     """The erasure set that a key is relocated to already has a record or a tombstone for it."""
 
 
@@ -21,7 +21,7 @@ class ConcurrentWrite(PreconditionFailed):
     """Another request wrote the key after it was read."""
 
 
-def unchanged_condition(read: Record | None) -> Condition:
+def build_unchanged_condition(read: Record | None) -> Condition:
     """Returns the condition that the record is still `read`. A tombstone counts as absent."""
     epoch = read.epoch if read is not None and read.kind != RecordKind.TOMBSTONE else b""
 
@@ -32,11 +32,11 @@ def unchanged_condition(read: Record | None) -> Condition:
     return condition
 
 
-def absent_condition(_record: Record | None) -> None:
+def never_written_condition(_record: Record | None) -> None:
     """The condition for relocating a key: the destination has no record of it, not even a tombstone."""
 
 
-def check_read(record: Record, conditions: Conditions) -> None:
+def check_read_preconditions(record: Record, conditions: Conditions) -> None:
     """Raises PreconditionFailed or NotModified. ETag conditions take precedence over dates, as at AWS."""
     if not conditions:
         return
@@ -54,7 +54,7 @@ def check_read(record: Record, conditions: Conditions) -> None:
         raise _not_modified_error(record)
 
 
-def check_write(record: Record | None, conditions: Conditions) -> None:
+def check_write_preconditions(record: Record | None, conditions: Conditions) -> None:
     """Evaluates a conditional write: If-None-Match (* means create only) and If-Match."""
     if record is not None and _matches_etag(record, conditions.if_none_match):
         raise PreconditionFailed()
@@ -65,10 +65,10 @@ def check_write(record: Record | None, conditions: Conditions) -> None:
             raise PreconditionFailed()
 
 
-def check_copy_source(record: Record, conditions: Conditions) -> None:
+def check_copy_preconditions(record: Record, conditions: Conditions) -> None:
     """Evaluates x-amz-copy-source-if-*, for which every failure is a 412."""
     try:
-        check_read(record, conditions)
+        check_read_preconditions(record, conditions)
     except NotModified as error:
         raise PreconditionFailed() from error
 
@@ -88,13 +88,13 @@ def _matches_etag(record: Record, etags: tuple[str, ...]) -> bool:
     return "*" in etags or record.etag in etags
 
 
-def write_condition(conditions: Conditions) -> Condition | None:
+def build_write_condition(conditions: Conditions) -> Condition | None:
     """Returns the condition of a conditional write, or None. A delete marker counts as absent."""
     if not conditions:
         return None
 
     def condition(record: Record | None) -> None:
         there = record if record is not None and record.kind == RecordKind.OBJECT else None
-        check_write(there, conditions)
+        check_write_preconditions(there, conditions)
 
     return condition

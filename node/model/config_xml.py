@@ -12,9 +12,9 @@ def child_text(element: Element | None, path: str) -> str:
     return "" if element is None else (element.findtext(f"{{*}}{path}") or "").strip()
 
 
-def malformed_xml(message: str) -> CodedError:
+def malformed_xml_error(message: str) -> CodedError:
     return CodedError("MalformedXML", message)
 
 
-def invalid_argument(message: str) -> CodedError:
+def invalid_argument_error(message: str) -> CodedError:
     return CodedError("InvalidArgument", message)

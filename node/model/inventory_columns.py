@@ -61,7 +61,7 @@ def _format_encryption(entry: InventoryEntry) -> str:
     return "NOT-SSE" if method is None else _ENCRYPTIONS[SseMethod(method)]
 
 
-def _format_bucket_key(entry: InventoryEntry) -> str:
+def _format_bucket_key_status(entry: InventoryEntry) -> str:
     return "DISABLED" if entry.record.system.get(METHOD) == SseMethod.KMS else ""
 
 
@@ -101,7 +101,7 @@ OPTIONAL: dict[str, Callable[[InventoryEntry], str]] = {
     "ObjectLockMode": lambda entry: entry.protection.mode or "",
     "ObjectLockLegalHoldStatus": lambda entry: "ON" if entry.protection.legal_hold else "OFF",
     "IntelligentTieringAccessTier": lambda entry: "",
-    "BucketKeyStatus": _format_bucket_key,
+    "BucketKeyStatus": _format_bucket_key_status,
     "ChecksumAlgorithm": lambda entry: ",".join(entry.record.checksums),
     "ObjectAccessControlList": _format_acl,
     "ObjectOwner": lambda entry: canonical_id(entry.record.owner or entry.owner),
@@ -124,8 +124,12 @@ def format_row(
     values = [bucket, quote(version.key, safe="/")]
     if all_versions:
         version_id = "" if version.version_id == NULL else client_visible_id(version.record)
-        values += (version_id, _format_bool(version.is_latest), _format_bool(version.is_marker))
-    if version.is_marker:
+        values += (
+            version_id,
+            _format_bool(version.is_latest),
+            _format_bool(version.is_delete_marker),
+        )
+    if version.is_delete_marker:
         values += (OPTIONAL[name](entry) if name in DELETE_MARKER_FIELDS else "" for name in fields)
     else:
         values += (OPTIONAL[name](entry) for name in fields)

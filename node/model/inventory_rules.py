@@ -13,7 +13,7 @@ from defusedxml.ElementTree import fromstring
 
 from node.errors import CodedError
 from node.limits import MAX_CONFIGURATION_BYTES, MAX_INVENTORIES
-from node.model.config_xml import child_text, malformed_xml
+from node.model.config_xml import child_text, malformed_xml_error
 from node.model.encryption import EncryptionSettings, SseMethod, master_key_name
 from node.model.inventory_columns import OPTIONAL
 
@@ -49,13 +49,13 @@ class InventoryConfig:
         return now > last
 
 
-def stored_configurations(settings: Mapping[str, str]) -> dict[str, str]:
+def read_inventory_documents(settings: Mapping[str, str]) -> dict[str, str]:
     """Returns the XML of a bucket's configurations, keyed and sorted by id."""
     text = settings.get(INVENTORY)
     return msgspec.json.decode(text, type=dict[str, str]) if text else {}
 
 
-def store_configurations(settings: dict[str, str], documents: Mapping[str, str]) -> None:
+def write_inventory_documents(settings: dict[str, str], documents: Mapping[str, str]) -> None:
     """Stores the configurations in `settings`. Raises TooManyConfigurations."""
     text = msgspec.json.encode(documents, order="sorted").decode()
     if len(documents) > MAX_INVENTORIES or len(text) > MAX_CONFIGURATION_BYTES:
@@ -87,7 +87,7 @@ def parse_configuration(document: Element) -> InventoryConfig:
         )
     there = document.find("{*}Destination/{*}S3BucketDestination")
     if there is None:
-        raise malformed_xml("Destination has no S3BucketDestination")
+        raise malformed_xml_error("Destination has no S3BucketDestination")
     file_format = _parse_choice(there, "Format", "CSV", "ORC", "Parquet")
     if file_format != "CSV":
         raise CodedError("NotImplemented", f"The format {file_format} is not implemented: use CSV")
@@ -103,7 +103,7 @@ def parse_configuration(document: Element) -> InventoryConfig:
         all_versions=_parse_choice(document, "IncludedObjectVersions", "All", "Current") == "All",
         weekly=_parse_choice(document.find("{*}Schedule"), "Frequency", "Daily", "Weekly")
         == "Weekly",
-        fields=_parse_fields(document),
+        fields=_parse_optional_fields(document),
         bucket=bucket[1],
         directory=there.findtext("{*}Prefix") or "",
         account=child_text(there, "AccountId"),
@@ -111,7 +111,7 @@ def parse_configuration(document: Element) -> InventoryConfig:
     )
 
 
-def _parse_fields(document: Element) -> tuple[str, ...]:
+def _parse_optional_fields(document: Element) -> tuple[str, ...]:
     wanted = [
         (field.text or "").strip() for field in document.iterfind("{*}OptionalFields/{*}Field")
     ]
@@ -119,9 +119,9 @@ def _parse_fields(document: Element) -> tuple[str, ...]:
         if name in _UNSUPPORTED_FIELDS:
             raise CodedError("NotImplemented", f"The field {name} is not implemented")
         if name not in OPTIONAL:
-            raise malformed_xml(f"{name[:100]} is not an inventory field")
+            raise malformed_xml_error(f"{name[:100]} is not an inventory field")
     if len(set(wanted)) < len(wanted):
-        raise malformed_xml("A field is specified twice")
+        raise malformed_xml_error("A field is specified twice")
     return tuple(name for name in OPTIONAL if name in wanted)
 
 
@@ -137,7 +137,7 @@ def _parse_encryption(element: Element | None) -> EncryptionSettings | None:
     if element is None or not len(element):
         return None
     if len(element) > 1:
-        raise malformed_xml("Encryption must contain only one of SSE-S3 and SSE-KMS")
+        raise malformed_xml_error("Encryption must contain only one of SSE-S3 and SSE-KMS")
     key = element.find("{*}SSE-KMS")
     if key is None:
         return EncryptionSettings(method=SseMethod.S3)
@@ -149,5 +149,5 @@ def _parse_encryption(element: Element | None) -> EncryptionSettings | None:
 def _parse_choice(element: Element | None, name: str, *values: str) -> str:
     found = child_text(element, name)
     if found not in values:
-        raise malformed_xml(f"{name} must be one of {', '.join(values)}")
+        raise malformed_xml_error(f"{name} must be one of {', '.join(values)}")
     return found

@@ -13,7 +13,7 @@ from defusedxml.ElementTree import fromstring
 
 from node.errors import CodedError
 from node.limits import MAX_LIFECYCLE_RULES
-from node.model.config_xml import child_text, invalid_argument, malformed_xml
+from node.model.config_xml import child_text, invalid_argument_error, malformed_xml_error
 
 MAX_NEWER_VERSIONS = 100  # upper limit of NewerNoncurrentVersions
 LIFECYCLE = "lifecycle"  # the bucket's setting
@@ -90,7 +90,7 @@ def earliest_expiration(
     return min(ends, default=None)
 
 
-def due_storage_class(
+def find_due_transition_class(
     rules: tuple[LifecycleRule, ...],
     key: str,
     size: int,
@@ -135,11 +135,11 @@ def parse_rules(document: Element) -> tuple[LifecycleRule | None, ...]:
     """
     elements = document.findall("{*}Rule")
     if len(elements) > MAX_LIFECYCLE_RULES:
-        raise malformed_xml(f"There cannot be more than {MAX_LIFECYCLE_RULES} rules")
+        raise malformed_xml_error(f"There cannot be more than {MAX_LIFECYCLE_RULES} rules")
     rules = [_parse_rule(element) for element in elements]
     ids = [child_text(element, "ID") for element in elements]
     if len(set(ids)) < len(ids):
-        raise invalid_argument("Rule ID must be unique. Found same ID for more than one rule")
+        raise invalid_argument_error("Rule ID must be unique. Found same ID for more than one rule")
     return tuple(
         rule if child_text(element, "Status") == "Enabled" else None
         for element, rule in zip(elements, rules, strict=True)
@@ -148,7 +148,7 @@ def parse_rules(document: Element) -> tuple[LifecycleRule | None, ...]:
 
 def _parse_rule(element: Element) -> LifecycleRule:
     if child_text(element, "Status") not in ("Enabled", "Disabled"):
-        raise malformed_xml("The Status of a rule must be Enabled or Disabled")
+        raise malformed_xml_error("The Status of a rule must be Enabled or Disabled")
     rule_id = child_text(element, "ID")
     if not rule_id:
         rule_id = hashlib.sha256(tostring(element)).hexdigest()[:32]
@@ -156,7 +156,7 @@ def _parse_rule(element: Element) -> LifecycleRule:
             element.remove(empty)
         SubElement(element, "ID").text = rule_id
     if len(rule_id) > 255:
-        raise invalid_argument("ID length should not exceed allowed limit of 255")
+        raise invalid_argument_error("ID length should not exceed allowed limit of 255")
     prefix, tags, above, below = _parse_filter(element)
     days, date_ns, expired_markers = _parse_expiration(element)
     old = element.find("{*}NoncurrentVersionExpiration")
@@ -171,7 +171,7 @@ def _parse_rule(element: Element) -> LifecycleRule:
         date_ns=date_ns,
         expired_markers=expired_markers,
         noncurrent_days=None if old is None else _parse_number(old, "NoncurrentDays"),
-        newest_kept=_parse_newest_kept(old),
+        newest_kept=_parse_newer_noncurrent_versions(old),
         upload_days=None if uploads is None else _parse_number(uploads, "DaysAfterInitiation"),
         transitions=_parse_transitions(element),
     )
@@ -194,18 +194,18 @@ def _parse_filter(
     """Returns (prefix, tags, above, below)."""
     older, found = element.findall("{*}Prefix"), element.find("{*}Filter")
     if (found is None) != bool(older):
-        raise malformed_xml("A rule must have either a Filter or the legacy Prefix")
+        raise malformed_xml_error("A rule must have either a Filter or the legacy Prefix")
     if found is None:
         return older[0].text or "", (), None, None
     if len(found) > 1:
-        raise malformed_xml("A Filter must have only one element; use And to combine several")
+        raise malformed_xml_error("A Filter must have only one element; use And to combine several")
     if (several := found.find("{*}And")) is not None:
         found = several
     tags = tuple(
         (child_text(tag, "Key"), child_text(tag, "Value")) for tag in found.findall("{*}Tag")
     )
     if len({name for name, _ in tags}) < len(tags):
-        raise invalid_argument("Duplicate Tag Keys are not allowed.")
+        raise invalid_argument_error("Duplicate Tag Keys are not allowed.")
     sizes = [
         None if found.find(f"{{*}}{name}") is None else _parse_number(found, name, 1 << 62, least=0)
         for name in ("ObjectSizeGreaterThan", "ObjectSizeLessThan")
@@ -219,7 +219,7 @@ def _parse_expiration(element: Element) -> tuple[int | None, int | None, bool]:
     if found is None:
         return None, None, False
     if len(found) != 1:
-        raise malformed_xml(
+        raise malformed_xml_error(
             "Expiration must have exactly one of Days, Date and ExpiredObjectDeleteMarker"
         )
     if found.find("{*}Days") is not None:
@@ -233,7 +233,7 @@ def _parse_transitions(element: Element) -> tuple[Transition, ...]:
     found = []
     for each in element.findall("{*}Transition"):
         if (each.find("{*}Days") is None) == (each.find("{*}Date") is None):
-            raise malformed_xml("A Transition must have exactly one of Days and Date")
+            raise malformed_xml_error("A Transition must have exactly one of Days and Date")
         dated = each.find("{*}Date") is not None
         found.append(
             Transition(
@@ -248,13 +248,13 @@ def _parse_transitions(element: Element) -> tuple[Transition, ...]:
                 storage_class=_parse_storage_class(each),
                 days=_parse_number(each, "NoncurrentDays", least=0),
                 is_noncurrent=True,
-                newest_kept=_parse_newest_kept(each),
+                newest_kept=_parse_newer_noncurrent_versions(each),
             )
         )
     return tuple(found)
 
 
-def _parse_newest_kept(element: Element | None) -> int:
+def _parse_newer_noncurrent_versions(element: Element | None) -> int:
     if element is None or element.find("{*}NewerNoncurrentVersions") is None:
         return 0
     return _parse_number(element, "NewerNoncurrentVersions", MAX_NEWER_VERSIONS)
@@ -262,7 +262,7 @@ def _parse_newest_kept(element: Element | None) -> int:
 
 def _parse_storage_class(element: Element) -> str:
     if not (name := child_text(element, "StorageClass")):
-        raise malformed_xml("A transition needs a StorageClass")
+        raise malformed_xml_error("A transition needs a StorageClass")
     return name
 
 
@@ -271,16 +271,16 @@ def _parse_date_ns(element: Element) -> int:
         when = datetime.fromisoformat(child_text(element, "Date"))
         seconds = (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
     except (ValueError, OverflowError):
-        raise malformed_xml("A Date must have the form 2030-01-31T00:00:00Z") from None
+        raise malformed_xml_error("A Date must have the form 2030-01-31T00:00:00Z") from None
     if seconds % 86_400:
-        raise invalid_argument("'Date' must be at midnight GMT")
+        raise invalid_argument_error("'Date' must be at midnight GMT")
     return int(seconds) * 1_000_000_000
 
 
-def _parse_number(element: Element, name: str, most: int = 2**31 - 1, *, least: int = 1) -> int:
+def _parse_number(element: Element, name: str, maximum: int = 2**31 - 1, *, least: int = 1) -> int:
     text = child_text(element, name)
     digits = text.lstrip("0") or "0"
     is_number = text.isascii() and text.isdigit() and len(digits) <= 20
-    if not is_number or not least <= int(digits) <= most:
-        raise invalid_argument(f"'{name}' must be a number from {least} to {most}")
+    if not is_number or not least <= int(digits) <= maximum:
+        raise invalid_argument_error(f"'{name}' must be a number from {least} to {maximum}")
     return int(digits)

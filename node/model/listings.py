@@ -41,7 +41,7 @@ class ListedVersion:
     record: Record
 
     @property
-    def is_marker(self) -> bool:
+    def is_delete_marker(self) -> bool:
         return self.record.kind == RecordKind.MARKER
 
     @property

@@ -15,7 +15,7 @@ _FORBIDDEN_SUFFIXES = ("-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3")
 
 
 @lru_cache(maxsize=4096)
-def is_bucket_name(name: str) -> bool:
+def is_valid_bucket_name(name: str) -> bool:
     """Returns whether the name follows S3's naming rules. Names of internal buckets never do."""
     if not _BUCKET_NAME.fullmatch(name):
         return False
@@ -29,7 +29,7 @@ def is_bucket_name(name: str) -> bool:
 
 
 def check_bucket_name(name: str) -> None:
-    if not is_bucket_name(name):
+    if not is_valid_bucket_name(name):
         raise _invalid_name_error(name)
 
 

@@ -21,7 +21,7 @@ from iam.model import canonical_id
 from node.errors import CodedError
 from node.limits import MAX_KEY_BYTES
 from node.model.buckets import BucketInfo
-from node.model.config_xml import child_text, invalid_argument
+from node.model.config_xml import child_text, invalid_argument_error
 from node.model.versions import client_visible_id
 from node.protocol.record import Record, RecordKind
 
@@ -56,26 +56,28 @@ class NotificationRule:
         return (
             asked
             and any(
-                _matches_wildcard(f"{form}*", key) for form in _literal_and_decoded(self.prefix)
+                _matches_wildcard(f"{form}*", key)
+                for form in _literal_and_url_decoded_forms(self.prefix)
             )
             and any(
-                _matches_wildcard(f"*{form}", key) for form in _literal_and_decoded(self.suffix)
+                _matches_wildcard(f"*{form}", key)
+                for form in _literal_and_url_decoded_forms(self.suffix)
             )
         )
 
-    def check_filter(self) -> None:
+    def check_filter_length(self) -> None:
         """Raises InvalidArgument for a filter that no key can match."""
         for value in (self.prefix, self.suffix):
             if all(
                 len(form.replace("*", "").encode()) > MAX_KEY_BYTES
-                for form in _literal_and_decoded(value)
+                for form in _literal_and_url_decoded_forms(value)
             ):
-                raise invalid_argument(
+                raise invalid_argument_error(
                     f"A filter value cannot be longer than a key: {MAX_KEY_BYTES} bytes"
                 )
 
 
-def _literal_and_decoded(value: str) -> set[str]:
+def _literal_and_url_decoded_forms(value: str) -> set[str]:
     """Returns the readings of a filter value: literal, as MinIO takes it, and URL-encoded, as AWS does."""
     return {value, unquote_plus(value)}
 
@@ -115,11 +117,11 @@ class NotificationEvent(msgspec.Struct, frozen=True, array_like=True):
     record: str
 
     @property
-    def name(self) -> tuple[str, str, str, str]:
+    def deduplication_key(self) -> tuple[str, str, str, str]:
         return self.target, self.bucket, self.key, self.order
 
     @property
-    def message(self) -> bytes:
+    def webhook_body(self) -> bytes:
         return f'{{"Records":[{self.record}]}}'.encode()
 
 
@@ -138,11 +140,13 @@ def parse_rules(document: Element) -> tuple[NotificationRule, ...]:
             "Only QueueConfiguration is implemented: its queues are the webhooks of this server",
         )
     if len(elements) > MAX_RULES:
-        raise invalid_argument(f"There cannot be more than {MAX_RULES} notification configurations")
+        raise invalid_argument_error(
+            f"There cannot be more than {MAX_RULES} notification configurations"
+        )
     rules = tuple(_parse_rule(element) for element in elements)
     ids = [rule.rule_id for rule in rules if rule.rule_id]
     if len(set(ids)) < len(ids):
-        raise invalid_argument("Configurations must have different IDs")
+        raise invalid_argument_error("Configurations must have different IDs")
     return rules
 
 
@@ -150,7 +154,7 @@ def _parse_rule(element: Element) -> NotificationRule:
     arn = child_text(element, "Queue")
     queue = _QUEUE_OF_MINIO.fullmatch(arn) or _QUEUE.fullmatch(arn)
     if queue is None:
-        raise invalid_argument(
+        raise invalid_argument_error(
             "The ARN is not well formed: write arn:aws:sqs:REGION:ACCOUNT:WEBHOOK"
         )
     events = tuple((event.text or "").strip() for event in element.findall("{*}Event"))
@@ -162,7 +166,9 @@ def _parse_rule(element: Element) -> NotificationRule:
     for item in element.findall("{*}Filter/{*}S3Key/{*}FilterRule"):
         name = child_text(item, "Name").lower()
         if name not in ends or name in given:
-            raise invalid_argument("A filter can have at most one prefix rule and one suffix rule")
+            raise invalid_argument_error(
+                "A filter can have at most one prefix rule and one suffix rule"
+            )
         given.add(name)
         ends[name] = item.findtext("{*}Value") or ""
     return NotificationRule(
@@ -170,13 +176,13 @@ def _parse_rule(element: Element) -> NotificationRule:
     )
 
 
-def removal_event_name(gone: Record, version: str = "") -> str:
-    """Returns the event name of a delete. `gone` is the result of ObjectStore.delete for the requested `version`."""
-    marked = gone.kind == RecordKind.MARKER and not version
+def removal_event_name(delete_result: Record, version: str = "") -> str:
+    """Returns the event name of a delete. `delete_result` is what ObjectStore.delete returned for `version`."""
+    marked = delete_result.kind == RecordKind.MARKER and not version
     return "ObjectRemoved:DeleteMarkerCreated" if marked else "ObjectRemoved:Delete"
 
 
-def is_removed_version(event: str, record: Record) -> bool:
+def is_permanent_version_delete(event: str, record: Record) -> bool:
     return event == "ObjectRemoved:Delete" and record.kind != RecordKind.TOMBSTONE
 
 
@@ -188,7 +194,7 @@ def build_events(
     `record` is the record that was written, or the version that was permanently deleted.
     """
     order = record.epoch.hex().upper()
-    if is_removed_version(event, record):
+    if is_permanent_version_delete(event, record):
         order += "1"  # sorts after the event that created this version
     notified: set[str] = set()
     for rule in parse_stored_rules(info.settings[NOTIFICATION]):

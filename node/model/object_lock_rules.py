@@ -55,9 +55,9 @@ class ObjectLockState:
         """Raises ObjectLocked if the version cannot be deleted. `bypass` overrides GOVERNANCE mode."""
         if self.legal_hold:
             raise ObjectLocked("The version is under a legal hold")
-        self._check_can_weaken(now_ns, bypass=bypass)
+        self._check_can_weaken_retention(now_ns, bypass=bypass)
 
-    def _check_can_weaken(self, now_ns: int, *, bypass: bool) -> None:
+    def _check_can_weaken_retention(self, now_ns: int, *, bypass: bool) -> None:
         if self.is_retained(now_ns) and not (bypass and self.mode is RetentionMode.GOVERNANCE):
             until = datetime.fromtimestamp(self.until_ns // 1_000_000_000, UTC)
             raise ObjectLocked(f"The version is retained in {self.mode} mode until {until:%FT%TZ}")
@@ -67,14 +67,14 @@ class ObjectLockState:
     ) -> ObjectLockState:
         """Returns the protection with a new retention. Raises ObjectLocked if the change is not allowed."""
         if mode is not self.mode or until_ns < self.until_ns:
-            self._check_can_weaken(now_ns, bypass=bypass)
+            self._check_can_weaken_retention(now_ns, bypass=bypass)
         return replace(self, mode=mode, until_ns=until_ns)
 
 
 UNPROTECTED = ObjectLockState()
 
 
-def parse_protection(text: str) -> ObjectLockState:
+def parse_lock_state(text: str) -> ObjectLockState:
     """Parses `str(protection)`."""
     mode, until_ns, hold = text.split(" ")
     return ObjectLockState(
@@ -95,7 +95,7 @@ class DefaultRetention:
     def __str__(self) -> str:
         return f"{self.mode} {self.count} {self.unit}"
 
-    def until_ns(self, mtime_ns: int) -> int:
+    def retain_until_ns(self, mtime_ns: int) -> int:
         seconds, rest = divmod(mtime_ns, 1_000_000_000)
         when = datetime.fromtimestamp(seconds, UTC)
         if self.unit == "Days":
@@ -115,21 +115,21 @@ def default_retention(settings: Mapping[str, str]) -> DefaultRetention | None:
     return DefaultRetention(mode=RetentionMode(mode), count=int(count), unit=unit)
 
 
-def protection_annotations(protection: ObjectLockState) -> dict[str, str]:
+def lock_state_to_metadata(protection: ObjectLockState) -> dict[str, str]:
     return {_SYSTEM: str(protection)} if protection else {}
 
 
-def initial_protection(record: Record) -> ObjectLockState:
+def initial_lock_state(record: Record) -> ObjectLockState:
     """Returns the protection that the version was written with. node.objects.object_lock stores later changes."""
     text = record.system.get(_SYSTEM)
-    return parse_protection(text) if text else UNPROTECTED
+    return parse_lock_state(text) if text else UNPROTECTED
 
 
 def with_default_retention(record: Record, settings: Mapping[str, str]) -> Record:
     """Applies the bucket's default retention to a new version that has none."""
     default = default_retention(settings)
-    given = initial_protection(record)
+    given = initial_lock_state(record)
     if default is None or record.kind != RecordKind.OBJECT or given.mode is not None:
         return record
-    kept = replace(given, mode=default.mode, until_ns=default.until_ns(record.mtime_ns))
-    return records.replace(record, system={**record.system, **protection_annotations(kept)})
+    kept = replace(given, mode=default.mode, until_ns=default.retain_until_ns(record.mtime_ns))
+    return records.replace(record, system={**record.system, **lock_state_to_metadata(kept)})

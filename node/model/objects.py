@@ -14,7 +14,7 @@ from node.model.encryption import EncryptionSettings
 from node.protocol.record import Record
 
 
-class BodyResult(msgspec.Struct, frozen=True, kw_only=True):
+class BodyDigests(msgspec.Struct, frozen=True, kw_only=True):
     """The digests of a request body that was fully read and verified."""
 
     md5_hex: str
@@ -25,8 +25,9 @@ class Body(Protocol):
     """A request body without its chunked encoding. Its decoded size is always known.
 
     `readinto` fills `view` completely unless the body ends. The object layer then calls `update_digests` on the same
-    bytes, in order, in a worker thread, and `finish` once at the end. `readinto` and `finish` raise ClientError
-    (such as IncompleteBody or BadDigest). Nothing is committed before `finish` has returned.
+    bytes, in order, in a worker thread, and `finish_and_verify` once at the end. `readinto` and `finish_and_verify`
+    raise ClientError (such as IncompleteBody or BadDigest). Nothing is committed before `finish_and_verify` has
+    returned.
     """
 
     size: int
@@ -35,14 +36,14 @@ class Body(Protocol):
     def checksum(self) -> str:
         """The checksum algorithm that the client chose, or ""."""
 
-    def add_checksum(self, algorithm: str) -> None:
+    def enable_checksum(self, algorithm: str) -> None:
         """Adds a checksum ("" for none) to the result. Must be called before the first read."""
 
     async def readinto(self, view: memoryview) -> int: ...
 
     def update_digests(self, view: memoryview) -> None: ...
 
-    async def finish(self) -> BodyResult: ...
+    async def finish_and_verify(self) -> BodyDigests: ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,7 +68,7 @@ NO_CONDITIONS = Conditions()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class NewObject:
+class NewObjectMetadata:
     """The metadata that a client specifies for a new object."""
 
     headers: dict[str, str] = field(default_factory=dict)  # content-type, cache-control, …
@@ -104,7 +105,7 @@ class MemoryCredit(Protocol):
     def borrow(self, nbytes: int, recall: Callable[[], None]) -> bool:
         """Returns False if no memory is free. `recall` may be called at any time to request the memory back."""
 
-    def release_above(self, nbytes: int) -> None:
+    def shrink_loan_to(self, nbytes: int) -> None:
         """Releases all borrowed memory above `nbytes`."""
 
 

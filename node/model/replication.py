@@ -19,9 +19,9 @@ import msgspec
 from defusedxml.ElementTree import fromstring
 
 from node.errors import CodedError
-from node.model.config_xml import child_text, invalid_argument, malformed_xml
+from node.model.config_xml import child_text, invalid_argument_error, malformed_xml_error
 from node.model.encryption import METHOD, SseMethod
-from node.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, timestamp_us
+from node.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, sort_key_timestamp_us
 from node.protocol import record as records
 from node.protocol.record import Record, RecordKind
 
@@ -81,7 +81,7 @@ class ReplicationRule:
     kms: bool = False  # replicate SSE-KMS objects
     existing: bool = False  # replicate objects that predate the rule
 
-    def replicates(self, record: Record) -> bool:
+    def should_replicate(self, record: Record) -> bool:
         """Returns whether the rule replicates a version that matches its filter."""
         if record.kind != RecordKind.OBJECT:
             return self.markers
@@ -98,37 +98,39 @@ def parse_rules(document: Element) -> tuple[ReplicationRule, ...]:
     """Validates and parses a configuration. Raises CodedError if a rule is invalid or unsupported."""
     elements = document.findall("{*}Rule")
     if len(elements) > MAX_RULES:
-        raise invalid_argument(f"There cannot be more than {MAX_RULES} replication rules")
+        raise invalid_argument_error(f"There cannot be more than {MAX_RULES} replication rules")
     ids = [text for element in elements if (text := child_text(element, "ID"))]
     if len(set(ids)) < len(ids):
-        raise invalid_argument("Rule Id must be unique")
+        raise invalid_argument_error("Rule Id must be unique")
     found = [_parse_rule(element) for element in elements]
     ranks = [(rule.destination, rule.priority) for _on, rule, newer in found if newer]
     if len(set(ranks)) < len(ranks):
-        raise invalid_argument("Rules for the same destination must have different priorities")
+        raise invalid_argument_error(
+            "Rules for the same destination must have different priorities"
+        )
     rules = [rule for is_on, rule, _newer in found if is_on]
     return tuple(sorted(rules, key=lambda rule: -rule.priority))
 
 
 def _parse_rule(element: Element) -> tuple[bool, ReplicationRule, bool]:
     """Returns whether the rule is enabled, the rule, and whether it uses the newer schema with a Filter."""
-    _refuse_unsupported(element)
+    _reject_unsupported_options(element)
     match = _BUCKET.fullmatch(child_text(element, "Destination/{*}Bucket"))
     if match is None:
-        raise invalid_argument(
+        raise invalid_argument_error(
             "The destination bucket is not well formed: write arn:aws:s3:TARGET::BUCKET, where the server "
             "has TARGET in HOLDFAST_REPLICATION_TARGETS"
         )
-    choice = element.find("{*}Filter")
-    markers = _is_enabled(element, "DeleteMarkerReplication")
-    if choice is None:
+    filter_element = element.find("{*}Filter")
+    markers = _is_status_enabled(element, "DeleteMarkerReplication")
+    if filter_element is None:
         about = ReplicationFilter(prefix=element.findtext("{*}Prefix") or "")
         markers = markers or element.find("{*}DeleteMarkerReplication") is None
     else:
-        _check_filter_schema(element, choice)
-        about = _parse_filter(choice)
+        _check_filter_schema(element, filter_element)
+        about = _parse_filter(filter_element)
     if markers and about.uses_tags:
-        raise _invalid_request(
+        raise _invalid_request_error(
             "Delete marker replication is not supported if any Tag filter is specified"
         )
     rule = ReplicationRule(
@@ -136,16 +138,16 @@ def _parse_rule(element: Element) -> tuple[bool, ReplicationRule, bool]:
         filter=about,
         priority=_parse_priority(element),
         markers=markers,
-        kms=_is_enabled(element, "SourceSelectionCriteria/{*}SseKmsEncryptedObjects"),
-        existing=_is_enabled(element, "ExistingObjectReplication"),
+        kms=_is_status_enabled(element, "SourceSelectionCriteria/{*}SseKmsEncryptedObjects"),
+        existing=_is_status_enabled(element, "ExistingObjectReplication"),
     )
-    return _is_enabled(element), rule, choice is not None
+    return _is_status_enabled(element), rule, filter_element is not None
 
 
-def _parse_filter(choice: Element) -> ReplicationFilter:
-    wanted = _find_condition_group(choice, "And")
+def _parse_filter(filter_element: Element) -> ReplicationFilter:
+    wanted = _find_child_or_self(filter_element, "And")
     excluded = wanted.find("{*}Not")
-    unwanted = Element("Not") if excluded is None else _find_condition_group(excluded, "Or")
+    unwanted = Element("Not") if excluded is None else _find_child_or_self(excluded, "Or")
     prefixes = (prefix.text or "" for prefix in unwanted.findall("{*}Prefix"))
     return ReplicationFilter(
         prefix=wanted.findtext("{*}Prefix") or "",
@@ -155,15 +157,15 @@ def _parse_filter(choice: Element) -> ReplicationFilter:
     )
 
 
-def _check_filter_schema(element: Element, choice: Element) -> None:
+def _check_filter_schema(element: Element, filter_element: Element) -> None:
     for name in ("Priority", "DeleteMarkerReplication"):
         if element.find(f"{{*}}{name}") is None:
-            raise _invalid_request(f"{name} must be specified for a rule with a Filter")
-    if len(choice) > 1:
-        raise malformed_xml("A Filter must have only one of Prefix, Tag, And and Not")
+            raise _invalid_request_error(f"{name} must be specified for a rule with a Filter")
+    if len(filter_element) > 1:
+        raise malformed_xml_error("A Filter must have only one of Prefix, Tag, And and Not")
 
 
-def _find_condition_group(element: Element, name: str) -> Element:
+def _find_child_or_self(element: Element, name: str) -> Element:
     found = element.find(f"{{*}}{name}")
     return element if found is None else found
 
@@ -175,13 +177,13 @@ def _parse_tags(element: Element) -> frozenset[tuple[str, str]]:
     )
 
 
-def _refuse_unsupported(element: Element) -> None:
+def _reject_unsupported_options(element: Element) -> None:
     for path, name in (
         ("SourceSelectionCriteria/{*}ReplicaModifications", "ReplicaModifications"),
         ("Destination/{*}ReplicationTime", "ReplicationTime"),
         ("Destination/{*}Metrics", "Metrics"),
     ):
-        if _is_enabled(element, path):
+        if _is_status_enabled(element, path):
             raise CodedError("NotImplemented", f"{name} is not implemented")
     for name in ("AccessControlTranslation", "EncryptionConfiguration"):
         if element.find(f"{{*}}Destination/{{*}}{name}") is not None:
@@ -192,7 +194,7 @@ def _refuse_unsupported(element: Element) -> None:
         raise CodedError("NotImplemented", "Only the storage class STANDARD is implemented")
 
 
-def _is_enabled(element: Element, path: str = "") -> bool:
+def _is_status_enabled(element: Element, path: str = "") -> bool:
     """Returns whether the Status below `path` (Disabled if absent), or else the rule's own, is Enabled."""
     text = (
         (child_text(element, f"{path}/{{*}}Status") or "Disabled")
@@ -200,18 +202,18 @@ def _is_enabled(element: Element, path: str = "") -> bool:
         else child_text(element, "Status")
     )
     if text not in ("Enabled", "Disabled"):
-        raise malformed_xml("Status must be Enabled or Disabled")
+        raise malformed_xml_error("Status must be Enabled or Disabled")
     return text == "Enabled"
 
 
 def _parse_priority(element: Element) -> int:
     text = child_text(element, "Priority") or "0"
     if not re.fullmatch(r"[0-9]{1,9}", text):
-        raise malformed_xml("Priority must be a number")
+        raise malformed_xml_error("Priority must be a number")
     return int(text)
 
 
-def _invalid_request(message: str) -> CodedError:
+def _invalid_request_error(message: str) -> CodedError:
     return CodedError("InvalidRequest", message)
 
 
@@ -222,7 +224,7 @@ def find_destinations(settings: Mapping[str, str], key: str, record: Record) -> 
     found: dict[str, bool] = {}
     for rule in parse_stored_rules(settings[REPLICATION]):
         if rule.filter.matches(key, record):
-            found.setdefault(rule.destination, rule.replicates(record))
+            found.setdefault(rule.destination, rule.should_replicate(record))
     return [destination for destination, wanted in found.items() if wanted]
 
 
@@ -244,31 +246,33 @@ def replication_status(record: Record) -> str:
     return record.system.get(REPLICATION, "")
 
 
-def with_states(record: Record, changes: Mapping[str, ReplicationState]) -> Record:
+def with_destination_states(record: Record, changes: Mapping[str, ReplicationState]) -> Record:
     text = " ".join(
         f"{name}={state}" for name, state in (destination_states(record) | dict(changes)).items()
     )
     return records.replace(record, system={**record.system, REPLICATION: text})
 
 
-def remote_ids(record: Record) -> dict[str, str]:
+def version_ids_by_destination(record: Record) -> dict[str, str]:
     return dict(parse_qsl(record.system.get(_REMOTE_IDS, "")))
 
 
-def with_remote_id(record: Record, destination: str, version_id: str) -> Record:
+def with_destination_version_id(record: Record, destination: str, version_id: str) -> Record:
     if not version_id:
         return record
-    text = urlencode(remote_ids(record) | {destination: version_id})
+    text = urlencode(version_ids_by_destination(record) | {destination: version_id})
     return records.replace(record, system={**record.system, _REMOTE_IDS: text})
 
 
-def mark_pending(record: Record, settings: Mapping[str, str], key: str) -> Record:
+def mark_replication_pending(record: Record, settings: Mapping[str, str], key: str) -> Record:
     """Marks a new version as pending for its destinations, unless it already has a replication status."""
     if REPLICATION in record.system:
         return record
     wanted = find_destinations(settings, key, record)
     return (
-        with_states(record, dict.fromkeys(wanted, ReplicationState.PENDING)) if wanted else record
+        with_destination_states(record, dict.fromkeys(wanted, ReplicationState.PENDING))
+        if wanted
+        else record
     )
 
 
@@ -293,37 +297,37 @@ class ReplicaOrigin:
         return f"{self.version_id} {self.mtime_ns}" + (_EXACT if self.exact else "")
 
     @property
-    def public_id(self) -> str:
+    def version_id_or_null(self) -> str:
         return NULL if self.version_id.endswith(NULL_SUFFIX) else self.version_id
 
     def check_clock_skew(self, now_s: float) -> None:
         """Raises InvalidArgument for a timestamp in the future, which later versions could never supersede."""
-        latest_s = max(timestamp_us(self.version_id) / 1e6, self.mtime_ns / 1e9)
+        latest_s = max(sort_key_timestamp_us(self.version_id) / 1e6, self.mtime_ns / 1e9)
         if latest_s > now_s + MAX_REPLICA_CLOCK_SKEW_S:
-            raise invalid_argument(
+            raise invalid_argument_error(
                 "The version's timestamp is in the future. Check that the clocks of both "
                 "clusters are synchronized."
             )
 
 
-def parse_replica(text: str) -> ReplicaOrigin:
+def parse_replica_header(text: str) -> ReplicaOrigin:
     """Parses REPLICA_HEADER. Raises InvalidArgument."""
     match = re.fullmatch(r"([0-9a-f]{48}) ([0-9]{1,19})", text)
     if match is None:
-        raise invalid_argument(
+        raise invalid_argument_error(
             f"{REPLICA_HEADER} must contain a version id and a time in nanoseconds"
         )
     return ReplicaOrigin(match[1], int(match[2]))
 
 
-def replica_annotations(replica: ReplicaOrigin) -> dict[str, str]:
+def replica_origin_to_metadata(replica: ReplicaOrigin) -> dict[str, str]:
     """Returns the annotations for an incoming version or upload. A migrated version may be replicated further."""
     own = {} if replica.exact else {REPLICATION: ReplicationState.REPLICA.value}
     return {_ARRIVING: str(replica), **own}
 
 
-def replica_of(record: Record) -> ReplicaOrigin | None:
-    """Returns the replica information of an uncommitted record with `replica_annotations`."""
+def replica_origin_of(record: Record) -> ReplicaOrigin | None:
+    """Returns the replica information of an uncommitted record with `replica_origin_to_metadata`."""
     text = record.system.get(_ARRIVING)
     if not text:
         return None
@@ -331,15 +335,15 @@ def replica_of(record: Record) -> ReplicaOrigin | None:
     return ReplicaOrigin(version_id, int(mtime_ns), exact=bool(exact))
 
 
-def as_replica(record: Record, replica: ReplicaOrigin) -> Record:
+def with_replica_origin(record: Record, replica: ReplicaOrigin) -> Record:
     system = {n: text for n, text in record.system.items() if n not in (_ARRIVING, NULL_SORT_KEY)}
     version_id = replica.version_id
-    if replica.public_id == NULL:
+    if replica.version_id_or_null == NULL:
         version_id, system[NULL_SORT_KEY] = "", version_id.removesuffix(NULL_SUFFIX)
     return records.replace(record, version_id=version_id, mtime_ns=replica.mtime_ns, system=system)
 
 
-class ResyncScan(msgspec.Struct, frozen=True):
+class ResyncProgress(msgspec.Struct, frozen=True):
     """The stored progress of a resync scan of one bucket, which resumes after `version` of `key`.
 
     Times are wall-clock, and 0 until reached. `everything` includes failed versions and those that predate the

@@ -16,7 +16,7 @@ from node.model.replication import (
     ReplicationState,
     destination_states,
     parse_stored_rules,
-    with_states,
+    with_destination_states,
 )
 from node.protocol import record as records
 from node.protocol.record import Record
@@ -43,9 +43,9 @@ def pending_changes(record: Record) -> PendingChanges:
     text = record.system.get(_CHANGES)
     if not text:
         return PendingChanges()
-    count, aspects, behind = text.split(" ")
+    count, subresources, behind = text.split(" ")
     return PendingChanges(
-        int(count), frozenset(aspects.split(",")), frozenset(filter(None, behind.split(",")))
+        int(count), frozenset(subresources.split(",")), frozenset(filter(None, behind.split(",")))
     )
 
 
@@ -54,11 +54,11 @@ def changed_subresources(before: Record, after: Record) -> set[Subresource]:
     return found | ({Subresource.ACL} if before.system.get(ACL) != after.system.get(ACL) else set())
 
 
-def mark_changed(
-    record: Record, aspects: Collection[Subresource], settings: Mapping[str, str]
+def mark_subresources_changed(
+    record: Record, subresources: Collection[Subresource], settings: Mapping[str, str]
 ) -> Record:
     """Returns the record to commit for a client's change: pending at each active destination that has it."""
-    if not aspects or REPLICATION not in settings:
+    if not subresources or REPLICATION not in settings:
         return record
     there = destination_states(record)
     sent_to = {rule.destination for rule in parse_stored_rules(settings[REPLICATION])}
@@ -69,33 +69,39 @@ def mark_changed(
     known = pending_changes(record)
     now = PendingChanges(
         known.count + 1,
-        frozenset(aspects) | (known.subresources if waits else frozenset()),
+        frozenset(subresources) | (known.subresources if waits else frozenset()),
         known.behind | behind,
     )
-    return with_states(_with_changes(record, now), dict.fromkeys(behind, ReplicationState.PENDING))
+    return with_destination_states(
+        _with_pending_changes(record, now), dict.fromkeys(behind, ReplicationState.PENDING)
+    )
 
 
-def mark_metadata_pending(record: Record, destination: str, aspects: Collection[str]) -> Record:
+def mark_destination_metadata_stale(
+    record: Record, destination: str, subresources: Collection[str]
+) -> Record:
     """Records that the destination has the version's data but not these subresources."""
     known = pending_changes(record)
     there = known.behind | {destination}
-    return _with_changes(
-        record, PendingChanges(known.count, known.subresources | set(aspects), there)
+    return _with_pending_changes(
+        record, PendingChanges(known.count, known.subresources | set(subresources), there)
     )
 
 
-def mark_delivered(record: Record, destination: str, count: int) -> Record:
+def mark_replicated_to(record: Record, destination: str, count: int) -> Record:
     """Records that the destination has the version with its first `count` changes."""
     known = pending_changes(record)
     if known.count == count:
         if destination in known.behind:
             behind = known.behind - {destination}
-            record = _with_changes(record, PendingChanges(count, known.subresources, behind))
-        return with_states(record, {destination: ReplicationState.COMPLETED})
-    return mark_metadata_pending(record, destination, ())
+            record = _with_pending_changes(
+                record, PendingChanges(count, known.subresources, behind)
+            )
+        return with_destination_states(record, {destination: ReplicationState.COMPLETED})
+    return mark_destination_metadata_stale(record, destination, ())
 
 
-def is_unreplicated(record: Record, settings: Mapping[str, str]) -> bool:
+def has_unreplicated_data(record: Record, settings: Mapping[str, str]) -> bool:
     """Returns whether a destination of the bucket's enabled rules should have the version, and lacks its data."""
     if REPLICATION not in settings:
         return False
@@ -108,5 +114,5 @@ def is_unreplicated(record: Record, settings: Mapping[str, str]) -> bool:
     return any(rule.destination in missing for rule in parse_stored_rules(settings[REPLICATION]))
 
 
-def _with_changes(record: Record, changes: PendingChanges) -> Record:
+def _with_pending_changes(record: Record, changes: PendingChanges) -> Record:
     return records.replace(record, system={**record.system, _CHANGES: str(changes)})

@@ -34,11 +34,11 @@ _SOURCE_ID = re.compile(r"[A-Za-z0-9._+/=-]{31,1024}")
 LAST = (1 << 64) - 1
 
 
-def timestamp_us(sort_key: str) -> int:
+def sort_key_timestamp_us(sort_key: str) -> int:
     return LAST - int(sort_key[:16], 16)
 
 
-def public_id(record: Record) -> str:
+def version_id_or_null(record: Record) -> str:
     """Returns the id by which every node finds a version. Responses to clients carry `client_visible_id`."""
     return record.version_id or NULL
 
@@ -50,15 +50,15 @@ def client_visible_id(record: Record) -> str:
     return record.version_id or NULL
 
 
-def is_native_id(version_id: str) -> bool:
+def is_holdfast_version_id(version_id: str) -> bool:
     return _OWN_ID.fullmatch(version_id) is not None
 
 
-def is_source_id(version_id: str) -> bool:
-    return not is_native_id(version_id) and _SOURCE_ID.fullmatch(version_id) is not None
+def is_foreign_version_id(version_id: str) -> bool:
+    return not is_holdfast_version_id(version_id) and _SOURCE_ID.fullmatch(version_id) is not None
 
 
-def source_id_suffix(source_id: str) -> str:
+def foreign_id_to_sort_suffix(source_id: str) -> str:
     """Returns the 32 hex digits that represent a source's version id in the sort key of the copy."""
     try:
         return UUID(source_id).hex
@@ -71,25 +71,25 @@ def sort_key_suffix(sort_key: str) -> str:
     return sort_key[16:48]
 
 
-def has_id(record: Record, version_id: str) -> bool:
+def matches_version_id(record: Record, version_id: str) -> bool:
     """Returns whether `version_id` names this version, either here or at the source that it was migrated from."""
-    if public_id(record) == version_id:
+    if version_id_or_null(record) == version_id:
         return True
     if source_id := record.system.get(SOURCE_ID):
         return source_id == version_id
     is_copy = ORIGIN in record.system or SOURCE_ID in record.system
-    return is_copy and sort_key_suffix(record.version_id) == source_id_suffix(version_id)
+    return is_copy and sort_key_suffix(record.version_id) == foreign_id_to_sort_suffix(version_id)
 
 
-def is_version(record: Record | None) -> TypeGuard[Record]:
+def is_object_or_delete_marker(record: Record | None) -> TypeGuard[Record]:
     return record is not None and record.kind in (RecordKind.OBJECT, RecordKind.MARKER)
 
 
-def next_version_id(epoch: bytes, mtime_ns: int, there: Record | None) -> str:
+def next_version_id(epoch: bytes, mtime_ns: int, latest: Record | None) -> str:
     """Returns a version id of 48 hex digits, made unique by the epoch. Later versions sort first."""
     moment = mtime_ns // 1000
-    if there is not None:
-        moment = max(moment, timestamp_us(sort_key_of(there)) + 1)
+    if latest is not None:
+        moment = max(moment, sort_key_timestamp_us(sort_key_of(latest)) + 1)
     return f"{LAST - moment:016x}{epoch[8:].hex()}"
 
 
@@ -101,5 +101,5 @@ def sort_key_of(record: Record) -> str:
     return record.system.get(NULL_SORT_KEY, by_time) + NULL_SUFFIX
 
 
-def oldest_first_key(record: Record) -> str:
-    return f"{timestamp_us(sort_key_of(record)):016x}{sort_key_of(record)[16:]}"
+def oldest_first_sort_key(record: Record) -> str:
+    return f"{sort_key_timestamp_us(sort_key_of(record)):016x}{sort_key_of(record)[16:]}"

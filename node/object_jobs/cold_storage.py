@@ -21,7 +21,7 @@ import msgspec
 
 from node.buckets.listing import KeyLister
 from node.buckets.system_documents import DocumentStore
-from node.buckets.throttle import Throttle
+from node.buckets.throttle import BackgroundThrottle
 from node.config.feature_levels import COLD
 from node.errors import (
     CodedError,
@@ -110,7 +110,7 @@ class ColdStorageJob:
         lister: KeyLister,
         endpoints: RemoteTargets,
         classes: Mapping[str, str],
-        throttle: Throttle,
+        throttle: BackgroundThrottle,
         rng: Rng,
         log: Log,
         day_s: float,
@@ -135,7 +135,7 @@ class ColdStorageJob:
         self._recounts_at = self._retries_at = 0.0
         self.status = ColdStorageStatus()
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + COLD_DEADLINE_S
 
     async def transition(self, bucket: str, key: str, version: str, storage_class: str) -> bool:
@@ -148,21 +148,23 @@ class ColdStorageJob:
             raise TargetFailed(
                 f"the storage class {storage_class} is not in HOLDFAST_STORAGE_CLASSES of this node"
             )
-        if not self._cluster.supports_level(COLD):
+        if not self._cluster.supports_feature_level(COLD):
             return False
         failures = self._failures.setdefault(target, _UploadBackoff())
         if self._clock.monotonic() < failures.pause_until:
             raise TargetDown(failures.reason)
-        record = await self._objects.find_version(bucket, key, version, deadline=self._deadline())
+        record = await self._objects.find_version(
+            bucket, key, version, deadline=self._new_deadline()
+        )
         if record is None or not _can_transition(record):
             return False
         name, begun_s = f"holdfast/{self._rng.bytes(16).hex()}", self._clock.now()
         link = _ColdObjectLink(bucket, key, version, target, record.size, begun_s)
-        open_local = self._local_data_opener(link, record)
+        open_local = self._make_local_data_opener(link, record)
         digests = await compute_digests(open_local)
         parts = tuple(msgspec.structs.replace(part, data_id=b"") for part in record.parts)
         location = ColdLocation(target, name, digests.sums, parts)
-        await self._write_document(_OBJECTS + name, link)
+        await self._write_json_document(_OBJECTS + name, link)
         try:
             await self._transfer.upload(open_local, record, location, digests)
         except (TargetFailed, CodedError) as error:
@@ -179,25 +181,27 @@ class ColdStorageJob:
 
         def leave(now: Record) -> Record:
             if (
-                _data_ids(now) != _data_ids(record)
+                _shard_file_ids(now) != _shard_file_ids(record)
                 or self._clock.now() > begun_s + COLD_GRACE_S / 2
             ):
                 raise PreconditionFailed()  # overwritten, or too close to being swept
             return cold_storage.with_cold_location(now, storage_class, location)
 
-        await self._objects.rewrite_record(bucket, key, version, leave, deadline=self._deadline())
+        await self._objects.update_version_record(
+            bucket, key, version, leave, deadline=self._new_deadline()
+        )
         self._has_moved = True
         self._next_run_at = min(self._next_run_at, self._clock.monotonic() + JOB_RETRY_INTERVAL_S)
         return True
 
-    def _local_data_opener(self, link: _ColdObjectLink, record: Record) -> OpenReader:
+    def _make_local_data_opener(self, link: _ColdObjectLink, record: Record) -> OpenReader:
         """Returns a function that opens the local data of `record`, or raises PreconditionFailed if it is gone."""
 
         async def open_local() -> ObjectReader:
-            reading = await self._objects.open_raw(
-                link.bucket, link.key, link.version, deadline=self._deadline()
+            reading = await self._objects.open_without_decrypting(
+                link.bucket, link.key, link.version, deadline=self._new_deadline()
             )
-            if _data_ids(reading.record) != _data_ids(record):
+            if _shard_file_ids(reading.record) != _shard_file_ids(record):
                 await reading.close()
                 raise PreconditionFailed()
             return reading
@@ -210,9 +214,9 @@ class ColdStorageJob:
         if now < self._next_run_at or not self._cluster.is_leader():
             return
         self._next_run_at = now + min(COLD_INTERVAL_S, self._day_s / 20)
-        problem = await self._check_targets()
+        problem = await self._probe_remote_targets()
         try:
-            await self._sweep_unreferenced(self._clock.monotonic() + COLD_RUN_S)
+            await self._sweep_unreferenced_objects(self._clock.monotonic() + COLD_RUN_S)
         except HoldfastError as error:
             problem = problem or str(error)
         if problem:
@@ -222,12 +226,12 @@ class ColdStorageJob:
             self._log.warning("cold storage failing", reason=problem)
         self.status.problem = problem
 
-    async def _check_targets(self) -> str:
+    async def _probe_remote_targets(self) -> str:
         """Returns the errors of unusable targets, whose objects cannot be read even if no transition is due."""
         problems = []
         for target in sorted(set(self._classes.values())):
             try:
-                await self._transfer.remote_bucket(target).check_connection()
+                await self._transfer.get_remote_bucket(target).check_connection()
             except HoldfastError as error:
                 problems.append(f"{target} {error}")
                 self._unusable.add(target)
@@ -237,8 +241,8 @@ class ColdStorageJob:
                     self._failures.pop(target, None)
         return "; ".join(problems)
 
-    async def _sweep_unreferenced(self, until: float) -> None:
-        document = await self._documents.read(_SWEEP, deadline=self._deadline())
+    async def _sweep_unreferenced_objects(self, until: float) -> None:
+        document = await self._documents.read(_SWEEP, deadline=self._new_deadline())
         sweep = (
             msgspec.json.decode(document.data, type=_SweepProgress)
             if document
@@ -253,14 +257,17 @@ class ColdStorageJob:
                 return
             self._sweep_began, self._has_moved, self._sweep_problem = now, False, ""
         while self._clock.monotonic() < until:
-            names = await self._list_link_names(sweep.after)
+            names = await self._list_cold_object_documents(sweep.after)
             if not names:
-                await self._end_sweep(
+                await self._record_sweep_completion(
                     _SweepProgress(today, "", 0, 0, sweep.objects, sweep.size_bytes)
                 )
                 return
-            kept = await self._throttle.run_each(
-                names, self._sweep_object, concurrency=LIFECYCLE_CONCURRENCY, until=math.inf
+            kept = await self._throttle.run_throttled(
+                names,
+                self._maintain_or_delete_remote_object,
+                concurrency=LIFECYCLE_CONCURRENCY,
+                until=math.inf,
             )
             sweep = msgspec.structs.replace(
                 sweep,
@@ -269,41 +276,41 @@ class ColdStorageJob:
                 objects=sweep.objects + sum(size > 0 for size in kept),
                 size_bytes=sweep.size_bytes + sum(kept),
             )
-            await self._write_document(_SWEEP, sweep)
+            await self._write_json_document(_SWEEP, sweep)
 
-    async def _end_sweep(self, sweep: _SweepProgress) -> None:
-        await self._write_document(_SWEEP, sweep)
+    async def _record_sweep_completion(self, sweep: _SweepProgress) -> None:
+        await self._write_json_document(_SWEEP, sweep)
         self.status.objects, self.status.size_bytes = sweep.last_objects, sweep.last_bytes
         now = self._clock.monotonic()
         self._recounts_at = now + _RECOUNT_DELAY_FACTOR * (now - (self._sweep_began or now))
         self._retries_at = max(self._recounts_at, now + self._day_s / 24)
 
-    async def _sweep_object(self, name: str) -> int:
+    async def _maintain_or_delete_remote_object(self, name: str) -> int:
         """Returns the size of the object if a version refers to it, else 0. Deletes unreferenced objects."""
-        document = await self._documents.read(name, deadline=self._deadline())
+        document = await self._documents.read(name, deadline=self._new_deadline())
         if document is None:
             return 0
         link = msgspec.json.decode(document.data, type=_ColdObjectLink)
         remote_name, size = name.removeprefix(_OBJECTS), 0
         try:
             record = await self._objects.find_version(
-                link.bucket, link.key, link.version, deadline=self._deadline()
+                link.bucket, link.key, link.version, deadline=self._new_deadline()
             )
             location = None if record is None else cold_storage.cold_location_of(record)
             if record is not None and location is not None and location.name == remote_name:
                 size = link.size
-                await self._maintain_restored_copy(link, location, record)
+                await self._expire_or_complete_restore(link, location, record)
             elif self._clock.now() >= link.begun_s + COLD_GRACE_S:  # else still uploading
-                await self._supersede_old_records(link, remote_name)
+                await self._invalidate_stale_references(link, remote_name)
                 await self._delete_remote_object(link.target, remote_name)
                 await self._documents.delete(
-                    name, expected=document.version, deadline=self._deadline()
+                    name, expected=document.version, deadline=self._new_deadline()
                 )
         except HoldfastError as error:  # one object or endpoint must not hold up the others
             self._sweep_problem = f"{link.bucket}/{link.key} at {link.target}: {error}"
         return size
 
-    async def _supersede_old_records(self, link: _ColdObjectLink, name: str) -> None:
+    async def _invalidate_stale_references(self, link: _ColdObjectLink, name: str) -> None:
         """Rewrites the version to supersede any record on an offline drive that still refers to the object `name`."""
 
         def same(now: Record) -> Record:
@@ -313,18 +320,18 @@ class ColdStorageJob:
             return now
 
         with suppress(NoSuchVersion, NoSuchBucket):  # a delete supersedes it too
-            await self._objects.rewrite_record(
-                link.bucket, link.key, link.version, same, deadline=self._deadline()
+            await self._objects.update_version_record(
+                link.bucket, link.key, link.version, same, deadline=self._new_deadline()
             )
 
     async def _delete_remote_object(self, target: str, name: str) -> None:
         try:
-            await self._transfer.remote_bucket(target).request_or_raise("DELETE", name)
+            await self._transfer.get_remote_bucket(target).send_or_raise("DELETE", name)
         except CodedError as error:
             if error.code != "NoSuchKey":
                 raise
 
-    async def _maintain_restored_copy(
+    async def _expire_or_complete_restore(
         self, link: _ColdObjectLink, location: ColdLocation, record: Record
     ) -> None:
         until_s, name = (
@@ -341,17 +348,17 @@ class ColdStorageJob:
                 or cold_storage.restore_expiry(now) != until_s
             ):
                 raise PreconditionFailed()
-            if now.parts and _data_ids(now) != _data_ids(record):
+            if now.parts and _shard_file_ids(now) != _shard_file_ids(record):
                 raise PreconditionFailed()
-            return cold_storage.without_restore(now)
+            return cold_storage.without_restored_copy(now)
 
         with suppress(PreconditionFailed, NoSuchVersion, NoSuchBucket):  # it changed since
             if until_s > self._clock.now():
-                await self._objects.restore_data(*name, deadline=self._deadline())
+                await self._objects.restore_data(*name, deadline=self._new_deadline())
                 return
-            if any(_data_ids(record)):
+            if any(_shard_file_ids(record)):
                 await self._verify_or_reupload(link, location, record)
-            await self._objects.rewrite_record(*name, expire, deadline=self._deadline())
+            await self._objects.update_version_record(*name, expire, deadline=self._new_deadline())
 
     async def _verify_or_reupload(
         self, link: _ColdObjectLink, location: ColdLocation, record: Record
@@ -366,23 +373,23 @@ class ColdStorageJob:
                 version_id=link.version,
                 reason=str(error),
             )
-            open_local = self._local_data_opener(link, record)
+            open_local = self._make_local_data_opener(link, record)
             digests = await compute_digests(open_local)
             if digests.sums != location.sums:
                 raise
             await self._transfer.upload(open_local, record, location, digests)
 
-    async def _write_document(self, name: str, value: msgspec.Struct) -> None:
+    async def _write_json_document(self, name: str, value: msgspec.Struct) -> None:
         data = msgspec.json.encode(value)
-        await self._documents.write(name, data, expected=None, deadline=self._deadline())
+        await self._documents.write(name, data, expected=None, deadline=self._new_deadline())
 
-    async def _list_link_names(self, after: str) -> list[str]:
+    async def _list_cold_object_documents(self, after: str) -> list[str]:
         entries, _ = await self._lister.list_entries(
             SYSTEM_BUCKET,
             prefix=_OBJECTS.encode(),
             after=after.encode(),
             limit=_PAGE,
-            deadline=self._deadline(),
+            deadline=self._new_deadline(),
         )
         return [entry.key.decode() for entry in entries]
 
@@ -393,6 +400,6 @@ def _can_transition(record: Record) -> bool:
     return record.kind == RecordKind.OBJECT and is_here and 0 < record.size <= MAX_COLD_BYTES
 
 
-def _data_ids(record: Record) -> list[bytes]:
+def _shard_file_ids(record: Record) -> list[bytes]:
     """Returns the ids of the local shard files. They are empty if the data is only at its target."""
     return [part.data_id for part in record.parts]

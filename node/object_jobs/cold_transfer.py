@@ -41,7 +41,7 @@ class ColdRangeReader:
         target, _, bucket = location.target.partition("/")
         remote = self._endpoints.open_bucket(target, bucket, row="read_source")
         headers = {**_PLAIN, "range": f"bytes={start}-{end - 1}"}
-        response = await remote.request(
+        response = await remote.send_request(
             "GET", location.name, (), headers, max_bytes=_RESPONSE_BYTES
         )
         if response.status in (200, 206):
@@ -68,9 +68,9 @@ async def compute_digests(open_local: OpenReader) -> Digests:
     """Reads the local data once: the SHA-256 has to be signed before the first byte is sent."""
     md5, sha256 = hashlib.md5(usedforsecurity=False), hashlib.sha256()
     sums, block, remaining = bytearray(), xxhash.xxh3_64(), COLD_BLOCK_BYTES
-    reading = await open_local()
+    reader = await open_local()
     try:
-        async for chunk in reading.chunks():
+        async for chunk in reader.chunks():
             md5.update(chunk)
             sha256.update(chunk)
             rest = memoryview(chunk)
@@ -81,7 +81,7 @@ async def compute_digests(open_local: OpenReader) -> Digests:
             block.update(rest)
             remaining -= len(rest)
     finally:
-        await reading.close()
+        await reader.close()
     if remaining < COLD_BLOCK_BYTES:
         sums += block.digest()
     return Digests(md5.hexdigest(), sha256.hexdigest(), bytes(sums))
@@ -94,7 +94,7 @@ class ColdStorageClient:
         self._endpoints = endpoints
         self._read = ColdRangeReader(endpoints)
 
-    def remote_bucket(self, target: str) -> RemoteBucket:
+    def get_remote_bucket(self, target: str) -> RemoteBucket:
         name, _, bucket = target.partition("/")
         return self._endpoints.open_bucket(name, bucket)
 
@@ -102,22 +102,22 @@ class ColdStorageClient:
         self, open_local: OpenReader, record: Record, location: ColdLocation, digests: Digests
     ) -> None:
         """Uploads the data and verifies it. Raises CodedError if the target rejects or alters it."""
-        remote = self.remote_bucket(location.target)
+        remote = self.get_remote_bucket(location.target)
         headers = {
             "content-type": "application/octet-stream",
             "x-amz-content-sha256": digests.sha256,
         }
-        reading = await open_local()
+        reader = await open_local()
         try:
-            await remote.request_or_raise(
-                "PUT", location.name, (), headers, iter_bytes(reading), record.size
+            await remote.send_or_raise(
+                "PUT", location.name, (), headers, iter_bytes(reader), record.size
             )
         finally:
-            await reading.close()
+            await reader.close()
         # Reading the last byte also proves that the key may read, and that the target serves ranges.
         last = record.size - 1
         headers = {**_PLAIN, "range": f"bytes={last}-{last}"}
-        seen = await remote.request_or_raise(
+        seen = await remote.send_or_raise(
             "GET", location.name, (), headers, max_bytes=_RESPONSE_BYTES
         )
         has_size = seen.headers.get("content-range") == f"bytes {last}-{last}/{record.size}"
@@ -135,6 +135,6 @@ class ColdStorageClient:
             pass
 
 
-async def iter_bytes(reading: ObjectReader) -> AsyncIterator[bytes]:
-    async for chunk in reading.chunks():
+async def iter_bytes(reader: ObjectReader) -> AsyncIterator[bytes]:
+    async for chunk in reader.chunks():
         yield bytes(chunk)

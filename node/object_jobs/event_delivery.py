@@ -129,18 +129,18 @@ class DeliveryJob:
         self._next_run_at = 0.0
         self.status = DeliveryStatus()
 
-    def is_due(self) -> bool:
+    def should_poll_now(self) -> bool:
         """Returns whether this node should poll now. Cancels its deliveries if another node is the leader."""
         if not self._cluster.is_leader():
             self.stop()
             self._observer.set_backlog(0)
-            self._observer.set_oldest_age(0.0)
+            self._observer.set_oldest_pending_age(0.0)
             return False
         return self._clock.monotonic() >= self._next_run_at
 
     async def run_once(self) -> None:
         """Polls the outboxes once and waits at most EVENTS_RUN_S for the deliveries."""
-        if not self.is_due():
+        if not self.should_poll_now():
             return
         now = self._clock.monotonic()
         if not self._sender.targets:  # still poll, to report events for unknown targets
@@ -171,10 +171,10 @@ class DeliveryJob:
         state = self._state
         state.documents = await self._read_outboxes()
         events = [event for held in state.documents.values() for event in held.events]
-        names = frozenset(event.name for event in events)
+        names = frozenset(event.deduplication_key for event in events)
         state.done &= names
         before, state.seen = state.seen, names
-        lanes = self._group_ready_events(events, before)
+        lanes = self._group_sendable_events_by_key(events, before)
         state.backoffs = {
             lane: backoff
             for lane, backoff in state.backoffs.items()
@@ -205,21 +205,23 @@ class DeliveryJob:
             one.add_done_callback(state.workers.discard)
         if workers:  # workers of earlier runs continue meanwhile
             await asyncio.wait(workers, timeout=EVENTS_RUN_S)
-        await self._remove_delivered()
+        await self._remove_delivered_events()
         self._update_backlog_metrics()
 
     def _update_backlog_metrics(self) -> None:
         state = self._state
         left = {  # an event may be queued twice
-            event.name: event
+            event.deduplication_key: event
             for held in state.documents.values()
             for event in held.events
-            if event.name not in state.done
+            if event.deduplication_key not in state.done
         }.values()
         self.status.waiting = Counter(event.target for event in left)
         self._observer.set_backlog(len(left))
         now_s = self._clock.now()
-        self._observer.set_oldest_age(max((now_s - event.time_s for event in left), default=0.0))
+        self._observer.set_oldest_pending_age(
+            max((now_s - event.time_s for event in left), default=0.0)
+        )
 
     async def list_queued_events(self) -> list[NotificationEvent]:
         """Returns all queued events, possibly with some that were just delivered. Works on any node."""
@@ -228,7 +230,7 @@ class DeliveryJob:
 
     async def _read_outboxes(self) -> dict[str, _OutboxDocument]:
         """Returns the outbox documents of all nodes, reading only those that changed."""
-        entries = self._lister.scan_system_bucket(self._prefix, self._deadline)
+        entries = self._lister.scan_system_bucket(self._prefix, self._new_deadline)
         found = {entry.key.decode(): ep.epoch_number(entry.epoch) async for entry in entries}
         documents: dict[str, _OutboxDocument] = {}
         pending = iter(found.items())
@@ -239,7 +241,7 @@ class DeliveryJob:
                 if known is not None and known.version == version:
                     documents[name] = known
                     continue
-                document = await self._documents.read(name, deadline=self._deadline())
+                document = await self._documents.read(name, deadline=self._new_deadline())
                 if document is not None:
                     documents[name] = _OutboxDocument(
                         document.version, event_outbox.decode_events(document.data)
@@ -250,11 +252,11 @@ class DeliveryJob:
                 group.create_task(worker())
         return documents
 
-    async def _remove_delivered(self) -> None:
+    async def _remove_delivered_events(self) -> None:
         """Removes delivered events from the documents. A document that changed meanwhile waits for the next run."""
         done = self._state.done
         for name, held in list(self._state.documents.items()):
-            left = tuple(event for event in held.events if event.name not in done)
+            left = tuple(event for event in held.events if event.deduplication_key not in done)
             if len(left) == len(held.events):
                 continue
             try:
@@ -263,29 +265,32 @@ class DeliveryJob:
                         name,
                         event_outbox.encode_events(left),
                         expected=held.version,
-                        deadline=self._deadline(),
+                        deadline=self._new_deadline(),
                     )
                 else:
                     await self._documents.delete(
-                        name, expected=held.version, deadline=self._deadline()
+                        name, expected=held.version, deadline=self._new_deadline()
                     )
             except DocumentConflict:
                 continue
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + EVENTS_DEADLINE_S
 
-    def _group_ready_events(
+    def _group_sendable_events_by_key(
         self, events: list[NotificationEvent], before: frozenset[Name]
     ) -> dict[Lane, list[NotificationEvent]]:
         """Returns each key's sendable events in order, up to the last one that the previous poll also found."""
         lanes: dict[Lane, list[NotificationEvent]] = defaultdict(list)
         for event in sorted(events, key=lambda event: (event.order, event.record)):
-            if event.name not in self._state.done and event.name[:3] not in self._state.busy:
-                lanes[event.name[:3]].append(event)
+            if (
+                event.deduplication_key not in self._state.done
+                and event.deduplication_key[:3] not in self._state.busy
+            ):
+                lanes[event.deduplication_key[:3]].append(event)
         ready = {}
         for lane, its in lanes.items():
-            while its and its[-1].name not in before:
+            while its and its[-1].deduplication_key not in before:
                 its.pop()
             if its:
                 ready[lane] = its
@@ -296,13 +301,13 @@ class DeliveryJob:
     ) -> None:
         target = lane[:1]
         for event in events:
-            if event.name in state.done:
+            if event.deduplication_key in state.done:
                 continue  # a duplicate
             now = self._clock.monotonic()
             if self._clock.now() - event.time_s > EVENTS_KEEP_S:
                 self._log.warning("event dropped", target=event.target, bucket=event.bucket)
                 await self._sender.mark_undeliverable(event)
-                self._mark_done(state, event, "dropped")
+                self._record_event_outcome(state, event, "dropped")
                 continue
             backing_off = any(
                 now < state.backoffs.get(one, _Backoff()).until for one in (target, lane)
@@ -324,8 +329,10 @@ class DeliveryJob:
             if not any(other[0] == event.target for other in state.backoffs):
                 state.problems.pop(event.target, None)
                 self._report_failing_targets()
-            self._mark_done(state, event, "delivered")
+            self._record_event_outcome(state, event, "delivered")
 
-    def _mark_done(self, state: _DeliveryState, event: NotificationEvent, outcome: str) -> None:
-        state.done.add(event.name)
+    def _record_event_outcome(
+        self, state: _DeliveryState, event: NotificationEvent, outcome: str
+    ) -> None:
+        state.done.add(event.deduplication_key)
         self._observer.count_delivery(outcome)

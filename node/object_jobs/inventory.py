@@ -24,7 +24,7 @@ import msgspec
 
 from node.buckets.listing import KeyLister, decode_entry_record
 from node.buckets.system_documents import DocumentConflict, DocumentStore
-from node.buckets.throttle import Throttle
+from node.buckets.throttle import BackgroundThrottle
 from node.buckets.version_listing import to_listed_version
 from node.errors import ClientError, HoldfastError
 from node.limits import (
@@ -39,15 +39,15 @@ from node.model.inventory_manifest import DataFile, build_manifests, data_file_k
 from node.model.inventory_rules import (
     InventoryConfig,
     parse_stored_inventory,
-    stored_configurations,
+    read_inventory_documents,
 )
 from node.model.lifecycle_rules import LIFECYCLE, parse_stored_rules
 from node.model.listings import ListedVersion
 from node.model.notifications import RequestOrigin
-from node.model.object_lock_rules import OBJECT_LOCK, ObjectLockState, initial_protection
-from node.model.objects import NewObject
-from node.model.versions import public_id
-from node.objects.object_lock import ObjectLock
+from node.model.object_lock_rules import OBJECT_LOCK, ObjectLockState, initial_lock_state
+from node.model.objects import NewObjectMetadata
+from node.model.versions import version_id_or_null
+from node.objects.object_lock import ObjectLockManager
 from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.observe.metrics.buckets import BucketMetrics
@@ -124,8 +124,8 @@ class InventoryJob:
         objects: ObjectStore,
         documents: DocumentStore,
         lister: KeyLister,
-        object_lock: ObjectLock,
-        throttle: Throttle,
+        object_lock: ObjectLockManager,
+        throttle: BackgroundThrottle,
         cpu: CpuExecutor,
         rng: Rng,
         observer: BucketMetrics,
@@ -162,7 +162,7 @@ class InventoryJob:
             return
         self._next_run_at = now + self._poll_s
         try:
-            if await self._run_reports(now + INVENTORY_RUN_S):
+            if await self._work_on_due_reports(now + INVENTORY_RUN_S):
                 self._next_run_at = 0.0
             self.problem = next((why for _, why in self._deferred.values()), "")
         except HoldfastError as error:
@@ -171,12 +171,12 @@ class InventoryJob:
             self.problem = str(error)
             self._next_run_at = min(self._next_run_at, now + JOB_RETRY_INTERVAL_S)
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + INVENTORY_DEADLINE_S
 
-    async def _run_reports(self, until: float) -> bool:
+    async def _work_on_due_reports(self, until: float) -> bool:
         """Returns whether more work is ready."""
-        buckets = await self._objects.list_buckets(deadline=self._deadline())
+        buckets = await self._objects.list_buckets(deadline=self._new_deadline())
         tasks = {
             task.document_name: task for info in buckets for task in _enabled_inventories(info)
         }
@@ -206,14 +206,14 @@ class InventoryJob:
         return more
 
     async def _delete_orphaned_reports(self, names: Container[str]) -> None:
-        async for entry in self._lister.scan_system_bucket(_PREFIX, self._deadline):
+        async for entry in self._lister.scan_system_bucket(_PREFIX, self._new_deadline):
             if (name := entry.key.decode()) not in names:
                 report, _ = await self._load_progress(name)
                 await self._discard_data_files(report)
-                await self._documents.delete(name, expected=None, deadline=self._deadline())
+                await self._documents.delete(name, expected=None, deadline=self._new_deadline())
 
     async def _load_progress(self, name: str) -> tuple[ReportProgress, int]:
-        document = await self._documents.read(name, deadline=self._deadline())
+        document = await self._documents.read(name, deadline=self._new_deadline())
         if document is None:
             return ReportProgress(), 0
         return msgspec.json.decode(document.data, type=ReportProgress), document.version
@@ -224,7 +224,7 @@ class InventoryJob:
         """Returns the new document version. Raises DocumentConflict if another node wrote first."""
         data = msgspec.json.encode(report)
         written = await self._documents.write(
-            task.document_name, data, expected=version, deadline=self._deadline()
+            task.document_name, data, expected=version, deadline=self._new_deadline()
         )
         return written.version
 
@@ -237,7 +237,7 @@ class InventoryJob:
             await self._discard_data_files(report)
             report = ReportProgress(configuration=task.text, begun_s=now_s)
         while not report.listed and self._clock.monotonic() < until:
-            report, version = await self._write_next_file(task, report, version, until)
+            report, version = await self._write_next_data_file(task, report, version, until)
         if not report.listed or report.delivered:
             return report.delivered
         inventory = task.inventory
@@ -257,7 +257,7 @@ class InventoryJob:
         )
         return True
 
-    async def _write_next_file(
+    async def _write_next_data_file(
         self, task: _BucketInventory, report: ReportProgress, version: int, until: float
     ) -> tuple[ReportProgress, int]:
         name = str(UUID(bytes=self._rng.bytes(16), version=4))
@@ -267,7 +267,7 @@ class InventoryJob:
         )
         if report.writing:  # left by a crash
             await self._delete_file(task.inventory.bucket, report.writing)
-        file, report = await self._build_file(
+        file, report = await self._build_data_file(
             task, msgspec.structs.replace(report, writing=""), until
         )
         if file.rows:
@@ -286,9 +286,9 @@ class InventoryJob:
     ) -> Record:
         """Raises NoSuchBucket if the destination no longer belongs to the source bucket's owner."""
         inventory = task.inventory
-        new = NewObject(headers={"content-type": kind}, encryption=inventory.encryption)
-        deadline = self._deadline()
-        written = await self._objects.put_generated_object(
+        new = NewObjectMetadata(headers={"content-type": kind}, encryption=inventory.encryption)
+        deadline = self._new_deadline()
+        written = await self._objects.put_log_or_inventory_file(
             task.info.owner, inventory.bucket, key, data, deadline, new
         )
         await self._objects.publish_event(
@@ -302,7 +302,7 @@ class InventoryJob:
             return
         bucket = parse_stored_inventory(report.configuration).bucket
         keys = [file.key for file in report.files] + ([report.writing] if report.writing else [])
-        await self._throttle.run_each(
+        await self._throttle.run_throttled(
             keys,
             lambda key: self._delete_file(bucket, key),
             concurrency=INVENTORY_CONCURRENCY,
@@ -312,20 +312,20 @@ class InventoryJob:
     async def _delete_file(self, bucket: str, key: str) -> None:
         """Deletes an object permanently, even in a versioned bucket."""
         with suppress(ClientError):  # never written, or locked
-            there = await self._objects.find_version(bucket, key, "", deadline=self._deadline())
+            there = await self._objects.find_version(bucket, key, "", deadline=self._new_deadline())
             if there is not None:
                 await self._objects.delete(
-                    bucket, key, version=public_id(there), deadline=self._deadline()
+                    bucket, key, version=version_id_or_null(there), deadline=self._new_deadline()
                 )
 
-    async def _build_file(
+    async def _build_data_file(
         self, task: _BucketInventory, report: ReportProgress, until: float
     ) -> tuple[_DataFileWriter, ReportProgress]:
         """Adds rows until the file is full or the time is up. Returns the file and the advanced report."""
         file, source, inventory = _DataFileWriter(), task.info.name, task.inventory
         while True:
             began = self._clock.monotonic()
-            versions, key, version = await self._list_page(task, report)
+            versions, key, version = await self._list_versions_page(task, report)
             rows = [
                 format_row(source, entry, inventory.fields, all_versions=inventory.all_versions)
                 for entry in await self._build_entries(task, versions)
@@ -337,7 +337,7 @@ class InventoryJob:
             if report.listed or full or self._clock.monotonic() >= until:
                 return file, report
 
-    async def _list_page(
+    async def _list_versions_page(
         self, task: _BucketInventory, report: ReportProgress
     ) -> tuple[Sequence[ListedVersion], str, str]:
         """Returns a page of versions and the key and version to resume after, which are "" at the end."""
@@ -349,7 +349,7 @@ class InventoryJob:
                 after=report.key,
                 after_version=report.version,
                 limit=PAGE_KEYS,
-                deadline=self._deadline(),
+                deadline=self._new_deadline(),
             )
             return page.versions, page.next_key, page.next_version
         entries, cursor = await self._lister.list_entries(
@@ -358,7 +358,7 @@ class InventoryJob:
             after=report.key.encode(),
             limit=PAGE_KEYS,
             with_records=True,
-            deadline=self._deadline(),
+            deadline=self._new_deadline(),
         )
         current = [
             to_listed_version(entry.key, decode_entry_record(entry), latest=True)
@@ -372,7 +372,7 @@ class InventoryJob:
         info, fields = task.info, task.inventory.fields
         later: dict[tuple[str, str], ObjectLockState] = {}
         if OBJECT_LOCK in info.settings and not OBJECT_LOCK_FIELDS.isdisjoint(fields):
-            later = await self._read_changed_protection(info.name, versions)
+            later = await self._read_updated_object_locks(info.name, versions)
         text = info.settings.get(LIFECYCLE) if EXPIRATION in fields else None
         rules = parse_stored_rules(text) if text else ()
         day_ns = int(self._day_s * 1e9)
@@ -380,35 +380,35 @@ class InventoryJob:
             InventoryEntry(
                 one,
                 info.owner,
-                later.get((one.key, one.version_id), initial_protection(one.record)),
+                later.get((one.key, one.version_id), initial_lock_state(one.record)),
                 rules,
                 day_ns,
             )
             for one in versions
         ]
 
-    async def _read_changed_protection(
+    async def _read_updated_object_locks(
         self, bucket: str, versions: Sequence[ListedVersion]
     ) -> dict[tuple[str, str], ObjectLockState]:
         """Returns the Object Lock state, by key and version id, of versions where it changed after the write."""
 
         async def read(one: ListedVersion) -> tuple[tuple[str, str], ObjectLockState]:
-            protection = await self._objects.get_protection(
-                bucket, one.key, one.record, deadline=self._deadline()
+            protection = await self._objects.get_object_lock_state(
+                bucket, one.key, one.record, deadline=self._new_deadline()
             )
             return (one.key, one.version_id), protection
 
-        changed = await self._object_lock.find_changed_protection(
-            self._lister, bucket, versions, deadline=self._deadline()
+        changed = await self._object_lock.find_with_updated_lock_state(
+            self._lister, bucket, versions, deadline=self._new_deadline()
         )
-        found = await self._throttle.run_each(
+        found = await self._throttle.run_throttled(
             changed, read, concurrency=INVENTORY_CONCURRENCY, until=math.inf
         )
         return dict(found)
 
 
 def _enabled_inventories(info: BucketInfo) -> Iterator[_BucketInventory]:
-    for text in stored_configurations(info.settings).values():
+    for text in read_inventory_documents(info.settings).values():
         inventory = parse_stored_inventory(text)
         if inventory.enabled:
             yield _BucketInventory(info, text, inventory)

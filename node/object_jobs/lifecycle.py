@@ -17,7 +17,7 @@ from functools import partial
 import msgspec
 
 from node.buckets.system_documents import DocumentStore
-from node.buckets.throttle import Throttle
+from node.buckets.throttle import BackgroundThrottle
 from node.errors import ClientError, DataCorrupt, HoldfastError
 from node.limits import (
     EXPIRATION_BATCH,
@@ -31,13 +31,13 @@ from node.model.lifecycle_rules import (
     LIFECYCLE,
     LifecycleRule,
     action_due_ns,
-    due_storage_class,
     earliest_expiration,
+    find_due_transition_class,
     parse_stored_rules,
 )
 from node.model.listings import ListedVersion, UploadInfo
 from node.model.object_lock_rules import ObjectLocked
-from node.model.replication_changes import is_unreplicated
+from node.model.replication_changes import has_unreplicated_data
 from node.object_jobs.cold_storage import ColdStorageJob
 from node.objects.store import ObjectStore
 from node.observe.log import Log
@@ -112,7 +112,7 @@ class LifecycleJob:
         objects: ObjectStore,
         cold: ColdStorageJob,
         documents: DocumentStore,
-        throttle: Throttle,
+        throttle: BackgroundThrottle,
         observer: BucketMetrics,
         log: Log,
         day_s: float,
@@ -155,13 +155,13 @@ class LifecycleJob:
                 self._problem = str(error)
             if self._problem or self._failed:
                 self._next_run_at = min(self._next_run_at, now + JOB_RETRY_INTERVAL_S)
-        self._update_status()
+        self._update_reported_problem()
 
     def _record_failure(self, failure: str) -> None:
         self._failure = self._failure or failure
-        self._update_status()
+        self._update_reported_problem()
 
-    def _update_status(self) -> None:
+    def _update_reported_problem(self) -> None:
         failure = self._failure or min(self._failed.values(), default="")
         of_targets = self._cold.status.problem
         both = (failure, "" if of_targets in failure else of_targets)
@@ -173,11 +173,11 @@ class LifecycleJob:
     def _count_offline_drives(self) -> int:
         return sum(view.n - len(self._cluster.online_slots(view)) for view in self._cluster.views)
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + LIFECYCLE_DEADLINE_S
 
     async def _scan_due_buckets(self, until: float) -> None:
-        buckets = await self._objects.list_buckets(deadline=self._deadline())
+        buckets = await self._objects.list_buckets(deadline=self._new_deadline())
         with_rules = {info.name: info for info in buckets if LIFECYCLE in info.settings}
         progress = await self._load_progress() if with_rules else LifecycleProgress()
         status = self.status
@@ -214,10 +214,10 @@ class LifecycleJob:
             status.finished_s = progress.finished_s = self._clock.now()
         progress.failure = self._failure
         data = msgspec.json.encode(progress)
-        await self._documents.write(_NAME, data, expected=None, deadline=self._deadline())
+        await self._documents.write(_NAME, data, expected=None, deadline=self._new_deadline())
 
     async def _load_progress(self) -> LifecycleProgress:
-        document = await self._documents.read(_NAME, deadline=self._deadline())
+        document = await self._documents.read(_NAME, deadline=self._new_deadline())
         return (
             msgspec.json.decode(document.data, type=LifecycleProgress)
             if document
@@ -237,19 +237,21 @@ class LifecycleJob:
                 after=cursor.key,
                 after_version=cursor.version,
                 limit=_PAGE,
-                deadline=self._deadline(),
+                deadline=self._new_deadline(),
             )
             # The last entry is left for the next page, which shows whether it is its key's only version.
             versions = page.versions[:-1] if page.next_key else page.versions
             due: list[_Expiration] = []
             transitions: list[tuple[ListedVersion, str]] = []
             for version, following in zip(versions, (*page.versions[1:], None), strict=False):
-                lone = version.is_latest and (following is None or following.key != version.key)
-                found = self._find_due_expiration(rules, version, cursor, lone=lone)
-                if found is not None and is_unreplicated(version.record, info.settings):
+                is_only_version = version.is_latest and (
+                    following is None or following.key != version.key
+                )
+                found = self._find_due_expiration(rules, version, cursor, lone=is_only_version)
+                if found is not None and has_unreplicated_data(version.record, info.settings):
                     self.status.protected += 1
                 elif found is not None:
-                    due.append(_require_replicated(found, info))
+                    due.append(_add_replication_precondition(found, info))
                 if found is None and (name := self._find_due_transition(rules, version, cursor)):
                     transitions.append((version, name))
                 older = 0 if version.is_latest or version.key != cursor.key else cursor.older
@@ -264,7 +266,7 @@ class LifecycleJob:
                 BUSY_EXPIRATION_BATCH if self._throttle.has_active_clients() else EXPIRATION_BATCH
             )
             groups = [due[at : at + size] for at in range(0, len(due), size)]
-            done = await self._throttle.run_each(
+            done = await self._throttle.run_throttled(
                 groups,
                 lambda group: self._expire_batch(info.name, group),
                 concurrency=1,
@@ -272,7 +274,7 @@ class LifecycleJob:
             )
             if len(done) < len(groups):
                 return groups[len(done)][0].cursor
-            await self._throttle.run_each(
+            await self._throttle.run_throttled(
                 transitions,
                 partial(self._transition_version, info.name),
                 concurrency=TRANSITION_CONCURRENCY,
@@ -287,7 +289,7 @@ class LifecycleJob:
     ) -> str:
         """Returns the storage class that the version is due to transition to, or ""."""
         if (
-            version.is_marker
+            version.is_delete_marker
             or version.record.inline
             or cold_location_of(version.record) is not None
         ):
@@ -298,7 +300,7 @@ class LifecycleJob:
         if not version.is_latest:
             since_ns, older = cursor.written_ns, cursor.older
         now_ns = int(self._clock.now() * 1e9)
-        return due_storage_class(
+        return find_due_transition_class(
             rules,
             version.key,
             version.size,
@@ -331,7 +333,7 @@ class LifecycleJob:
         """Returns the deletion that is due, if any. `cursor` is the previous version; `lone` means the only one."""
         now_ns, day_ns, key = int(self._clock.now() * 1e9), self._day_ns, version.key
         what, named = "current", ""
-        if version.is_latest and not version.is_marker:
+        if version.is_latest and not version.is_delete_marker:
 
             def ended(about: Record | ListedVersion) -> bool:
                 first = earliest_expiration(
@@ -382,18 +384,18 @@ class LifecycleJob:
 
     async def _expire_batch(self, bucket: str, due: Sequence[_Expiration]) -> None:
         """Deletes a batch. A key that fails does not block the others, and the next scan retries it."""
-        outcomes = await self._objects.expire_batch(bucket, due, deadline=self._deadline())
+        outcomes = await self._objects.expire_batch(bucket, due, deadline=self._new_deadline())
         for one, outcome in zip(due, outcomes, strict=True):
             if outcome is None:
-                self._count_expired(one.what)
+                self._record_expiration(one.what)
             elif isinstance(outcome, ObjectLocked):
                 self.status.protected += 1
             elif not _is_version_changed_error(outcome):
                 self._record_failure(f"{bucket}/{one.key}: {outcome}")
 
-    def _count_expired(self, what: str) -> None:
+    def _record_expiration(self, what: str) -> None:
         self.status.expired += 1
-        self._observer.count_expiration(what)
+        self._observer.count_lifecycle_expiration(what)
 
     async def _abort_uploads(
         self, bucket: str, rules: tuple[LifecycleRule, ...], until: float
@@ -412,14 +414,14 @@ class LifecycleJob:
         async def abort(upload: UploadInfo) -> None:
             try:
                 await self._objects.abort_upload(
-                    bucket, upload.key, upload.upload_id, deadline=self._deadline()
+                    bucket, upload.key, upload.upload_id, deadline=self._new_deadline()
                 )
             except ClientError:
                 pass  # completed or aborted since it was listed
             except HoldfastError as error:  # the next scan retries it
                 self._record_failure(f"{bucket}/{upload.key}: {error}")
             else:
-                self._count_expired("upload")
+                self._record_expiration("upload")
 
         key: str | None = ""
         upload_id: str | None = ""
@@ -429,20 +431,22 @@ class LifecycleJob:
                 after_key=key,
                 after_upload_id=upload_id or "",
                 limit=_PAGE,
-                deadline=self._deadline(),
+                deadline=self._new_deadline(),
             )
             due = [upload for upload in page.uploads if is_due(upload)]
-            await self._throttle.run_each(
+            await self._throttle.run_throttled(
                 due, abort, concurrency=LIFECYCLE_CONCURRENCY, until=until
             )
             key, upload_id = page.next_key, page.next_upload_id
 
 
-def _require_replicated(due: _Expiration, info: BucketInfo) -> _Expiration:
+def _add_replication_precondition(due: _Expiration, info: BucketInfo) -> _Expiration:
     """A resync may mark the version as pending between the listing and its deletion."""
 
     def still(record: Record, current: bool) -> bool:
-        return due.is_still_due(record, current) and not is_unreplicated(record, info.settings)
+        return due.is_still_due(record, current) and not has_unreplicated_data(
+            record, info.settings
+        )
 
     return replace(due, is_still_due=still)
 

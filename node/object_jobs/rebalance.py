@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from node.buckets.listing import KeyLister
 from node.buckets.registry import BucketRegistry
 from node.buckets.repair_pause import RepairPauseFlag
-from node.buckets.throttle import Throttle
+from node.buckets.throttle import BackgroundThrottle
 from node.errors import HoldfastError, NoSuchBucket, QuorumLost
 from node.limits import (
     MAX_PENDING_MOVE_DELETES,
@@ -31,9 +31,14 @@ from node.limits import (
     REPAIR_DEADLINE_S,
     REPAIR_GROUP_KEYS,
 )
-from node.model.versions import NULL_SORT_KEY, VERSION_PREFIX, is_version, sort_key_of
-from node.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX, split_upload_name
-from node.objects.versions import noncurrent_record_name, split_noncurrent_name
+from node.model.versions import (
+    NULL_SORT_KEY,
+    VERSION_PREFIX,
+    is_object_or_delete_marker,
+    sort_key_of,
+)
+from node.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX, parse_upload_record_name
+from node.objects.versions import noncurrent_record_name, parse_noncurrent_record_name
 from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol import record as records
@@ -42,10 +47,10 @@ from node.quorum.coordinator import WriteCoordinator
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.quorum.group_commit import GroupCommitter, tombstone_factory
 from node.quorum.lookup import QuorumLookup
-from node.quorum.slot_requests import call_slots
+from node.quorum.slot_requests import run_ops_on_slots
 from node.repair.relocate import KeyRelocator
 from node.repair.verify import verify_shards
-from node.repair.work_assignment import node_rank
+from node.repair.work_assignment import rendezvous_rank
 
 MOVE_CONCURRENCY = 4
 MOVE_RUN_S = 50.0
@@ -73,7 +78,7 @@ class RebalanceStatus:
 
 
 @dataclass(slots=True)
-class _SetScan:
+class _ErasureSetScan:
     """One scan of an erasure set."""
 
     revision: int
@@ -86,8 +91,8 @@ class _SetScan:
 
 
 @dataclass(slots=True)
-class _SetProgress:
-    scan: _SetScan | None = None
+class _ErasureSetProgress:
+    scan: _ErasureSetScan | None = None
     proven: int = 0
     clear: dict[bytes, float] = field(default_factory=dict)  # monotonic deletion time by key
     kept: str = ""  # a previous copy that could not be deleted, and why
@@ -105,7 +110,7 @@ class Rebalancer:
         buckets: BucketRegistry,
         relocator: KeyRelocator,
         pause: RepairPauseFlag,
-        throttle: Throttle,
+        throttle: BackgroundThrottle,
         log: Log,
         expected: Callable[[SetView], int],
         end_of_move: Callable[[int], Awaitable[None]],
@@ -128,11 +133,11 @@ class Rebalancer:
         self._expected = expected
         self._end_of_move = end_of_move
         self._is_stored = is_stored
-        self._sets: dict[int, _SetProgress] = {}
+        self._sets: dict[int, _ErasureSetProgress] = {}
         self._uploads: dict[str, tuple[str, str]] = {}  # (bucket, key) by upload id
         self.status = RebalanceStatus()
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + REPAIR_DEADLINE_S
 
     async def run_once(self) -> None:
@@ -145,16 +150,16 @@ class Rebalancer:
         if self.status.revision != cluster.topology.revision:
             self._sets.clear()
             self.status = RebalanceStatus(cluster.topology.revision, began_s=self._clock.now())
-        if cluster.oldest_revision() < cluster.topology.revision:
+        if cluster.oldest_placement_revision_in_use() < cluster.topology.revision:
             gc.collect()  # a failed request's traceback cycle may still hold its view
         try:
-            self._check_placement_propagated()
+            self._require_peers_have_placement()
             until = self._clock.monotonic() + MOVE_RUN_S
             for view in cluster.views:
                 alive = [member.node for member in cluster.online_members(view)]
-                if node_rank(b"set %d" % view.index, cluster.me, alive) == 0:
+                if rendezvous_rank(b"set %d" % view.index, cluster.me, alive) == 0:
                     await self._rebalance_set(
-                        view, self._sets.setdefault(view.index, _SetProgress()), until
+                        view, self._sets.setdefault(view.index, _ErasureSetProgress()), until
                     )
             if cluster.me == cluster.nodes[0] and self._all_sets_rebalanced():
                 await self._end_of_move(cluster.topology.revision)
@@ -171,7 +176,10 @@ class Rebalancer:
         known = self._cluster.topology.revision
         if not self._is_stored():
             known = max(known - 1, 0)  # a power failure would revert it
-        found = {PLACEMENT: known, PLACING: min(known, self._cluster.oldest_revision())}
+        found = {
+            PLACEMENT: known,
+            PLACING: min(known, self._cluster.oldest_placement_revision_in_use()),
+        }
         found.update({_PROVEN.format(i): s.proven for i, s in self._sets.items() if s.proven})
         return found
 
@@ -180,7 +188,7 @@ class Rebalancer:
             return self.heartbeat_fields().get(name, 0)
         return self._cluster.membership.peer_state(node).versions.get(name, 0)
 
-    def _check_placement_propagated(self) -> None:
+    def _require_peers_have_placement(self) -> None:
         """Raises QuorumLost if an online node uses an older placement, in which relocated keys are closed."""
         revision = self._cluster.topology.revision
         for node in self._cluster.membership.online_peers():
@@ -190,7 +198,7 @@ class Rebalancer:
             ):
                 raise QuorumLost(f"{node} has not received the new placement yet")
 
-    def _all_use_new_placement(self) -> bool:
+    def _all_nodes_use_new_placement(self) -> bool:
         cluster = self._cluster
         alive = {cluster.me, *cluster.membership.online_peers()}
         return all(
@@ -200,7 +208,7 @@ class Rebalancer:
 
     def _all_sets_rebalanced(self) -> bool:
         revision = self._cluster.topology.revision
-        return self._all_use_new_placement() and all(
+        return self._all_nodes_use_new_placement() and all(
             any(
                 self._read_heartbeat_field(m.node, _PROVEN.format(view.index)) == revision
                 for m in view.members
@@ -208,8 +216,8 @@ class Rebalancer:
             for view in self._cluster.views
         )
 
-    async def _rebalance_set(self, view: SetView, state: _SetProgress, until: float) -> None:
-        if await self._delete_due_copies(view, state, until):
+    async def _rebalance_set(self, view: SetView, state: _ErasureSetProgress, until: float) -> None:
+        if await self._delete_old_copies_after_grace(view, state, until):
             return  # a scan would find tombstones that are not yet marked as committed
         revision = self._cluster.topology.revision
         while (
@@ -222,10 +230,10 @@ class Rebalancer:
                 if state.clear:
                     return  # a scan would only find these keys again
                 now = self._clock.monotonic()
-                state.scan = _SetScan(revision, self._all_use_new_placement(), now)
+                state.scan = _ErasureSetScan(revision, self._all_nodes_use_new_placement(), now)
                 await self._load_open_uploads()
             scan = state.scan
-            ended = await self._rebalance_page(view, state, scan, until)
+            ended = await self._rebalance_next_key_batch(view, state, scan, until)
             elapsed = self._clock.monotonic() - scan.began
             self.status.keys_left = max(self._expected(view) - scan.seen, 0)
             self.status.rate = scan.seen / elapsed if elapsed > 0 else 0.0
@@ -240,17 +248,17 @@ class Rebalancer:
                     self._log.info("erasure set rebalanced", set=view.index)
                 return  # the next run continues
 
-    async def _rebalance_page(
-        self, view: SetView, state: _SetProgress, scan: _SetScan, until: float
+    async def _rebalance_next_key_batch(
+        self, view: SetView, state: _ErasureSetProgress, scan: _ErasureSetScan, until: float
     ) -> bool:
         """Processes one page and returns whether the scan is complete."""
-        responses = await call_slots(
+        responses = await run_ops_on_slots(
             self._cluster,
             view,
             dict.fromkeys(
                 range(view.n), (drive_ops.ListEntries(scan.after, REDUNDANCY_SCAN_PAGE),)
             ),
-            deadline=self._deadline(),
+            deadline=self._new_deadline(),
         )
         pages = [a[0] for a in responses.values() if a and isinstance(a[0], drive_ops.CatalogPage)]
         if len(pages) < view.read_quorum:
@@ -282,7 +290,7 @@ class Rebalancer:
             else:
                 state.clear[key] = self._clock.monotonic() + MOVE_GRACE_S
 
-        done = await self._throttle.run_each(
+        done = await self._throttle.run_throttled(
             todo, move, concurrency=MOVE_CONCURRENCY, until=until, pause=self._pause
         )
         if len(done) < len(todo):
@@ -294,15 +302,21 @@ class Rebalancer:
 
     async def _relocate_key(self, view: SetView, key: bytes) -> None:
         name = records.split_catalog_key(key)
-        placed_by = self._placement_key(name)
+        placed_by = self._get_key_used_for_placement(name)
         assert placed_by is not None
         copied = await self._relocator.relocate(
-            name, self._cluster.set_for_key(*placed_by), view, placed_by, deadline=self._deadline()
+            name,
+            self._cluster.set_for_key(*placed_by),
+            view,
+            placed_by,
+            deadline=self._new_deadline(),
         )
         self.status.moved += 1
         self.status.moved_bytes += copied
 
-    async def _delete_due_copies(self, view: SetView, state: _SetProgress, until: float) -> bool:
+    async def _delete_old_copies_after_grace(
+        self, view: SetView, state: _ErasureSetProgress, until: float
+    ) -> bool:
         """Deletes the previous copies whose grace period has passed. Returns whether there were any."""
         now = self._clock.monotonic()
         due = [key for key, at in state.clear.items() if at <= now]
@@ -315,31 +329,31 @@ class Rebalancer:
             async def check(key: bytes) -> None:
                 try:
                     async with checks:
-                        if await self.is_relocated(key):
+                        if await self.can_delete_old_copy(key):
                             names.append(records.split_catalog_key(key))
                 except HoldfastError as error:
                     state.kept = f"{_format_key(key)}: {error}"
                 state.clear.pop(key)
 
             await asyncio.gather(*map(check, group))
-            deadline = self._deadline()
-            for name in await self._group_committer.delete_unlocked(
+            deadline = self._new_deadline()
+            for name in await self._group_committer.delete_without_locks(
                 view, names, _CLEARED, deadline=deadline
             ):
                 with suppress(HoldfastError):
                     await self._delete_old_copy(view, name)
 
         groups = [due[at : at + REPAIR_GROUP_KEYS] for at in range(0, len(due), REPAIR_GROUP_KEYS)]
-        await self._throttle.run_each(groups, clear, concurrency=1, until=until)
+        await self._throttle.run_throttled(groups, clear, concurrency=1, until=until)
         return bool(due)
 
-    async def is_relocated(self, key: bytes) -> bool:
+    async def can_delete_old_copy(self, key: bytes) -> bool:
         """Returns whether the previous copy may be deleted. Raises QuorumLost if the new copy is not verified."""
         name = records.split_catalog_key(key)
-        placed_by = self._placement_key(name)
+        placed_by = self._get_key_used_for_placement(name)
         if placed_by is None:
             return False
-        deadline = self._deadline()
+        deadline = self._new_deadline()
         owning_set = self._cluster.set_for_key(*placed_by)
         found = await self._lookup.find(
             owning_set, key, inline=True, everywhere=True, deadline=deadline
@@ -349,7 +363,9 @@ class Rebalancer:
             if name == placed_by and (
                 found.record.version_id or NULL_SORT_KEY in found.record.system
             ):
-                await self._verify_overwritten(owning_set, name, found.record, deadline)
+                await self._verify_moved_noncurrent_version(
+                    owning_set, name, found.record, deadline
+                )
             return True
         try:
             await self._buckets.get(name[0], fresh=True, deadline=deadline)
@@ -357,17 +373,19 @@ class Rebalancer:
             return True  # the bucket was deleted
         return False
 
-    async def _verify_overwritten(
+    async def _verify_moved_noncurrent_version(
         self, owning_set: SetView, name: tuple[str, str], current: Record, deadline: float
     ) -> None:
         """If a client wrote the key meanwhile, the moved version is an older one now, with a record of its own."""
-        previous_set = owning_set.previous_placement(*name)
+        previous_set = owning_set.previous_set_for_key(*name)
         if previous_set is None:
             return
-        left = await self._lookup.fence_previous_set(
+        left = await self._lookup.fence_and_find_in_previous_set(
             previous_set, records.catalog_key(*name), deadline=deadline
         )
-        if not is_version(left.record) or sort_key_of(left.record) == sort_key_of(current):
+        if not is_object_or_delete_marker(left.record) or sort_key_of(left.record) == sort_key_of(
+            current
+        ):
             return
         key = records.catalog_key(
             SYSTEM_BUCKET, noncurrent_record_name(*name, sort_key_of(left.record))
@@ -385,14 +403,14 @@ class Rebalancer:
             name,
             tombstone_factory(now_ns, _CLEARED),
             skip_absent=True,
-            deadline=self._deadline(),
+            deadline=self._new_deadline(),
         )
 
     def _is_misplaced(self, view: SetView, key: bytes) -> bool:
-        placed_by = self._placement_key(records.split_catalog_key(key))
+        placed_by = self._get_key_used_for_placement(records.split_catalog_key(key))
         return placed_by is not None and self._cluster.set_for_key(*placed_by).index != view.index
 
-    def _placement_key(self, name: tuple[str, str]) -> tuple[str, str] | None:
+    def _get_key_used_for_placement(self, name: tuple[str, str]) -> tuple[str, str] | None:
         """Returns the name that determines placement. Uploads, parts and noncurrent versions follow their object.
 
         Returns None for a part whose upload has ended, which node.objects.upload_cleanup deletes.
@@ -402,18 +420,18 @@ class Rebalancer:
             return name
         if key.startswith(UPLOAD_PREFIX):
             target = key.removeprefix(UPLOAD_PREFIX).partition("/")[0]
-            return target, split_upload_name(target, key.encode())[0]
+            return target, parse_upload_record_name(target, key.encode())[0]
         if key.startswith(PART_PREFIX):
             return self._uploads.get(key.split("/")[1])
         if key.startswith(VERSION_PREFIX):
-            return split_noncurrent_name(key)[:2]
+            return parse_noncurrent_record_name(key)[:2]
         return name
 
     async def _load_open_uploads(self) -> None:
         uploads: dict[str, tuple[str, str]] = {}
-        async for entry in self._lister.scan_system_bucket(UPLOAD_PREFIX, self._deadline):
+        async for entry in self._lister.scan_system_bucket(UPLOAD_PREFIX, self._new_deadline):
             bucket = entry.key.decode().removeprefix(UPLOAD_PREFIX).partition("/")[0]
-            key, upload_id = split_upload_name(bucket, entry.key)
+            key, upload_id = parse_upload_record_name(bucket, entry.key)
             uploads[upload_id] = (bucket, key)
         self._uploads = uploads
 

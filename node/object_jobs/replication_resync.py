@@ -18,7 +18,7 @@ import msgspec
 
 from node.buckets.listing import KeyLister
 from node.buckets.resync_progress import PREFIX, ResyncScanStore
-from node.buckets.throttle import Throttle
+from node.buckets.throttle import BackgroundThrottle
 from node.errors import HoldfastError, NoSuchBucket, QuorumLost, Undecided
 from node.limits import REPLICATION_OPEN_S, RESYNC_POLL_INTERVAL_S
 from node.model.buckets import BucketInfo
@@ -27,10 +27,10 @@ from node.model.replication import (
     NOT_REPLICATED,
     REPLICATION,
     ReplicationState,
-    ResyncScan,
+    ResyncProgress,
     destination_states,
     find_destinations,
-    with_states,
+    with_destination_states,
 )
 from node.object_jobs.event_delivery import DeliveryJob
 from node.objects.store import ObjectStore
@@ -54,7 +54,7 @@ class ResyncJob:
         scans: ResyncScanStore,
         lister: KeyLister,
         delivery: DeliveryJob,
-        throttle: Throttle,
+        throttle: BackgroundThrottle,
         log: Log,
     ) -> None:
         self._cluster = cluster
@@ -67,7 +67,7 @@ class ResyncJob:
         self._log = log
         self._next_run_at = self._searches_at = 0.0
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + REPLICATION_OPEN_S
 
     async def run_once(self) -> None:
@@ -77,7 +77,7 @@ class ResyncJob:
             return
         self._next_run_at = now + RESYNC_POLL_INTERVAL_S
         try:
-            await self._rescan_overflowed()
+            await self._rescan_after_outbox_overflow()
             if self._cluster.is_leader():
                 await self._start_initial_scans()
                 if await self._run_scans(now + RESYNC_RUN_S):
@@ -85,52 +85,52 @@ class ResyncJob:
         except HoldfastError as error:
             self._log.warning("resync blocked", reason=str(error))
 
-    async def _rescan_overflowed(self) -> None:
+    async def _rescan_after_outbox_overflow(self) -> None:
         refused = self._objects.deps.replication.buckets_to_rescan
         for bucket in list(refused):
-            await self._scans.start_scan(bucket, everything=False, deadline=self._deadline())
+            await self._scans.start_scan(bucket, everything=False, deadline=self._new_deadline())
             refused.discard(bucket)
 
     async def _start_initial_scans(self) -> None:
         now = self._clock.monotonic()
         if now < self._searches_at:
             return
-        for info in await self._objects.list_buckets(deadline=self._deadline()):
+        for info in await self._objects.list_buckets(deadline=self._new_deadline()):
             if REPLICATION in info.settings:
-                scan = await self._scans.read(info.name, deadline=self._deadline())
+                scan = await self._scans.read(info.name, deadline=self._new_deadline())
                 if not scan.begun_s:
                     await self._scans.start_scan(
-                        info.name, everything=False, deadline=self._deadline()
+                        info.name, everything=False, deadline=self._new_deadline()
                     )
         self._searches_at = now + RESYNC_INTERVAL_S
 
     async def _run_scans(self, until: float) -> bool:
         """Returns whether more work is ready."""
         more = False
-        async for entry in self._lister.scan_system_bucket(PREFIX, self._deadline):
+        async for entry in self._lister.scan_system_bucket(PREFIX, self._new_deadline):
             bucket = entry.key.decode().removeprefix(PREFIX)
-            scan = await self._scans.read(bucket, deadline=self._deadline())
+            scan = await self._scans.read(bucket, deadline=self._new_deadline())
             if not scan.is_running:
                 if self._clock.now() - scan.finished_s < RESYNC_INTERVAL_S:
                     continue
                 scan = await self._scans.start_scan(
-                    bucket, everything=False, deadline=self._deadline()
+                    bucket, everything=False, deadline=self._new_deadline()
                 )
             info = await self._get_replicated_bucket(bucket)
             if info is None:
-                await self._scans.delete(bucket, deadline=self._deadline())
+                await self._scans.delete(bucket, deadline=self._new_deadline())
                 continue
             while (
                 scan.is_running and self._clock.monotonic() < until and self._has_queue_capacity()
             ):
-                scan = await self._scan_page(info, scan)
+                scan = await self._scan_versions_page(info, scan)
             more = more or (scan.is_running and self._has_queue_capacity())
         return more
 
     async def _get_replicated_bucket(self, bucket: str) -> BucketInfo | None:
         """Returns None if the bucket or its replication rules no longer exist."""
         try:
-            info = await self._objects.head_bucket(bucket, deadline=self._deadline())
+            info = await self._objects.head_bucket(bucket, deadline=self._new_deadline())
         except NoSuchBucket:
             return None
         return info if REPLICATION in info.settings else None
@@ -138,25 +138,25 @@ class ResyncJob:
     def _has_queue_capacity(self) -> bool:
         return self._delivery.status.waiting.total() < MAX_RESYNC_BACKLOG
 
-    def _is_drive_offline(self) -> bool:
+    def _is_any_drive_offline(self) -> bool:
         return any(len(self._cluster.online_slots(view)) < view.n for view in self._cluster.views)
 
-    async def _scan_page(self, info: BucketInfo, scan: ResyncScan) -> ResyncScan:
+    async def _scan_versions_page(self, info: BucketInfo, scan: ResyncProgress) -> ResyncProgress:
         page = await self._objects.list_versions(
             info.name,
             after=scan.key,
             after_version=scan.version,
             limit=RESYNC_PAGE,
-            deadline=self._deadline(),
+            deadline=self._new_deadline(),
         )
         keys = [list(versions) for _, versions in groupby(page.versions, key=lambda one: one.key)]
-        counts = await self._throttle.run_each(
+        counts = await self._throttle.run_throttled(
             keys,
             lambda versions: self._enqueue_versions(info, versions, everything=scan.everything),
             concurrency=RESYNC_CONCURRENCY,
             until=math.inf,
         )
-        there = await self._scans.read(info.name, deadline=self._deadline())
+        there = await self._scans.read(info.name, deadline=self._new_deadline())
         if there.begun_s != scan.begun_s:
             return there  # a new scan was requested meanwhile
         done = msgspec.structs.replace(
@@ -167,7 +167,7 @@ class ResyncJob:
             lined_up=scan.lined_up + sum(counts),
             finished_s=0.0 if page.next_key else self._clock.now(),
         )
-        await self._scans.save(info.name, done, deadline=self._deadline())
+        await self._scans.save(info.name, done, deadline=self._new_deadline())
         return done
 
     async def _enqueue_versions(
@@ -183,10 +183,10 @@ class ResyncJob:
                 continue
             try:
                 record = await self._objects.find_version(
-                    info.name, one.key, one.version_id, deadline=self._deadline()
+                    info.name, one.key, one.version_id, deadline=self._new_deadline()
                 )
             except (QuorumLost, Undecided) as error:
-                if self._is_drive_offline():
+                if self._is_any_drive_offline():
                     raise  # retry when the drive is online
                 self._log.warning("resync skipped an unreadable key", reason=str(error))
                 return count
@@ -203,14 +203,14 @@ class ResyncJob:
                 if there.get(name) not in (ReplicationState.PENDING, ReplicationState.COMPLETED)
             }
             if changes:
-                await self._objects.update_sync_status(
+                await self._objects.update_replication_metadata(
                     info.name,
                     one.key,
                     one.version_id,
-                    partial(with_states, changes=changes),
-                    deadline=self._deadline(),
+                    partial(with_destination_states, changes=changes),
+                    deadline=self._new_deadline(),
                 )
-                record = with_states(record, changes)
+                record = with_destination_states(record, changes)
             if ReplicationState.PENDING in destination_states(record).values():
                 await self._objects.deps.replication.add(info.name, one.key, record, late=True)
                 count += 1

@@ -33,12 +33,16 @@ from node.model.replication import (
     ReplicaOrigin,
     ReplicationState,
     destination_states,
-    remote_ids,
-    with_remote_id,
-    with_states,
+    version_ids_by_destination,
+    with_destination_states,
+    with_destination_version_id,
 )
-from node.model.replication_changes import mark_delivered, mark_metadata_pending, pending_changes
-from node.model.versions import public_id, sort_key_of
+from node.model.replication_changes import (
+    mark_destination_metadata_stale,
+    mark_replicated_to,
+    pending_changes,
+)
+from node.model.versions import sort_key_of, version_id_or_null
 from node.object_jobs.cold_transfer import iter_bytes
 from node.object_jobs.event_delivery import DeliveryFailure
 from node.objects.store import ObjectStore
@@ -118,7 +122,7 @@ class Replicator:
                 "replicate",
                 policy,
                 self._guard.get_target("remote", event.target, "remote"),
-                lambda _deadline: self._try_replicate(event, remote),
+                lambda _deadline: self._replicate_and_classify_error(event, remote),
                 deadline=self._clock.monotonic() + policy.total_s,
             )
         except (TargetFailed, TargetDown) as error:
@@ -133,9 +137,11 @@ class Replicator:
         self._failures.pop(event.target, None)
         return None
 
-    async def _try_replicate(self, event: NotificationEvent, remote: RemoteBucket) -> None:
+    async def _replicate_and_classify_error(
+        self, event: NotificationEvent, remote: RemoteBucket
+    ) -> None:
         try:
-            await self._replicate(event, remote)
+            await self._replicate_version(event, remote)
         except AmbiguousRemoteError as error:
             await (
                 remote.check_connection()
@@ -143,23 +149,24 @@ class Replicator:
             raise CodedError("InvalidRequest", str(error)) from None
 
     async def mark_undeliverable(self, event: NotificationEvent) -> None:
-        await self._update_status(
-            event, lambda record: with_states(record, {event.target: ReplicationState.FAILED})
+        await self._update_replication_status(
+            event,
+            lambda record: with_destination_states(record, {event.target: ReplicationState.FAILED}),
         )
 
-    async def _update_status(
+    async def _update_replication_status(
         self, event: NotificationEvent, change: Callable[[Record], Record]
     ) -> None:
-        await self._objects.update_sync_status(
-            event.bucket, event.key, _event_version_id(event), change, deadline=self._deadline()
+        await self._objects.update_replication_metadata(
+            event.bucket, event.key, _event_version_id(event), change, deadline=self._new_deadline()
         )
 
-    def _deadline(self) -> float:
+    def _new_deadline(self) -> float:
         return self._clock.monotonic() + REPLICATION_OPEN_S
 
-    async def _replicate(self, event: NotificationEvent, remote: RemoteBucket) -> None:
+    async def _replicate_version(self, event: NotificationEvent, remote: RemoteBucket) -> None:
         record = await self._objects.find_version(
-            event.bucket, event.key, _event_version_id(event), deadline=self._deadline()
+            event.bucket, event.key, _event_version_id(event), deadline=self._new_deadline()
         )
         if (
             record is None
@@ -168,13 +175,13 @@ class Replicator:
             return
         bucket = event.target.partition("/")[2]
         if not await self.may_copy(
-            event.bucket, event.key, record, bucket, deadline=self._deadline()
+            event.bucket, event.key, record, bucket, deadline=self._new_deadline()
         ):
             await self.mark_undeliverable(event)
             return
         changes = pending_changes(record)
         is_there = event.target in changes.behind
-        remote_id = remote_ids(record).get(event.target, "")
+        remote_id = version_ids_by_destination(record).get(event.target, "")
         if is_there:
             has_place = bool(remote_id) or await self._is_current_version(event)
         else:
@@ -192,11 +199,14 @@ class Replicator:
             subresources |= {Subresource.ACL} if ACL in record.system else set()
 
         def note_id(now: Record) -> Record:
-            return with_remote_id(now, event.target, remote_id)
+            return with_destination_version_id(now, event.target, remote_id)
 
         if subresources and not is_there:  # so that a retry does not resend the data
-            await self._update_status(
-                event, lambda now: mark_metadata_pending(note_id(now), event.target, subresources)
+            await self._update_replication_status(
+                event,
+                lambda now: mark_destination_metadata_stale(
+                    note_id(now), event.target, subresources
+                ),
             )
         try:
             if subresources:
@@ -208,8 +218,8 @@ class Replicator:
                 event
             )  # deleted at the destination; unblock newer versions
             return
-        await self._update_status(
-            event, lambda now: mark_delivered(note_id(now), event.target, changes.count)
+        await self._update_replication_status(
+            event, lambda now: mark_replicated_to(note_id(now), event.target, changes.count)
         )
 
     async def _replicate_metadata(
@@ -225,14 +235,16 @@ class Replicator:
         elif Subresource.ACL in subresources and await remote.is_minio():
             subresources -= {Subresource.ACL}  # MinIO has no ACLs, and denies the request
         named = (("versionId", remote_id),) if remote_id else ()
-        protection = await self._get_protection(event, record)
-        await RemoteMetadataWriter(remote, event.key, named).update(
+        protection = await self._get_object_lock_state(event, record)
+        await RemoteMetadataWriter(remote, event.key, named).put_subresources(
             record, protection, subresources, self._canned
         )
 
-    async def _get_protection(self, event: NotificationEvent, record: Record) -> ObjectLockState:
-        protection = await self._objects.get_protection(
-            event.bucket, event.key, record, deadline=self._deadline()
+    async def _get_object_lock_state(
+        self, event: NotificationEvent, record: Record
+    ) -> ObjectLockState:
+        protection = await self._objects.get_object_lock_state(
+            event.bucket, event.key, record, deadline=self._new_deadline()
         )
         return without_expired_retention(protection, self._clock.now())
 
@@ -248,7 +260,9 @@ class Replicator:
 
         The version keeps its id if possible. `headers` are added to the request that creates the object.
         """
-        event = NotificationEvent("", bucket, key, "", self._clock.now(), public_id(record))
+        event = NotificationEvent(
+            "", bucket, key, "", self._clock.now(), version_id_or_null(record)
+        )
         replica = {REPLICA_HEADER: str(ReplicaOrigin(record.version_id, record.mtime_ns))}
         given = {**(headers or {}), **(replica if record.version_id else {})}
         sent = await self._send_version(event, remote, record, given)
@@ -264,26 +278,26 @@ class Replicator:
         if event.key.startswith("/") and await remote.is_minio():
             raise CodedError("InvalidRequest", "MinIO would drop the leading slash of this key")
         if record.kind == RecordKind.MARKER:
-            await remote.request_or_raise("DELETE", event.key, headers=replica)
+            await remote.send_or_raise("DELETE", event.key, headers=replica)
             return _RemoteVersion("", "")
         headers = {
             **replica,
-            **build_put_headers(record, await self._get_protection(event, record)),
+            **build_put_headers(record, await self._get_object_lock_state(event, record)),
         }
         if "-" in record.etag:
-            return await self._send_parts(event, remote, record, headers)
+            return await self._send_multipart_upload(event, remote, record, headers)
         # The ETag of a migrated object need not be its MD5.
         md5 = record.parts[0].etag if record.parts else record.etag
-        response = await self._send_data(event, remote, md5, record.checksums, headers)
+        response = await self._send_object_or_part(event, remote, md5, record.checksums, headers)
         return _RemoteVersion(
             response.headers.get("etag", "").strip('"'), _response_version_id(response)
         )
 
     async def _is_current_version(self, event: NotificationEvent) -> bool:
         current = await self._objects.find_version(
-            event.bucket, event.key, "", deadline=self._deadline()
+            event.bucket, event.key, "", deadline=self._new_deadline()
         )
-        return current is not None and public_id(current) == _event_version_id(event)
+        return current is not None and version_id_or_null(current) == _event_version_id(event)
 
     async def _has_newer_replica(self, event: NotificationEvent) -> bool:
         if await self._is_current_version(event):
@@ -295,7 +309,7 @@ class Replicator:
                 prefix=event.key,
                 after=after,
                 after_version=after_version,
-                deadline=self._deadline(),
+                deadline=self._new_deadline(),
             )
             for one in page.versions:  # the newest first
                 if one.key != event.key or one.version_id == _event_version_id(event):
@@ -317,10 +331,10 @@ class Replicator:
             event.key,
             version=_event_version_id(event),
             part_number=part_number,
-            deadline=self._deadline(),
+            deadline=self._new_deadline(),
         )
 
-    async def _send_data(
+    async def _send_object_or_part(
         self,
         event: NotificationEvent,
         remote: RemoteBucket,
@@ -333,7 +347,7 @@ class Replicator:
         headers = {**headers, **build_checksum_headers(md5, checksums)}
         reading = await self._open_version(event, part_number)
         try:
-            response = await remote.request_or_raise(
+            response = await remote.send_or_raise(
                 "PUT", event.key, query, headers, iter_bytes(reading), reading.end - reading.start
             )
         finally:
@@ -341,7 +355,7 @@ class Replicator:
         _check_response_digests(response, md5, checksums)
         return response
 
-    async def _send_parts(
+    async def _send_multipart_upload(
         self,
         event: NotificationEvent,
         remote: RemoteBucket,
@@ -354,11 +368,11 @@ class Replicator:
             kind = "COMPOSITE" if composite else "FULL_OBJECT"
             summed = {"x-amz-checksum-algorithm": algorithm, "x-amz-checksum-type": kind}
             try:
-                begun = await remote.request_or_raise("POST", event.key, _BEGIN, headers | summed)
+                begun = await remote.send_or_raise("POST", event.key, _BEGIN, headers | summed)
             except CodedError:  # not every target supports every algorithm
                 algorithm = ""
         if not algorithm:
-            begun = await remote.request_or_raise("POST", event.key, _BEGIN, headers)
+            begun = await remote.send_or_raise("POST", event.key, _BEGIN, headers)
         match = _UPLOAD_ID.search(begun.body)
         if match is None:
             raise TargetFailed("returned no upload id")
@@ -370,13 +384,11 @@ class Replicator:
             ]
             document = f"<CompleteMultipartUpload>{''.join(parts)}</CompleteMultipartUpload>"
             data = document.encode()
-            done = await remote.request_or_raise(
-                "POST", event.key, upload, body=data, size=len(data)
-            )
+            done = await remote.send_or_raise("POST", event.key, upload, body=data, size=len(data))
         except BaseException:
             with suppress(HoldfastError, TimeoutError):
                 async with asyncio.timeout(REPLICATION_OPEN_S):
-                    await remote.request_or_raise("DELETE", event.key, upload)
+                    await remote.send_or_raise("DELETE", event.key, upload)
             raise
         etag = _ETAG.search(done.body)
         return _RemoteVersion(etag[1].decode() if etag else "", _response_version_id(done))
@@ -394,7 +406,7 @@ class Replicator:
         checksums = {algorithm: part.checksums[algorithm]} if algorithm in part.checksums else {}
         for attempt in range(1, REPLICATION_PART_TRIES + 1):
             try:
-                response = await self._send_data(
+                response = await self._send_object_or_part(
                     event,
                     remote,
                     part.etag,

@@ -41,9 +41,9 @@ _CHANGED = (NoSuchBucket, NoSuchUpload, NoSuchVersion, PreconditionFailed, LockC
 class MasterKeyVersions(Protocol):
     """Looks up the versions of master keys in Vault. node.identity.kms.keys.VaultKeys implements it."""
 
-    async def newest_version(self, key_id: str) -> int: ...
+    async def newest_key_version(self, key_id: str) -> int: ...
 
-    def version(self, wrapped: bytes) -> int: ...
+    def get_wrapping_key_version(self, wrapped: bytes) -> int: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,18 +86,21 @@ class DataKeyRewrapper:
     ) -> RewrapBatchResult:
         """Continues a pass after `after` for about REWRAP_STEP_S. Without `rewrap` it only counts."""
         until = self._clock.monotonic() + REWRAP_STEP_S
-        newest = await self._keys.newest_version(key_id)
+        newest = await self._keys.newest_key_version(key_id)
         step = RewrapBatchResult(newest, after or await self._find_next_bucket("", deadline))
 
         def is_over() -> bool:
             return self._clock.monotonic() >= until or len(step.failures) >= REWRAP_FAILURES
 
         while step.next is not None:
-            entries, behind = await self._list_page(step.next, deadline)
+            entries, behind = await self._list_versions_or_uploads(step.next, deadline)
             wanted = [entry for entry in entries if entry[1].get(KEY_ID) == key_id]
             for first in range(0, len(wanted), REWRAP_CONCURRENCY):
                 batch = wanted[first : first + REWRAP_CONCURRENCY]
-                visits = (self._count_and_rewrap(step, *entry, rewrap, deadline) for entry in batch)
+                visits = (
+                    self._count_key_use_and_rewrap(step, *entry, rewrap, deadline)
+                    for entry in batch
+                )
                 for outcome in await asyncio.gather(*visits, return_exceptions=True):
                     if outcome is not None:
                         raise outcome
@@ -109,7 +112,7 @@ class DataKeyRewrapper:
                 break
         return step
 
-    async def _count_and_rewrap(
+    async def _count_key_use_and_rewrap(
         self,
         step: RewrapBatchResult,
         at: RewrapCursor,
@@ -118,7 +121,7 @@ class DataKeyRewrapper:
         deadline: float,
     ) -> None:
         try:
-            version = self._keys.version(base64.b64decode(system[WRAPPED]))
+            version = self._keys.get_wrapping_key_version(base64.b64decode(system[WRAPPED]))
             step.in_use[version] += 1
             if rewrap and version != step.newest_version:
                 await self._rewrap_record(at, system, deadline)
@@ -138,10 +141,12 @@ class DataKeyRewrapper:
                 raise ConcurrentWrite()
             return records.replace(record, system={**record.system, WRAPPED: wrapped})
 
-        revise = self._uploads.update_upload if at.is_upload else self._objects.rewrite_record
+        revise = (
+            self._uploads.update_upload if at.is_upload else self._objects.update_version_record
+        )
         await revise(at.bucket, at.key, at.id, change, deadline=deadline)
 
-    async def _list_page(
+    async def _list_versions_or_uploads(
         self, after: RewrapCursor, deadline: float
     ) -> tuple[list[_Entry], RewrapCursor | None]:
         bucket = after.bucket

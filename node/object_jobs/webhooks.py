@@ -33,7 +33,7 @@ class WebhookSender:
             return failure("is not in HOLDFAST_WEBHOOKS of this node")
         try:
             async with asyncio.timeout(EVENTS_POST_S):
-                status = await self._post(address, event.message)
+                status = await self._post(address, event.webhook_body)
         except TimeoutError:
             return failure(f"did not respond within {EVENTS_POST_S:g} s")
         except Unavailable as error:

@@ -16,14 +16,14 @@ from node.limits import GROUP_DELETE_KEYS, GROUP_LOCK_S, SINGLE_WRITE_CONCURRENC
 from node.model.buckets import BucketInfo
 from node.model.objects import DeleteResult
 from node.model.versions import NULL, VERSIONING
-from node.objects.batch_delete_entry import BatchDeleteEntry, Group, is_safe_to_replace
+from node.objects.batch_delete_entry import BatchDeleteEntry, Group, is_record_safe_to_overwrite
 from node.objects.batch_delete_versions import VersionBatchDeleter
 from node.protocol import record as records
 from node.protocol.record import RecordKind
 from node.quorum.coordinator import WriteCoordinator
 from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.group_commit import GroupCommitter, PlannedWrite, tombstone_factory
-from node.quorum.key_locks import lock_name
+from node.quorum.key_locks import key_lock_resource
 from node.quorum.lookup import QuorumLookup
 
 GROUP_CONCURRENCY = 2  # per request: one group is checked while the other commits
@@ -46,11 +46,11 @@ class BatchDeleter:
         self._versions = versions
 
     async def delete_all(
-        self, info: BucketInfo, removals: Sequence[BatchDeleteEntry], *, deadline: float
+        self, info: BucketInfo, entries: Sequence[BatchDeleteEntry], *, deadline: float
     ) -> list[DeleteResult]:
         """Returns the result of each delete, in request order."""
         done: dict[int, DeleteResult] = {}
-        groups = self._group_by_set(info, removals)
+        groups = self._group_by_erasure_set(info, entries)
 
         async def worker() -> None:
             for view, group in groups:  # a shared iterator, so groups start in its order
@@ -62,29 +62,29 @@ class BatchDeleter:
         async def alone(number: int) -> None:
             async with limit:
                 try:
-                    done[number] = await removals[number].delete_singly()
+                    done[number] = await entries[number].delete_singly()
                 except HoldfastError as error:
                     done[number] = error
 
-        await asyncio.gather(*(alone(n) for n in range(len(removals)) if n not in done))
-        return [done[number] for number in range(len(removals))]
+        await asyncio.gather(*(alone(n) for n in range(len(entries)) if n not in done))
+        return [done[number] for number in range(len(entries))]
 
-    def _group_by_set(
-        self, info: BucketInfo, removals: Sequence[BatchDeleteEntry]
+    def _group_by_erasure_set(
+        self, info: BucketInfo, entries: Sequence[BatchDeleteEntry]
     ) -> Iterator[tuple[SetView, Group]]:
         """Yields groups within one erasure set, without duplicates, with each key's versions oldest first."""
         by_set: dict[int, tuple[SetView, list[int]]] = {}
         seen: set[tuple[str, str]] = set()
-        newest_last = sorted(range(len(removals)), key=lambda n: removals[n].version, reverse=True)
-        for number in sorted(newest_last, key=lambda n: removals[n].key):
-            name = removals[number].key, removals[number].version
+        newest_last = sorted(range(len(entries)), key=lambda n: entries[n].version, reverse=True)
+        for number in sorted(newest_last, key=lambda n: entries[n].key):
+            name = entries[number].key, entries[number].version
             view = self._cluster.set_for_key(info.name, name[0])
-            if name not in seen and view.previous_placement(info.name, name[0]) is None:
+            if name not in seen and view.previous_set_for_key(info.name, name[0]) is None:
                 seen.add(name)
                 by_set.setdefault(view.index, (view, []))[1].append(number)
         for view, numbers in by_set.values():
             for at in range(0, len(numbers), GROUP_DELETE_KEYS):
-                yield view, {n: removals[n] for n in numbers[at : at + GROUP_DELETE_KEYS]}
+                yield view, {n: entries[n] for n in numbers[at : at + GROUP_DELETE_KEYS]}
 
     async def _delete_group(
         self, view: SetView, info: BucketInfo, group: Group, deadline: float
@@ -120,7 +120,7 @@ class BatchDeleter:
     ) -> dict[int, DeleteResult]:
         """Runs `remove` under the group's locks. On contention, halves the group until only the contended key waits."""
         names = {(info.name, one.key) for one in group.values()}
-        resources = set(map(lock_name, names))
+        resources = set(map(key_lock_resource, names))
         if VERSIONING in info.settings:
             resources |= {f"versions:{bucket}/{key}" for bucket, key in names}
         try:
@@ -157,7 +157,9 @@ class BatchDeleter:
         self, view: SetView, info: BucketInfo, group: Group, deadline: float
     ) -> dict[int, DeleteResult]:
         keys = {n: records.catalog_key(info.name, one.key) for n, one in group.items()}
-        existing = await self._lookup.find_many(view, list(keys.values()), deadline=deadline)
+        existing = await self._lookup.find_many_on_quorum(
+            view, list(keys.values()), deadline=deadline
+        )
         now_ns = int(self._clock.now() * 1e9)
         done: dict[int, DeleteResult] = {}
         drafts: dict[int, PlannedWrite] = {}
@@ -175,7 +177,9 @@ class BatchDeleter:
                 continue
             if record is None:
                 done[number] = None
-            elif is_safe_to_replace(found) and record.kind == RecordKind.OBJECT:
+            elif is_record_safe_to_overwrite(found) and record.kind == RecordKind.OBJECT:
                 make = tombstone_factory(now_ns, info.generation, one.system)
                 drafts[number] = PlannedWrite((info.name, one.key), make, found.highest_epoch)
-        return done | await self._group_committer.commit_numbered(view, drafts, deadline=deadline)
+        return done | await self._group_committer.commit_omitting_conflicts(
+            view, drafts, deadline=deadline
+        )

@@ -16,25 +16,25 @@ from node.config import feature_levels
 from node.errors import HoldfastError
 from node.limits import MIB
 from node.model.buckets import BucketInfo
-from node.model.object_lock_rules import OBJECT_LOCK, initial_protection
+from node.model.object_lock_rules import OBJECT_LOCK, initial_lock_state
 from node.model.objects import DeleteResult
 from node.model.versions import (
     ENABLED,
     VERSION_PREFIX,
     VERSIONING,
-    is_native_id,
-    is_version,
-    public_id,
+    is_holdfast_version_id,
+    is_object_or_delete_marker,
     sort_key_of,
+    version_id_or_null,
 )
-from node.objects.batch_delete_entry import BatchDeleteEntry, Group, is_safe_to_replace
-from node.objects.object_lock import lock_document_name
+from node.objects.batch_delete_entry import BatchDeleteEntry, Group, is_record_safe_to_overwrite
+from node.objects.object_lock import object_lock_document_name
 from node.objects.versions import (
     CLAIMED,
-    is_null_sort_key,
-    next_version_factory,
+    is_null_version_sort_key,
+    next_version_record_factory,
     noncurrent_record_name,
-    split_noncurrent_name,
+    parse_noncurrent_record_name,
 )
 from node.protocol import epoch as ep
 from node.protocol import record as records
@@ -79,29 +79,31 @@ class VersionBatchDeleter:
     ) -> dict[int, DeleteResult]:
         """Keeps each current version as a noncurrent one, then writes a delete marker over it."""
         keys = {n: records.catalog_key(info.name, one.key) for n, one in group.items()}
-        existing = await self._lookup.find_many(
+        existing = await self._lookup.find_many_on_quorum(
             view, list(keys.values()), whole=True, deadline=deadline
         )
-        staying = {
+        becoming_noncurrent = {
             key: found for key, found in existing.items() if _becomes_noncurrent(info, found.record)
         }
         if info.settings.get(VERSIONING) != ENABLED:
-            staying = await self._skip_keys_with_null_version(info.name, staying, deadline)
+            becoming_noncurrent = await self._skip_keys_with_null_version(
+                info.name, becoming_noncurrent, deadline
+            )
         existing = {
             key: found
             for key, found in existing.items()
             if not _becomes_noncurrent(info, found.record)
         }
-        existing |= self._apply_copy_limit(staying)
+        existing |= self._select_within_copy_byte_limit(becoming_noncurrent)
         now_ns = int(self._clock.now() * 1e9)
         done: dict[int, DeleteResult] = {}
         kept: dict[int, PlannedWrite] = {}
         markers: dict[int, PlannedWrite] = {}
         for number, one in group.items():
             found = existing.get(keys[number])
-            if found is None or not is_safe_to_replace(found):
+            if found is None or not is_record_safe_to_overwrite(found):
                 continue
-            version = found.record if is_version(found.record) else None
+            version = found.record if is_object_or_delete_marker(found.record) else None
             if (error := _precondition_error(one, version, True)) is not None:
                 done[number] = error
                 continue
@@ -110,34 +112,39 @@ class VersionBatchDeleter:
             make = tombstone_factory(now_ns, info.generation, one.system)
             markers[number] = PlannedWrite(
                 (info.name, one.key),
-                next_version_factory(make, info, one.key, version),
+                next_version_record_factory(make, info, one.key, version),
                 found.highest_epoch,
             )
-        copies = await self._group_committer.commit_numbered(view, kept, deadline=deadline)
+        copies = await self._group_committer.commit_omitting_conflicts(
+            view, kept, deadline=deadline
+        )
         ready = {
             number: draft
             for number, draft in markers.items()
             if number not in kept or isinstance(copies.get(number), Record)
         }
-        return done | await self._group_committer.commit_numbered(view, ready, deadline=deadline)
+        return done | await self._group_committer.commit_omitting_conflicts(
+            view, ready, deadline=deadline
+        )
 
     async def _skip_keys_with_null_version(
-        self, bucket: str, staying: Mapping[bytes, LookupResult], deadline: float
+        self, bucket: str, becoming_noncurrent: Mapping[bytes, LookupResult], deadline: float
     ) -> dict[bytes, LookupResult]:
         """Returns the keys without a noncurrent null version, which a new null version would have to replace."""
-        names = {records.split_catalog_key(key)[1]: key for key in staying}
-        older = await self._list_noncurrent(bucket, names, deadline)
+        names = {records.split_catalog_key(key)[1]: key for key in becoming_noncurrent}
+        older = await self._list_noncurrent_sort_keys(bucket, names, deadline)
         return {
-            key: staying[key]
+            key: becoming_noncurrent[key]
             for name, key in names.items()
-            if (sort_keys := older[name]) is not None and not any(map(is_null_sort_key, sort_keys))
+            if (sort_keys := older[name]) is not None
+            and not any(map(is_null_version_sort_key, sort_keys))
         }
 
-    def _apply_copy_limit(
+    def _select_within_copy_byte_limit(
         self, existing: Mapping[bytes, LookupResult]
     ) -> dict[bytes, LookupResult]:
         """Returns as many entries as fit the limit on inline shards that a drive copies in one step."""
-        if not self._cluster.supports_level(feature_levels.COPIES):
+        if not self._cluster.supports_feature_level(feature_levels.COPIES):
             return {}
         left_bytes = MAX_GROUP_COPY_BYTES
         chosen: dict[bytes, LookupResult] = {}
@@ -166,7 +173,9 @@ class VersionBatchDeleter:
         # Read after the versions, so that a concurrent protect finds the version deleted or touches it in time.
         info = await self._buckets.get(info.name, fresh=True, deadline=deadline)
         if OBJECT_LOCK in info.settings:
-            documented = await self._find_changed_protection(info.name, group, versions, deadline)
+            documented = await self._find_with_updated_lock_state(
+                info.name, group, versions, deadline
+            )
             versions = {n: one for n, one in versions.items() if n not in documented}
         for number, one in list(versions.items()):
             error = _precondition_error(group[number], one.record, one.current)
@@ -185,9 +194,9 @@ class VersionBatchDeleter:
             for number, one in versions.items()
             if not one.current
         }
-        gone = await self._group_committer.commit_numbered(view, older, deadline=deadline)
+        gone = await self._group_committer.commit_omitting_conflicts(view, older, deadline=deadline)
         current = {n: group[n].key for n, one in versions.items() if one.current}
-        behind = await self._list_noncurrent(info.name, current.values(), deadline)
+        behind = await self._list_noncurrent_sort_keys(info.name, current.values(), deadline)
         last = {
             number: PlannedWrite(
                 (info.name, key),
@@ -197,13 +206,13 @@ class VersionBatchDeleter:
             for number, key in current.items()
             if behind[key] == []
         }
-        gone |= await self._group_committer.commit_numbered(view, last, deadline=deadline)
-        leaving = {
+        gone |= await self._group_committer.commit_omitting_conflicts(view, last, deadline=deadline)
+        replacements = {
             number: (versions[number].found, noncurrent_record_name(info.name, key, sort_keys[0]))
             for number, key in current.items()
             if (sort_keys := behind[key])
         }
-        gone |= await self._promote_noncurrent(view, info, leaving, deadline)
+        gone |= await self._promote_noncurrent(view, info, replacements, deadline)
         for number, outcome in gone.items():
             done[number] = versions[number].record if isinstance(outcome, Record) else outcome
         return done
@@ -212,48 +221,60 @@ class VersionBatchDeleter:
         self,
         view: SetView,
         info: BucketInfo,
-        leaving: Mapping[int, tuple[LookupResult, str]],
+        replacements: Mapping[int, tuple[LookupResult, str]],
         deadline: float,
     ) -> dict[int, Outcome]:
         """Replaces each current version with the newest noncurrent one, whose record name is given."""
-        keys = {n: records.catalog_key(SYSTEM_BUCKET, name) for n, (_, name) in leaving.items()}
-        existing = await self._lookup.find_many(
+        keys = {
+            n: records.catalog_key(SYSTEM_BUCKET, name) for n, (_, name) in replacements.items()
+        }
+        existing = await self._lookup.find_many_on_quorum(
             view, list(keys.values()), whole=True, deadline=deadline
         )
-        existing = self._apply_copy_limit(existing)
+        existing = self._select_within_copy_byte_limit(existing)
         claims: dict[int, PlannedWrite] = {}
         versions: dict[int, Record] = {}
-        for number, (_, name) in leaving.items():
+        for number, (_, name) in replacements.items():
             older = existing.get(keys[number])
-            if older is None or not is_version(older.record) or not is_safe_to_replace(older):
+            if (
+                older is None
+                or not is_object_or_delete_marker(older.record)
+                or not is_record_safe_to_overwrite(older)
+            ):
                 continue
             version = versions[number] = older.record
             if CLAIMED not in version.system:
-                claim = _clone_record_factory(version, system={**version.system, CLAIMED: ""})
+                claim = _factory_for_record_copy(version, system={**version.system, CLAIMED: ""})
                 source = older.key, version.epoch
                 claims[number] = PlannedWrite(
                     (SYSTEM_BUCKET, name), claim, older.highest_epoch, source
                 )
-        claimed = await self._group_committer.commit_numbered(view, claims, deadline=deadline)
+        claimed = await self._group_committer.commit_omitting_conflicts(
+            view, claims, deadline=deadline
+        )
         kept = {n: one for n, one in claimed.items() if isinstance(one, Record)}
         promotions = {
             number: PlannedWrite(
                 records.split_catalog_key(current.key),
-                _clone_record_factory(versions[number], bucket_generation=info.generation),
+                _factory_for_record_copy(versions[number], bucket_generation=info.generation),
                 current.highest_epoch,
                 (keys[number], kept[number].epoch),
             )
-            for number, (current, _) in leaving.items()
+            for number, (current, _) in replacements.items()
             if number in kept
         }
-        gone = await self._group_committer.commit_numbered(view, promotions, deadline=deadline)
+        gone = await self._group_committer.commit_omitting_conflicts(
+            view, promotions, deadline=deadline
+        )
         forget = tombstone_factory(int(self._clock.now() * 1e9), 0)
         twice = {
             number: PlannedWrite(claims[number].name, forget, kept[number].epoch)
             for number, outcome in gone.items()
             if isinstance(outcome, Record)
         }
-        forgotten = await self._group_committer.commit_numbered(view, twice, deadline=deadline)
+        forgotten = await self._group_committer.commit_omitting_conflicts(
+            view, twice, deadline=deadline
+        )
         return gone | {n: one for n, one in forgotten.items() if isinstance(one, HoldfastError)}
 
     async def _find_versions(
@@ -268,44 +289,51 @@ class VersionBatchDeleter:
             for n, one in group.items()
         }
         wanted = list(dict.fromkeys([*keys.values(), *kept.values()]))
-        existing = await self._lookup.find_many(view, wanted, deadline=deadline)
+        existing = await self._lookup.find_many_on_quorum(view, wanted, deadline=deadline)
         versions: dict[int, _VersionToDelete] = {}
         absent: set[int] = set()
         for number, one in group.items():
             current, older = existing.get(keys[number]), existing.get(kept[number])
             if current is None or older is None:
                 continue
-            if is_version(current.record) and public_id(current.record) == one.version:
-                if not is_version(older.record) and is_safe_to_replace(current):
+            if (
+                is_object_or_delete_marker(current.record)
+                and version_id_or_null(current.record) == one.version
+            ):
+                if not is_object_or_delete_marker(older.record) and is_record_safe_to_overwrite(
+                    current
+                ):
                     versions[number] = _VersionToDelete(current, current.record, True)
-            elif is_version(older.record):
-                if CLAIMED not in older.record.system and is_safe_to_replace(older):
+            elif is_object_or_delete_marker(older.record):
+                if CLAIMED not in older.record.system and is_record_safe_to_overwrite(older):
                     versions[number] = _VersionToDelete(older, older.record, False)
-            elif is_native_id(one.version):  # "null" and source ids do not give the sort key
+            elif is_holdfast_version_id(
+                one.version
+            ):  # "null" and source ids do not give the sort key
                 absent.add(number)
         return versions, absent
 
     def _object_lock_error(self, record: Record, *, bypass: bool) -> HoldfastError | None:
         try:
-            initial_protection(record).check_delete(int(self._clock.now() * 1e9), bypass=bypass)
+            initial_lock_state(record).check_delete(int(self._clock.now() * 1e9), bypass=bypass)
         except HoldfastError as error:
             return error
         return None
 
-    async def _find_changed_protection(
+    async def _find_with_updated_lock_state(
         self, bucket: str, group: Group, versions: Mapping[int, _VersionToDelete], deadline: float
     ) -> set[int]:
         """Returns the positions of the versions that have, or may have, a lock document."""
         by_set: dict[int, tuple[SetView, dict[int, bytes]]] = {}
         documented = set(versions)
         for number, one in versions.items():
-            name = lock_document_name(bucket, group[number].key, one.record)
+            name = object_lock_document_name(bucket, group[number].key, one.record)
             owning_set = self._cluster.set_for_key(SYSTEM_BUCKET, name)
-            if owning_set.previous_placement(SYSTEM_BUCKET, name) is None:
+            if owning_set.previous_set_for_key(SYSTEM_BUCKET, name) is None:
                 names = by_set.setdefault(owning_set.index, (owning_set, {}))[1]
                 names[number] = records.catalog_key(SYSTEM_BUCKET, name)
         for owning_set, names in by_set.values():
-            existing = await self._lookup.find_many(
+            existing = await self._lookup.find_many_on_quorum(
                 owning_set, list(names.values()), deadline=deadline
             )
             documented -= {
@@ -315,7 +343,7 @@ class VersionBatchDeleter:
             }
         return documented
 
-    async def _list_noncurrent(
+    async def _list_noncurrent_sort_keys(
         self, bucket: str, keys: Collection[str], deadline: float
     ) -> dict[str, list[str] | None]:
         """Returns each key's noncurrent sort keys, newest first, or None for a key that the scan did not reach."""
@@ -333,10 +361,10 @@ class VersionBatchDeleter:
                 deadline=deadline,
             )
             for entry in entries:
-                _, key, sort_key = split_noncurrent_name(entry.key.decode())
+                _, key, sort_key = parse_noncurrent_record_name(entry.key.decode())
                 if (sort_keys := found.get(key)) is not None:
                     sort_keys.append(sort_key)
-            if end is None or (reached := split_noncurrent_name(end.decode())[1]) > last:
+            if end is None or (reached := parse_noncurrent_record_name(end.decode())[1]) > last:
                 return found
             after = end
         return {key: sort_keys if key < reached else None for key, sort_keys in found.items()}
@@ -345,10 +373,10 @@ class VersionBatchDeleter:
 def _becomes_noncurrent(info: BucketInfo, existing: Record | None) -> bool:
     """Returns whether a replaced version is kept. A null version is kept only while versioning is enabled."""
     enabled = info.settings.get(VERSIONING) == ENABLED
-    return is_version(existing) and (enabled or bool(existing.version_id))
+    return is_object_or_delete_marker(existing) and (enabled or bool(existing.version_id))
 
 
-def _clone_record_factory(version: Record, **changes: Any) -> RecordFactory:
+def _factory_for_record_copy(version: Record, **changes: Any) -> RecordFactory:
     return lambda epoch, base: records.replace(version, epoch=epoch, base=base, **changes)
 
 
@@ -364,7 +392,10 @@ def _plan_noncurrent_copy(
     )
     name = SYSTEM_BUCKET, noncurrent_record_name(bucket, key, sort_key_of(version))
     return PlannedWrite(
-        name, _clone_record_factory(version, bucket_generation=0), base, (found.key, version.epoch)
+        name,
+        _factory_for_record_copy(version, bucket_generation=0),
+        base,
+        (found.key, version.epoch),
     )
 
 

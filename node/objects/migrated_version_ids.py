@@ -7,7 +7,7 @@ alone does not give the time, so the sort keys of the object are listed once and
 from __future__ import annotations
 
 from node.buckets.listing import KeyLister
-from node.model.versions import sort_key_suffix, source_id_suffix
+from node.model.versions import foreign_id_to_sort_suffix, sort_key_suffix
 
 _CACHED_KEYS = 8  # so that visiting every version of a key does not list the key each time
 
@@ -21,7 +21,7 @@ class MigratedVersionIndex:
 
     def get_cached_sort_key(self, prefix: str, source_id: str) -> str | None:
         """Returns the sort key from the last listing. The caller checks that the version still exists."""
-        return self._sort_keys.get(prefix, {}).get(source_id_suffix(source_id))
+        return self._sort_keys.get(prefix, {}).get(foreign_id_to_sort_suffix(source_id))
 
     async def find_sort_key(self, prefix: str, source_id: str, *, deadline: float) -> str | None:
         """Returns the sort key, or None if no noncurrent version has this id."""
@@ -33,4 +33,4 @@ class MigratedVersionIndex:
         self._sort_keys[prefix] = sort_keys
         if len(self._sort_keys) > _CACHED_KEYS:
             del self._sort_keys[next(iter(self._sort_keys))]
-        return sort_keys.get(source_id_suffix(source_id))
+        return sort_keys.get(foreign_id_to_sort_suffix(source_id))

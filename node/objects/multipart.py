@@ -14,7 +14,11 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import pairwise
 
-from node.buckets.encryption import DataKeyManager, check_customer_key, merge_part_encryption
+from node.buckets.encryption import (
+    DataKeyManager,
+    check_customer_key,
+    merge_part_encryption_metadata,
+)
 from node.errors import (
     CodedError,
     EntityTooLarge,
@@ -33,15 +37,15 @@ from node.model.buckets import BucketInfo
 from node.model.checksums import (
     ALGORITHMS,
     DEFAULT,
-    check_algorithm,
-    check_completion,
-    client_checksum,
-    combine_checksums,
+    check_algorithms_match,
+    check_multipart_checksum_settings,
+    client_chosen_checksum,
+    combine_part_checksums,
     missing_part_checksum_error,
 )
 from node.model.encryption import SEALS
 from node.model.listings import CompletedPart, PartInfo, UploadInfo
-from node.model.objects import Body, NewObject
+from node.model.objects import Body, NewObjectMetadata
 from node.model.versions import ORIGIN
 from node.objects.upload_records import (
     ID_BYTES,
@@ -100,10 +104,10 @@ class MultipartUploader:
 
     # ---- the upload -----------------------------------------------------------------------------
     async def create(
-        self, info: BucketInfo, key: str, new: NewObject, *, deadline: float
+        self, info: BucketInfo, key: str, new: NewObjectMetadata, *, deadline: float
     ) -> UploadInfo:
         algorithm = new.checksum_algorithm
-        if algorithm and not self._cluster.supports_level(ALGORITHMS[algorithm].level):
+        if algorithm and not self._cluster.supports_feature_level(ALGORITHMS[algorithm].level):
             raise CodedError(
                 "NotImplemented",
                 f"{algorithm} requires feature level {ALGORITHMS[algorithm].level} on every node",
@@ -147,7 +151,7 @@ class MultipartUploader:
             (SYSTEM_BUCKET, name),
             make,
             shards=dict.fromkeys(range(view.n), b""),
-            former=view.previous_placement(info.name, key),
+            former=view.previous_set_for_key(info.name, key),
             deadline=deadline,
         )
         assert written is not None
@@ -165,12 +169,12 @@ class MultipartUploader:
         deadline: float,
     ) -> PartInfo:
         budget_s = deadline - self._clock.monotonic()
-        upload = await self._uploads.find(bucket, key, upload_id, deadline)
+        upload = await self._uploads.find_upload(bucket, key, upload_id, deadline)
         algorithm = upload.system.get("checksum_algorithm", "")
-        check_algorithm(algorithm, body.checksum)
-        body.add_checksum(algorithm or DEFAULT)
+        check_algorithms_match(algorithm, body.checksum)
+        body.enable_checksum(algorithm or DEFAULT)
         check_customer_key(upload, customer_key, writes=True)
-        await self._encrypter.check_master_key(upload)
+        await self._encrypter.check_upload_master_key(upload)
         data_key = await self._encrypter.unwrap_data_key(upload, customer_key)
         encrypting = None if data_key is None else self._encrypter.encrypt_body(body, data_key)
         view = self._cluster.set_for_key(bucket, key)
@@ -210,7 +214,7 @@ class MultipartUploader:
             make,
             shards=stored.shards,
             staged=stored.staged,
-            former=view.previous_placement(bucket, key),
+            former=view.previous_set_for_key(bucket, key),
             deadline=self._clock.monotonic() + budget_s,
         )
         assert written is not None
@@ -219,7 +223,7 @@ class MultipartUploader:
             size=written.size,
             etag=written.etag,
             mtime_ns=now_ns,
-            checksums=client_checksum(written.checksums),
+            checksums=client_chosen_checksum(written.checksums),
             encryption=data_key.system if data_key is not None else {},
         )
 
@@ -240,33 +244,39 @@ class MultipartUploader:
     ) -> Record:
         view = self._cluster.set_for_key(info.name, key)
         try:
-            upload = await self._uploads.find(info.name, key, upload_id, deadline)
+            upload = await self._uploads.find_upload(info.name, key, upload_id, deadline)
         except NoSuchUpload:
             return await self._find_completed_object(view, info.name, key, upload_id, deadline)
         if customer_key:
             check_customer_key(upload, customer_key, writes=True)
         algorithm = upload.system.get("checksum_algorithm", "")
         made_for = upload.system.get("checksum_type", "")
-        check_completion(algorithm, made_for, kind, ((p.number, p.checksums) for p in parts))
+        check_multipart_checksum_settings(
+            algorithm, made_for, kind, ((p.number, p.checksums) for p in parts)
+        )
         # A migration keeps the parts that the source has, and some servers accept smaller ones than S3.
-        least_bytes = 0 if ORIGIN in upload.system else MIN_PART_BYTES
+        min_part_bytes = 0 if ORIGIN in upload.system else MIN_PART_BYTES
         try:
             existing = await self._uploads.read_part_records(upload_id, deadline)
-            self._validate_parts(parts, existing, least_bytes)
-            await self._relocate_parts(view, info.name, key, upload_id, parts, existing, deadline)
-            found = self._validate_parts(parts, existing, least_bytes)
+            self._validate_parts(parts, existing, min_part_bytes)
+            await self._move_parts_to_current_set(
+                view, info.name, key, upload_id, parts, existing, deadline
+            )
+            found = self._validate_parts(parts, existing, min_part_bytes)
         except InvalidPart:
             # A repeated request may find the cleanup in progress, or interrupted by a power failure.
             with suppress(NoSuchUpload):
                 done = await self._find_completed_object(view, info.name, key, upload_id, deadline)
-                await self._uploads.delete_upload(view, info.name, key, upload_id, deadline)
+                await self._uploads.delete_upload_deferring_parts(
+                    view, info.name, key, upload_id, deadline
+                )
                 return done
             raise
         check_declared_size(sum(part.size for part in found), size)
         encrypted = await self._encrypter.rewrap_data_key(
-            merge_part_encryption(upload, (existing[part.number] for part in parts))
+            merge_part_encryption_metadata(upload, (existing[part.number] for part in parts))
         )
-        combined = upload.checksums or combine_checksums(algorithm, made_for, found, checksums)
+        combined = upload.checksums or combine_part_checksums(algorithm, made_for, found, checksums)
         kept = tuple(
             records.replace(
                 part, checksums={n: v for n, v in part.checksums.items() if n in combined}
@@ -328,13 +338,15 @@ class MultipartUploader:
                 written = await self._find_completed_object(
                     view, info.name, key, upload_id, deadline
                 )
-                await self._uploads.delete_upload(view, info.name, key, upload_id, deadline)
+                await self._uploads.delete_upload_deferring_parts(
+                    view, info.name, key, upload_id, deadline
+                )
                 return written
             raise
-        await self._uploads.delete_upload(view, info.name, key, upload_id, deadline)
+        await self._uploads.delete_upload_deferring_parts(view, info.name, key, upload_id, deadline)
         return written
 
-    async def _relocate_parts(
+    async def _move_parts_to_current_set(
         self,
         view: SetView,
         bucket: str,
@@ -347,7 +359,7 @@ class MultipartUploader:
         """Moves parts from the key's previous erasure set to its owning set, and updates their records in
         `existing`.
         """
-        previous_set = view.previous_placement(bucket, key)
+        previous_set = view.previous_set_for_key(bucket, key)
         if previous_set is None:
             return
         limit = asyncio.Semaphore(PART_REPAIR_CONCURRENCY)
@@ -373,10 +385,10 @@ class MultipartUploader:
     async def _find_completed_object(
         self, view: SetView, bucket: str, key: str, upload_id: str, deadline: float
     ) -> Record:
-        found = await self._lookup.find_in_either_set(
+        found = await self._lookup.find_in_current_or_previous_set(
             view,
             records.catalog_key(bucket, key),
-            view.previous_placement(bucket, key),
+            view.previous_set_for_key(bucket, key),
             deadline=deadline,
         )
         record = found.record
@@ -390,7 +402,7 @@ class MultipartUploader:
 
     @staticmethod
     def _validate_parts(
-        parts: tuple[CompletedPart, ...], existing: dict[int, Record], least_bytes: int
+        parts: tuple[CompletedPart, ...], existing: dict[int, Record], min_part_bytes: int
     ) -> list[Part]:
         if not parts:
             raise InvalidPart()
@@ -412,13 +424,13 @@ class MultipartUploader:
             else:  # an empty part has no shard files to reference
                 found.append(Part(wanted.number, 0, b"", 1, record.etag, record.checksums))
         for part in found[:-1]:
-            if part.size < least_bytes:
+            if part.size < min_part_bytes:
                 raise EntityTooSmall(part=str(part.number), size=str(part.size))
         if sum(part.size for part in found) > MAX_OBJECT_BYTES:
             raise EntityTooLarge()
         return found
 
     async def abort(self, bucket: str, key: str, upload_id: str, *, deadline: float) -> None:
-        await self._uploads.find(bucket, key, upload_id, deadline)
+        await self._uploads.find_upload(bucket, key, upload_id, deadline)
         view = self._cluster.set_for_key(bucket, key)
-        await self._uploads.delete_upload(view, bucket, key, upload_id, deadline)
+        await self._uploads.delete_upload_deferring_parts(view, bucket, key, upload_id, deadline)

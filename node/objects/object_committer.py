@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from node.buckets.registry import RENEWALS, BucketRegistry, stamp_generation
+from node.buckets.registry import RENEWALS, BucketRegistry, with_bucket_generation
 from node.errors import NoSuchBucket
 from node.model.buckets import BucketInfo
 from node.model.conditions import Condition
 from node.model.versions import VERSIONING
-from node.objects.versions import PlacedKey, VersionStore
+from node.objects.versions import KeyLocation, VersionStore
 from node.protocol.record import Record
 from node.quorum.coordinator import RecordFactory, WriteCoordinator
 from node.quorum.erasure_sets import SetView
@@ -30,7 +30,7 @@ class ObjectCommitter:
         view: SetView,
         info: BucketInfo,
         key: str,
-        make: RecordFactory,
+        make_record: RecordFactory,
         *,
         shards: Mapping[int, bytes] | None = None,
         staged: frozenset[int] | None = None,
@@ -44,9 +44,9 @@ class ObjectCommitter:
             try:
                 if VERSIONING in info.settings:
                     return await self._versions.write_new_version(
-                        PlacedKey(view, info.name, key),
+                        KeyLocation(view, info.name, key),
                         info,
-                        make,
+                        make_record,
                         shards=shards,
                         staged=staged,
                         condition=condition,
@@ -55,17 +55,19 @@ class ObjectCommitter:
                 return await self._writer.write(
                     view,
                     (info.name, key),
-                    make,
+                    make_record,
                     shards=shards,
                     staged=staged,
                     condition=condition,
                     skip_absent=skip_absent,
-                    former=view.previous_placement(info.name, key) if view.is_rebalancing else None,
+                    former=view.previous_set_for_key(info.name, key)
+                    if view.is_rebalancing
+                    else None,
                     deadline=deadline,
                 )
             except NoSuchBucket:
                 if not left:
                     raise
             left -= 1
-            info = await self._buckets.refresh_generation(info, deadline=deadline)
-            make = stamp_generation(info, make)
+            info = await self._buckets.reload_stale_bucket(info, deadline=deadline)
+            make_record = with_bucket_generation(info, make_record)

@@ -21,7 +21,7 @@ from node.buckets.system_documents import DocumentConflict, DocumentStore, Syste
 from node.errors import LockContended, NoSuchVersion
 from node.limits import COMMIT_ATTEMPTS
 from node.model.listings import ListedVersion
-from node.model.object_lock_rules import ObjectLockState, initial_protection, parse_protection
+from node.model.object_lock_rules import ObjectLockState, initial_lock_state, parse_lock_state
 from node.protocol.record import Record, RecordKind
 from node.quorum.erasure_sets import SYSTEM_BUCKET
 from node.runtime.interfaces import Clock
@@ -29,31 +29,31 @@ from node.runtime.interfaces import Clock
 _PREFIX = "lock/"
 
 
-def lock_document_name(bucket: str, key: str, record: Record) -> str:
+def object_lock_document_name(bucket: str, key: str, record: Record) -> str:
     """Returns the name of the version's lock document. A null version has no id, so its time identifies it."""
     return f"{_PREFIX}{bucket}/{key}\0{record.version_id or record.mtime_ns}"
 
 
-def _effective_protection(record: Record, document: SystemDocument | None) -> ObjectLockState:
-    return parse_protection(document.data.decode()) if document else initial_protection(record)
+def _effective_lock_state(record: Record, document: SystemDocument | None) -> ObjectLockState:
+    return parse_lock_state(document.data.decode()) if document else initial_lock_state(record)
 
 
-class ObjectLock:
+class ObjectLockManager:
     """Reads, changes and enforces the retention and legal hold of versions."""
 
     def __init__(self, clock: Clock, documents: DocumentStore) -> None:
         self._clock = clock
         self._documents = documents
 
-    async def read_protection(
+    async def read_lock_state(
         self, bucket: str, key: str, record: Record, *, deadline: float
     ) -> ObjectLockState:
         document = await self._documents.read(
-            lock_document_name(bucket, key, record), deadline=deadline
+            object_lock_document_name(bucket, key, record), deadline=deadline
         )
-        return _effective_protection(record, document)
+        return _effective_lock_state(record, document)
 
-    async def find_changed_protection(
+    async def find_with_updated_lock_state(
         self, lister: KeyLister, bucket: str, versions: Sequence[ListedVersion], *, deadline: float
     ) -> list[ListedVersion]:
         """Returns those of `versions` (sorted by key) that have a lock document, using one scan."""
@@ -68,9 +68,13 @@ class ObjectLock:
                 SYSTEM_BUCKET, prefix=root.encode(), after=cursor, limit=1000, deadline=deadline
             )
             names.update(entry.key.decode() for entry in entries)
-        return [one for one in versions if lock_document_name(bucket, one.key, one.record) in names]
+        return [
+            one
+            for one in versions
+            if object_lock_document_name(bucket, one.key, one.record) in names
+        ]
 
-    async def update_protection(
+    async def update_lock_state(
         self,
         bucket: str,
         key: str,
@@ -83,9 +87,9 @@ class ObjectLock:
         """Writes the new protection, then touches the version. Raises NoSuchVersion or the error of `change`."""
         for _attempt in range(COMMIT_ATTEMPTS):
             record = await find()
-            name = lock_document_name(bucket, key, record)
+            name = object_lock_document_name(bucket, key, record)
             document = await self._documents.read(name, deadline=deadline)
-            changed = change(_effective_protection(record, document))
+            changed = change(_effective_lock_state(record, document))
             try:
                 written = await self._documents.write(
                     name,
@@ -103,18 +107,18 @@ class ObjectLock:
             return changed
         raise LockContended("too many concurrent changes of the version's retention or legal hold")
 
-    async def check_delete(
+    async def check_delete_allowed(
         self, bucket: str, key: str, record: Record, *, bypass: bool, deadline: float
     ) -> None:
         """Raises ObjectLocked if the version is locked. Call it after reading the version and before deleting it."""
         if record.kind == RecordKind.MARKER:
             return
-        protection = await self.read_protection(bucket, key, record, deadline=deadline)
+        protection = await self.read_lock_state(bucket, key, record, deadline=deadline)
         protection.check_delete(int(self._clock.now() * 1e9), bypass=bypass)
 
-    async def delete_protection(
+    async def delete_lock_state(
         self, bucket: str, key: str, record: Record, *, deadline: float
     ) -> None:
         await self._documents.delete(
-            lock_document_name(bucket, key, record), expected=None, deadline=deadline
+            object_lock_document_name(bucket, key, record), expected=None, deadline=deadline
         )

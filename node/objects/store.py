@@ -44,7 +44,7 @@ class ObjectStore(
 
     async def require_feature_level(self, level: int, *, deadline: float) -> None:
         """Raises CodedError unless every node supports the feature level."""
-        if not self.deps.cluster.supports_level(level):
+        if not self.deps.cluster.supports_feature_level(level):
             raise CodedError(
                 "InvalidRequest",
                 f"This operation requires feature level {level} on every node. Upgrade all nodes first.",
@@ -52,6 +52,6 @@ class ObjectStore(
 
     def log_access(self, bucket: str, line: Callable[[BucketInfo], str]) -> None:
         """Records a finished request. Calls `line` only if the bucket has access logging enabled."""
-        info = self.deps.buckets.get_cached(bucket)
+        info = self.deps.buckets.get_cached_even_if_stale(bucket)
         if info is not None and info.settings:
             self.access_log.record_request(info, line)

@@ -16,7 +16,12 @@ from __future__ import annotations
 from node.buckets.listing import KeyLister
 from node.buckets.registry import BucketRegistry
 from node.errors import HoldfastError, NoSuchBucket
-from node.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX, UploadRecords, split_upload_name
+from node.objects.upload_records import (
+    PART_PREFIX,
+    UPLOAD_PREFIX,
+    UploadRecords,
+    parse_upload_record_name,
+)
 from node.protocol import record as records
 from node.protocol.record import RecordKind
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
@@ -49,7 +54,7 @@ class UploadCleanupJob:
             self._after = b""
             return 0
         if not self._after:
-            self._orphans = await self._list_ids_with_parts(deadline)
+            self._orphans = await self._next_upload_ids_with_parts(deadline)
         cleared = 0
         problem: HoldfastError | None = None
         end: bytes | None = self._after
@@ -63,12 +68,12 @@ class UploadCleanupJob:
             )
             for entry in found:
                 bucket = entry.key.decode().removeprefix(UPLOAD_PREFIX).partition("/")[0]
-                key, upload_id = split_upload_name(bucket, entry.key)
+                key, upload_id = parse_upload_record_name(bucket, entry.key)
                 self._orphans.discard(upload_id)
                 try:
                     if await self._is_upload_finished(bucket, key, upload_id, deadline):
                         view = self._cluster.set_for_key(bucket, key)
-                        await self._records.delete_parts_and_upload(view, bucket, key, upload_id)
+                        await self._records.delete_parts_then_upload(view, bucket, key, upload_id)
                         cleared += 1
                 except HoldfastError as error:  # one key must not block the others
                     if self._cluster.clock.monotonic() >= deadline:
@@ -84,7 +89,7 @@ class UploadCleanupJob:
             raise problem
         return cleared
 
-    async def _list_ids_with_parts(self, deadline: float) -> set[str]:
+    async def _next_upload_ids_with_parts(self, deadline: float) -> set[str]:
         found, end = await self._lister.list_entries(
             SYSTEM_BUCKET,
             prefix=PART_PREFIX.encode(),
@@ -100,10 +105,10 @@ class UploadCleanupJob:
         self, bucket: str, key: str, upload_id: str, deadline: float
     ) -> bool:
         view = self._cluster.set_for_key(bucket, key)
-        found = await self._lookup.find_in_either_set(
+        found = await self._lookup.find_in_current_or_previous_set(
             view,
             records.catalog_key(bucket, key),
-            view.previous_placement(bucket, key),
+            view.previous_set_for_key(bucket, key),
             deadline=deadline,
         )
         record = found.record

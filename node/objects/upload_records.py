@@ -15,8 +15,8 @@ from node.buckets.encryption import get_data_key_metadata
 from node.buckets.listing import KeyLister, common_prefix, decode_entry_record
 from node.errors import HoldfastError, NoSuchUpload
 from node.limits import MAX_PARTS
-from node.model.checksums import client_checksum
-from node.model.conditions import unchanged_condition
+from node.model.checksums import client_chosen_checksum
+from node.model.conditions import build_unchanged_condition
 from node.model.listings import PartInfo, PartListing, UploadInfo, UploadListing
 from node.protocol import record as records
 from node.protocol.record import Record, RecordKind
@@ -48,16 +48,16 @@ class UploadRecords:
         self._writer = writer
         self._lister = lister
 
-    async def find(self, bucket: str, key: str, upload_id: str, deadline: float) -> Record:
+    async def find_upload(self, bucket: str, key: str, upload_id: str, deadline: float) -> Record:
         """Returns the upload's record, or raises NoSuchUpload."""
         if not _is_valid_upload_id(upload_id):
             raise NoSuchUpload(upload=upload_id)
         view = self._cluster.set_for_key(bucket, key)
         name = upload_record_name(bucket, key, upload_id)
-        found = await self._lookup.find_in_either_set(
+        found = await self._lookup.find_in_current_or_previous_set(
             view,
             records.catalog_key(SYSTEM_BUCKET, name),
-            view.previous_placement(bucket, key),
+            view.previous_set_for_key(bucket, key),
             deadline=deadline,
         )
         if found.record is None or found.record.kind != RecordKind.OBJECT:
@@ -74,7 +74,7 @@ class UploadRecords:
         deadline: float,
     ) -> None:
         """Rewrites the record of an open upload. Raises ConcurrentWrite if it was completed or aborted meanwhile."""
-        read = await self.find(bucket, key, upload_id, deadline)
+        read = await self.find_upload(bucket, key, upload_id, deadline)
         view = self._cluster.set_for_key(bucket, key)
         revised = records.replace(change(read), k=view.system_geometry.k, n=view.system_geometry.n)
         await self._writer.write(
@@ -82,8 +82,8 @@ class UploadRecords:
             (SYSTEM_BUCKET, upload_record_name(bucket, key, upload_id)),
             lambda epoch, base: records.replace(revised, epoch=epoch, base=base),
             shards=dict.fromkeys(range(view.n), b""),
-            condition=unchanged_condition(read),
-            former=view.previous_placement(bucket, key),
+            condition=build_unchanged_condition(read),
+            former=view.previous_set_for_key(bucket, key),
             deadline=deadline,
         )
 
@@ -111,25 +111,25 @@ class UploadRecords:
         return found
 
     # ---- cleanup --------------------------------------------------------------------------------
-    async def delete_upload(
+    async def delete_upload_deferring_parts(
         self, view: SetView, bucket: str, key: str, upload_id: str, deadline: float
     ) -> None:
         """Deletes the upload's record before returning, and its part records in the background."""
-        previous_set = view.previous_placement(bucket, key)
+        previous_set = view.previous_set_for_key(bucket, key)
         try:
             await self._delete_record(
                 view, previous_set, upload_record_name(bucket, key, upload_id), deadline
             )
         except BaseException:
-            self._cluster.spawn_task(self.delete_parts_and_upload(view, bucket, key, upload_id))
+            self._cluster.spawn_task(self.delete_parts_then_upload(view, bucket, key, upload_id))
             raise
         self._cluster.spawn_task(self.delete_parts(view, previous_set, upload_id))
 
-    async def delete_parts_and_upload(
+    async def delete_parts_then_upload(
         self, view: SetView, bucket: str, key: str, upload_id: str
     ) -> None:
         """Deletes the part records, then the upload's. node.objects.upload_cleanup finishes an interrupted cleanup."""
-        previous_set = view.previous_placement(bucket, key)
+        previous_set = view.previous_set_for_key(bucket, key)
         if await self.delete_parts(view, previous_set, upload_id):
             name = upload_record_name(bucket, key, upload_id)
             await self._delete_record(
@@ -153,7 +153,7 @@ class UploadRecords:
         )
         names = [part_record_name(upload_id, number) for number in existing]
         if previous_set is None and len(names) > SWEEP_CONCURRENCY:
-            left = await self._group_committer.delete_unlocked(
+            left = await self._group_committer.delete_without_locks(
                 view,
                 [(SYSTEM_BUCKET, name) for name in names],
                 deadline=self._clock.monotonic() + SWEEP_DEADLINE_S,
@@ -194,9 +194,9 @@ class UploadRecords:
             )
             for entry in live:
                 if int(decode_entry_record(entry).system.get("generation", 0)) <= generation:
-                    key, upload_id = split_upload_name(bucket, entry.key)
+                    key, upload_id = parse_upload_record_name(bucket, entry.key)
                     view = self._cluster.set_for_key(bucket, key)
-                    await self.delete_upload(view, bucket, key, upload_id, deadline)
+                    await self.delete_upload_deferring_parts(view, bucket, key, upload_id, deadline)
             if end is None:
                 return
             cursor = end
@@ -212,7 +212,7 @@ class UploadRecords:
         limit: int,
         deadline: float,
     ) -> PartListing:
-        upload = await self.find(bucket, key, upload_id, deadline)
+        upload = await self.find_upload(bucket, key, upload_id, deadline)
         existing = await self.read_part_records(upload_id, deadline, after=after, limit=limit + 1)
         numbers = sorted(existing)
         shown = numbers[:limit]
@@ -224,7 +224,7 @@ class UploadRecords:
                     size=existing[number].size,
                     etag=existing[number].etag,
                     mtime_ns=existing[number].mtime_ns,
-                    checksums=client_checksum(existing[number].checksums),
+                    checksums=client_chosen_checksum(existing[number].checksums),
                 )
                 for number in shown
             ),
@@ -261,7 +261,7 @@ class UploadRecords:
                 deadline=deadline,
             )
             for entry in live:
-                key, upload_id = split_upload_name(bucket, entry.key)
+                key, upload_id = parse_upload_record_name(bucket, entry.key)
                 rolled = common_prefix(key, prefix, delimiter)
                 if rolled is not None and (prefixes[-1:] == [rolled] or rolled == after_key):
                     continue
@@ -292,7 +292,7 @@ def upload_record_name(bucket: str, key: str, upload_id: str) -> str:
     return f"multipart/{bucket}/{key}\0{upload_id}"
 
 
-def split_upload_name(bucket: str, name: bytes) -> tuple[str, str]:
+def parse_upload_record_name(bucket: str, name: bytes) -> tuple[str, str]:
     """Returns (key, upload id)."""
     key, _, upload_id = name.decode().removeprefix(f"multipart/{bucket}/").rpartition("\0")
     return key, upload_id

@@ -25,9 +25,14 @@ from node.buckets.listing import KeyLister, decode_entry_record
 from node.errors import LockContended, PreconditionFailed
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
-from node.model.conditions import ConcurrentWrite, Condition, unchanged_condition
+from node.model.conditions import ConcurrentWrite, Condition, build_unchanged_condition
 from node.model.object_lock_rules import with_default_retention
-from node.model.replication import ReplicaOrigin, as_replica, mark_pending, replica_of
+from node.model.replication import (
+    ReplicaOrigin,
+    mark_replication_pending,
+    replica_origin_of,
+    with_replica_origin,
+)
 from node.model.versions import (
     ENABLED,
     NULL,
@@ -35,12 +40,12 @@ from node.model.versions import (
     NULL_SUFFIX,
     VERSION_PREFIX,
     VERSIONING,
-    has_id,
-    is_source_id,
-    is_version,
+    is_foreign_version_id,
+    is_object_or_delete_marker,
+    matches_version_id,
     next_version_id,
-    public_id,
     sort_key_of,
+    version_id_or_null,
 )
 from node.objects.metadata_committer import MetadataCommitter, Shards
 from node.objects.migrated_version_ids import MigratedVersionIndex
@@ -57,11 +62,11 @@ CLAIMED = "claimed"  # annotates a noncurrent version that is being promoted
 DeleteCheck = Callable[[Record, bool], Awaitable[None]]
 
 
-def is_null_sort_key(sort_key: str) -> bool:
+def is_null_version_sort_key(sort_key: str) -> bool:
     return sort_key.endswith(NULL_SUFFIX)
 
 
-def next_version_factory(
+def next_version_record_factory(
     make: RecordFactory,
     info: BucketInfo,
     key: str,
@@ -71,7 +76,7 @@ def next_version_factory(
     """Wraps `make` to build the version that follows `existing`. A tombstone becomes a delete marker."""
     enabled = info.settings.get(VERSIONING) == ENABLED
 
-    def made(epoch: bytes, base: bytes) -> Record:
+    def make_version(epoch: bytes, base: bytes) -> Record:
         record = make(epoch, base)
         if replica is None or not replica.exact:
             record = with_default_retention(record, info.settings)
@@ -84,17 +89,17 @@ def next_version_factory(
             bucket_generation=info.generation,
         )
         if replica is not None:
-            return as_replica(record, replica)
-        return mark_pending(record, info.settings, key) if enabled else record
+            return with_replica_origin(record, replica)
+        return mark_replication_pending(record, info.settings, key) if enabled else record
 
-    return made
+    return make_version
 
 
 def noncurrent_record_name(bucket: str, key: str, sort_key: str) -> str:
     return f"{VERSION_PREFIX}{bucket}/{key}\0{sort_key}"
 
 
-def split_noncurrent_name(name: str) -> tuple[str, str, str]:
+def parse_noncurrent_record_name(name: str) -> tuple[str, str, str]:
     """Splits the name of a noncurrent version into (bucket, key, sort key)."""
     path, _, sort_key = name.removeprefix(VERSION_PREFIX).rpartition("\0")
     bucket, _, key = path.partition("/")
@@ -102,7 +107,7 @@ def split_noncurrent_name(name: str) -> tuple[str, str, str]:
 
 
 @dataclass(frozen=True, slots=True)
-class PlacedKey:
+class KeyLocation:
     """A bucket and key, with the erasure set that stores them."""
 
     view: SetView
@@ -114,8 +119,8 @@ class PlacedKey:
         return records.catalog_key(self.bucket, self.key)
 
     @property
-    def previous_set(self) -> SetView | None:
-        return self.view.previous_placement(self.bucket, self.key)
+    def previous_erasure_set(self) -> SetView | None:
+        return self.view.previous_set_for_key(self.bucket, self.key)
 
 
 class VersionStore:
@@ -141,7 +146,7 @@ class VersionStore:
     # ---- writing --------------------------------------------------------------------------------
     async def write_new_version(
         self,
-        placed: PlacedKey,
+        placed: KeyLocation,
         info: BucketInfo,
         make: RecordFactory,
         *,
@@ -151,37 +156,41 @@ class VersionStore:
         deadline: float,
     ) -> Record:
         """Commits a new current version and keeps the previous one. See `WriteCoordinator.write` for the arguments."""
-        replica = replica_of(make(ep.ZERO, ep.ZERO))
+        replica = replica_origin_of(make(ep.ZERO, ep.ZERO))
         # A replica has its own version id, even if versioning has been suspended since.
         enabled = info.settings.get(VERSIONING) == ENABLED or replica is not None
         async with self._lock_key(placed, deadline):
             if replica is not None:
-                known = await self.find(placed, replica.public_id, inline=False, deadline=deadline)
+                known = await self.find(
+                    placed, replica.version_id_or_null, inline=False, deadline=deadline
+                )
                 if known is not None and known.record is not None:
                     return known.record
             for _attempt in range(COMMIT_ATTEMPTS):
-                found = await self._find_in_owning_set(placed, deadline)
+                found = await self._find_and_move_to_current_set(placed, deadline)
                 existing = found.record
-                if existing is not None and not is_version(existing):
+                if existing is not None and not is_object_or_delete_marker(existing):
                     existing = None
                 if condition is not None:
                     condition(existing)
-                made = next_version_factory(make, info, placed.key, existing, replica)
+                make_version = next_version_record_factory(
+                    make, info, placed.key, existing, replica
+                )
                 if replica is not None and existing and sort_key_of(existing) < replica.version_id:
-                    return await self._store_older_replica(
-                        placed, made, replica, shards, staged, deadline
+                    return await self._store_replica_as_noncurrent(
+                        placed, make_version, replica, shards, staged, deadline
                     )
                 if existing is not None and (enabled or existing.version_id):
-                    await self._save_noncurrent(placed, found, deadline)
+                    await self._save_as_noncurrent(placed, found, deadline)
                 try:
                     written = await self._writer.write(
                         placed.view,
                         (placed.bucket, placed.key),
-                        made,
+                        make_version,
                         shards=shards,
                         staged=staged,
-                        condition=unchanged_condition(existing),
-                        former=placed.previous_set,
+                        condition=build_unchanged_condition(existing),
+                        former=placed.previous_erasure_set,
                         deadline=deadline,
                     )
                 except ConcurrentWrite:
@@ -192,10 +201,10 @@ class VersionStore:
                 return written
         raise LockContended("too many concurrent writes to the key")
 
-    async def _store_older_replica(
+    async def _store_replica_as_noncurrent(
         self,
-        placed: PlacedKey,
-        made: RecordFactory,
+        placed: KeyLocation,
+        make_version: RecordFactory,
         replica: ReplicaOrigin,
         shards: Mapping[int, bytes] | None,
         staged: Collection[int] | None,
@@ -203,11 +212,11 @@ class VersionStore:
     ) -> Record:
         written = await self._writer.write(
             placed.view,
-            records.split_catalog_key(_noncurrent_key(placed, replica.version_id)),
-            lambda epoch, base: records.replace(made(epoch, base), bucket_generation=0),
+            records.split_catalog_key(_noncurrent_catalog_key(placed, replica.version_id)),
+            lambda epoch, base: records.replace(make_version(epoch, base), bucket_generation=0),
             shards=shards,
             staged=staged,
-            former=placed.previous_set,
+            former=placed.previous_erasure_set,
             deadline=deadline,
         )
         assert written is not None
@@ -215,7 +224,7 @@ class VersionStore:
 
     async def rewrite_version(
         self,
-        placed: PlacedKey,
+        placed: KeyLocation,
         old: Record,
         make: Callable[[bytes, bytes, Record], Record],
         *,
@@ -228,27 +237,32 @@ class VersionStore:
         The version exists throughout. Raises PreconditionFailed if it was deleted or overwritten meanwhile.
         """
         async with self._lock_key(placed, deadline):
-            found = await self._find_in_owning_set(placed, deadline)
-            if not is_version(found.record) or public_id(found.record) != public_id(old):
+            found = await self._find_and_move_to_current_set(placed, deadline)
+            if not is_object_or_delete_marker(found.record) or version_id_or_null(
+                found.record
+            ) != version_id_or_null(old):
                 name = (
                     SYSTEM_BUCKET,
                     noncurrent_record_name(placed.bucket, placed.key, sort_key_of(old)),
                 )
-                found = await self._find_in_owning_set(placed, deadline, name)
+                found = await self._find_and_move_to_current_set(placed, deadline, name)
             stored = found.record
-            if not is_version(stored) or (stored.mtime_ns, stored.etag) != (old.mtime_ns, old.etag):
+            if not is_object_or_delete_marker(stored) or (stored.mtime_ns, stored.etag) != (
+                old.mtime_ns,
+                old.etag,
+            ):
                 raise PreconditionFailed()
             try:
                 if found.key != placed.catalog_key:
-                    await self.cancel_promotion(placed, stored, deadline=deadline)
+                    await self.cancel_promotion_to_current(placed, stored, deadline=deadline)
                 written = await self._writer.write(
                     placed.view,
                     records.split_catalog_key(found.key),
                     lambda epoch, base: make(epoch, base, stored),
                     shards=shards,
                     staged=staged,
-                    condition=unchanged_condition(stored),
-                    former=placed.previous_set,
+                    condition=build_unchanged_condition(stored),
+                    former=placed.previous_erasure_set,
                     deadline=deadline,
                 )
             except ConcurrentWrite:
@@ -258,7 +272,7 @@ class VersionStore:
 
     async def delete(
         self,
-        placed: PlacedKey,
+        placed: KeyLocation,
         info: BucketInfo,
         version_id: str,
         check: DeleteCheck,
@@ -272,8 +286,10 @@ class VersionStore:
         looked_again = False
         async with self._lock_key(placed, deadline):
             for _attempt in range(COMMIT_ATTEMPTS):
-                existing = (await self._find_in_owning_set(placed, deadline)).record
-                current = is_version(existing) and has_id(existing, version_id)
+                existing = (await self._find_and_move_to_current_set(placed, deadline)).record
+                current = is_object_or_delete_marker(existing) and matches_version_id(
+                    existing, version_id
+                )
                 kept = await self._find_noncurrent(placed, version_id, deadline=deadline)
                 version = existing if current else kept.record if kept is not None else None
                 if version is None and looked_again:
@@ -284,10 +300,10 @@ class VersionStore:
                 await check(version, current)
                 try:
                     if not current:
-                        await self.cancel_promotion(placed, version, deadline=deadline)
+                        await self.cancel_promotion_to_current(placed, version, deadline=deadline)
                     if kept is not None:
                         await self._delete_record(
-                            placed, kept.key, deadline, unchanged_condition(kept.record)
+                            placed, kept.key, deadline, build_unchanged_condition(kept.record)
                         )
                     if current:
                         await self._promote_noncurrent(placed, info, version, deadline)
@@ -297,20 +313,20 @@ class VersionStore:
         raise LockContended("too many concurrent writes to the key")
 
     @asynccontextmanager
-    async def _lock_key(self, placed: PlacedKey, deadline: float) -> AsyncIterator[None]:
+    async def _lock_key(self, placed: KeyLocation, deadline: float) -> AsyncIterator[None]:
         """Serializes the multi-step changes of a key's versions.
 
         Without the lock no data is lost, but a version that is deleted during an overwrite could reappear.
         """
         resource = f"versions:{placed.bucket}/{placed.key}"
-        held = await self._writer.locks.acquire_queued(resource, "object", deadline=deadline)
+        held = await self._writer.locks.wait_for_lock(resource, "object", deadline=deadline)
         try:
             yield
         finally:
             held.release()
 
     async def _promote_noncurrent(
-        self, placed: PlacedKey, info: BucketInfo, existing: Record, deadline: float
+        self, placed: KeyLocation, info: BucketInfo, existing: Record, deadline: float
     ) -> None:
         """Replaces `existing` with the newest noncurrent version or a tombstone. Raises ConcurrentWrite."""
         name = (placed.bucket, placed.key)
@@ -321,50 +337,57 @@ class VersionStore:
                 placed.view,
                 name,
                 lambda epoch, base: records.new_tombstone(epoch, base, now_ns, info.generation),
-                condition=unchanged_condition(existing),
-                former=placed.previous_set,
+                condition=build_unchanged_condition(existing),
+                former=placed.previous_erasure_set,
                 deadline=deadline,
             )
             return
         assert older.record is not None
         claim = {**older.record.system, CLAIMED: ""}
         kept = await self._clone_record(
-            placed, older, older.key, unchanged_condition(older.record), deadline, system=claim
+            placed,
+            older,
+            older.key,
+            build_unchanged_condition(older.record),
+            deadline,
+            system=claim,
         )
         system = {name: text for name, text in claim.items() if name != CLAIMED}
         await self._clone_record(
             placed,
             older,
             placed.catalog_key,
-            unchanged_condition(existing),
+            build_unchanged_condition(existing),
             deadline,
             system=system,
             bucket_generation=info.generation,
         )
         with suppress(ConcurrentWrite):  # a newer write has made it noncurrent again
-            await self._delete_record(placed, older.key, deadline, unchanged_condition(kept))
+            await self._delete_record(placed, older.key, deadline, build_unchanged_condition(kept))
 
-    async def cancel_promotion(self, placed: PlacedKey, kept: Record, *, deadline: float) -> None:
+    async def cancel_promotion_to_current(
+        self, placed: KeyLocation, kept: Record, *, deadline: float
+    ) -> None:
         """Cancels a promotion of a noncurrent version before it is changed or deleted. Raises ConcurrentWrite."""
         if CLAIMED not in kept.system:
             return
-        found = await self._find_in_owning_set(placed, deadline)
-        if not is_version(found.record):
+        found = await self._find_and_move_to_current_set(placed, deadline)
+        if not is_object_or_delete_marker(found.record):
             return
-        if public_id(found.record) == public_id(kept):
+        if version_id_or_null(found.record) == version_id_or_null(kept):
             raise ConcurrentWrite()
         await self._clone_record(
             placed,
             found,
             placed.catalog_key,
-            unchanged_condition(found.record),
+            build_unchanged_condition(found.record),
             deadline,
             bucket_generation=found.record.bucket_generation,
         )
 
     async def _clone_record(
         self,
-        placed: PlacedKey,
+        placed: KeyLocation,
         found: LookupResult,
         key: bytes,
         condition: Condition | None,
@@ -390,7 +413,7 @@ class VersionStore:
                 ),
                 shards=shards,
                 condition=condition,
-                former=placed.previous_set,
+                former=placed.previous_erasure_set,
                 deadline=deadline,
             )
             assert written is not None
@@ -398,19 +421,19 @@ class VersionStore:
 
         return await self._metadata_committer.commit(found, key, commit, deadline=deadline)
 
-    async def _find_in_owning_set(
-        self, placed: PlacedKey, deadline: float, name: tuple[str, str] | None = None
+    async def _find_and_move_to_current_set(
+        self, placed: KeyLocation, deadline: float, name: tuple[str, str] | None = None
     ) -> LookupResult:
         """Returns the key's record, or the record `name`, with inline shards, after moving it to the owning set."""
         name = name or (placed.bucket, placed.key)
-        key, previous_set = records.catalog_key(*name), placed.previous_set
-        found = await self._lookup.find_in_either_set(
+        key, previous_set = records.catalog_key(*name), placed.previous_erasure_set
+        found = await self._lookup.find_in_current_or_previous_set(
             placed.view, key, previous_set, inline=True, deadline=deadline
         )
         if (
             previous_set is None
             or found.view.index == placed.view.index
-            or not is_version(found.record)
+            or not is_object_or_delete_marker(found.record)
         ):
             return found
         placed_by = (placed.bucket, placed.key)
@@ -419,17 +442,21 @@ class VersionStore:
         )
         return await self._lookup.find(placed.view, key, inline=True, deadline=deadline)
 
-    async def _save_noncurrent(
-        self, placed: PlacedKey, found: LookupResult, deadline: float
+    async def _save_as_noncurrent(
+        self, placed: KeyLocation, found: LookupResult, deadline: float
     ) -> None:
         """Saves the current version as a noncurrent record. Idempotent."""
         assert found.record is not None
         await self._clone_record(
-            placed, found, _noncurrent_key(placed, sort_key_of(found.record)), None, deadline
+            placed,
+            found,
+            _noncurrent_catalog_key(placed, sort_key_of(found.record)),
+            None,
+            deadline,
         )
 
     async def _delete_record(
-        self, placed: PlacedKey, key: bytes, deadline: float, condition: Condition | None = None
+        self, placed: KeyLocation, key: bytes, deadline: float, condition: Condition | None = None
     ) -> None:
         now_ns = int(self._clock.now() * 1e9)
         await self._writer.write(
@@ -438,11 +465,11 @@ class VersionStore:
             lambda epoch, base: records.new_tombstone(epoch, base, now_ns, 0),
             condition=condition,
             skip_absent=True,
-            former=placed.previous_set,
+            former=placed.previous_erasure_set,
             deadline=deadline,
         )
 
-    async def _delete_null_version(self, placed: PlacedKey, deadline: float) -> None:
+    async def _delete_null_version(self, placed: KeyLocation, deadline: float) -> None:
         """Deletes the noncurrent null version, which a new null version replaces."""
         key = await self._find_null_version_key(placed, deadline)
         if key is not None:
@@ -450,19 +477,19 @@ class VersionStore:
 
     # ---- reading --------------------------------------------------------------------------------
     async def find(
-        self, placed: PlacedKey, version_id: str, *, inline: bool, deadline: float
+        self, placed: KeyLocation, version_id: str, *, inline: bool, deadline: float
     ) -> LookupResult | None:
         """Returns the current or noncurrent version with this id, or None."""
         for _pass in range(2):
-            found = await self._lookup.find_in_either_set(
+            found = await self._lookup.find_in_current_or_previous_set(
                 placed.view,
                 placed.catalog_key,
-                placed.previous_set,
+                placed.previous_erasure_set,
                 inline=inline,
                 deadline=deadline,
             )
             existing = found.record
-            if is_version(existing) and has_id(existing, version_id):
+            if is_object_or_delete_marker(existing) and matches_version_id(existing, version_id):
                 return found
             kept = await self._find_noncurrent(placed, version_id, inline=inline, deadline=deadline)
             if kept is not None:
@@ -470,51 +497,57 @@ class VersionStore:
         return None  # two passes rule out a move between current and noncurrent
 
     async def _find_noncurrent(
-        self, placed: PlacedKey, version_id: str, *, inline: bool = False, deadline: float
+        self, placed: KeyLocation, version_id: str, *, inline: bool = False, deadline: float
     ) -> LookupResult | None:
-        if is_source_id(version_id):
-            return await self._find_by_source_id(placed, version_id, inline, deadline)
-        key: bytes | None = _noncurrent_key(placed, version_id)
+        if is_foreign_version_id(version_id):
+            return await self._find_by_migration_source_id(placed, version_id, inline, deadline)
+        key: bytes | None = _noncurrent_catalog_key(placed, version_id)
         if version_id == NULL:
             key = await self._find_null_version_key(placed, deadline)
         if key is None:
             return None
-        found = await self._lookup.find_in_either_set(
-            placed.view, key, placed.previous_set, inline=inline, deadline=deadline
+        found = await self._lookup.find_in_current_or_previous_set(
+            placed.view, key, placed.previous_erasure_set, inline=inline, deadline=deadline
         )
-        return found if is_version(found.record) else None
+        return found if is_object_or_delete_marker(found.record) else None
 
-    async def _find_by_source_id(
-        self, placed: PlacedKey, source_id: str, inline: bool, deadline: float
+    async def _find_by_migration_source_id(
+        self, placed: KeyLocation, source_id: str, inline: bool, deadline: float
     ) -> LookupResult | None:
         async def at(sort_key: str | None) -> LookupResult | None:
             found = sort_key and await self._find_noncurrent(
                 placed, sort_key, inline=inline, deadline=deadline
             )
-            return found if found and found.record and has_id(found.record, source_id) else None
+            return (
+                found
+                if found and found.record and matches_version_id(found.record, source_id)
+                else None
+            )
 
         prefix = noncurrent_record_name(placed.bucket, placed.key, "")
         return await at(self._source_ids.get_cached_sort_key(prefix, source_id)) or await at(
             await self._source_ids.find_sort_key(prefix, source_id, deadline=deadline)
         )
 
-    async def _find_null_version_key(self, placed: PlacedKey, deadline: float) -> bytes | None:
+    async def _find_null_version_key(self, placed: KeyLocation, deadline: float) -> bytes | None:
         async for name, _record in self._list_noncurrent(placed, deadline=deadline):
             if name.endswith(NULL_SUFFIX):
                 return records.catalog_key(SYSTEM_BUCKET, name)
         return None
 
     async def _find_newest_noncurrent(
-        self, placed: PlacedKey, deadline: float
+        self, placed: KeyLocation, deadline: float
     ) -> LookupResult | None:
         async for name, _record in self._list_noncurrent(placed, deadline=deadline, page=1):
-            found = await self._find_in_owning_set(placed, deadline, (SYSTEM_BUCKET, name))
-            if is_version(found.record):
+            found = await self._find_and_move_to_current_set(
+                placed, deadline, (SYSTEM_BUCKET, name)
+            )
+            if is_object_or_delete_marker(found.record):
                 return found
         return None
 
     async def _list_noncurrent(
-        self, placed: PlacedKey, *, deadline: float, page: int = 1000
+        self, placed: KeyLocation, *, deadline: float, page: int = 1000
     ) -> AsyncIterator[tuple[str, Record]]:
         """Yields (name, record) for each noncurrent version of a key, newest first."""
         prefix = noncurrent_record_name(placed.bucket, placed.key, "")
@@ -524,7 +557,7 @@ class VersionStore:
             yield entry.key.decode(), decode_entry_record(entry)
 
 
-def _noncurrent_key(placed: PlacedKey, sort_key: str) -> bytes:
+def _noncurrent_catalog_key(placed: KeyLocation, sort_key: str) -> bytes:
     return records.catalog_key(
         SYSTEM_BUCKET, noncurrent_record_name(placed.bucket, placed.key, sort_key)
     )

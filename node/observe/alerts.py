@@ -34,7 +34,7 @@ class AlertRule(NamedTuple):
 
 
 @cache
-def load_rules() -> tuple[AlertRule, ...]:
+def load_alert_rules() -> tuple[AlertRule, ...]:
     document = msgspec.yaml.decode((Path(__file__).with_name("static") / "alerts.yml").read_bytes())
     return tuple(
         AlertRule(
@@ -71,7 +71,7 @@ class RuleEvaluator:
 
     def __init__(self, instance: str) -> None:
         self._instance = instance
-        self._rules = load_rules()
+        self._rules = load_alert_rules()
         self._since: dict[tuple[AlertRule, Labels], float] = {}
         reads = [each for rule in self._rules for each in rule.query.lookback_s.items()]
         self.metric_names = {name for name, _ in reads}
@@ -109,7 +109,7 @@ class AlertMonitor:
         self._evaluator = RuleEvaluator(instance)
         self._evaluated_at = float("-inf")
 
-    def run_once(self, time: Callable[[], float]) -> None:
+    def evaluate_if_due(self, time: Callable[[], float]) -> None:
         """Evaluates the rules if that is due. `time` returns the wall clock time according to the other nodes."""
         now, evaluator = self._clock.monotonic(), self._evaluator
         if now - self._evaluated_at < EVALUATION_INTERVAL_S:

@@ -54,20 +54,22 @@ current_record: contextvars.ContextVar[AuditRecord | None] = contextvars.Context
 )
 
 
-def set_caller(arn: str, access_key: str) -> None:
+def record_caller(arn: str, access_key: str) -> None:
     if (entry := current_record.get()) is not None:
         entry.who, entry.key = arn, access_key
 
 
-def set_action(action: str, given: Mapping[str, object] | None = None) -> None:
+def record_action(action: str, parameters: Mapping[str, object] | None = None) -> None:
     """Records the policy action of the current request, and the parameters that name its target."""
     if (entry := current_record.get()) is not None:
         entry.action = action
-        if given:
-            entry.on = {name: str(given[name]) for name in _TARGET_PARAMETERS if given.get(name)}
+        if parameters:
+            entry.on = {
+                name: str(parameters[name]) for name in _TARGET_PARAMETERS if parameters.get(name)
+            }
 
 
-def set_result(request_id: str, status: int, *, error: str = "", sent_bytes: int = 0) -> None:
+def record_result(request_id: str, status: int, *, error: str = "", sent_bytes: int = 0) -> None:
     if (entry := current_record.get()) is not None:
         entry.id, entry.status = request_id, status
         entry.error, entry.sent_bytes = error, sent_bytes

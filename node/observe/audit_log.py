@@ -77,7 +77,7 @@ class AuditOutbox:
         self._written += len(data)
         self.waiting_bytes += len(data)
 
-    def read_oldest(self) -> bytes:
+    def read_oldest_segment(self) -> bytes:
         """Closes the oldest segment and returns its complete lines, or b"" if there is no segment."""
         oldest = next(iter(self.list_segments()), None)
         if oldest is None:
@@ -87,7 +87,7 @@ class AuditOutbox:
         data = oldest.read_bytes()
         return data[: data.rfind(b"\n") + 1] or b"\n"
 
-    def delete_oldest(self) -> None:
+    def delete_oldest_segment(self) -> None:
         oldest = self.list_segments()[0]
         self.waiting_bytes -= oldest.stat().st_size
         oldest.unlink()
@@ -217,10 +217,10 @@ class AuditLog:
     async def _flush(self) -> None:
         """Writes the buffered lines. The write is shielded from cancellation, so that no line is stored twice."""
         if self._storing is None or self._storing.done():
-            self._storing = asyncio.ensure_future(self._write_buffered())
+            self._storing = asyncio.ensure_future(self._write_buffered_lines())
         await asyncio.shield(self._storing)
 
-    async def _write_buffered(self) -> None:
+    async def _write_buffered_lines(self) -> None:
         lines = self._lines
         if not lines:
             return
@@ -230,11 +230,11 @@ class AuditLog:
             await self._run_in_thread(lambda: self._storage.append(data))
         except OSError as error:
             self._lines = lines + self._lines
-            self._log_problem(f"cannot store lines: {error}")
+            self._log_problem_change(f"cannot store lines: {error}")
             return
         self._size_bytes -= len(data)
         if self._send is None:
-            self._log_problem("")
+            self._log_problem_change("")
 
     async def _deliver_loop(self) -> None:
         storage, send = self._storage, self._send
@@ -244,16 +244,16 @@ class AuditLog:
         while True:
             self._observer.set_backlog_bytes(storage.waiting_bytes)
             try:
-                data = await self._run_in_thread(storage.read_oldest)
+                data = await self._run_in_thread(storage.read_oldest_segment)
                 if data:
                     async with asyncio.timeout(AUDIT_SEND_TIMEOUT_S):
                         await send(data)
-                    await self._run_in_thread(storage.delete_oldest)
+                    await self._run_in_thread(storage.delete_oldest_segment)
             except (Unavailable, TimeoutError, OSError) as error:
-                self._log_problem(f"cannot deliver lines: {error or 'timed out'}")
+                self._log_problem_change(f"cannot deliver lines: {error or 'timed out'}")
                 backoff_s = min(2 * backoff_s, MAX_AUDIT_BACKOFF_S)
             else:
-                self._log_problem("")
+                self._log_problem_change("")
                 backoff_s = AUDIT_BACKOFF_S
                 if data:
                     continue
@@ -262,7 +262,7 @@ class AuditLog:
     async def _run_in_thread(self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
-    def _log_problem(self, problem: str) -> None:
+    def _log_problem_change(self, problem: str) -> None:
         if problem and not self._problem:
             self._log.warning("audit log blocked", reason=problem)
         elif self._problem and not problem:

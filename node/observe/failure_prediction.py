@@ -85,39 +85,39 @@ class FailurePredictor:
         self.members: dict[str, HealthStats] = {}
         self._closes_at: float | None = None
 
-    def get_member(self, name: str) -> HealthStats:
+    def get_or_create_stats(self, name: str) -> HealthStats:
         found = self.members.get(name)
         if found is None:
             found = self.members[name] = HealthStats()
         return found
 
     def record_latency(self, name: str, seconds: float, now: float) -> None:
-        member = self.get_member(name)
+        member = self.get_or_create_stats(name)
         member.total += math.log2(max(seconds, FASTEST_S))
         member.count += 1
         if self._closes_at is None:
             self._closes_at = now + WINDOW_S
         elif now >= self._closes_at:
             self._closes_at = now + WINDOW_S
-            self.close_window()
+            self.end_sampling_window()
 
     def record_error(self, name: str, weight: float = 1.0) -> None:
-        member = self.get_member(name)
+        member = self.get_or_create_stats(name)
         member.errors += weight
-        _update_rating(member)
+        _update_avoidance_and_prediction(member)
 
     def set_out_of_service(self, name: str, out: bool) -> None:
         """Records whether the member is out of service. Each transition to out of service counts as an error."""
-        member = self.get_member(name)
+        member = self.get_or_create_stats(name)
         if out and member.out is False:
             member.errors += 1.0
         member.out = out
-        _update_rating(member)
+        _update_avoidance_and_prediction(member)
 
     def set_smart_warning(self, name: str, warned: bool) -> None:
-        member = self.get_member(name)
+        member = self.get_or_create_stats(name)
         member.warned = warned
-        _update_rating(member)
+        _update_avoidance_and_prediction(member)
 
     def list_warnings(self) -> list[str]:
         """Returns warnings about failing and avoided members, except those that are out of service."""
@@ -129,7 +129,7 @@ class FailurePredictor:
                 notices.append(f"{name} is being avoided: {member.reason}")
         return notices
 
-    def close_window(self) -> None:
+    def end_sampling_window(self) -> None:
         """Updates the statistics at the end of a window. Public so that recorded traces can be replayed."""
         measured = {n: m.total / m.count for n, m in self.members.items() if m.count}
         middle = statistics.median(measured.values()) if len(measured) > 2 else 0.0
@@ -138,7 +138,7 @@ class FailurePredictor:
             member.errors *= decay
             if name in measured:
                 _update_latency_stats(member, measured[name] - middle)
-            _update_rating(member)
+            _update_avoidance_and_prediction(member)
 
 
 def _update_latency_stats(member: HealthStats, distance: float) -> None:
@@ -156,7 +156,7 @@ def _update_latency_stats(member: HealthStats, distance: float) -> None:
     member.drift = min(member.drift, 2 * DRIFT_ALARM)  # capped so that the alarm can clear
 
 
-def _update_rating(member: HealthStats) -> None:
+def _update_avoidance_and_prediction(member: HealthStats) -> None:
     ease = {step: HYSTERESIS if member.step >= step else 1.0 for step in AvoidanceLevel}
     if member.out:
         member.step = AvoidanceLevel.OUT

@@ -83,12 +83,12 @@ def evaluate_sets(
 
 
 def _evaluate_set(
-    snapshot: ClusterSnapshot, shape: SetLayout, without: Collection[str]
+    snapshot: ClusterSnapshot, shape: SetLayout, offline_nodes: Collection[str]
 ) -> SetHealth:
     online = sum(
         max(0, count - snapshot.offline.get((node, shape.index), 0))
         for node, count in shape.drives.items()
-        if node in snapshot.alive and node not in without
+        if node in snapshot.alive and node not in offline_nodes
     )
     return SetHealth(
         index=shape.index,
@@ -98,7 +98,9 @@ def _evaluate_set(
     )
 
 
-def lock_tolerance(snapshot: ClusterSnapshot, *, without: Collection[str] = ()) -> int:
+def tolerated_lock_server_failures(
+    snapshot: ClusterSnapshot, *, without: Collection[str] = ()
+) -> int:
     """Returns how many more lock servers may fail. The result is negative if the quorum is lost."""
     servers = snapshot.nodes if snapshot.lock_nodes is None else snapshot.lock_nodes
     serving = len(snapshot.alive.difference(without).intersection(servers))
@@ -118,26 +120,28 @@ class HealthChecks:
         """Always succeeds, because a restart would fix none of the problems that the other checks report."""
         return True, {"status": "live", "node": self._snapshot().me}
 
-    def check_ready(self) -> HealthResult:
+    def check_read_ready(self) -> HealthResult:
         snapshot = self._snapshot()
         return _build_result(
-            "ready", snapshot, _local_problems(snapshot) + _read_quorum_problems(snapshot)
+            "ready", snapshot, _local_readiness_problems(snapshot) + _read_quorum_problems(snapshot)
         )
 
     def check_write_ready(self) -> HealthResult:
         snapshot = self._snapshot()
         return _build_result(
-            "ready", snapshot, _local_problems(snapshot) + _write_quorum_problems(snapshot, ())
+            "ready",
+            snapshot,
+            _local_readiness_problems(snapshot) + _write_quorum_problems(snapshot, ()),
         )
 
-    def check_cluster(self, maintenance: bool) -> HealthResult:
+    def check_cluster_write_quorum(self, maintenance: bool) -> HealthResult:
         """Checks that every erasure set has a write quorum; with `maintenance`, that it would without this node."""
         snapshot = self._snapshot()
-        without = (snapshot.me,) if maintenance else ()
-        reasons = _bootstrap_problems(snapshot) + _write_quorum_problems(snapshot, without)
-        return _build_result("healthy", snapshot, reasons, without)
+        offline_nodes = (snapshot.me,) if maintenance else ()
+        reasons = _bootstrap_problems(snapshot) + _write_quorum_problems(snapshot, offline_nodes)
+        return _build_result("healthy", snapshot, reasons, offline_nodes)
 
-    def check_cluster_read(self) -> HealthResult:
+    def check_cluster_read_quorum(self) -> HealthResult:
         snapshot = self._snapshot()
         return _build_result(
             "healthy", snapshot, _bootstrap_problems(snapshot) + _read_quorum_problems(snapshot)
@@ -151,7 +155,7 @@ def _bootstrap_problems(snapshot: ClusterSnapshot) -> list[str]:
     )
 
 
-def _local_problems(snapshot: ClusterSnapshot) -> list[str]:
+def _local_readiness_problems(snapshot: ClusterSnapshot) -> list[str]:
     reasons = (
         [snapshot.not_ready_reason] if snapshot.not_ready_reason else _bootstrap_problems(snapshot)
     )
@@ -168,23 +172,26 @@ def _read_quorum_problems(snapshot: ClusterSnapshot) -> list[str]:
     ]
 
 
-def _write_quorum_problems(snapshot: ClusterSnapshot, without: Collection[str]) -> list[str]:
+def _write_quorum_problems(snapshot: ClusterSnapshot, offline_nodes: Collection[str]) -> list[str]:
     reasons = [
         f"set {health.index} needs {-health.write_tolerance} more drives for writes"
-        for health in evaluate_sets(snapshot, without=without)
+        for health in evaluate_sets(snapshot, without=offline_nodes)
         if health.write_tolerance < 0
     ]
-    locks = lock_tolerance(snapshot, without=without)
+    locks = tolerated_lock_server_failures(snapshot, without=offline_nodes)
     if locks < 0 and snapshot.sets:
         reasons.append(f"{-locks} lock servers are missing for a quorum")
     return reasons
 
 
 def _build_result(
-    fine: str, snapshot: ClusterSnapshot, reasons: list[str], without: Collection[str] = ()
+    healthy_status: str,
+    snapshot: ClusterSnapshot,
+    reasons: list[str],
+    offline_nodes: Collection[str] = (),
 ) -> HealthResult:
     return not reasons, {
-        "status": fine if not reasons else f"not {fine}",
+        "status": healthy_status if not reasons else f"not {healthy_status}",
         "node": snapshot.me,
         "reasons": reasons,
         "nodes": {"listed": len(snapshot.nodes), "alive": len(snapshot.alive)},
@@ -195,6 +202,6 @@ def _build_result(
                 "read_tolerance": health.read_tolerance,
                 "write_tolerance": health.write_tolerance,
             }
-            for health in evaluate_sets(snapshot, without=without)
+            for health in evaluate_sets(snapshot, without=offline_nodes)
         ],
     }

@@ -103,7 +103,7 @@ class MetricFamily(Collector, Generic[C]):
             found = self._cells.setdefault(values, self._create_cell())
         return found
 
-    def cells(self) -> Iterable[tuple[tuple[str, ...], C]]:
+    def cells_by_labels(self) -> Iterable[tuple[tuple[str, ...], C]]:
         return tuple(self._cells.items())
 
     def describe(self) -> Iterable[Metric]:
@@ -121,7 +121,7 @@ class _ValueFamily(MetricFamily[ValueCell]):
 
     def collect(self) -> Iterable[Metric]:
         family = self.exposition(self.name, self.documentation, labels=self.labels)
-        for values, cell in self.cells():
+        for values, cell in self.cells_by_labels():
             family.add_metric(values, cell.value)
         yield family
 
@@ -183,6 +183,6 @@ class HistogramFamily(MetricFamily[HistogramCell]):
 
     def collect(self) -> Iterable[Metric]:
         family = HistogramMetricFamily(self.name, self.documentation, labels=self.labels)
-        for values, cell in self.cells():
+        for values, cell in self.cells_by_labels():
             family.add_metric(values, cell.cumulative_counts(), cell.sum)
         yield family

@@ -42,7 +42,7 @@ class HistoryPage(msgspec.Struct, array_like=True, frozen=True):
     steps: tuple[IntervalStats, ...]
 
 
-class _Totals(NamedTuple):
+class _CounterTotals(NamedTuple):
     """Counter values since the node started."""
 
     requests: int
@@ -53,20 +53,22 @@ class _Totals(NamedTuple):
     syncs: tuple[int, ...]
 
 
-def _read_totals(metrics: Metrics) -> _Totals:
-    requests = [(status, cell.value) for (_, status), cell in metrics.requests.completed.cells()]
-    return _Totals(
+def _read_totals(metrics: Metrics) -> _CounterTotals:
+    requests = [
+        (status, cell.value) for (_, status), cell in metrics.requests.completed.cells_by_labels()
+    ]
+    return _CounterTotals(
         int(sum(count for _, count in requests)),
         int(sum(count for status, count in requests if status.startswith("5"))),
         int(metrics.requests.received_bytes.cell().value),
         int(metrics.requests.sent_bytes.cell().value),
-        _sum_buckets(metrics.requests.first_byte_seconds, len(REQUEST_BOUNDS_S)),
-        _sum_buckets(metrics.drives.sync_seconds, len(CALL_BOUNDS_S)),
+        _sum_histogram_buckets(metrics.requests.first_byte_seconds, len(REQUEST_BOUNDS_S)),
+        _sum_histogram_buckets(metrics.drives.sync_seconds, len(CALL_BOUNDS_S)),
     )
 
 
-def _sum_buckets(family: HistogramFamily, bounds: int) -> tuple[int, ...]:
-    rows = [cell.counts for _, cell in family.cells()]
+def _sum_histogram_buckets(family: HistogramFamily, bounds: int) -> tuple[int, ...]:
+    rows = [cell.counts for _, cell in family.cells_by_labels()]
     return tuple(map(sum, zip(*rows, strict=True))) if rows else (0,) * (bounds + 1)
 
 
@@ -82,9 +84,11 @@ class _IntervalSeries:
         self.steps: deque[IntervalStats] = deque(maxlen=kept)
         self._number: int | None = None  # index of the current interval
         self._began = 0.0
-        self._before: _Totals | None = None
+        self._before: _CounterTotals | None = None
 
-    def run_once(self, now: float, now_s: float, totals: Callable[[], _Totals]) -> None:
+    def close_finished_interval(
+        self, now: float, now_s: float, totals: Callable[[], _CounterTotals]
+    ) -> None:
         number = int(now_s // self.step_s)
         if number == self._number:
             return
@@ -97,7 +101,7 @@ class _IntervalSeries:
         self._number, self._began, self._before = number, now, after
 
     def _build_interval(
-        self, at_s: int, seconds: float, before: _Totals, after: _Totals
+        self, at_s: int, seconds: float, before: _CounterTotals, after: _CounterTotals
     ) -> IntervalStats:
         return IntervalStats(
             at_s,
@@ -118,11 +122,11 @@ class MetricsHistory:
         self._fine = _IntervalSeries(HISTORY_FINE_S, HISTORY_MINUTES * 60 // HISTORY_FINE_S)
         self._coarse = _IntervalSeries(HISTORY_COARSE_S, HISTORY_HOURS * 3600 // HISTORY_COARSE_S)
 
-    def run_once(self) -> None:
+    def close_finished_intervals(self) -> None:
         """Closes finished intervals. Call it several times per fine interval."""
         now, now_s = self._clock.monotonic(), self._clock.now()
         for track in (self._fine, self._coarse):
-            track.run_once(now, now_s, lambda: _read_totals(self._metrics))
+            track.close_finished_interval(now, now_s, lambda: _read_totals(self._metrics))
 
     def get_page(self, *, coarse: bool) -> HistoryPage:
         track = self._coarse if coarse else self._fine

@@ -12,7 +12,7 @@ import re
 from collections import deque
 from collections.abc import Callable
 
-from node.observe.samples import LONG_S, Labels, SampleWindow, Vector, quantile
+from node.observe.samples import LONG_S, Labels, SampleWindow, Vector, histogram_quantile
 
 Value = float | Vector
 Expression = Callable[[SampleWindow], Value]
@@ -50,7 +50,7 @@ class PromQuery:
     def __init__(self, text: str) -> None:
         self.lookback_s: dict[str, float] = {}
         self._tokens = deque([*_TOKEN.findall(text), "<end>"])
-        self._root = self._parse_binary()
+        self._root = self._parse_binary_expression()
         self._expect_token("<end>")
 
     def evaluate(self, window: SampleWindow) -> Vector:
@@ -63,17 +63,19 @@ class PromQuery:
         if not self._accept_token(token):
             raise ValueError(f"unsupported PromQL: expected {token}, found {self._tokens[0]}")
 
-    def _parse_binary(self, level: int = 0) -> Expression:
+    def _parse_binary_expression(self, level: int = 0) -> Expression:
         if level == len(_PRECEDENCE):
             return self._parse_operand()
-        left = self._parse_binary(level + 1)
+        left = self._parse_binary_expression(level + 1)
         while self._tokens[0] in _PRECEDENCE[level]:
-            left = _build_binary_op(left, self._tokens.popleft(), self._parse_binary(level + 1))
+            left = _build_binary_op(
+                left, self._tokens.popleft(), self._parse_binary_expression(level + 1)
+            )
         return left
 
     def _parse_parenthesized(self) -> Expression:
         self._expect_token("(")
-        inner = self._parse_binary()
+        inner = self._parse_binary_expression()
         self._expect_token(")")
         return inner
 
@@ -90,7 +92,7 @@ class PromQuery:
             self._expect_token(")")
             return call
         select = self._parse_selector(name)
-        offset_s = self._parse_lookback(name) if self._accept_token("offset") else 0.0
+        offset_s = self._parse_range_duration(name) if self._accept_token("offset") else 0.0
         return lambda window: select(window.recent_samples(name, offset_s)[0][1])
 
     def _parse_aggregate(self, fold: Callable[[list[float]], float]) -> Expression:
@@ -117,15 +119,15 @@ class PromQuery:
             metric = self._tokens.popleft()
             select = self._parse_selector(metric)
             self._expect_token("[")
-            seconds = self._parse_lookback(metric)
+            seconds = self._parse_range_duration(metric)
             self._expect_token("]")
             return lambda window: _apply_range_function(
                 name, window.recent_samples(metric, seconds), select
             )
-        first = self._parse_binary()
+        first = self._parse_binary_expression()
         if name == "histogram_quantile":
             self._expect_token(",")
-            buckets = self._parse_binary()
+            buckets = self._parse_binary_expression()
             return lambda window: _histogram_quantiles(
                 _as_vector(buckets(window)), _as_vector(first(window))[()]
             )
@@ -154,7 +156,7 @@ class PromQuery:
 
         return lambda series: {key: value for key, value in series.items() if matches(dict(key))}
 
-    def _parse_lookback(self, metric: str) -> float:
+    def _parse_range_duration(self, metric: str) -> float:
         seconds = parse_duration(self._tokens.popleft())
         if seconds > LONG_S:
             raise ValueError(f"a node keeps samples of {metric} for only {LONG_S:.0f} s")
@@ -207,4 +209,4 @@ def _histogram_quantiles(buckets: Vector, fraction: float) -> Vector:
     for labels, count in buckets.items():
         group = tuple(each for each in labels if each[0] != "le")
         groups.setdefault(group, []).append((float(dict(labels)["le"]), count))
-    return {group: quantile(sorted(rows), fraction) for group, rows in groups.items()}
+    return {group: histogram_quantile(sorted(rows), fraction) for group, rows in groups.items()}

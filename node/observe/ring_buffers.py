@@ -44,7 +44,7 @@ class RingBuffer(Generic[T]):
         self._added += 1
 
     def read_page(
-        self, after: int | None, wanted: Callable[[T], bool], limit: int
+        self, after: int | None, matches: Callable[[T], bool], limit: int
     ) -> tuple[tuple[T, ...], int]:
         """Returns up to `limit` matching items, oldest first, and the cursor for the next page.
 
@@ -52,7 +52,7 @@ class RingBuffer(Generic[T]):
         """
         kept = self._kept
         if after is None:
-            newest = list(islice(filter(wanted, reversed(kept)), limit))
+            newest = list(islice(filter(matches, reversed(kept)), limit))
             return tuple(reversed(newest)), self._added
         gone = self._added - len(kept)
         at = min(max(after, gone), self._added)
@@ -61,7 +61,7 @@ class RingBuffer(Generic[T]):
             if len(found) == limit:
                 break
             at += 1
-            if wanted(item):
+            if matches(item):
                 found.append(item)
         return tuple(found), at
 
@@ -83,7 +83,7 @@ class LogBuffer(RingBuffer[bytes]):
             super().add(item)
 
     def read_page(
-        self, after: int | None, wanted: Callable[[bytes], bool], limit: int
+        self, after: int | None, matches: Callable[[bytes], bool], limit: int
     ) -> tuple[tuple[bytes, ...], int]:
         with self._lock:
-            return super().read_page(after, wanted, limit)
+            return super().read_page(after, matches, limit)

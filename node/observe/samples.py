@@ -51,12 +51,12 @@ class SampleWindow:
         return [(at, samples.get(name, {})) for at, samples in kept if at >= newest[0] - seconds]
 
 
-def quantile(rows: Iterable[tuple[float, float]], part: float) -> float:
+def histogram_quantile(rows: Iterable[tuple[float, float]], fraction: float) -> float:
     """Interpolates a quantile linearly from (upper bound, cumulative count) rows. Returns 0.0 if they are empty."""
     every = list(rows)
     if not every or every[-1][1] <= 0:
         return 0.0
-    rank = part * every[-1][1]
+    rank = fraction * every[-1][1]
     low, below = 0.0, 0.0
     for bound, count in every:
         if count >= rank:

@@ -49,14 +49,14 @@ class MetricsReporter:
     def build_report(self) -> MetricsReport:
         numbers, histograms = [], []
         for counter in self._counters:
-            for values, number in counter.cells():
+            for values, number in counter.cells_by_labels():
                 cell = (counter.name, values)
                 before = self._numbers.get(cell, 0.0)
                 if number.value != before:
                     numbers.append((cell, number.value - before))
                     self._numbers[cell] = number.value
         for histogram in self._histograms:
-            for values, buckets in histogram.cells():
+            for values, buckets in histogram.cells_by_labels():
                 cell = (histogram.name, values)
                 counts, total = self._reported_histograms.get(
                     cell, ([0] * len(buckets.counts), 0.0)
@@ -65,7 +65,9 @@ class MetricsReporter:
                     more = [now - then for now, then in zip(buckets.counts, counts, strict=True)]
                     histograms.append((cell, more, buckets.sum - total))
                     self._reported_histograms[cell] = (list(buckets.counts), buckets.sum)
-        levels = [((g.name, values), n.value) for g in self._gauges for values, n in g.cells()]
+        levels = [
+            ((g.name, values), n.value) for g in self._gauges for values, n in g.cells_by_labels()
+        ]
         return MetricsReport(tuple(numbers), tuple(histograms), tuple(levels))
 
 
@@ -79,17 +81,17 @@ class MetricsMerger:
         self._histograms = {f.name: f for f in families if isinstance(f, HistogramFamily)}
         self._levels: dict[Cell, float] = {}
 
-    def merge_report(self, share: MetricsReport) -> None:
-        for (name, values), more in share.numbers:
+    def merge_report(self, report: MetricsReport) -> None:
+        for (name, values), more in report.numbers:
             self._plain[name].cell(*values).value += more
             if name == self._metrics.requests.completed.name:
                 operation, status = values
                 self._metrics.requests.record_worker_requests(operation, status, int(more))
-        for (name, values), counts, total in share.histograms:
+        for (name, values), counts, total in report.histograms:
             buckets = self._histograms[name].cell(*values)
             buckets.counts = [a + b for a, b in zip(buckets.counts, counts, strict=True)]
             buckets.sum += total
-        for cell, level in share.levels:
+        for cell, level in report.levels:
             self._set_gauge(cell, level)
 
     def reset_gauges(self) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from node.cluster.membership import Membership
 from node.errors import HoldfastError
 from node.identity.interfaces import VersionBroadcaster
-from node.identity.replica import confirms_version, encode_announcement
+from node.identity.replica import confirms_version, encode_version_announcement
 from node.quorum.fan_out import FanOut
 from node.rpc.client import PeerClient
 from node.rpc.methods import RpcMethod
@@ -22,7 +22,7 @@ class PeerIdentityBroadcaster:
         self._membership = membership
 
     async def broadcast(self, version: int, *, needed: int, deadline: float) -> int:
-        payload = encode_announcement(version)
+        payload = encode_version_announcement(version)
         fan_out: FanOut[str, bytes] = FanOut()
         for peer in self._membership.online_peers():
             fan_out.add(
@@ -30,10 +30,12 @@ class PeerIdentityBroadcaster:
             )
 
         def count() -> int:
-            return sum([_has_applied(response, version) for response in fan_out.results.values()])
+            return sum(
+                [_peer_applied_version(response, version) for response in fan_out.results.values()]
+            )
 
-        await fan_out.wait_for_responsive(
-            lambda peer: count() >= needed and self._membership.is_quiet(peer)
+        await fan_out.wait_for_responsive_nodes(
+            lambda peer: count() >= needed and self._membership.has_no_recent_traffic(peer)
         )
         return count()
 
@@ -50,12 +52,12 @@ class PeerAndWorkerBroadcaster:
     async def broadcast(self, version: int, *, needed: int, deadline: float) -> int:
         count, _ = await asyncio.gather(
             self._peers.broadcast(version, needed=needed, deadline=deadline),
-            self._notify(encode_announcement(version), deadline),
+            self._notify(encode_version_announcement(version), deadline),
         )
         return count
 
 
-def _has_applied(response: bytes, version: int) -> bool:
+def _peer_applied_version(response: bytes, version: int) -> bool:
     try:
         return confirms_version(response, version)
     except HoldfastError:

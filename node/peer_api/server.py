@@ -39,7 +39,7 @@ from node.rpc.link import NodeCredentials
 from node.rpc.methods import RpcMethod
 from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.interfaces import Clock, PeerStream, Rng
-from node.runtime.scheduling import call_after_pending_io, wake_future
+from node.runtime.scheduling import call_after_pending_io, resolve_if_pending
 
 T = TypeVar("T")
 
@@ -101,7 +101,7 @@ class PeerServer:
         """Serves one stream until it ends. Raises TargetFailed or PeerRefused to end it with a message."""
         try:
             if kind == "frames":
-                await self._serve_link(stream)
+                await self._serve_rpc_connection(stream)
             elif kind == "upload":
                 await self._serve_upload(stream)
             elif kind == "download":
@@ -109,7 +109,9 @@ class PeerServer:
             else:
                 raise PeerRefused(BAD_MESSAGE, f"unknown stream kind: {kind}")
         except DecodeError as error:
-            raise self.count_refusal(PeerRefused(BAD_MESSAGE, "malformed peer message")) from error
+            raise self.record_rejected_caller(
+                PeerRefused(BAD_MESSAGE, "malformed peer message")
+            ) from error
 
     def disconnect_peer(self, peer: str) -> None:
         """Closes the links and stalled transfers of a peer that was declared offline."""
@@ -124,7 +126,7 @@ class PeerServer:
                 session.close()
 
     # ---- links --------------------------------------------------------------------------------------
-    async def _serve_link(self, stream: PeerStream) -> None:
+    async def _serve_rpc_connection(self, stream: PeerStream) -> None:
         try:
             async with asyncio.timeout(HANDSHAKE_S):
                 session = await self._authenticate_caller(stream)
@@ -138,7 +140,7 @@ class PeerServer:
             session.mark_closed()
 
     async def _authenticate_caller(self, stream: PeerStream) -> _InboundSession:
-        hello = pb.Hello.FromString(await _receive_required(stream))
+        hello = pb.Hello.FromString(await _receive_handshake_message(stream))
         challenge = pb.Challenge(
             node=self.me.node,
             incarnation=self.me.incarnation,
@@ -146,14 +148,14 @@ class PeerServer:
             session=self.rng.bytes(auth.SESSION_BYTES),
         )
         try:
-            self._check_hello(hello)
+            self._validate_hello_message(hello)
         except PeerRefused as error:
             challenge.error, challenge.detail = encode_error(error)
             await stream.send(challenge.SerializeToString())
-            raise self.count_refusal(error) from None
+            raise self.record_rejected_caller(error) from None
         challenge.proofs.extend(auth.build_callee_proofs(self.me.keys, hello, challenge))
         await stream.send(challenge.SerializeToString())
-        proof = pb.Proof.FromString(await _receive_required(stream))
+        proof = pb.Proof.FromString(await _receive_handshake_message(stream))
         try:
             key = auth.verify_caller(self.me.keys, hello, challenge, proof.proof)
             if not self.roster.record_if_current(hello.node, hello.incarnation):
@@ -162,12 +164,12 @@ class PeerServer:
             name, detail = encode_error(error)
             verdict = pb.Verdict(accepted=False, error=name, detail=detail)
             await stream.send(verdict.SerializeToString())
-            raise self.count_refusal(error) from None
+            raise self.record_rejected_caller(error) from None
         self.close_stale_sessions(hello.node)
         await stream.send(pb.Verdict(accepted=True).SerializeToString())
         return _InboundSession(self, stream, hello.node, hello.incarnation, challenge.session, key)
 
-    def _check_hello(self, hello: pb.Hello) -> None:
+    def _validate_hello_message(self, hello: pb.Hello) -> None:
         if hello.protocol != auth.PROTOCOL:
             raise PeerRefused(
                 WRONG_PROTOCOL,
@@ -191,7 +193,7 @@ class PeerServer:
             STALE_INCARNATION, f"{node} connected with a stale incarnation", current=current
         )
 
-    def count_refusal(self, error: PeerRefused) -> PeerRefused:
+    def record_rejected_caller(self, error: PeerRefused) -> PeerRefused:
         self.refused[error.reason] = self.refused.get(error.reason, 0) + 1
         return error
 
@@ -201,17 +203,17 @@ class PeerServer:
     ) -> tuple[_InboundSession, CallContext, bytes]:
         try:
             async with asyncio.timeout(HANDSHAKE_S):
-                opening = pb.Opening.FromString(await _receive_required(stream))
+                opening = pb.Opening.FromString(await _receive_handshake_message(stream))
         except TimeoutError:
             raise TargetFailed("timed out waiting for the stream header") from None
         session = self._sessions.get(opening.session)
         try:
             if session is None:
                 raise PeerRefused(UNKNOWN_SESSION, "unknown or closed session")
-            session.check_incarnation()
+            session.reject_if_peer_restarted()
             session.openings.verify(opening)
         except PeerRefused as error:
-            raise self.count_refusal(error) from None
+            raise self.record_rejected_caller(error) from None
         context = CallContext(
             peer=session.peer,
             incarnation=session.incarnation,
@@ -333,7 +335,7 @@ class _InboundSession:
         self._tasks: set[asyncio.Task[bytes]] = set()
         self._open = True
 
-    def check_incarnation(self) -> None:
+    def reject_if_peer_restarted(self) -> None:
         if self.incarnation < self.inbound.roster.highest_seen(self.peer):
             raise PeerRefused(STALE_INCARNATION, f"{self.peer} connected with a stale incarnation")
 
@@ -351,21 +353,21 @@ class _InboundSession:
             self._write_replies(), name=f"replies to {self.peer}"
         )
         try:
-            await self._read_calls()
+            await self._read_and_dispatch_calls()
         finally:
             writer.cancel()
             await asyncio.gather(writer, return_exceptions=True)
 
     # ---- in -----------------------------------------------------------------------------------------
-    async def _read_calls(self) -> None:
+    async def _read_and_dispatch_calls(self) -> None:
         inbound = self.inbound
         while (message := await self._stream.receive()) is not None:
             try:
                 body = self._incoming.verify(message)
                 batch = pb.Batch.FromString(body)  # type: ignore[arg-type]  # as in node.rpc.link
-                self.check_incarnation()
+                self.reject_if_peer_restarted()
             except PeerRefused as error:
-                raise inbound.count_refusal(error) from None
+                raise inbound.record_rejected_caller(error) from None
             inbound.on_peer_activity(self.peer)
             received_at = inbound.clock.monotonic()
             for call in batch.calls:
@@ -404,13 +406,13 @@ class _InboundSession:
         pending.add_done_callback(partial(self._on_handler_done, call_id))
 
     def _start_handler_task(
-        self, response: Awaitable[bytes], bound_ms: int
+        self, response: Awaitable[bytes], timeout_ms: int
     ) -> asyncio.Future[bytes]:
         loop = asyncio.get_running_loop()
         coroutine = response if inspect.iscoroutine(response) else _as_coroutine(response)
         task = loop.create_task(coroutine)
         self._tasks.add(task)
-        timer = loop.call_later(bound_ms * 0.001 + OVERTIME_S, task.cancel)
+        timer = loop.call_later(timeout_ms * 0.001 + OVERTIME_S, task.cancel)
 
         def ended(done: asyncio.Task[bytes]) -> None:
             timer.cancel()
@@ -436,7 +438,7 @@ class _InboundSession:
             self._replies.append((call_id, payload, error, detail))
             if self._writer_wakeup is not None:
                 call_after_pending_io(
-                    self._writer_wakeup.get_loop(), wake_future, self._writer_wakeup
+                    self._writer_wakeup.get_loop(), resolve_if_pending, self._writer_wakeup
                 )
                 self._writer_wakeup = None
 
@@ -469,7 +471,7 @@ async def _as_coroutine(response: Awaitable[bytes]) -> bytes:
     return await response
 
 
-async def _receive_required(stream: PeerStream) -> bytes:
+async def _receive_handshake_message(stream: PeerStream) -> bytes:
     message = await stream.receive()
     if message is None:
         raise TargetFailed("the caller closed the connection during the handshake")

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 
 from locks.messages import encode as encode_lock
-from node.cluster.lock_server import LockServer, decode_request
+from node.cluster.lock_server import LockServer, decode_lock_request
 from node.drives.dispatcher import DriveDispatcher
 from node.peer_api.server import CallContext
 from node.quorum import messages
@@ -42,18 +42,20 @@ class StorageHandlers:
         request = messages.decode_commit(payload)
         return self._member.handle_commit(request, deadline=context.deadline)
 
-    def handle_finish(self, context: CallContext, payload: bytes) -> bytes:
-        self._member.handle_notification(messages.decode_finish(payload), deadline=context.deadline)
+    def handle_write_outcome(self, context: CallContext, payload: bytes) -> bytes:
+        self._member.handle_commit_notification(
+            messages.decode_finish(payload), deadline=context.deadline
+        )
         return b""
 
     def handle_drive_ops(self, context: CallContext, payload: bytes) -> asyncio.Future[bytes]:
         request = messages.decode_drive_ops(payload)
-        return self._member.run_ops(request.items, _encode_replies, deadline=context.deadline)
+        return self._member.run_drive_ops(request.items, _encode_replies, deadline=context.deadline)
 
-    async def handle_lock(self, _context: CallContext, payload: bytes) -> bytes:
-        return encode_lock(await self._locks.handle_request(decode_request(payload)))
+    async def handle_lock_request(self, _context: CallContext, payload: bytes) -> bytes:
+        return encode_lock(await self._locks.handle_request(decode_lock_request(payload)))
 
-    async def handle_upload(
+    async def handle_shard_upload(
         self, _context: CallContext, header: bytes, data: AsyncIterator[bytes]
     ) -> bytes:
         """Receives this node's shards of every stripe. The reply shows which drives stored a durable file."""
@@ -69,7 +71,7 @@ class StorageHandlers:
             receiver.abort()
             raise
 
-    def handle_download(
+    def handle_shard_download(
         self, _context: CallContext, header: bytes
     ) -> AsyncIterator[bytes | memoryview]:
         return shards.serve_download(self._gate, self._arena, self._clock, header)

@@ -327,7 +327,7 @@ class ShardPin(msgspec.Struct, array_like=True, frozen=True, tag=27):
 
 # ---- the drive itself ------------------------------------------------------------------------------
 class HealthCheck(msgspec.Struct, array_like=True, frozen=True, tag=30):
-    """The drive health check: writes, syncs and reads back a small file. Returns DriveUsage."""
+    """The drive health check: writes, syncs and reads back a small file. Returns DriveHealthReport."""
 
 
 class FormatRead(msgspec.Struct, array_like=True, frozen=True, tag=31):
@@ -544,7 +544,7 @@ class ByteCount(msgspec.Struct, array_like=True, frozen=True, tag=108):
     count: int
 
 
-class DriveUsage(msgspec.Struct, array_like=True, frozen=True, tag=109):
+class DriveHealthReport(msgspec.Struct, array_like=True, frozen=True, tag=109):
     total_bytes: int
     free_bytes: int
     keys_estimate: int
@@ -653,7 +653,7 @@ class BatchReply(msgspec.Struct, array_like=True, frozen=True, tag=120):
 
 Reply = (
     Failed | Done | KeyState | CommitVote | RepairDone | ListingPage | CatalogPage | PendingPage
-    | ByteCount | DriveUsage | FileContents | FenceState | TombstoneStates | TombstonePage
+    | ByteCount | DriveHealthReport | FileContents | FenceState | TombstoneStates | TombstonePage
     | ScrubPage | ShardScanProgress | DigestMatch | BucketUsages | RecountProgress | RollbackStatus | BatchReply
 )  # fmt: skip
 
@@ -663,19 +663,19 @@ decode_op: Callable[[bytes | memoryview], DriveOp] = msgspec.msgpack.Decoder(Dri
 decode_reply: Callable[[bytes | memoryview], Reply] = msgspec.msgpack.Decoder(Reply).decode
 
 
-def listing_digest(page: ListingPage) -> bytes:
+def listing_page_digest(page: ListingPage) -> bytes:
     """Returns the digest for Scan.known, over each key or common prefix and its newest epoch."""
     names = [
         entry.key + entry.epoch if entry.kind else entry.key + b"\xff" + entry.epoch
         for entry in page.entries
     ]
-    return page_digest(names, more=page.more)
+    return hash_page_keys(names, more=page.more)
 
 
-def entries_digest(page: CatalogPage) -> bytes:
-    return page_digest([entry.key + entry.newest for entry in page.entries], more=page.more)
+def catalog_page_digest(page: CatalogPage) -> bytes:
+    return hash_page_keys([entry.key + entry.newest for entry in page.entries], more=page.more)
 
 
-def page_digest(names: Iterable[bytes], *, more: bool) -> bytes:
+def hash_page_keys(names: Iterable[bytes], *, more: bool) -> bytes:
     """Returns the digest of a page whose `names` are each key followed by its newest epoch."""
     return xxh3_128_digest(b"".join(names), seed=more)

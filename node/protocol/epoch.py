@@ -27,16 +27,16 @@ def epoch_number(epoch: bytes) -> int:
     return int.from_bytes(epoch[:8], "big")
 
 
-def placement_revision(epoch: bytes) -> int:
+def placement_revision_of(epoch: bytes) -> int:
     return epoch_number(epoch) >> _REVISION_SHIFT
 
 
-def fence_epoch(revision: int) -> bytes:
+def first_epoch_of_revision(revision: int) -> bytes:
     """Returns an epoch above all writes before `revision`, used to fence the set that keys are leaving."""
     return make_epoch(revision << _REVISION_SHIFT, bytes(ATTEMPT_BYTES))
 
 
-def initial_base_epoch(revision: int) -> bytes:
+def min_epoch_after_relocation(revision: int) -> bytes:
     """Returns the lowest base in a set that receives keys: above the horizon and the cleanup that follows it."""
     return make_epoch(
         (revision << _REVISION_SHIFT) + (1 << _REVISION_SHIFT - 1), bytes(ATTEMPT_BYTES)

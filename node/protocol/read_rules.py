@@ -56,7 +56,7 @@ class ReadResult:
     decided: bool = False  # flagged as committed by a drive, rather than by quorum count
 
 
-def evaluate_responses(
+def determine_current_version(
     responses: Mapping[int, DriveResponse],
     *,
     n: int,

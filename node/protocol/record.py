@@ -94,7 +94,7 @@ def decode(data: bytes) -> Record:
         raise RecordError(f"invalid record: {error}") from error
 
 
-def decode_for_drive(data: bytes) -> Record | RecordHead:
+def decode_head_if_no_shard_files(data: bytes) -> Record | RecordHead:
     """Like `decode`, but returns only the head, at half the cost, if the record has no shard files."""
     body = data[:-8]
     if body.startswith(_HEAD) and xxhash.xxh3_64_digest(body) == data[-8:]:
@@ -184,7 +184,7 @@ def has_shard_files(data: bytes) -> bool:
     return head.kind == _OBJECT and not head.inline
 
 
-def encoded_usage_contribution(data: bytes) -> UsageDelta:
+def decode_usage_contribution(data: bytes) -> UsageDelta:
     """Like `usage_contribution`, for an encoded record from a verified row. Raises RecordError."""
     if data.startswith(_HEAD) and data[_KIND_AT] != _OBJECT:
         return NOTHING
@@ -222,7 +222,7 @@ def storage_class_of(record: Record | ListingFields) -> str:
     return headers.get(CLASS_HEADER, "")
 
 
-def usage_bucket(name: bytes) -> tuple[bytes, bool] | None:
+def parse_bucket_for_usage(name: bytes) -> tuple[bytes, bool] | None:
     """Returns (bucket, is noncurrent version) for a catalog key, or None for an internal key."""
     bucket, _, key = name.partition(b"\0")
     if bucket != _SYSTEM:

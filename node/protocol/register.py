@@ -28,7 +28,7 @@ class EntryRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
     epoch: bytes
     base: bytes
     record: bytes
-    shard: bytes  # see node.storage_engine.catalog.row_format.encode_shard_field
+    shard: bytes  # see node.storage_engine.catalog.row_format.encode_inline_shard_field
 
 
 class RegisterEntry(msgspec.Struct, frozen=True, gc=False):
@@ -61,7 +61,7 @@ class RepairOutcome(enum.IntEnum):
     SUPERSEDED = 4
 
 
-def reported_epoch(register: KeyRegister, floor: bytes) -> bytes:
+def effective_highest_epoch(register: KeyRegister, floor: bytes) -> bytes:
     return register.highest if register.entries else max(register.highest, floor)
 
 
@@ -70,7 +70,7 @@ def apply_commit(
 ) -> tuple[KeyRegister, bool]:
     """Accepts `entry` if nothing newer than its base was accepted or promised."""
     assert entry.epoch > base and not entry.decided
-    if reported_epoch(register, floor) > base:  # also true if the entry is already present
+    if effective_highest_epoch(register, floor) > base:  # also true if the entry is already present
         return register, register.find_entry(entry.epoch) is not None
     # The epoch is above the base and therefore above every entry, so the order is kept.
     return KeyRegister(entry.epoch, (*register.entries, entry)), True
@@ -127,7 +127,7 @@ def apply_repair(
     return state, dropped, RepairOutcome.ADDED
 
 
-def collect_tombstone(
+def purge_tombstone(
     register: KeyRegister, floor: bytes, epoch: bytes
 ) -> tuple[KeyRegister | None, bytes]:
     """Removes a committed tombstone that is the only entry. Returns the register (None if removed) and the floor."""

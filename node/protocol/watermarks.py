@@ -22,7 +22,7 @@ class Watermarks:
 
     def add(self, mark: Watermark) -> bool:
         """Records a watermark and returns whether it was new."""
-        if not self.is_new(mark):
+        if not self.is_newer_than_known(mark):
             return False
         numbers = self._numbers.setdefault(mark.drive, {})
         if mark.incarnation not in numbers and len(numbers) == INCARNATIONS_REMEMBERED:
@@ -54,9 +54,9 @@ class Watermarks:
             if numbers != other._numbers.get(drive)
             for item in numbers.items()
         ]
-        return tuple(filter(other.is_new, differing))
+        return tuple(filter(other.is_newer_than_known, differing))
 
-    def is_new(self, mark: Watermark) -> bool:
+    def is_newer_than_known(self, mark: Watermark) -> bool:
         numbers = self._numbers.get(mark.drive, {})
         if numbers.get(mark.incarnation, -1) >= mark.number:
             return False

@@ -72,7 +72,7 @@ class CommitAttempt:
         self._encoded = records.encode(record)
         self._usual_yes = drive_ops.encode(drive_ops.CommitVote(True, record.epoch))
         # Fixed at the first message: votes from two views do not add up to a quorum.
-        self._view_number = cluster.current_view_number(view)
+        self._view_number = cluster.set_replacement_count(view)
         self._shards = shards
         self._staged = staged
         self.source: tuple[bytes, bytes] | None = None  # see drive_ops.CommitCopy; groups only
@@ -88,39 +88,41 @@ class CommitAttempt:
         )
         self.pending = self._fan_out.pending  # nodes that have not responded yet
 
-    def writable_slots(self, member: SetMember) -> tuple[int, ...]:
+    def slots_with_data(self, member: SetMember) -> tuple[int, ...]:
         if self._staged is None:
             return member.slots
         return tuple(slot for slot in member.slots if slot in self._staged)
 
     def send(self, members: Iterable[SetMember], *, deadline: float) -> None:
         for member in members:
-            slots = self.writable_slots(member)
+            slots = self.slots_with_data(member)
             if slots:
                 self._send_to_member(member, slots, b"", deadline)
 
-    def send_with_lock(self, members: Sequence[SetMember], lock: bytes, *, deadline: float) -> None:
+    def send_with_lock_request(
+        self, members: Sequence[SetMember], lock: bytes, *, deadline: float
+    ) -> None:
         """Sends the commit with a lock request. A node contacts its drives only if its lock server grants `lock`."""
         for member in members:
             self._send_to_member(
                 member,
-                member.slots if self._staged is None else self.writable_slots(member),
+                member.slots if self._staged is None else self.slots_with_data(member),
                 lock,
                 deadline,
             )
 
-    def attach_lock_round(self, round_: Round) -> None:
+    def forward_lock_replies_to(self, round_: Round) -> None:
         self._round = round_
-        self.process_responses()
+        self.tally_received_responses()
 
-    def send_to_skipped(self, *, deadline: float) -> None:
+    def send_to_skipped_members(self, *, deadline: float) -> None:
         """Sends the commit to drives that were skipped for lack of the lock, including those of later responses."""
         self._regardless_until = deadline
         if self.skipped:
             skipped, self.skipped = self.skipped, []
             self.send(skipped, deadline=deadline)
 
-    def resend_lost(self, lock: bytes, *, deadline: float) -> None:
+    def resend_for_lost_votes(self, lock: bytes, *, deadline: float) -> None:
         """Resends to online drives whose vote was lost. Drives and lock servers reply identically to a duplicate."""
         for member, slots in self._find_lost_votes():
             self._fan_out.errors.pop(member.node, None)
@@ -152,8 +154,8 @@ class CommitAttempt:
             )
             response = self._cluster.send_commit(member, request, deadline=deadline)
         else:
-            items = tuple([(drive_of[slot], self.encode_op()) for slot in slots])
-            response = self._cluster.run_ops(member, items, deadline=deadline)
+            items = tuple([(drive_of[slot], self.encode_commit_op()) for slot in slots])
+            response = self._cluster.run_drive_ops(member, items, deadline=deadline)
         self._fan_out.add(member.node, response)
 
     def _record_request(self, member: SetMember, slots: tuple[int, ...]) -> None:
@@ -163,7 +165,7 @@ class CommitAttempt:
         self._latest[member.node] = slots
 
     # ---- group commit (node.quorum.group_commit) -------------------------------------------------
-    def encode_op(self) -> bytes:
+    def encode_commit_op(self) -> bytes:
         """Returns the encoded operation for every drive. A group commit carries no shards."""
         key, record, view = self.key, self._encoded, self._view_number
         if self.source is None:
@@ -174,12 +176,12 @@ class CommitAttempt:
         self._record_request(member, member.slots)
 
     def mark_response_lost(self, node: str, error: BaseException) -> None:
-        """Records a lost response, so that `resend_lost` retries it."""
+        """Records a lost response, so that `resend_for_lost_votes` retries it."""
         self._fan_out.errors[node] = error
 
     # ---- votes ---------------------------------------------------------------------------------------
 
-    def has_responsive_pending(self, is_straggler: Callable[[str], bool]) -> bool:
+    def is_awaiting_responsive_node(self, is_straggler: Callable[[str], bool]) -> bool:
         return not all(map(is_straggler, self._fan_out.pending))
 
     def survives_site_loss(self) -> bool:
@@ -229,35 +231,37 @@ class CommitAttempt:
         return bool(self._find_lost_votes()) and not self.is_decided
 
     @property
-    def has_unstaged_members(self) -> bool:
+    def has_drives_without_data(self) -> bool:
         """Whether online drives were left out because they do not have the data."""
         return self._staged is not None and any(
-            self.writable_slots(member) != member.slots
+            self.slots_with_data(member) != member.slots
             for member in self._cluster.online_members(self.view)
         )
 
     def wait_until(self, enough: Callable[[], bool], timeout_s: float) -> Awaitable[bool]:
         """Waits until `enough()` holds after a response, the timeout expires or no response is pending."""
-        return self._fan_out.wait_until(self._with_vote_counting(enough), timeout_s)
+        return self._fan_out.wait_until(self._count_votes_before(enough), timeout_s)
 
     def wait_while_unanimous(self, timeout_s: float) -> Awaitable[bool]:
         """Waits until the attempt is accepted or anything other than a yes arrives."""
-        return self._fan_out.wait_until(self.process_responses, timeout_s)
+        return self._fan_out.wait_until(self.tally_received_responses, timeout_s)
 
-    def wait_for_responsive(
+    def wait_for_responsive_nodes(
         self, is_straggler: Callable[[str], bool], enough: Callable[[], bool]
     ) -> Awaitable[None]:
         """Waits until `enough()` holds after a response or only stragglers are pending."""
-        return self._fan_out.wait_for_responsive(is_straggler, self._with_vote_counting(enough))
+        return self._fan_out.wait_for_responsive_nodes(
+            is_straggler, self._count_votes_before(enough)
+        )
 
-    def _with_vote_counting(self, enough: Callable[[], bool]) -> Callable[[], bool]:
+    def _count_votes_before(self, enough: Callable[[], bool]) -> Callable[[], bool]:
         def evaluated() -> bool:
-            self.process_responses()
+            self.tally_received_responses()
             return enough()
 
         return evaluated
 
-    def process_responses(self) -> bool:
+    def tally_received_responses(self) -> bool:
         """Counts the responses received. Returns whether the attempt is accepted or no longer unanimous."""
         results = self._fan_out.results
         while results:
@@ -299,7 +303,7 @@ class CommitAttempt:
             reply = drive_ops.decode_reply(data)
             self._missing_votes.difference_update(alike)
             if isinstance(reply, drive_ops.CommitVote):
-                votes = self.yes if reply.accepted else self._refusal_set(reply)
+                votes = self.yes if reply.accepted else self._slot_set_for_refusal(reply)
                 votes.update(alike)
                 self.highest = max(self.highest, reply.highest)
             elif isinstance(reply, drive_ops.Failed):
@@ -312,7 +316,7 @@ class CommitAttempt:
                 self._faults |= dict.fromkeys(alike, f"{reply.fault} {reply.detail}")
         self.accepted = len(self.yes) >= self.quorum
 
-    def _refusal_set(self, vote: drive_ops.CommitVote) -> set[int]:
+    def _slot_set_for_refusal(self, vote: drive_ops.CommitVote) -> set[int]:
         if vote.bucket_gone:
             return self.gone
         age_ms = (self._cluster.clock.monotonic() - self.began) * 1000

@@ -32,20 +32,20 @@ from node.limits import (
     STRAGGLER_TIMEOUT_S,
     UNLOCK_DELAY_S,
 )
-from node.model.conditions import Condition, DestinationOccupied, absent_condition
+from node.model.conditions import Condition, RelocationTargetOccupied, never_written_condition
 from node.observe.metrics.quorum import QuorumMetrics
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Record, RecordKind
 from node.quorum import messages
 from node.quorum.commit_attempt import CommitAttempt
-from node.quorum.epoch_cache import EpochCache, PredictedBaseEpoch
+from node.quorum.epoch_cache import EpochCache, EpochPrediction
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.quorum.key_locks import (
     KeyLocks,
     LockedKey,
+    key_lock_resource,
     lock_metric_label,
-    lock_name,
     new_lock_round,
 )
 from node.quorum.lookup import LookupResult, QuorumLookup
@@ -82,7 +82,7 @@ class WriteCoordinator:
         self,
         view: SetView,
         name: tuple[str, str],
-        make: RecordFactory,
+        make_record: RecordFactory,
         *,
         key: bytes = b"",
         shards: Mapping[int, bytes] | None = None,
@@ -101,12 +101,12 @@ class WriteCoordinator:
         key = key or records.catalog_key(*name)
         if (
             former is not None
-            and self.epochs.was_written_here(view.index, key, view.revision)
-            and condition is not absent_condition
+            and self.epochs.was_written_by_this_node(view.index, key, view.revision)
+            and condition is not never_written_condition
         ):
             former = None  # the key has already moved
         guess = (
-            self._predict_base_epoch(view, name, key, condition, skip_absent)
+            self._predict_latest_epoch(view, name, key, condition, skip_absent)
             if former is None
             else None
         )
@@ -115,7 +115,7 @@ class WriteCoordinator:
         if guess is not None and guess.likely:
             if self._cluster.is_set_responsive(view):
                 # 1. The base can be guessed: lock and commit in one round.
-                attempt = self.new_attempt(view, key, make, guess.base, shards, staged)
+                attempt = self.new_attempt(view, key, make_record, guess.base, shards, staged)
                 locked = await self._lock_and_commit(attempt, name, deadline)
                 attempt = None if locked is None else attempt
             elif not skip_absent:
@@ -128,27 +128,27 @@ class WriteCoordinator:
             epochs = former is None and (condition is None or skip_absent)
             locked = await self.locks.acquire(view, key, name, epochs, deadline)
             if guess is not None:
-                self.epochs.record_outcome(guess, locked.highest <= guess.base)
+                self.epochs.record_prediction_outcome(guess, locked.highest <= guess.base)
                 guess = None
         finished = False
         try:
             for _attempt in range(COMMIT_ATTEMPTS):
                 if attempt is None:
-                    base = await self._find_base_epoch(
+                    base = await self._find_epoch_to_supersede(
                         view, key, former, condition, skip_absent, locked, deadline
                     )
                     if base is None:
                         return None
-                    attempt = self.new_attempt(view, key, make, base, shards, staged)
+                    attempt = self.new_attempt(view, key, make_record, base, shards, staged)
                     self._send_commit(attempt, deadline)
                 finished = await self.await_outcome(attempt, locked, deadline)
                 if guess is not None:
-                    self.epochs.record_outcome(guess, finished)
+                    self.epochs.record_prediction_outcome(guess, finished)
                     guess = None
                 if finished:
                     record = attempt.record
                     is_object = record.kind == RecordKind.OBJECT
-                    self.epochs.record_write(view.index, key, record.epoch, is_object=is_object)
+                    self.epochs.record_own_write(view.index, key, record.epoch, is_object=is_object)
                     return record
                 if former is None and (skip_absent or attempt.vote_count < view.read_quorum):
                     await self.locks.read_epochs(view, key, locked, deadline)
@@ -161,7 +161,7 @@ class WriteCoordinator:
                 self.epochs.invalidate(view.index, key)
                 self._notify_and_unlock(view, locked, deadline)
 
-    async def _find_base_epoch(
+    async def _find_epoch_to_supersede(
         self,
         view: SetView,
         key: bytes,
@@ -173,44 +173,44 @@ class WriteCoordinator:
     ) -> bytes | None:
         """Returns the base epoch of the next attempt, or None if there is nothing to delete."""
         if former is not None:
-            return await self._find_relocated_base(
+            return await self._find_epoch_during_relocation(
                 view, former, key, condition, skip_absent, deadline
             )
         if skip_absent and not any(s.entries for s in locked.states.values()):
             return None
         if condition is not None:
-            return await self._check_condition(view, key, condition, deadline)
+            return await self._check_condition_and_get_epoch(view, key, condition, deadline)
         return locked.highest
 
-    def _predict_base_epoch(
+    def _predict_latest_epoch(
         self,
         view: SetView,
         name: tuple[str, str],
         key: bytes,
         condition: Condition | None,
         skip_absent: bool,
-    ) -> PredictedBaseEpoch | None:
+    ) -> EpochPrediction | None:
         """Guesses the base. Returns None for writes that must read first and for documents versioned by epoch."""
         if condition is not None:
             return None
         if name[0] == SYSTEM_BUCKET and not name[1].startswith(_UNNUMBERED):
             return None
-        if skip_absent and not self.epochs.has_object(view.index, key):
+        if skip_absent and not self.epochs.last_write_was_object(view.index, key):
             return None
-        return self.epochs.predict_base(view.index, name[0], key)
+        return self.epochs.predict_latest_epoch(view.index, name[0], key)
 
     def new_attempt(
         self,
         view: SetView,
         key: bytes,
-        make: RecordFactory,
+        make_record: RecordFactory,
         base: bytes,
         shards: Mapping[int, bytes] | None,
         staged: Collection[int] | None,
     ) -> CommitAttempt:
-        self._cluster.check_placement(base, view)
+        self._cluster.check_placement_is_current(base, view)
         epoch = ep.make_epoch(ep.epoch_number(base) + 1, self._attempts.next_id())
-        return CommitAttempt(self._cluster, view, key, make(epoch, base), shards, staged)
+        return CommitAttempt(self._cluster, view, key, make_record(epoch, base), shards, staged)
 
     # ---- lock and commit in one round ------------------------------------------------------------
     async def _lock_and_commit(
@@ -225,26 +225,26 @@ class WriteCoordinator:
         # Drives remember accepted commits for longer than this. Later votes would prove nothing.
         deadline = min(deadline, self._clock.monotonic() + ATTEMPT_LIFE_S)
         reach = self._cluster.reachability(view)
-        able = sum(map(len, map(attempt.writable_slots, reach.lock_servers)))
+        able = sum(map(len, map(attempt.slots_with_data, reach.lock_servers)))
         if not reach.can_lock or able < attempt.quorum:
             return None
-        resource = lock_name(name)
-        acquire, release = self.locks.encode_requests(resource, deadline)
-        attempt.send_with_lock(reach.lock_servers, acquire, deadline=deadline)
+        resource = key_lock_resource(name)
+        acquire, release = self.locks.encode_acquire_and_release(resource, deadline)
+        attempt.send_with_lock_request(reach.lock_servers, acquire, deadline=deadline)
         if able == view.n:
             try:
                 await attempt.wait_while_unanimous(deadline - self._clock.monotonic())
             except asyncio.CancelledError:
-                self.locks.unlock(LockedKey(resource, release))
+                self.locks.unlock_on_all_servers(LockedKey(resource, release))
                 raise
         if attempt.accepted:
-            attempt.send_to_skipped(deadline=deadline)
+            attempt.send_to_skipped_members(deadline=deadline)
             return LockedKey(resource, release)
-        return await self._resolve_contention(
+        return await self._resolve_lock_contention(
             attempt, name, new_lock_round(reach), acquire, release, deadline
         )
 
-    async def _resolve_contention(
+    async def _resolve_lock_contention(
         self,
         attempt: CommitAttempt,
         name: tuple[str, str],
@@ -254,8 +254,8 @@ class WriteCoordinator:
         deadline: float,
     ) -> LockedKey | None:
         """Continues `_lock_and_commit` when the votes are not unanimous, so the holder of the lock matters."""
-        view, resource = attempt.view, lock_name(name)
-        attempt.attach_lock_round(round_)
+        view, resource = attempt.view, key_lock_resource(name)
+        attempt.forward_lock_replies_to(round_)
 
         def enough() -> bool:
             if attempt.accepted:
@@ -263,11 +263,11 @@ class WriteCoordinator:
             if attempt.is_refused:  # the next attempt needs the lock
                 return round_.state is not RoundState.PENDING
             if round_.state is RoundState.WON:
-                return attempt.has_lost_votes  # `_await_votes` requests them again
+                return attempt.has_lost_votes  # `_await_votes_with_resends` requests them again
             return round_.state is RoundState.LOST
 
         try:
-            await self._await_votes(
+            await self._await_votes_with_resends(
                 attempt, lambda: enough() or round_.contended, acquire, deadline
             )
             if not enough() and round_.contended and attempt.pending:
@@ -278,29 +278,29 @@ class WriteCoordinator:
             raise
         if attempt.accepted or round_.state is RoundState.WON:
             if not attempt.is_refused:
-                attempt.send_to_skipped(deadline=deadline)
+                attempt.send_to_skipped_members(deadline=deadline)
             return LockedKey(resource, release)
         self.locks.send_release(round_.close(), release, deadline)
         if attempt.reached_no_drive:
             return None
         if attempt.is_refused and not attempt.is_bucket_deleted:
-            return await self.locks.acquire_and_read(
+            return await self.locks.wait_for_lock_and_read_epochs(
                 view, attempt.key, name, True, deadline, taken=round_.contended
             )
         if not attempt.skipped or attempt.is_bucket_deleted:
             return LockedKey(resource, b"")
         try:
-            held = await self.locks.acquire_queued(
+            held = await self.locks.wait_for_lock(
                 resource, lock_metric_label(name), taken=True, deadline=deadline
             )
         except (LockContended, QuorumLost) as error:
             raise OutcomeUnknown(
                 "write outcome unknown: some drives accepted it, but another writer holds the lock"
             ) from error
-        attempt.send_to_skipped(deadline=deadline)
+        attempt.send_to_skipped_members(deadline=deadline)
         return LockedKey(resource, b"", held)
 
-    async def _check_condition(
+    async def _check_condition_and_get_epoch(
         self, view: SetView, key: bytes, condition: Condition, deadline: float
     ) -> bytes:
         """Checks the condition on the resolved version and returns the base. Fences first if the base is higher."""
@@ -308,7 +308,7 @@ class WriteCoordinator:
         for _attempt in range(COMMIT_ATTEMPTS):
             found: LookupResult = await self._lookup.find(view, key, fence=fence, deadline=deadline)
             record = found.record
-            condition(_unless_tombstone(record))
+            condition(_none_if_tombstone(record))
             checked = record.epoch if record is not None else ep.ZERO
             base = found.highest_epoch
             agreeing = sum(state.highest >= base for state in found.responses.values())
@@ -317,7 +317,7 @@ class WriteCoordinator:
             fence = base
         raise LockContended("too many concurrent writes to this key")
 
-    async def _find_relocated_base(
+    async def _find_epoch_during_relocation(
         self,
         view: SetView,
         former: SetView,
@@ -331,34 +331,36 @@ class WriteCoordinator:
         Returns None if a delete finds nothing in either set.
         """
         if skip_absent:
-            found = await self._lookup.find_in_either_set(view, key, former, deadline=deadline)
-            if _unless_tombstone(found.record) is None:
+            found = await self._lookup.find_in_current_or_previous_set(
+                view, key, former, deadline=deadline
+            )
+            if _none_if_tombstone(found.record) is None:
                 return None
         fence = b""
         for _attempt in range(COMMIT_ATTEMPTS):
             found = await self._lookup.find(view, key, fence=fence, deadline=deadline)
             if found.record is not None:
-                if condition is absent_condition:
-                    raise DestinationOccupied()
+                if condition is never_written_condition:
+                    raise RelocationTargetOccupied()
                 if condition is None:
                     return found.highest_epoch
-                return await self._check_condition(view, key, condition, deadline)
-            left = await self._lookup.fence_previous_set(former, key, deadline=deadline)
-            base = max(found.highest_epoch, ep.initial_base_epoch(view.revision))
+                return await self._check_condition_and_get_epoch(view, key, condition, deadline)
+            left = await self._lookup.fence_and_find_in_previous_set(former, key, deadline=deadline)
+            base = max(found.highest_epoch, ep.min_epoch_after_relocation(view.revision))
             if condition is None:
                 return base
             if sum(state.highest >= base for state in found.responses.values()) >= view.read_quorum:
-                condition(_unless_tombstone(left.record))
+                condition(_none_if_tombstone(left.record))
                 return base
             fence = base  # block commits below the base, then read again
         raise LockContended("too many concurrent writes to this key")
 
     # ---- commit and after -----------------------------------------------------------------------
     def _send_commit(self, attempt: CommitAttempt, deadline: float) -> None:
-        reachable = self._cluster.preferred_members(attempt.view)
-        able = sum(len(attempt.writable_slots(member)) for member in reachable)
+        reachable = self._cluster.members_by_preference(attempt.view)
+        able = sum(len(attempt.slots_with_data(member)) for member in reachable)
         view, k, quorum = attempt.view, attempt.record.k, attempt.quorum
-        # Drives without the data receive it while the write is in doubt (`_complete_by_lookup`).
+        # Drives without the data receive it while the write is in doubt (`_try_complete_in_doubt_write`).
         if able < quorum and not self._cluster.can_reconstruct(view, able, k, quorum):
             raise QuorumLost(
                 f"no write quorum: {able} of {view.n} drives available, {quorum} needed"
@@ -371,9 +373,9 @@ class WriteCoordinator:
         """Returns True if the attempt is committed and False if it is permanently dead. Raises if it is in doubt."""
         view = attempt.view
         if not attempt.accepted:
-            await self._await_votes(attempt, lambda: attempt.is_decided, b"", deadline)
+            await self._await_votes_with_resends(attempt, lambda: attempt.is_decided, b"", deadline)
         if attempt.accepted or (
-            not attempt.is_refused and await self._complete_by_lookup(attempt, deadline)
+            not attempt.is_refused and await self._try_complete_in_doubt_write(attempt, deadline)
         ):
             wanted = min(attempt.record.k + view.drives_per_node, attempt.contacted)
             full = self._cluster.reachability(view).slots == view.n
@@ -381,21 +383,21 @@ class WriteCoordinator:
             def has_spare_shards() -> bool:
                 return full and len(attempt.yes) >= wanted and attempt.survives_site_loss()
 
-            attempt.process_responses()
+            attempt.tally_received_responses()
             if attempt.pending and not has_spare_shards():
                 await attempt.wait_until(
                     lambda: (
                         has_spare_shards()
-                        or not attempt.has_responsive_pending(self._cluster.is_straggler)
+                        or not attempt.is_awaiting_responsive_node(self._cluster.is_straggler)
                     ),
                     STRAGGLER_TIMEOUT_S,
                 )
                 if attempt.pending and not has_spare_shards():
                     # A node is unresponsive. The client's next write of this key must not wait for it.
-                    self.locks.unlock(locked)
+                    self.locks.unlock_on_all_servers(locked)
             self._observer.record_spare_shards(view.index, len(attempt.yes) - attempt.record.k)
             if attempt.pending:
-                self._observer.count_straggler("commit")
+                self._observer.count_straggler_request("commit")
                 self._cluster.spawn_task(self._notify_after_late_votes(attempt, locked))
             else:
                 self._notify_and_unlock(view, locked, deadline, attempt)
@@ -406,7 +408,7 @@ class WriteCoordinator:
             return False
         raise attempt.in_doubt_error()
 
-    async def _await_votes(
+    async def _await_votes_with_resends(
         self, attempt: CommitAttempt, enough: Callable[[], bool], lock: bytes, deadline: float
     ) -> None:
         """Waits for the votes and requests lost ones again, with `lock` if the lock is still to be won."""
@@ -425,21 +427,21 @@ class WriteCoordinator:
             if enough():
                 return
             await clock.sleep(again_at - clock.monotonic())
-            attempt.resend_lost(lock, deadline=until)
+            attempt.resend_for_lost_votes(lock, deadline=until)
         await self._wait_for_responses(attempt, enough, deadline)
 
     async def _wait_for_responses(
         self, attempt: CommitAttempt, enough: Callable[[], bool], deadline: float
     ) -> None:
         """Waits until `enough()`. Waits for quiet nodes only if the upload left out no online drive."""
-        if attempt.has_unstaged_members:
-            await attempt.wait_for_responsive(self._cluster.is_straggler, enough)
+        if attempt.has_drives_without_data:
+            await attempt.wait_for_responsive_nodes(self._cluster.is_straggler, enough)
         else:
             await attempt.wait_until(enough, deadline - self._clock.monotonic())
 
-    async def _complete_by_lookup(self, attempt: CommitAttempt, deadline: float) -> bool:
+    async def _try_complete_in_doubt_write(self, attempt: CommitAttempt, deadline: float) -> bool:
         """Returns whether a lookup completes an in-doubt write by rebuilding its data on the drives left out."""
-        if not attempt.has_unstaged_members:
+        if not attempt.has_drives_without_data:
             return False
         with contextlib.suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(deadline - self._clock.monotonic()):
@@ -455,10 +457,10 @@ class WriteCoordinator:
             self.locks.defer_unlock(locked)
             await attempt.wait_until(lambda: not attempt.pending, UNLOCK_DELAY_S)
             if attempt.pending:
-                self.locks.unlock(locked)
+                self.locks.unlock_on_all_servers(locked)
         if attempt.pending:
             await attempt.wait_until(lambda: not attempt.pending, FINISH_TIMEOUT_S)
-        attempt.process_responses()
+        attempt.tally_received_responses()
         deadline = self._clock.monotonic() + FINISH_TIMEOUT_S
         self._notify_and_unlock(attempt.view, locked, deadline, attempt)
 
@@ -483,11 +485,11 @@ class WriteCoordinator:
                 is_object=record.kind == RecordKind.OBJECT,
             )
         if notification.epoch or notification.release:
-            self._cluster.send_notification(
+            self._cluster.send_commit_notification(
                 self._cluster.reachability(view).not_offline, notification, deadline=deadline
             )
-        self.locks.release_locally(locked)
+        self.locks.clear_local_lock_state(locked)
 
 
-def _unless_tombstone(record: Record | None) -> Record | None:
+def _none_if_tombstone(record: Record | None) -> Record | None:
     return None if record is None or record.kind == RecordKind.TOMBSTONE else record

@@ -32,7 +32,7 @@ class _LastWrite(msgspec.Struct, frozen=True, gc=False):
     here: bool  # coordinated by this node
 
 
-class PredictedBaseEpoch(msgspec.Struct, frozen=True):
+class EpochPrediction(msgspec.Struct, frozen=True):
     """A guess of a key's latest epoch. Hit rates are kept per `kind`: (bucket, whether the key is cached)."""
 
     base: bytes
@@ -49,7 +49,7 @@ class EpochCache:
         self._floors: dict[int, bytes] = {}
         self._hit_rates: dict[tuple[str, bool], float] = {}
 
-    def predict_base(self, set_index: int, bucket: str, key: bytes) -> PredictedBaseEpoch:
+    def predict_latest_epoch(self, set_index: int, bucket: str, key: bytes) -> EpochPrediction:
         written = self._written.get((set_index, key))
         kind = (bucket, written is not None)
         if written is not None:
@@ -58,22 +58,22 @@ class EpochCache:
             base = self._floors.get(set_index, ep.ZERO)
             if base != ep.ZERO:
                 base = ep.make_epoch(ep.epoch_number(base) + 1, bytes(ep.ATTEMPT_BYTES))
-        return PredictedBaseEpoch(base, kind, self._hit_rates.get(kind, 1.0) >= EPOCHS_GUESS_SHARE)
+        return EpochPrediction(base, kind, self._hit_rates.get(kind, 1.0) >= EPOCHS_GUESS_SHARE)
 
-    def has_object(self, set_index: int, key: bytes) -> bool:
+    def last_write_was_object(self, set_index: int, key: bytes) -> bool:
         written = self._written.get((set_index, key))
         return written is not None and written.is_object
 
-    def was_written_here(self, set_index: int, key: bytes, revision: int) -> bool:
+    def was_written_by_this_node(self, set_index: int, key: bytes, revision: int) -> bool:
         """Returns whether this node made the key's last write in this set, at this placement revision or later."""
         written = self._written.get((set_index, key))
         return (
             written is not None
             and written.here
-            and ep.placement_revision(written.epoch) >= revision
+            and ep.placement_revision_of(written.epoch) >= revision
         )
 
-    def record_outcome(self, guess: PredictedBaseEpoch, right: bool) -> None:
+    def record_prediction_outcome(self, guess: EpochPrediction, right: bool) -> None:
         """Updates the hit rate, whether or not the guess was used."""
         share = self._hit_rates.get(guess.kind)
         if share is None:
@@ -84,15 +84,19 @@ class EpochCache:
             share = 1.0
         self._hit_rates[guess.kind] = share + ((1.0 if right else 0.0) - share) * _WEIGHT
 
-    def record_floor(self, set_index: int, floor: bytes) -> None:
+    def record_epoch_floor(self, set_index: int, floor: bytes) -> None:
         if floor > self._floors.get(set_index, ep.ZERO):
             self._floors[set_index] = floor
 
-    def record_write(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
+    def record_own_write(
+        self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool
+    ) -> None:
         """Records an acknowledged write of this node."""
         self._cache_write((set_index, key), _LastWrite(epoch, is_object, here=True))
 
-    def observe_commit(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
+    def record_commit_notification(
+        self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool
+    ) -> None:
         known = self._written.get((set_index, key))
         if known is None or epoch > known.epoch:
             self._cache_write((set_index, key), _LastWrite(epoch, is_object, here=False))

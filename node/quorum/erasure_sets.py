@@ -68,13 +68,15 @@ class SetView:
     """A snapshot of one erasure set's nodes, drives and geometry.
 
     A request keeps the view that it started with, and so the placement of that moment: `revision` and the previous
-    sets of keys. Cluster.oldest_revision uses the live views to detect requests in flight.
+    sets of keys. Cluster.oldest_placement_revision_in_use uses the live views to detect requests in flight.
     """
 
     def __init__(self, erasure_set: ErasureSet, topology: Topology) -> None:
         self._topology = topology
         self.revision = topology.revision
-        self.horizon = ep.fence_epoch(self.revision + 1)  # first epoch of later placements
+        self.horizon = ep.first_epoch_of_revision(
+            self.revision + 1
+        )  # first epoch of later placements
         self.index = erasure_set.index
         self.number = erasure_set.view
         self.geometry: Geometry = erasure_set.geometry
@@ -96,7 +98,7 @@ class SetView:
         self.by_node = {member.node: member for member in self.members}
         self.drives_per_node = len(self.members[0].slots)
         # Indexed by a record's rotation, then by slot: the shard number.
-        self.shards = _shards_by_rotation(self.drives_per_node, self.n)
+        self.shards = _build_slot_to_shard_tables(self.drives_per_node, self.n)
         self.read_quorum = self.n - self.n // 2
         self.is_rebalancing = topology.former_weights is not None  # keys may be in a previous set
         self.reach: tuple[int, Topology, Reachability] | None = None  # cached by Cluster
@@ -106,7 +108,7 @@ class SetView:
             for site in dict.fromkeys(sites)
         )
 
-    def previous_placement(self, bucket: str, key: str) -> SetView | None:
+    def previous_set_for_key(self, bucket: str, key: str) -> SetView | None:
         """Returns the previous erasure set that may still hold a key of this set."""
         if not self.is_rebalancing:
             return None
@@ -171,7 +173,7 @@ class Cluster:
         self.topology = topology
         # A pool that is waiting for its share or was drained owns no keys, and its nodes may be offline.
         self.views = tuple(
-            SetView(s, topology) for s in topology.sets if topology.pool_holds_keys(s.pool)
+            SetView(s, topology) for s in topology.sets if topology.pool_may_hold_objects(s.pool)
         )
         self._by_index = {view.index: view for view in self.views}
 
@@ -185,7 +187,7 @@ class Cluster:
         """Whether keys may still be in a previous erasure set."""
         return self.topology.former_weights is not None
 
-    def oldest_revision(self) -> int:
+    def oldest_placement_revision_in_use(self) -> int:
         """Returns the oldest placement revision that a request on this node still uses."""
         alive = (seen() for seen in self._earlier)
         own = min(
@@ -193,10 +195,10 @@ class Cluster:
         )
         return min(own, self.worker_revisions()[1])
 
-    def current_view_number(self, view: SetView) -> int:
+    def set_replacement_count(self, view: SetView) -> int:
         return self._by_index.get(view.index, view).number
 
-    def check_placement(self, highest: bytes, view: SetView) -> None:
+    def check_placement_is_current(self, highest: bytes, view: SetView) -> None:
         """Raises PlacementChanged if a drive has seen a newer placement than that of `view`."""
         if highest >= view.horizon:  # heartbeats update this node shortly
             raise PlacementChanged("objects are being relocated to other drives; try again")
@@ -215,12 +217,12 @@ class Cluster:
                 return view
         return None
 
-    def supports_level(self, level: int) -> bool:
+    def supports_feature_level(self, level: int) -> bool:
         """Returns whether this node and every node it has ever seen support a feature level."""
         if level <= OLDEST:
             return True
         published = [state.versions for state in self.membership.peer_states() if state.versions]
-        mine = self.membership.local_value(LEVEL)
+        mine = self.membership.local_heartbeat_value(LEVEL)
         return min([mine, *(versions.get(LEVEL, OLDEST) for versions in published)]) >= level
 
     def reachability(self, view: SetView) -> Reachability:
@@ -252,21 +254,23 @@ class Cluster:
         """Returns the online members in set order."""
         return list(self.reachability(view).online_members)
 
-    def preferred_members(self, view: SetView) -> list[SetMember]:
+    def members_by_preference(self, view: SetView) -> list[SetMember]:
         """Returns the online members by preference: this node, its site, the rest; quiet and slow ones last."""
         found = list(self.reachability(view).nearest)
-        if last := self._deprioritized_nodes():
+        if last := self._nodes_avoided_for_reads():
             found.sort(key=lambda member: member.node in last)
         return found
 
     def is_set_responsive(self, view: SetView) -> bool:
         """Returns whether every member is online and none is unresponsive."""
         all_live = self.reachability(view).slots == view.n
-        return all_live and view.by_node.keys().isdisjoint(self.membership.quiet_peers())
+        return all_live and view.by_node.keys().isdisjoint(
+            self.membership.peers_without_recent_traffic()
+        )
 
     def non_offline_nodes(self) -> tuple[str, ...]:
         """Returns the nodes that are not declared offline, which receive one-way messages."""
-        return tuple(n for n in self.nodes if n == self.me or not self.membership.is_dead(n))
+        return tuple(n for n in self.nodes if n == self.me or not self.membership.is_offline(n))
 
     def is_straggler(self, node: str) -> bool:
         """Returns whether requests should not wait for a node, because it is unresponsive, slow or degraded."""
@@ -276,15 +280,17 @@ class Cluster:
 
     def is_unresponsive(self, node: str) -> bool:
         """Returns whether nothing was received from a node recently. It may be offline."""
-        return node != self.me and self.membership.is_quiet(node)
+        return node != self.me and self.membership.has_no_recent_traffic(node)
 
-    def _deprioritized_nodes(self) -> frozenset[str]:
-        return self.latencies.slow.union(self.membership.quiet_peers(), self.avoided_for_reads())
+    def _nodes_avoided_for_reads(self) -> frozenset[str]:
+        return self.latencies.slow.union(
+            self.membership.peers_without_recent_traffic(), self.avoided_for_reads()
+        )
 
-    def deprioritized_slots(self, view: SetView) -> frozenset[int]:
+    def slots_avoided_for_reads(self, view: SetView) -> frozenset[int]:
         """Returns the slots that reads avoid while others suffice, because the drive or its node is degraded."""
-        found = self._slots_in_mask(view, DRIVES_AVOIDED, self.own_avoided)
-        last = self._deprioritized_nodes()
+        found = self._slots_from_heartbeat_mask(view, DRIVES_AVOIDED, self.own_avoided)
+        last = self._nodes_avoided_for_reads()
         return found.union(*(m.slots for m in view.members if m.node in last))
 
     def can_reconstruct(self, view: SetView, held: int, k: int, needed: int) -> bool:
@@ -293,38 +299,42 @@ class Cluster:
 
     def online_slots(self, view: SetView) -> frozenset[int]:
         """Returns the slots whose drive is online, according to heartbeats."""
-        return self._slots_in_mask(view, DRIVES_ONLINE, self.own_drives)
+        return self._slots_from_heartbeat_mask(view, DRIVES_ONLINE, self.own_drives)
 
     def rebuilding_slots(self, view: SetView) -> frozenset[int]:
         """Returns the slots whose drive is being rebuilt, according to heartbeats."""
-        return self._slots_in_mask(view, DRIVES_REBUILDING, self.own_rebuilding)
+        return self._slots_from_heartbeat_mask(view, DRIVES_REBUILDING, self.own_rebuilding)
 
-    def latest_view(self, view: SetView) -> SetView:
+    def latest_set_view(self, view: SetView) -> SetView:
         """Returns the latest view of the same set, or `view` itself if its pool was removed."""
         return self._by_index.get(view.index, view)
 
     @property
-    def view_number(self) -> int:
+    def replacements_known_to_process(self) -> int:
         return sum(view.number for view in self.views)
 
     @property
-    def node_view_number(self) -> int:
-        return min(self.view_number, self.worker_revisions()[0])
+    def replacements_known_to_node(self) -> int:
+        return min(self.replacements_known_to_process, self.worker_revisions()[0])
 
-    def do_views_agree(self) -> bool:
-        if self.node_view_number < self.view_number:
+    def do_all_nodes_know_replacements(self) -> bool:
+        if self.replacements_known_to_node < self.replacements_known_to_process:
             return False
         alive = set(self.membership.online_peers())
         states = [self.membership.peer_state(node) for node in self.nodes if node in alive]
-        return all(state.versions.get(VIEW, 0) >= self.view_number for state in states)
+        return all(
+            state.versions.get(VIEW, 0) >= self.replacements_known_to_process for state in states
+        )
 
-    def _slots_in_mask(self, view: SetView, name: str, own: Callable[[], int]) -> frozenset[int]:
+    def _slots_from_heartbeat_mask(
+        self, view: SetView, name: str, own: Callable[[], int]
+    ) -> frozenset[int]:
         found: set[int] = set()
         for member in self.online_members(view):
             if member.node == self.me:
                 mask = own()
             else:
-                mask = self.membership.peer_value(member.node, name)
+                mask = self.membership.peer_heartbeat_value(member.node, name)
             for slot in member.slots:
                 if mask >> view.slots[slot].drive & 1:
                     found.add(slot)
@@ -363,11 +373,11 @@ class Cluster:
             member.node, RpcMethod.COMMIT, messages.encode(request), deadline=deadline
         )
 
-    def run_ops(
+    def run_drive_ops(
         self, member: SetMember, items: tuple[tuple[bytes, bytes], ...], *, deadline: float
     ) -> asyncio.Future[tuple[bytes, ...] | bytes]:
         if member.node == self.me:
-            return self.member.run_ops(items, tuple, deadline=deadline)
+            return self.member.run_drive_ops(items, tuple, deadline=deadline)
         return self.peers.call(  # type: ignore[return-value]
             member.node,
             RpcMethod.DRIVE_OPS,
@@ -375,7 +385,7 @@ class Cluster:
             deadline=deadline,
         )
 
-    def send_notification(
+    def send_commit_notification(
         self,
         members: Iterable[SetMember],
         notification: messages.CommitNotification,
@@ -386,24 +396,26 @@ class Cluster:
         for member in members:
             request = msgspec.structs.replace(notification, drives=member.drives)
             if member.node == self.me:
-                self.member.handle_notification(request, deadline=deadline)
+                self.member.handle_commit_notification(request, deadline=deadline)
             else:
-                self.peers.notify(member.node, RpcMethod.FINISH, messages.encode(request))
+                self.peers.send_one_way(member.node, RpcMethod.FINISH, messages.encode(request))
 
-    def notify_slots(
+    def send_one_way_ops(
         self, view: SetView, slots: Collection[int], *ops: drive_ops.DriveOp, deadline: float
     ) -> None:
         """Sends operations and ignores their replies. Background jobs recover from a lost one."""
         encoded = [drive_ops.encode(op) for op in ops]
-        for member in self.preferred_members(view):
+        for member in self.members_by_preference(view):
             drives = [view.drive_of[slot] for slot in member.slots if slot in slots]
             items = tuple((drive, op) for drive in drives for op in encoded)
             if items:
-                self.run_ops(member, items, deadline=deadline).add_done_callback(ignore_result)
+                self.run_drive_ops(member, items, deadline=deadline).add_done_callback(
+                    ignore_result
+                )
 
 
 @cache
-def _shards_by_rotation(drives_per_node: int, n: int) -> tuple[tuple[int, ...], ...]:
+def _build_slot_to_shard_tables(drives_per_node: int, n: int) -> tuple[tuple[int, ...], ...]:
     return tuple(
         tuple(shard_of_slot(slot, rotation_index, drives_per_node, n) for slot in range(n))
         for rotation_index in range(n)

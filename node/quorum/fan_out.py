@@ -16,7 +16,7 @@ from node.errors import DeadlineExceeded
 K = TypeVar("K", bound=Hashable)
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
-_LOOK_S = 0.05  # how often `wait_for_responsive` checks for unresponsive nodes
+_LOOK_S = 0.05  # how often `wait_for_responsive_nodes` checks for unresponsive nodes
 
 
 def _always_false() -> bool:
@@ -80,7 +80,7 @@ class FanOut(Generic[K, T]):
             timer.cancel()
             self._waiter, self._enough = None, _always_false  # `enough` may refer to this object
 
-    async def wait_for_responsive(
+    async def wait_for_responsive_nodes(
         self, is_straggler: Callable[[K], bool], enough: Callable[[], bool] = _always_false
     ) -> None:
         """Waits until `enough()` holds or only stragglers are pending. The futures must have deadlines."""

@@ -4,7 +4,7 @@ Each key keeps its own register, epoch and attempt, with the rules and outcomes 
 (node.quorum.coordinator). Only the messages are shared, and a drive syncs the commits of one message together.
 
     lock      all keys together: a server grants all or none, so no writer waits while holding some
-    read      one request per node (QuorumLookup.find_many); unresolved keys are left out
+    read      one request per node (QuorumLookup.find_many_on_quorum); unresolved keys are left out
     commit    each record on the base that was read; the drives refuse it if the key was written since
     notify    one commit notification per drive
 
@@ -78,10 +78,10 @@ class GroupCommitter:
             ] * len(attempts)
         votes = _GroupVotes(self._cluster, view, attempts, deadline)
         await votes.wait_until(lambda: all(attempt.is_decided for attempt in attempts), deadline)
-        await votes.wait_for_stragglers()
+        await votes.wait_briefly_for_late_votes()
         left_open = [attempt for attempt in attempts if not attempt.is_decided]
         accepted = [attempt for attempt in attempts if attempt.accepted]
-        if votes.has_pending:
+        if votes.has_pending_responses:
             self._cluster.spawn_task(self._notify_after_late_votes(view, accepted, votes))
         else:
             self._notify_committed(view, accepted)
@@ -97,7 +97,7 @@ class GroupCommitter:
         attempt.source = write.source
         return attempt
 
-    async def commit_numbered(
+    async def commit_omitting_conflicts(
         self, view: SetView, writes: Mapping[int, PlannedWrite], *, deadline: float
     ) -> dict[int, Outcome]:
         """Runs `commit` on numbered writes. Omits those that are permanently dead."""
@@ -108,7 +108,7 @@ class GroupCommitter:
             if not isinstance(outcome, ConcurrentWrite)
         }
 
-    async def delete_unlocked(
+    async def delete_without_locks(
         self, view: SetView, names: Sequence[Name], generation: int = 0, *, deadline: float
     ) -> list[Name]:
         """Deletes keys that have no other writer, without locks. Returns the names that need a single write."""
@@ -116,7 +116,9 @@ class GroupCommitter:
         make = tombstone_factory(int(self._clock.now() * 1e9), generation)
         for at in range(0, len(names), GROUP_DELETE_KEYS):
             keys = {name: records.catalog_key(*name) for name in names[at : at + GROUP_DELETE_KEYS]}
-            there = await self._lookup.find_many(view, list(keys.values()), deadline=deadline)
+            there = await self._lookup.find_many_on_quorum(
+                view, list(keys.values()), deadline=deadline
+            )
             left += [name for name, key in keys.items() if key not in there]
             writes = [
                 PlannedWrite(name, make, there[key].highest_epoch)
@@ -166,11 +168,11 @@ class GroupCommitter:
         for attempt in accepted:
             record = attempt.record
             marks.append(drive_ops.CommitNotice(attempt.key, record.epoch, attempt.missed_slots))
-            self._writer.epochs.record_write(
+            self._writer.epochs.record_own_write(
                 view.index, attempt.key, record.epoch, is_object=record.kind == RecordKind.OBJECT
             )
         deadline = self._clock.monotonic() + FINISH_TIMEOUT_S
-        self._cluster.notify_slots(
+        self._cluster.send_one_way_ops(
             view, range(view.n), drive_ops.MarkCommitted.from_notices(marks), deadline=deadline
         )
 
@@ -201,16 +203,16 @@ class _GroupVotes:
         self._view = view
         self._attempts = attempts
         self._fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
-        commits = [attempt.encode_op() for attempt in attempts]
-        for member in cluster.preferred_members(view):
+        commits = [attempt.encode_commit_op() for attempt in attempts]
+        for member in cluster.members_by_preference(view):
             items = product(member.drives, commits)
             for attempt in attempts:
                 attempt.mark_sent(member)
-            response = cluster.run_ops(member, tuple(items), deadline=deadline)
+            response = cluster.run_drive_ops(member, tuple(items), deadline=deadline)
             self._fan_out.add(member.node, response)
 
     @property
-    def has_pending(self) -> bool:
+    def has_pending_responses(self) -> bool:
         return bool(self._fan_out.pending)
 
     async def wait_until(self, enough: Callable[[], bool], deadline: float) -> None:
@@ -227,7 +229,7 @@ class _GroupVotes:
                 for attempt in self._attempts:
                     attempt.mark_response_lost(node, error)
 
-    async def wait_for_stragglers(self) -> None:
+    async def wait_briefly_for_late_votes(self) -> None:
         """Waits briefly for responsive nodes before the acknowledgement, so that fewer drives miss a write."""
         quiet, fan_out = self._cluster.is_straggler, self._fan_out
         await self.wait_until(

@@ -68,10 +68,10 @@ class KeyLocks:
         self._owner_count = first_owner
         self._deferred: dict[str, LockedKey] = {}  # acknowledged, waiting for late votes
 
-    def encode_requests(self, resource: str, deadline: float) -> tuple[bytes, bytes]:
+    def encode_acquire_and_release(self, resource: str, deadline: float) -> tuple[bytes, bytes]:
         """Returns encoded (acquire, release) requests for a new lock owner."""
         if self._deferred and (before := self._deferred.get(resource)) is not None:
-            self.unlock(before)  # the release travels ahead of the new request
+            self.unlock_on_all_servers(before)  # the release travels ahead of the new request
         self._owner_count += 1
         owner = Owner(self._cluster.me, self._incarnation, self._owner_count)
         resources = (resource,)
@@ -86,14 +86,14 @@ class KeyLocks:
         """Locks a key and, with `epochs`, reads its highest epochs. Conditional writers read after locking."""
         if not view.by_node.keys() <= set(self._cluster.lock_servers):
             # Nodes of a pool that is joining or draining grant no locks, so the epochs are read after locking.
-            return await self.acquire_and_read(view, key, name, epochs, deadline)
+            return await self.wait_for_lock_and_read_epochs(view, key, name, epochs, deadline)
         wait_s = min(LOCK_ATTEMPT_S, deadline - self._clock.monotonic())
-        resource = lock_name(name)
-        request, release = self.encode_requests(resource, deadline)
+        resource = key_lock_resource(name)
+        request, release = self.encode_acquire_and_release(resource, deadline)
         fan_out: FanOut[str, bytes] = FanOut()
         states: dict[int, drive_ops.KeyState] = {}
-        reach = self._cluster.reachability(view)
-        members, round_ = reach.lock_servers, new_lock_round(reach)
+        reachability = self._cluster.reachability(view)
+        members, round_ = reachability.lock_servers, new_lock_round(reachability)
         wanted = view.read_quorum if epochs else 0
         for member in members:
             fan_out.add(
@@ -104,7 +104,7 @@ class KeyLocks:
             )
 
         def enough() -> bool:
-            self._process_responses(view, fan_out, round_, states)
+            self._apply_prepare_responses(view, fan_out, round_, states)
             return round_.state is RoundState.LOST or (
                 round_.state is RoundState.WON and len(states) >= wanted
             )
@@ -135,15 +135,19 @@ class KeyLocks:
                 f"{round_.quorum} needed; {len(states)} drives responded, {view.read_quorum} "
                 "needed"
             )
-        return await self.acquire_and_read(view, key, name, epochs, deadline, taken=lost_to_others)
+        return await self.wait_for_lock_and_read_epochs(
+            view, key, name, epochs, deadline, taken=lost_to_others
+        )
 
-    async def acquire_queued(
+    async def wait_for_lock(
         self, resource: str, cls: str, *, taken: bool = False, deadline: float
     ) -> HeldLock:
         """Queues for a lock, with retries. `taken`: it is known to be held. Raises QuorumLost or LockContended."""
-        return await self._acquire_queued((resource,), cls, taken=taken, deadline=deadline)
+        return await self._acquire_from_lock_service(
+            (resource,), cls, taken=taken, deadline=deadline
+        )
 
-    async def _acquire_queued(
+    async def _acquire_from_lock_service(
         self, resources: Collection[str], cls: str, *, taken: bool, deadline: float
     ) -> HeldLock:
         try:
@@ -156,10 +160,12 @@ class KeyLocks:
     async def acquire_all(self, resources: Collection[str], deadline: float) -> HeldLock:
         """Takes many locks; each server grants all or none. Raises QuorumLost or LockContended."""
         for resource in self._deferred.keys() & set(resources):
-            self.unlock(self._deferred[resource])
-        return await self._acquire_queued(resources, "object", taken=False, deadline=deadline)
+            self.unlock_on_all_servers(self._deferred[resource])
+        return await self._acquire_from_lock_service(
+            resources, "object", taken=False, deadline=deadline
+        )
 
-    async def acquire_and_read(
+    async def wait_for_lock_and_read_epochs(
         self,
         view: SetView,
         key: bytes,
@@ -170,10 +176,10 @@ class KeyLocks:
         taken: bool = False,
     ) -> LockedKey:
         """Queues for a lock that is held (`taken`) or that timed out, then reads the highest epochs if `epochs`."""
-        held = await self.acquire_queued(
-            lock_name(name), lock_metric_label(name), taken=taken, deadline=deadline
+        held = await self.wait_for_lock(
+            key_lock_resource(name), lock_metric_label(name), taken=taken, deadline=deadline
         )
-        locked = LockedKey(lock_name(name), b"", held)
+        locked = LockedKey(key_lock_resource(name), b"", held)
         try:
             if epochs:
                 await self.read_epochs(view, key, locked, deadline)
@@ -182,7 +188,7 @@ class KeyLocks:
             raise
         return locked
 
-    def _process_responses(
+    def _apply_prepare_responses(
         self,
         view: SetView,
         fan_out: FanOut[str, bytes],
@@ -202,7 +208,7 @@ class KeyLocks:
 
     def send_release(self, servers: tuple[str, ...], release: bytes, deadline: float) -> None:
         members = [SetMember(node, (), ()) for node in servers]
-        self._cluster.send_notification(
+        self._cluster.send_commit_notification(
             members, messages.CommitNotification(release=release), deadline=deadline
         )
 
@@ -218,21 +224,21 @@ class KeyLocks:
         locked.states = states
         for state in states.values():
             locked.highest = max(locked.highest, state.highest)
-            self._epochs.record_floor(view.index, state.floor)
+            self._epochs.record_epoch_floor(view.index, state.floor)
         return locked
 
-    def unlock(self, locked: LockedKey) -> None:
+    def unlock_on_all_servers(self, locked: LockedKey) -> None:
         """Releases the lock ahead of the commit notification."""
         if locked.release:
             deadline = self._clock.monotonic() + FINISH_TIMEOUT_S
             self.send_release(self._cluster.non_offline_nodes(), locked.release, deadline)
-        self.release_locally(locked)
+        self.clear_local_lock_state(locked)
 
     def defer_unlock(self, locked: LockedKey) -> None:
         """Defers the unlock of an acknowledged write. This node's next write of the key releases it immediately."""
         self._deferred[locked.resource] = locked
 
-    def release_locally(self, locked: LockedKey) -> None:
+    def clear_local_lock_state(self, locked: LockedKey) -> None:
         locked.release = b""
         if locked.held is not None:
             locked.held.release()
@@ -241,17 +247,17 @@ class KeyLocks:
             del self._deferred[locked.resource]
 
 
-def new_lock_round(reach: Reachability) -> Round:
+def new_lock_round(reachability: Reachability) -> Round:
     """Returns a lock round in which offline lock servers already count as failed."""
-    round_ = Round(reach.all_lock_servers, LockMode.WRITE)
-    online_members = {member.node for member in reach.lock_servers}
+    round_ = Round(reachability.all_lock_servers, LockMode.WRITE)
+    online_members = {member.node for member in reachability.lock_servers}
     for node in round_.take_servers_to_ask():
         if node not in online_members:
             round_.on_error(node)
     return round_
 
 
-def lock_name(name: tuple[str, str]) -> str:
+def key_lock_resource(name: tuple[str, str]) -> str:
     return f"object:{name[0]}/{name[1]}"
 
 

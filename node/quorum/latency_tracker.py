@@ -100,30 +100,35 @@ class LatencyTracker:
         """Updates the timeouts and the set of slow nodes. Called twice a second."""
         now = self._clock.monotonic()
         for kind, by_node in self._samples.items():
-            usual = {n: statistics.median(a.seconds) for n, a in by_node.items() if a.seconds}
-            if len(usual) < 2:
+            medians_s = {n: statistics.median(a.seconds) for n, a in by_node.items() if a.seconds}
+            if len(medians_s) < 2:
                 continue
-            others_s = statistics.median_low(usual.values())
-            for site in dict.fromkeys(map(self._site_of, usual)):
-                there = {node: s for node, s in usual.items() if self._site_of(node) == site}
-                self._evaluate_site(kind, site, there, others_s, now)
+            others_s = statistics.median_low(medians_s.values())
+            for site in dict.fromkeys(map(self._site_of, medians_s)):
+                there = {node: s for node, s in medians_s.items() if self._site_of(node) == site}
+                self._update_site_timeout_and_slow_nodes(kind, site, there, others_s, now)
             observer.set_hedge_delay(kind, self.adaptive_timeout_s(kind))
-            for node, usual_s in usual.items():
+            for node, usual_s in medians_s.items():
                 observer.set_response_time(node, kind, usual_s)
         self.slow = frozenset(n for (n, _), until in self._slow_until.items() if until > now)
         for node in set().union(*self._samples.values()):
             observer.set_peer_slow(node, node in self.slow)
 
-    def _evaluate_site(
-        self, kind: RequestKind, site: str, usual: Mapping[str, float], others_s: float, now: float
+    def _update_site_timeout_and_slow_nodes(
+        self,
+        kind: RequestKind,
+        site: str,
+        medians_s: Mapping[str, float],
+        others_s: float,
+        now: float,
     ) -> None:
-        """`usual` has the median of each node of the site; `others_s` is the typical median of all nodes."""
+        """`medians_s` has the median of each node of the site; `others_s` is the typical median of all nodes."""
         by_node = self._samples[kind]
-        typical_s = statistics.median_low(usual.values())
-        slowest = statistics.median_low(max(by_node[node].seconds) for node in usual)
+        typical_s = statistics.median_low(medians_s.values())
+        slowest = statistics.median_low(max(by_node[node].seconds) for node in medians_s)
         timeout_s = min(CEILINGS_S[kind], max(_FLOORS_S[kind], _LATE_FACTOR * slowest))
         self._timeouts_s[kind][site] = timeout_s
-        for node, usual_s in usual.items():
+        for node, usual_s in medians_s.items():
             samples = by_node[node]
             if samples.count - samples.evaluated < _FEWEST:
                 continue

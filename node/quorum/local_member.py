@@ -17,7 +17,7 @@ from locks.messages import Granted
 from locks.messages import Reply as LockReply
 from locks.messages import encode as encode_lock
 from node.cluster.lock_server import LockServer
-from node.drives.dispatcher import DriveDispatcher, operation_name_from_tag
+from node.drives.dispatcher import DriveDispatcher, peek_operation_name
 from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.epoch_cache import EpochCache
@@ -60,7 +60,7 @@ class LocalSetMember:
         """
         lock_reply = b""
         if request.lock:
-            answer = lock or self._locks.handle_encoded(request.lock)
+            answer = lock or self._locks.handle_encoded_request(request.lock)
             if isinstance(answer, asyncio.Future):
                 return self._resume_after_lock(
                     answer, partial(self.handle_prepare, request, deadline=deadline)
@@ -69,7 +69,7 @@ class LocalSetMember:
             if type(answer) is not Granted:
                 return _completed_response(messages.PrepareResponse(lock_reply))
         read = drive_ops.encode(drive_ops.Read(request.key))
-        return self._drives.call_group(
+        return self._drives.submit_to_drives(
             [(drive, read) for drive in request.drives],
             lambda states: messages.encode(messages.PrepareResponse(lock_reply, states)),
             operation="Read",
@@ -86,7 +86,7 @@ class LocalSetMember:
         """
         lock_reply = b""
         if request.lock:
-            answer = lock or self._locks.handle_encoded(request.lock)
+            answer = lock or self._locks.handle_encoded_request(request.lock)
             if isinstance(answer, asyncio.Future):
                 return self._resume_after_lock(
                     answer, partial(self.handle_commit, request, deadline=deadline)
@@ -96,7 +96,7 @@ class LocalSetMember:
                 return _completed_response(messages.Replies((), lock_reply))
         if self._notify_due:
             self._flush_notifications()  # the drives are woken anyway
-        return self._drives.call_group(
+        return self._drives.submit_to_drives(
             [
                 (
                     drive,
@@ -126,7 +126,7 @@ class LocalSetMember:
         task.add_done_callback(self._waiting.discard)
         return task
 
-    def run_ops(
+    def run_drive_ops(
         self,
         items: Sequence[tuple[bytes, bytes]],
         combine: Callable[[Replies], T],
@@ -134,17 +134,17 @@ class LocalSetMember:
         deadline: float,
     ) -> asyncio.Future[T]:
         alike = len({op[1:2] for _, op in items}) == 1  # compares the type tags
-        name = operation_name_from_tag(items[0][1]) if alike else None
+        name = peek_operation_name(items[0][1]) if alike else None
         if name in _BATCHABLE and len(dict(items)) < len(items):
-            return self._run_batched(items, combine, name, deadline)
+            return self._run_ops_batched_by_drive(items, combine, name, deadline)
         if name is not None:
-            return self._drives.call_group(items, combine, operation=name, deadline=deadline)
+            return self._drives.submit_to_drives(items, combine, operation=name, deadline=deadline)
         task = asyncio.get_running_loop().create_task(self._run_mixed_ops(items, combine, deadline))
         self._waiting.add(task)
         task.add_done_callback(self._waiting.discard)
         return task
 
-    def _run_batched(
+    def _run_ops_batched_by_drive(
         self,
         items: Sequence[tuple[bytes, bytes]],
         combine: Callable[[Replies], T],
@@ -171,7 +171,7 @@ class LocalSetMember:
             )
             for drive, which in places.items()
         ]
-        return self._drives.call_group(
+        return self._drives.submit_to_drives(
             calls,
             split_replies,
             operation=name,
@@ -186,11 +186,11 @@ class LocalSetMember:
         found = [_UNKNOWN_OP] * len(items)
         kinds: dict[str, list[int]] = {}
         for index, (_, op) in enumerate(items):
-            name = operation_name_from_tag(op)
+            name = peek_operation_name(op)
             if name is not None:
                 kinds.setdefault(name, []).append(index)
         asked = [
-            self._drives.call_group(
+            self._drives.submit_to_drives(
                 [items[i] for i in which], tuple, operation=name, deadline=deadline
             )
             for name, which in kinds.items()
@@ -201,16 +201,18 @@ class LocalSetMember:
         return combine(tuple(found))
 
     # ---- commit notifications --------------------------------------------------------------------
-    def handle_notification(self, request: messages.CommitNotification, *, deadline: float) -> None:
+    def handle_commit_notification(
+        self, request: messages.CommitNotification, *, deadline: float
+    ) -> None:
         """Handles a one-way FINISH message. The resolver recovers a lost one.
 
         The lock is released immediately. Notifications are batched for a few milliseconds into one operation per
         drive, and travel with a commit if one arrives soon.
         """
         if request.release:
-            self._locks.handle_one_way(request.release)
+            self._locks.handle_one_way_request(request.release)
         if request.epoch:
-            self._epochs.observe_commit(
+            self._epochs.record_commit_notification(
                 request.set_index, request.key, request.epoch, is_object=request.is_object
             )
         if not request.epoch or not request.drives:
@@ -239,7 +241,7 @@ class LocalSetMember:
         gathered, self._notices = self._notices, {}
         for drives, marks in gathered.items():
             op = drive_ops.encode(drive_ops.MarkCommitted.from_notices(marks))
-            self._drives.call_group(
+            self._drives.submit_to_drives(
                 [(drive, op) for drive in drives],
                 len,
                 operation="Decided",

@@ -28,14 +28,14 @@ from node.protocol.read_rules import (
     ReadOutcome,
     ReadResult,
     ReportedEntry,
-    evaluate_responses,
+    determine_current_version,
 )
 from node.protocol.record import Record, RecordKind
 from node.quorum import messages
 from node.quorum.erasure_sets import Cluster, SetMember, SetView
 from node.quorum.fan_out import FanOut
 from node.quorum.latency_tracker import RequestKind
-from node.quorum.slot_requests import SkipNode, call_slots
+from node.quorum.slot_requests import SkipNode, run_ops_on_slots
 
 _highest = attrgetter("highest")
 
@@ -79,7 +79,7 @@ class InDoubtCompleter(Protocol):
     """Completes in-doubt writes on drives that missed them (node.repair.key_repair)."""
 
     async def resend_commit(
-        self, found: LookupResult, slots: frozenset[int], *, deadline: float
+        self, lookup_result: LookupResult, slots: frozenset[int], *, deadline: float
     ) -> None:
         """Rebuilds the shards of an in-doubt version at `slots` and resends its original commit."""
         ...
@@ -108,7 +108,7 @@ class _Responses(msgspec.Struct):
                     self.quorums[entry.epoch] = max(record.k, self.view.n // 2 + 1)
                     self.encoded[entry.epoch] = entry.record
 
-    def reset_stale(self, epoch: bytes) -> list[int]:
+    def discard_stale_responses(self, epoch: bytes) -> list[int]:
         """Applies rule 0: returns the slots to query again, and clears the floors of the others up to `epoch`."""
         again = [
             slot
@@ -121,7 +121,7 @@ class _Responses(msgspec.Struct):
             del self.states[slot]
         return again
 
-    def evaluate(self) -> ReadResult:
+    def determine_read_result(self) -> ReadResult:
         quorums = self.quorums
         if len(quorums) == 1:
             # Fast path: nearly always, all drives hold the same committed version.
@@ -143,7 +143,7 @@ class _Responses(msgspec.Struct):
             )
             for slot, state in self.states.items()
         }
-        return evaluate_responses(answers, n=self.view.n, cleared=self.cleared)
+        return determine_current_version(answers, n=self.view.n, cleared=self.cleared)
 
 
 class QuorumLookup:
@@ -179,7 +179,7 @@ class QuorumLookup:
         """
         collected = _Responses(view, key)
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
-        queue = self._cluster.preferred_members(view)
+        queue = self._cluster.members_by_preference(view)
         if self._cluster.reachability(view).slots < view.read_quorum:
             raise QuorumLost(
                 f"no read quorum: {self._cluster.reachability(view).slots} of {view.n} drives reachable, "
@@ -196,39 +196,44 @@ class QuorumLookup:
                 collected, fan_out, queue, op, wanted, deadline, wait_for_slow=wait_for_slow
             )
             if len(collected.states) < view.read_quorum:
-                if retries < _MAX_RETRIES and await self._retry_missing(
+                if retries < _MAX_RETRIES and await self._retry_unanswered_drives(
                     collected, request, deadline
                 ):
                     retries += 1
                     continue
                 self._check_quorum(collected)
-            verdict = collected.evaluate()
+            verdict = collected.determine_read_result()
             if verdict.outcome is ReadOutcome.VERSION:
-                found = self._build_result(collected, verdict)
-                if inline and not self._has_enough_shards(found):
+                lookup_result = self._build_result(collected, verdict)
+                if inline and not self._has_enough_shards(lookup_result):
                     if (queue or fan_out.pending) and self._clock.monotonic() < deadline:
                         wanted = view.n
                         # Their shards are needed, so wait for quiet nodes too. Otherwise this would loop forever.
                         late_rounds = max(late_rounds, _ROUNDS_BEFORE_WAITING)
                         continue
-                    if not found.inline_shards():
+                    if not lookup_result.inline_shards():
                         # The response to a fence carries no shards.
                         await self._query_slots(
-                            collected, sorted(found.holders), drive_ops.Read(key, True), deadline
+                            collected,
+                            sorted(lookup_result.holders),
+                            drive_ops.Read(key, True),
+                            deadline,
                         )
-                    elif retries < _MAX_RETRIES and await self._retry_missing(
+                    elif retries < _MAX_RETRIES and await self._retry_unanswered_drives(
                         collected, request, deadline
                     ):
                         retries += 1
                         continue
-                self._cluster.check_placement(found.highest_epoch, view)
-                return found
+                self._cluster.check_placement_is_current(lookup_result.highest_epoch, view)
+                return lookup_result
             if verdict.outcome is ReadOutcome.ABSENT:
-                found = LookupResult(view, key, None, b"", collected.states, dead=verdict.dead)
-                self._cluster.check_placement(found.highest_epoch, view)
-                return found
+                lookup_result = LookupResult(
+                    view, key, None, b"", collected.states, dead=verdict.dead
+                )
+                self._cluster.check_placement_is_current(lookup_result.highest_epoch, view)
+                return lookup_result
             if verdict.outcome is ReadOutcome.STALE:
-                again = collected.reset_stale(verdict.epoch)
+                again = collected.discard_stale_responses(verdict.epoch)
                 await self._query_slots(collected, again, drive_ops.Read(key, True), deadline)
                 continue
             if self._clock.monotonic() >= deadline:
@@ -249,7 +254,7 @@ class QuorumLookup:
                 raise Undecided("the latest write of this key is in doubt")
             await self.resolve_in_doubt(collected, verdict, forwarded, deadline)
 
-    async def find_committed(
+    async def find_many_on_all_drives(
         self, view: SetView, keys: Sequence[bytes], *, deadline: float
     ) -> dict[bytes, LookupResult]:
         """Returns the versions of many keys, without data, using one request per online drive.
@@ -257,34 +262,36 @@ class QuorumLookup:
         Omits keys that need `find`: too few responses, an in-doubt write or a placement change.
         """
         collected = {key: _Responses(view, key) for key in keys}
-        await self._query_many(view, collected, self._cluster.online_members(view), deadline)
-        return self._conclusive_results(collected.values())
+        await self._query_keys_on_members(
+            view, collected, self._cluster.online_members(view), deadline
+        )
+        return self._build_conclusive_results(collected.values())
 
-    async def find_many(
+    async def find_many_on_quorum(
         self, view: SetView, keys: Sequence[bytes], *, whole: bool = False, deadline: float
     ) -> dict[bytes, LookupResult]:
-        """Like `find_committed`, for a waiting client: queries R drives first and the rest only for unresolved keys.
+        """Looks up keys for a waiting client: queries R drives first, and the rest only for unresolved keys.
 
         `whole`: return only versions that k drives were seen to hold.
         """
         collected = {key: _Responses(view, key) for key in keys}
-        members, first, promised = self._cluster.preferred_members(view), 0, 0
+        members, first, promised = self._cluster.members_by_preference(view), 0, 0
         while first < len(members) and promised < view.read_quorum:
             promised += len(members[first].slots)
             first += 1
-        found: dict[bytes, LookupResult] = {}
+        lookup_result: dict[bytes, LookupResult] = {}
         for some in (members[:first], members[first:]):
-            left = {key: one for key, one in collected.items() if key not in found}
+            left = {key: one for key, one in collected.items() if key not in lookup_result}
             if left and some:
-                await self._query_many(
+                await self._query_keys_on_members(
                     view, left, some, deadline, without=self._cluster.is_straggler
                 )
-                for key, one in self._conclusive_results(left.values()).items():
+                for key, one in self._build_conclusive_results(left.values()).items():
                     if not whole or one.record is None or len(one.holders) >= one.record.k:
-                        found[key] = one
-        return found
+                        lookup_result[key] = one
+        return lookup_result
 
-    async def _query_many(
+    async def _query_keys_on_members(
         self,
         view: SetView,
         collected: Mapping[bytes, _Responses],
@@ -296,20 +303,22 @@ class QuorumLookup:
         questions = [drive_ops.Read(key) for key in collected]
         slots = [slot for member in members for slot in member.slots]
         wanted = dict.fromkeys(slots, questions)
-        responses = await call_slots(
+        responses = await run_ops_on_slots(
             self._cluster, view, wanted, deadline=deadline, without=without
         )
         for slot, answers in responses.items():
             for one, state in zip(collected.values(), answers, strict=True):
                 one.add_replies([(slot, state)])
 
-    def _conclusive_results(self, every: Iterable[_Responses]) -> dict[bytes, LookupResult]:
-        found: dict[bytes, LookupResult] = {}
-        for collected in every:
+    def _build_conclusive_results(
+        self, responses_per_key: Iterable[_Responses]
+    ) -> dict[bytes, LookupResult]:
+        lookup_result: dict[bytes, LookupResult] = {}
+        for collected in responses_per_key:
             view, key = collected.view, collected.key
             if len(collected.states) < view.read_quorum:
                 continue
-            verdict = collected.evaluate()
+            verdict = collected.determine_read_result()
             if verdict.outcome is ReadOutcome.VERSION:
                 one = self._build_result(collected, verdict)
             elif verdict.outcome is ReadOutcome.ABSENT:
@@ -317,9 +326,9 @@ class QuorumLookup:
             else:
                 continue
             with contextlib.suppress(PlacementChanged):
-                self._cluster.check_placement(one.highest_epoch, view)
-                found[key] = one
-        return found
+                self._cluster.check_placement_is_current(one.highest_epoch, view)
+                lookup_result[key] = one
+        return lookup_result
 
     async def read_key_states(
         self, view: SetView, key: bytes, *, deadline: float
@@ -328,7 +337,7 @@ class QuorumLookup:
         collected = _Responses(view, key)
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
         request, wanted = drive_ops.Read(key), view.read_quorum
-        queue = self._cluster.preferred_members(view)
+        queue = self._cluster.members_by_preference(view)
         await self._query_members(
             collected,
             fan_out,
@@ -339,14 +348,14 @@ class QuorumLookup:
             wait_for_slow=False,
         )
         for _ in range(_MAX_RETRIES):
-            if len(collected.states) >= wanted or not await self._retry_missing(
+            if len(collected.states) >= wanted or not await self._retry_unanswered_drives(
                 collected, request, deadline
             ):
                 break
         self._check_quorum(collected)
         return collected.states
 
-    async def find_in_either_set(
+    async def find_in_current_or_previous_set(
         self,
         view: SetView,
         key: bytes,
@@ -356,33 +365,33 @@ class QuorumLookup:
         deadline: float,
     ) -> LookupResult:
         """Returns the version of a key from its owning erasure set or, if it has not moved yet, from `former`."""
-        found = await self.find(view, key, inline=inline, deadline=deadline)
-        if found.record is not None or former is None:
-            return found
+        lookup_result = await self.find(view, key, inline=inline, deadline=deadline)
+        if lookup_result.record is not None or former is None:
+            return lookup_result
         left = await self.find(former, key, inline=inline, deadline=deadline)
         if left.record is not None and left.record.kind != RecordKind.TOMBSTONE:
             return left
         # It may have been relocated between the two reads.
         return await self.find(view, key, inline=inline, deadline=deadline)
 
-    async def fence_previous_set(
+    async def fence_and_find_in_previous_set(
         self, former: SetView, key: bytes, *, inline: bool = False, deadline: float
     ) -> LookupResult:
         """Returns a key's version in its previous erasure set, and fences it there against older writes.
 
         A reader that uses the old placement sees the fence and learns of the new one. Raises QuorumLost.
         """
-        horizon = ep.fence_epoch(former.revision)
-        found = await self.find(
+        horizon = ep.first_epoch_of_revision(former.revision)
+        lookup_result = await self.find(
             former, key, inline=inline, everywhere=True, fence=horizon, deadline=deadline
         )
-        frozen = sum(state.highest >= horizon for state in found.responses.values())
+        frozen = sum(state.highest >= horizon for state in lookup_result.responses.values())
         if frozen <= former.n - former.read_quorum:
             raise QuorumLost(
                 f"cannot fence the key in its previous erasure set: {frozen} of {former.n} drives "
                 f"responded, {former.n - former.read_quorum + 1} needed"
             )
-        return found
+        return lookup_result
 
     async def _query_members(
         self,
@@ -454,7 +463,7 @@ class QuorumLookup:
                 f"no read quorum: {len(collected.states)} of {view.n} drives responded, {view.read_quorum} needed"
             )
 
-    async def _retry_missing(
+    async def _retry_unanswered_drives(
         self, collected: _Responses, op: drive_ops.DriveOp, deadline: float
     ) -> bool:
         """Queries the drives that did not respond again. Returns whether there were any.
@@ -464,7 +473,7 @@ class QuorumLookup:
         """
         missing = [
             slot
-            for member in self._cluster.preferred_members(collected.view)
+            for member in self._cluster.members_by_preference(collected.view)
             for slot in member.slots
             if slot not in collected.states
         ]
@@ -481,7 +490,7 @@ class QuorumLookup:
         deadline: float,
     ) -> None:
         items = tuple(zip(member.drives, repeat(op)))
-        fan_out.add(member.node, self._cluster.run_ops(member, items, deadline=deadline))
+        fan_out.add(member.node, self._cluster.run_drive_ops(member, items, deadline=deadline))
 
     def _build_result(self, collected: _Responses, verdict: ReadResult) -> LookupResult:
         return LookupResult(
@@ -496,8 +505,8 @@ class QuorumLookup:
         )
 
     @staticmethod
-    def _has_enough_shards(found: LookupResult) -> bool:
-        record = found.record
+    def _has_enough_shards(lookup_result: LookupResult) -> bool:
+        record = lookup_result.record
         if (
             record is None
             or record.kind != RecordKind.OBJECT
@@ -505,7 +514,7 @@ class QuorumLookup:
             or not record.size
         ):
             return True
-        return len(found.inline_shards()) >= record.k
+        return len(lookup_result.inline_shards()) >= record.k
 
     async def _query_slots(
         self,
@@ -519,7 +528,7 @@ class QuorumLookup:
         """Queries specific slots, so it waits for slow nodes. `wait_for_slow`: wait for unresponsive ones too."""
         wanted = dict.fromkeys(slots, (op,))
         without = None if wait_for_slow else self._cluster.is_unresponsive
-        responses = await call_slots(
+        responses = await run_ops_on_slots(
             self._cluster, collected.view, wanted, deadline=deadline, without=without
         )
         collected.add_replies((slot, reply) for slot, (reply,) in responses.items())
@@ -569,9 +578,9 @@ class QuorumLookup:
                 for slot, state in collected.states.items()
                 if slot not in verdict.holders and state.highest <= record.base
             )
-            found = self._build_result(collected, verdict)
+            lookup_result = self._build_result(collected, verdict)
             with contextlib.suppress(QuorumLost):  # too few intact shards: fence it next
-                await self._forwarder().resend_commit(found, acceptors, deadline=deadline)
+                await self._forwarder().resend_commit(lookup_result, acceptors, deadline=deadline)
             await self._query_slots(
                 collected, sorted(collected.states), drive_ops.Read(collected.key, True), deadline
             )

@@ -11,10 +11,10 @@ from node.quorum.fan_out import FanOut
 SkipNode = Callable[[str], bool] | None
 
 
-async def call_slots(
+async def run_ops_on_slots(
     cluster: Cluster,
     view: SetView,
-    wanted: Mapping[int, Sequence[drive_ops.DriveOp]],
+    ops_by_slot: Mapping[int, Sequence[drive_ops.DriveOp]],
     *,
     deadline: float,
     without: SkipNode = None,
@@ -27,21 +27,21 @@ async def call_slots(
     fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
     slots_by_node: dict[str, list[int]] = {}
     encoded: dict[int, list[bytes]] = {}  # by list id: slots often share one list
-    for member in cluster.preferred_members(view):
-        slots = [slot for slot in member.slots for _ in wanted.get(slot, ())]
+    for member in cluster.members_by_preference(view):
+        slots = [slot for slot in member.slots for _ in ops_by_slot.get(slot, ())]
         if slots:
             slots_by_node[member.node] = slots
             items = tuple(
                 (view.drive_of[slot], data)
                 for slot in member.slots
-                if slot in wanted
-                for data in _encode_cached(wanted[slot], encoded)
+                if slot in ops_by_slot
+                for data in _encode_ops_cached(ops_by_slot[slot], encoded)
             )
-            fan_out.add(member.node, cluster.run_ops(member, items, deadline=deadline))
+            fan_out.add(member.node, cluster.run_drive_ops(member, items, deadline=deadline))
     if without is None:
         await fan_out.wait_until(lambda: False, deadline - cluster.clock.monotonic())
     else:
-        await fan_out.wait_for_responsive(without)
+        await fan_out.wait_for_responsive_nodes(without)
     found: dict[int, list[drive_ops.Reply]] = {}
     decoded: dict[bytes, drive_ops.Reply] = {}  # the drives of a set mostly reply identically
     for node, response in fan_out.results.items():
@@ -50,11 +50,15 @@ async def call_slots(
             if reply is None:
                 reply = decoded[data] = drive_ops.decode_reply(data)
             found.setdefault(slot, []).append(reply)
-    return {slot: answers for slot, answers in found.items() if len(answers) == len(wanted[slot])}
+    return {
+        slot: answers for slot, answers in found.items() if len(answers) == len(ops_by_slot[slot])
+    }
 
 
-def _encode_cached(ops: Sequence[drive_ops.DriveOp], known: dict[int, list[bytes]]) -> list[bytes]:
-    found = known.get(id(ops))
+def _encode_ops_cached(
+    ops: Sequence[drive_ops.DriveOp], cache: dict[int, list[bytes]]
+) -> list[bytes]:
+    found = cache.get(id(ops))
     if found is None:
-        found = known[id(ops)] = [drive_ops.encode(op) for op in ops]
+        found = cache[id(ops)] = [drive_ops.encode(op) for op in ops]
     return found

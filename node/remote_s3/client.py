@@ -172,7 +172,7 @@ class RemoteBucket:
 
     async def check_connection(self) -> None:
         """Raises TargetFailed if the address, region or credentials are wrong. The key needs no permission for it."""
-        _raise_if_target_error(await self._send_probe("GET", _NO_KEYS))
+        _raise_if_target_unusable(await self._send_probe("GET", _NO_KEYS))
 
     async def preserves_version_ids(self) -> bool:
         """Returns whether the server is Holdfast, which preserves version ids and orders late versions correctly.
@@ -184,7 +184,7 @@ class RemoteBucket:
         response = await self._send_probe("GET", (*_NO_KEYS, (_PROBE_PARAMETER, "")))
         if _REFUSAL in response.body:
             return True
-        _raise_if_target_error(response)
+        _raise_if_target_unusable(response)
         return False
 
     async def is_minio(self) -> bool:
@@ -192,20 +192,20 @@ class RemoteBucket:
         server = await self._get_server_header()
         if server.startswith(("MinIO", "AmazonS3")) or await self.preserves_version_ids():
             return server.startswith("MinIO")
-        return (await self.admin_request("get-bucket-quota")).body.startswith(b"{")
+        return (await self.send_minio_admin_request("get-bucket-quota")).body.startswith(b"{")
 
     async def _get_server_header(self) -> str:
         return (await self._send_probe("HEAD", ())).headers.get("server", "")
 
     async def _send_probe(self, method: str, query: Pairs) -> HttpResponse:
-        path = f"/{_encode_segment(self._bucket)}"
+        path = f"/{_encode_path_segment(self._bucket)}"
         try:
             async with asyncio.timeout(PROBE_TIMEOUT_S):
                 return await self._sign_and_send(method, path, query, {}, b"", MAX_RESPONSE_BYTES)
         except TimeoutError:
             raise TargetFailed(f"did not respond within {PROBE_TIMEOUT_S:.0f} s") from None
 
-    async def request_or_raise(
+    async def send_or_raise(
         self,
         method: str,
         key: str,
@@ -216,7 +216,7 @@ class RemoteBucket:
         max_bytes: int = MAX_RESPONSE_BYTES,
     ) -> HttpResponse:
         """Sends a request and raises unless it succeeds. An x-amz-content-sha256 header is signed as the digest."""
-        response = await self.request(method, key, query, headers, body, size, max_bytes)
+        response = await self.send_request(method, key, query, headers, body, size, max_bytes)
         # Completing an upload, or a copy, may fail after a status of 200. The body of a GET is data.
         failed_late = method != "GET" and _ERROR_DOCUMENT.match(response.body)
         if 200 <= response.status < 300 and not failed_late:
@@ -227,7 +227,7 @@ class RemoteBucket:
         text = f"{self._policy.name} {error}"
         raise CodedError(error.code, text) if isinstance(error, CodedError) else TargetFailed(text)
 
-    async def request(
+    async def send_request(
         self,
         method: str,
         key: str,
@@ -239,7 +239,7 @@ class RemoteBucket:
     ) -> HttpResponse:
         """Sends a request and returns any response. With a request policy, transient errors raise TargetFailed."""
         parts = f"{self._bucket}/{key}".split("/") if key else [self._bucket]
-        path = "/" + "/".join(_encode_segment(part) for part in parts)
+        path = "/" + "/".join(_encode_path_segment(part) for part in parts)
         given = dict(headers or {})
         if method in ("PUT", "POST"):
             given["content-length"] = str(size)
@@ -254,11 +254,11 @@ class RemoteBucket:
             return await attempt()
         return await self._policy.run(attempt, self._clock.monotonic())
 
-    async def admin_request(self, what: str) -> HttpResponse:
+    async def send_minio_admin_request(self, admin_operation: str) -> HttpResponse:
         """Sends a MinIO admin API request about this bucket. Raises TargetFailed if there is no response."""
         query = (("bucket", self._bucket),)
         return await self._sign_and_send(
-            "GET", _ADMIN + what, query, {}, b"", MAX_RESPONSE_BYTES, region="", payload=_EMPTY_SHA256
+            "GET", _ADMIN + admin_operation, query, {}, b"", MAX_RESPONSE_BYTES, region="", payload=_EMPTY_SHA256
         )  # fmt: skip
 
     async def _sign_and_send(
@@ -311,12 +311,12 @@ class RemoteBucket:
         return response
 
 
-def _raise_if_target_error(probed: HttpResponse) -> None:
+def _raise_if_target_unusable(probe_response: HttpResponse) -> None:
     """Raises TargetFailed for a target-wide error. A target that accepts objects may still refuse listings."""
-    if probed.status in (200, 501):
+    if probe_response.status in (200, 501):
         return
-    error = error_from_response(probed)
-    if isinstance(error, TargetFailed) and b"<Code>AccessDenied</Code>" not in probed.body:
+    error = error_from_response(probe_response)
+    if isinstance(error, TargetFailed) and b"<Code>AccessDenied</Code>" not in probe_response.body:
         raise TargetFailed(str(error))
 
 
@@ -355,6 +355,6 @@ class RemoteTargets:
         return RemoteBucket(remote, bucket, self._send, self._clock, request_policy, renewed)
 
 
-def _encode_segment(part: str) -> str:
+def _encode_path_segment(part: str) -> str:
     """Encodes a path segment. "." and ".." are escaped, so that no proxy or client normalizes them."""
     return part.replace(".", "%2E") if part in (".", "..") else quote(part, safe="-_.~")

@@ -10,13 +10,13 @@ from datetime import UTC, datetime
 from urllib.parse import urlencode
 
 from node.errors import CodedError
-from node.model.cold_storage import headers_without_storage_state
+from node.model.cold_storage import headers_without_class_and_restore
 from node.model.grants import ACL
 from node.model.object_lock_rules import ObjectLockState
 from node.model.objects import Subresource
 from node.protocol.record import Record
 from node.remote_s3.client import Pairs, RemoteBucket
-from node.xml_writer import EMPTY, Xml, element, fields
+from node.xml_writer import EMPTY, Xml, element, elements
 
 Canned = Callable[[str], str]  # maps a stored ACL to the closest canned ACL
 
@@ -35,7 +35,7 @@ def build_put_headers(record: Record, protection: ObjectLockState) -> dict[str, 
     """Returns the headers for a PUT of the object. The ACL is omitted, because a target without ACLs rejects it."""
     found = {
         name: decode_stored_header(value)
-        for name, value in headers_without_storage_state(record).items()
+        for name, value in headers_without_class_and_restore(record).items()
     }
     found |= {
         f"x-amz-meta-{name}": decode_stored_header(value) for name, value in record.metadata.items()
@@ -66,7 +66,7 @@ class RemoteMetadataWriter:
         self._key = key
         self._version = version
 
-    async def update(
+    async def put_subresources(
         self,
         record: Record,
         protection: ObjectLockState,
@@ -81,7 +81,7 @@ class RemoteMetadataWriter:
         if Subresource.LEGAL_HOLD in subresources and protection.legal_hold is not None:
             status = "ON" if protection.legal_hold else "OFF"
             await self._put_subresource(
-                Subresource.LEGAL_HOLD, fields(LegalHold=fields(Status=status))
+                Subresource.LEGAL_HOLD, elements(LegalHold=elements(Status=status))
             )
         if Subresource.ACL in subresources:
             try:
@@ -94,13 +94,15 @@ class RemoteMetadataWriter:
 
     async def _put_tags(self, tags: Mapping[str, str]) -> None:
         """An empty set removes the tags without the permission that DeleteObjectTagging needs."""
-        listed = [element("Tag", fields(Key=name, Value=value)) for name, value in tags.items()]
-        await self._put_subresource(Subresource.TAGS, fields(Tagging=fields(TagSet=listed)))
+        listed = [element("Tag", elements(Key=name, Value=value)) for name, value in tags.items()]
+        await self._put_subresource(Subresource.TAGS, elements(Tagging=elements(TagSet=listed)))
 
     async def _put_retention(self, protection: ObjectLockState) -> None:
         until = None
         if protection.mode is not None:
-            until = fields(Mode=protection.mode, RetainUntilDate=_format_date(protection.until_ns))
+            until = elements(
+                Mode=protection.mode, RetainUntilDate=_format_date(protection.until_ns)
+            )
         document = element("Retention", until)
         try:
             await self._put_subresource(Subresource.RETENTION, document)
@@ -117,7 +119,7 @@ class RemoteMetadataWriter:
     ) -> None:
         data = document.encode("")
         digest = base64.b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
-        await self._bucket.request_or_raise(
+        await self._bucket.send_or_raise(
             "PUT",
             self._key,
             ((subresource, ""), *self._version),

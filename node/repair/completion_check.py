@@ -15,7 +15,7 @@ from node.observe.log import Log
 from node.observe.metrics.repair import RepairMetrics
 from node.protocol import drive_ops
 from node.quorum.erasure_sets import Cluster
-from node.quorum.slot_requests import call_slots
+from node.quorum.slot_requests import run_ops_on_slots
 from node.repair.queue import RepairQueue
 from node.repair.redundancy_scan import DegradedKey, RedundancyReport, RedundancyScanner
 
@@ -30,7 +30,7 @@ class RepairCompletionCheck:
     def __init__(
         self,
         cluster: Cluster,
-        census: RedundancyScanner,
+        report: RedundancyScanner,
         repairs: RepairQueue,
         rebuilding: Callable[[], bool],
         observer: RepairMetrics,
@@ -39,7 +39,7 @@ class RepairCompletionCheck:
         """`rebuilding` returns whether any node is known to be rebuilding a drive."""
         self._cluster = cluster
         self._clock = cluster.clock
-        self._scanner = census
+        self._scanner = report
         self._repairs = repairs
         self._rebuilding = rebuilding
         self._observer = observer
@@ -51,15 +51,15 @@ class RepairCompletionCheck:
 
     async def run_once(self, until: float) -> None:
         """Requests a scan if one is due, and continues the running one."""
-        self._detect_changes()
+        self._update_scan_needed()
         if self._wanted and self._can_start_scan():
             self._wanted = False
             self._scanner.request_scan()
-        census = await self._scanner.run_once(until)
-        if census is not None:
-            await self._handle_report(census)
+        report = await self._scanner.run_once(until)
+        if report is not None:
+            await self._handle_scan_report(report)
 
-    def _detect_changes(self) -> None:
+    def _update_scan_needed(self) -> None:
         status = self._repairs.status
         there = all(len(self._cluster.online_slots(v)) == v.n for v in self._cluster.views)
         back = there and not self._all_online
@@ -79,25 +79,25 @@ class RepairCompletionCheck:
             and self._clock.monotonic() >= self._not_before
         )
 
-    async def _handle_report(self, census: RedundancyReport) -> None:
-        took_s = census.finished_s - census.began_s
+    async def _handle_scan_report(self, report: RedundancyReport) -> None:
+        took_s = report.finished_s - report.began_s
         self._not_before = self._clock.monotonic() + max(
             MIN_SCAN_INTERVAL_S, took_s * SCAN_INTERVAL_FACTOR
         )
-        if census.is_healthy:
-            self._log.info("redundancy scan found all objects healthy", objects=census.objects)
+        if report.is_healthy:
+            self._log.info("redundancy scan found all objects healthy", objects=report.object_count)
             return
         self._wanted = True
-        if not census.degraded:
+        if not report.degraded:
             return  # a drive did not respond
-        self._observer.count_incomplete_repairs(len(census.degraded))
+        self._observer.count_incomplete_repairs(len(report.degraded))
         self._log.warning(
             "redundancy scan found degraded objects; queueing repairs",
-            lacking=len(census.degraded),
-            unreadable=sum(each.unreadable for each in census.sets),
+            lacking=len(report.degraded),
+            unreadable=sum(each.unreadable for each in report.sets),
         )
-        for begin in range(0, len(census.degraded), REDUNDANCY_SCAN_PAGE):
-            await self._enqueue_repairs(census.degraded[begin : begin + REDUNDANCY_SCAN_PAGE])
+        for begin in range(0, len(report.degraded), REDUNDANCY_SCAN_PAGE):
+            await self._enqueue_repairs(report.degraded[begin : begin + REDUNDANCY_SCAN_PAGE])
 
     async def _enqueue_repairs(self, degraded: list[DegradedKey]) -> None:
         for view in self._cluster.views:
@@ -111,4 +111,4 @@ class RepairCompletionCheck:
                         wanted.setdefault(slot, []).append(entry)
             if wanted:
                 deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-                await call_slots(self._cluster, view, wanted, deadline=deadline)
+                await run_ops_on_slots(self._cluster, view, wanted, deadline=deadline)

@@ -90,7 +90,7 @@ class InDoubtResolver:
                     # The row stays for the next round, and the age metric reveals it.
                     self.status.failed += 1
                     self.status.last_error = f"{type(error).__name__}: {error}"
-                    self._observer.count_resolve_failure()
+                    self._observer.count_failed_in_doubt_resolution()
 
         await asyncio.gather(*map(one, entries))
 
@@ -99,8 +99,8 @@ class InDoubtResolver:
         found = await self._repairer.resolve_in_doubt(view, entry.key, deadline=deadline)
         self.status.settled += 1
         if found.record is not None and found.record.epoch == entry.epoch:
-            self._observer.count_resolved_write("forward")
+            self._observer.count_in_doubt_resolution("forward")
         elif found.record is not None and found.record.epoch > entry.epoch:
-            self._observer.count_resolved_write("superseded")
+            self._observer.count_in_doubt_resolution("superseded")
         else:
-            self._observer.count_resolved_write("back")
+            self._observer.count_in_doubt_resolution("back")

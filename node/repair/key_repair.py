@@ -14,7 +14,7 @@ from erasure.errors import NotEnoughShards
 from erasure.frame import verify_frames
 from erasure.stripe import StripeLayout
 from node.buckets.repair_pause import RepairPauseFlag
-from node.buckets.throttle import Throttle
+from node.buckets.throttle import BackgroundThrottle
 from node.drives.dispatcher import DriveDispatcher
 from node.errors import DataCorrupt, HoldfastError, QuorumLost
 from node.limits import (
@@ -31,7 +31,7 @@ from node.protocol.record import Part, Record, RecordKind
 from node.protocol.register import RepairOutcome
 from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.lookup import LookupResult, QuorumLookup
-from node.quorum.slot_requests import SkipNode, call_slots
+from node.quorum.slot_requests import SkipNode, run_ops_on_slots
 from node.runtime.arena import Arena, SlabQuota
 from node.shards import stripes
 from node.shards.download_streams import ShardStreamFactory
@@ -82,19 +82,21 @@ class KeyRepairer:
 
     # ---- forwarding ------------------------------------------------------------------------------
     async def resend_commit(
-        self, found: LookupResult, slots: frozenset[int], *, deadline: float
+        self, lookup_result: LookupResult, slots: frozenset[int], *, deadline: float
     ) -> None:
         """Resends an in-doubt version's original commit to `slots`. The drives apply the usual checks."""
-        record = found.record
+        record = lookup_result.record
         assert record is not None
-        shards = self.rebuild_inline_shards(found, slots)
-        number = self._cluster.current_view_number(found.view)
+        shards = self.rebuild_inline_shards(lookup_result, slots)
+        number = self._cluster.set_replacement_count(lookup_result.view)
         commits = {
-            slot: drive_ops.Commit(found.key, found.encoded, shards.get(slot, b""), number)
+            slot: drive_ops.Commit(
+                lookup_result.key, lookup_result.encoded, shards.get(slot, b""), number
+            )
             for slot in slots
         }
-        answers = await self.request_slots(
-            found.view, commits, deadline, without=self._cluster.is_unresponsive
+        answers = await self.run_one_op_per_slot(
+            lookup_result.view, commits, deadline, without=self._cluster.is_unresponsive
         )
         unstaged = {
             slot
@@ -102,10 +104,12 @@ class KeyRepairer:
             if isinstance(reply, drive_ops.Failed) and reply.fault == drive_ops.DriveFault.NOT_FOUND
         }
         if unstaged and record.parts and not record.inline:
-            staged = await self._rebuild_files(found, unstaged, set(found.holders))
+            staged = await self._rebuild_shard_files(
+                lookup_result, unstaged, set(lookup_result.holders)
+            )
             again = {slot: commits[slot] for slot in staged}
-            await self.request_slots(
-                found.view, again, deadline, without=self._cluster.is_unresponsive
+            await self.run_one_op_per_slot(
+                lookup_result.view, again, deadline, without=self._cluster.is_unresponsive
             )
 
     # ---- repair ---------------------------------------------------------------------------------
@@ -126,27 +130,31 @@ class KeyRepairer:
         record alone if every drive that may have the data responds and too few have it. Raises QuorumLost or
         Undecided.
         """
-        found = await self.find_resolved(view, key, deadline=deadline)
-        self._notify_holders(found)
+        lookup_result = await self.find_current_version(view, key, deadline=deadline)
+        self._notify_drives_of_outcome(lookup_result)
         try:
-            plan = self._plan_ops(found, missed, adopted)
-            if _has_shard_files(found.record):
-                staged = await self._rebuild_files(
-                    found, plan.keys(), set(found.holders) - plan.keys()
+            plan = self._plan_repair_ops(lookup_result, missed, adopted)
+            if _has_shard_files(lookup_result.record):
+                staged = await self._rebuild_shard_files(
+                    lookup_result, plan.keys(), set(lookup_result.holders) - plan.keys()
                 )
                 plan = {slot: plan[slot] for slot in staged}
         except (QuorumLost, DataCorrupt):
-            if not bare or not self._intact_slots(view) - set(missed) <= found.responses.keys():
+            if (
+                not bare
+                or not self._slots_not_rebuilding(view) - set(missed)
+                <= lookup_result.responses.keys()
+            ):
                 raise
-            plan = self._plan_ops(found, missed, adopted, bare=True)
+            plan = self._plan_repair_ops(lookup_result, missed, adopted, bare=True)
         return self._build_result(
-            found, missed, plan, await self.request_slots(view, plan, deadline)
+            lookup_result, missed, plan, await self.run_one_op_per_slot(view, plan, deadline)
         )
 
     async def repair_all(
         self,
         tasks: Sequence[RepairTask],
-        throttle: Throttle,
+        throttle: BackgroundThrottle,
         pause: RepairPauseFlag,
         *,
         adopted: Collection[int] | None = None,
@@ -189,11 +197,13 @@ class KeyRepairer:
         batches = [
             some[at : at + size] for some in alike.values() for at in range(0, len(some), size)
         ]
-        await throttle.run_each(
+        await throttle.run_throttled(
             batches, repair_batch, concurrency=concurrency, until=until, pause=pause
         )
         rest = [task for task in tasks if task.key not in done]
-        await throttle.run_each(rest, repair_one, concurrency=concurrency, until=until, pause=pause)
+        await throttle.run_throttled(
+            rest, repair_one, concurrency=concurrency, until=until, pause=pause
+        )
         return done
 
     async def _repair_group(
@@ -206,29 +216,29 @@ class KeyRepairer:
         """Repairs the keys that qualify for a group and returns their results."""
         soon = self._clock.monotonic() + REPAIR_GROUP_TIMEOUT_S
         plans: list[tuple[LookupResult, dict[int, drive_ops.DriveOp]]] = []
-        plain = await self._lookup.find_committed(view, keys, deadline=soon)
-        for found in await self._fetch_inline_shards(view, plain, missed, soon):
+        results_by_key = await self._lookup.find_many_on_all_drives(view, keys, deadline=soon)
+        for lookup_result in await self._fetch_inline_shards(view, results_by_key, missed, soon):
             with contextlib.suppress(HoldfastError):  # a single repair has more fallbacks
-                plans.append((found, self._plan_ops(found, missed, adopted)))
+                plans.append((lookup_result, self._plan_repair_ops(lookup_result, missed, adopted)))
         wanted: dict[int, list[drive_ops.DriveOp]] = {}
         for _, plan in plans:
             for slot, op in plan.items():
                 wanted.setdefault(slot, []).append(op)
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        responses = await call_slots(self._cluster, view, wanted, deadline=deadline)
+        responses = await run_ops_on_slots(self._cluster, view, wanted, deadline=deadline)
         answers = {slot: iter(replies) for slot, replies in responses.items()}
         done: dict[bytes, RepairResult] = {}
-        for found, plan in plans:
+        for lookup_result, plan in plans:
             mine = {slot: next(answers[slot]) for slot in plan if slot in answers}
-            result = done[found.key] = self._build_result(found, missed, plan, mine)
-            if not _is_fully_committed(found, result):
-                self._notify_holders(found)
+            result = done[lookup_result.key] = self._build_result(lookup_result, missed, plan, mine)
+            if not _is_fully_committed(lookup_result, result):
+                self._notify_drives_of_outcome(lookup_result)
         return done
 
     async def _fetch_inline_shards(
         self,
         view: SetView,
-        plain: Mapping[bytes, LookupResult],
+        results_by_key: Mapping[bytes, LookupResult],
         missed: Collection[int],
         deadline: float,
     ) -> list[LookupResult]:
@@ -237,77 +247,87 @@ class KeyRepairer:
         fetched: list[tuple[LookupResult, list[int]]] = []
         room = REPAIR_GROUP_BYTES
         near = [
-            s for m in self._cluster.preferred_members(view) for s in m.slots if s not in missed
+            s for m in self._cluster.members_by_preference(view) for s in m.slots if s not in missed
         ]
-        for found in plain.values():
-            record = found.record
+        for lookup_result in results_by_key.values():
+            record = lookup_result.record
             if record is None or record.kind != RecordKind.OBJECT or not record.size:
-                ready.append(found)
+                ready.append(lookup_result)
             elif record.inline and record.size <= room:
                 room -= record.size
-                fetched.append((found, [s for s in near if s in found.holders][: record.k]))
+                fetched.append(
+                    (lookup_result, [s for s in near if s in lookup_result.holders][: record.k])
+                )
         wanted: dict[int, list[drive_ops.DriveOp]] = {}
-        for found, slots in fetched:
+        for lookup_result, slots in fetched:
             for slot in slots:
-                wanted.setdefault(slot, []).append(drive_ops.Read(found.key, True))
+                wanted.setdefault(slot, []).append(drive_ops.Read(lookup_result.key, True))
         responses = (
-            await call_slots(self._cluster, view, wanted, deadline=deadline) if wanted else {}
+            await run_ops_on_slots(self._cluster, view, wanted, deadline=deadline) if wanted else {}
         )
         answers = {slot: iter(replies) for slot, replies in responses.items()}
-        for found, slots in fetched:
+        for lookup_result, slots in fetched:
             for slot in slots:
                 state = next(answers.get(slot, iter(())), None)
                 if (
                     isinstance(state, drive_ops.KeyState)
-                    and state.highest == found.responses[slot].highest
+                    and state.highest == lookup_result.responses[slot].highest
                 ):
-                    found.responses[slot] = state  # otherwise it was overwritten meanwhile
-            ready.append(found)
+                    lookup_result.responses[slot] = state  # otherwise it was overwritten meanwhile
+            ready.append(lookup_result)
         return ready
 
-    def _plan_ops(
+    def _plan_repair_ops(
         self,
-        found: LookupResult,
+        lookup_result: LookupResult,
         missed: Collection[int],
         adopted: Collection[int] | None,
         *,
         bare: bool = False,
     ) -> dict[int, drive_ops.DriveOp]:
         """Returns the operation for each slot. Shard files must be staged before it is sent. Raises QuorumLost."""
-        record = found.record
-        highest = _highest_promised_epoch(
-            found, set(missed), adopted, self._intact_slots(found.view) - set(missed)
+        record = lookup_result.record
+        highest = _highest_epoch_on_other_drives(
+            lookup_result,
+            set(missed),
+            adopted,
+            self._slots_not_rebuilding(lookup_result.view) - set(missed),
         )
         if record is None:
-            promise = drive_ops.RestoreFence(found.key, highest)
+            promise = drive_ops.RestoreFence(lookup_result.key, highest)
             return (
                 dict.fromkeys(missed, promise) if adopted is not None and highest > ep.ZERO else {}
             )
         # A replacement drive does not respond for keys that it is missing, so its response is not required.
-        there = {slot for m in self._cluster.online_members(found.view) for slot in m.slots}
+        there = {slot for m in self._cluster.online_members(lookup_result.view) for slot in m.slots}
         wanted = there.intersection(missed)
-        shards = {} if bare else self.rebuild_inline_shards(found, wanted)
+        shards = {} if bare else self.rebuild_inline_shards(lookup_result, wanted)
         refill = adopted is not None
         return {
             slot: drive_ops.Repair(
-                found.key, found.encoded, shards.get(slot, b""), highest, refill, bare
+                lookup_result.key,
+                lookup_result.encoded,
+                shards.get(slot, b""),
+                highest,
+                refill,
+                bare,
             )
             for slot in wanted
         }
 
-    def _intact_slots(self, view: SetView) -> frozenset[int]:
+    def _slots_not_rebuilding(self, view: SetView) -> frozenset[int]:
         """Returns the slots that are not being rebuilt, including offline ones."""
         return frozenset(range(view.n)) - self._cluster.rebuilding_slots(view)
 
     def _build_result(
         self,
-        found: LookupResult,
+        lookup_result: LookupResult,
         missed: Collection[int],
         plan: Mapping[int, drive_ops.DriveOp],
         answers: Mapping[int, drive_ops.Reply],
     ) -> RepairResult:
         everyone = frozenset(missed)
-        if found.record is None:
+        if lookup_result.record is None:
             kept = frozenset(s for s, reply in answers.items() if isinstance(reply, drive_ops.Done))
             return (
                 RepairResult(kept, everyone - kept) if plan else RepairResult(everyone, frozenset())
@@ -318,73 +338,79 @@ class KeyRepairer:
             if isinstance(reply, drive_ops.RepairDone):
                 refused = (
                     reply.verdict == RepairOutcome.BELOW_FLOOR
-                    and not self._is_tombstone_collected(found, slot)
+                    and not self._is_tombstone_collected(lookup_result, slot)
                 )
                 (below if refused else whole).add(slot)
         missing = everyone - whole - below
         online_members = {
-            slot for m in self._cluster.online_members(found.view) for slot in m.slots
+            slot for m in self._cluster.online_members(lookup_result.view) for slot in m.slots
         }
         return RepairResult(frozenset(whole), missing, frozenset(below), missing - online_members)
 
     @staticmethod
-    def _is_tombstone_collected(found: LookupResult, slot: int) -> bool:
+    def _is_tombstone_collected(lookup_result: LookupResult, slot: int) -> bool:
         """Returns whether a tombstone counts as collected on a slot: it holds nothing and its floor covers it."""
-        assert found.record is not None
-        state = found.responses.get(slot)
+        assert lookup_result.record is not None
+        state = lookup_result.responses.get(slot)
         return (
-            found.record.kind == RecordKind.TOMBSTONE
+            lookup_result.record.kind == RecordKind.TOMBSTONE
             and state is not None
             and not state.entries
-            and state.floor >= found.record.epoch
+            and state.floor >= lookup_result.record.epoch
         )
 
-    def _notify_holders(self, found: LookupResult) -> None:
+    def _notify_drives_of_outcome(self, lookup_result: LookupResult) -> None:
         """Sends the verdict to the holders, which may then drop older versions and must drop dead ones."""
-        record = found.record
+        record = lookup_result.record
         if record is not None:
-            missing = tuple(slot for slot in range(found.view.n) if slot not in found.holders)
-            flag = drive_ops.MarkCommitted(found.key, record.epoch, missing)
-            self._cluster.notify_slots(
-                found.view,
-                found.holders,
+            missing = tuple(
+                slot for slot in range(lookup_result.view.n) if slot not in lookup_result.holders
+            )
+            flag = drive_ops.MarkCommitted(lookup_result.key, record.epoch, missing)
+            self._cluster.send_one_way_ops(
+                lookup_result.view,
+                lookup_result.holders,
                 flag,
                 deadline=self._clock.monotonic() + BUFFER_WAIT_S,
             )
-        for dead in found.dead:
+        for dead in lookup_result.dead:
             holders = [
                 slot
-                for slot, state in found.responses.items()
+                for slot, state in lookup_result.responses.items()
                 if any(entry.epoch == dead for entry in state.entries)
             ]
-            self._cluster.notify_slots(
-                found.view,
+            self._cluster.send_one_way_ops(
+                lookup_result.view,
                 holders,
-                drive_ops.Discard(found.key, dead),
+                drive_ops.Discard(lookup_result.key, dead),
                 deadline=self._clock.monotonic() + BUFFER_WAIT_S,
             )
 
-    async def find_resolved(self, view: SetView, key: bytes, *, deadline: float) -> LookupResult:
+    async def find_current_version(
+        self, view: SetView, key: bytes, *, deadline: float
+    ) -> LookupResult:
         """Returns the resolved version from all reachable members, with its inline shards."""
         return await self._lookup.find(view, key, inline=True, everywhere=True, deadline=deadline)
 
     async def resolve_in_doubt(self, view: SetView, key: bytes, *, deadline: float) -> LookupResult:
         """Looks the key up on all drives, resolves in-doubt writes and notifies the drives of the verdict."""
-        found = await self._lookup.find(view, key, everywhere=True, deadline=deadline)
-        self._notify_holders(found)
-        return found
+        lookup_result = await self._lookup.find(view, key, everywhere=True, deadline=deadline)
+        self._notify_drives_of_outcome(lookup_result)
+        return lookup_result
 
     @staticmethod
-    def rebuild_inline_shards(found: LookupResult, slots: Iterable[int]) -> dict[int, bytes]:
+    def rebuild_inline_shards(
+        lookup_result: LookupResult, slots: Iterable[int]
+    ) -> dict[int, bytes]:
         """Returns the framed shards for `slots`, or {} if the version has no inline data. Raises QuorumLost."""
-        record = found.record
+        record = lookup_result.record
         assert record is not None
         if record.kind != RecordKind.OBJECT or not record.inline or not record.size:
             return {}
-        view, part = found.view, record.parts[0]
+        view, part = lookup_result.view, record.parts[0]
         good = {
             view.shard_at(slot, record.rotation): bytes(shard)
-            for slot, shard in found.inline_shards().items()
+            for slot, shard in lookup_result.inline_shards().items()
         }
         whole = verify_frames(good, data_id=part.data_id, block=0)
         wanted = {slot: view.shard_at(slot, record.rotation) for slot in slots}
@@ -398,15 +424,15 @@ class KeyRepairer:
         return {slot: frames[shard] for slot, shard in wanted.items()}
 
     # ---- shard files ----------------------------------------------------------------------------
-    async def _rebuild_files(
-        self, found: LookupResult, slots: Iterable[int], holders: set[int]
+    async def _rebuild_shard_files(
+        self, lookup_result: LookupResult, slots: Iterable[int], holders: set[int]
     ) -> set[int]:
         """Rebuilds every part's shard files at `slots`. Returns the slots that now have all of them."""
-        record, whole = found.record, set(slots)
+        record, whole = lookup_result.record, set(slots)
         assert record is not None
         for part in record.parts:
             if part.size and whole:
-                whole &= await self._rebuild_part(found.view, record, part, whole, holders)
+                whole &= await self._rebuild_part(lookup_result.view, record, part, whole, holders)
         return whole
 
     async def _rebuild_part(
@@ -415,7 +441,7 @@ class KeyRepairer:
         layout = StripeLayout(part.size, record.k, part.stripe_bytes)
         check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
         deadline = self._clock.monotonic() + SYNC_BUDGET_S
-        checked = await self.request_slots(view, dict.fromkeys(slots, check), deadline)
+        checked = await self.run_one_op_per_slot(view, dict.fromkeys(slots, check), deadline)
         present = {
             slot for slot, reply in checked.items() if isinstance(reply, drive_ops.ByteCount)
         }
@@ -494,7 +520,7 @@ class KeyRepairer:
             writers.close()
 
     # ---- requests --------------------------------------------------------------------------------
-    async def request_slots(
+    async def run_one_op_per_slot(
         self,
         view: SetView,
         wanted: Mapping[int, drive_ops.DriveOp],
@@ -502,9 +528,9 @@ class KeyRepairer:
         *,
         without: SkipNode = None,
     ) -> dict[int, drive_ops.Reply]:
-        """Sends one operation to each slot and returns the replies received. For `without`, see call_slots."""
+        """Sends one operation to each slot and returns the replies received. For `without`, see run_ops_on_slots."""
         one_each = {slot: (op,) for slot, op in wanted.items()}
-        responses = await call_slots(
+        responses = await run_ops_on_slots(
             self._cluster, view, one_each, deadline=deadline, without=without
         )
         return {slot: reply for slot, (reply,) in responses.items()}
@@ -517,36 +543,43 @@ def _has_shard_files(record: Record | None) -> bool:
     return not record.inline and bool(record.parts)
 
 
-def _is_fully_committed(found: LookupResult, result: RepairResult) -> bool:
+def _is_fully_committed(lookup_result: LookupResult, result: RepairResult) -> bool:
     """Returns whether no notification is needed, because every drive has only this version, marked committed."""
-    if found.record is None or found.dead:
-        return not found.dead
-    entries = [found.responses[slot].entries for slot in found.holders]
-    there = found.holders | result.repaired
-    return len(there) == found.view.n and all(len(e) == 1 and e[0].decided for e in entries)
+    if lookup_result.record is None or lookup_result.dead:
+        return not lookup_result.dead
+    entries = [lookup_result.responses[slot].entries for slot in lookup_result.holders]
+    there = lookup_result.holders | result.repaired
+    return len(there) == lookup_result.view.n and all(len(e) == 1 and e[0].decided for e in entries)
 
 
-def _highest_promised_epoch(
-    found: LookupResult, missed: set[int], adopted: Collection[int] | None, intact: frozenset[int]
+def _highest_epoch_on_other_drives(
+    lookup_result: LookupResult,
+    missed: set[int],
+    adopted: Collection[int] | None,
+    intact: frozenset[int],
 ) -> bytes:
     """Returns the highest epoch of the other drives. With too few responses: b"", or QuorumLost if `adopted`.
 
     `intact` has every drive of the set that has not lost its registers. If there are fewer than W, all of them
     suffice, because the others refuse every commit that was sent before their replacement.
     """
-    view = found.view
+    view = lookup_result.view
     others = set(range(view.n) if adopted is None else adopted) - missed
-    epochs = {slot: state.highest for slot, state in found.responses.items() if slot in others}
-    if len(epochs) >= rebuild_quorum(view) or (adopted is not None and intact <= epochs.keys()):
+    epochs = {
+        slot: state.highest for slot, state in lookup_result.responses.items() if slot in others
+    }
+    if len(epochs) >= rebuild_quorum_size(view) or (
+        adopted is not None and intact <= epochs.keys()
+    ):
         return max(epochs.values())
     if adopted is not None:
         raise QuorumLost(
             f"cannot restore the promises of a replacement drive: {len(epochs)} drives responded, "
-            f"{rebuild_quorum(view)} needed"
+            f"{rebuild_quorum_size(view)} needed"
         )
     return b""
 
 
-def rebuild_quorum(view: SetView) -> int:
+def rebuild_quorum_size(view: SetView) -> int:
     """Returns how many other drives must respond to cover a lost drive's promises: W, or all if there are fewer."""
     return min(max(view.geometry.write_quorum, view.system_geometry.write_quorum), view.n - 1)

@@ -72,7 +72,7 @@ class PartRepairer:
                 layout = StripeLayout(part.size, k, part.stripe_bytes)
                 check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes)
                 until = min(deadline, self._clock.monotonic() + SYNC_BUDGET_S)
-                there = await self._repairer.request_slots(
+                there = await self._repairer.run_one_op_per_slot(
                     view, dict.fromkeys(failed.slots, check), until
                 )
                 missing = [

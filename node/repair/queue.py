@@ -14,10 +14,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from node import limits
-from node.buckets.registry import BucketRegistry, write_with_bucket_retry
+from node.buckets.registry import BucketRegistry, write_retrying_stale_bucket
 from node.buckets.repair_pause import RepairPauseFlag
 from node.buckets.system_documents import DocumentConflict
-from node.buckets.throttle import Throttle
+from node.buckets.throttle import BackgroundThrottle
 from node.drives.dispatcher import DriveDispatcher
 from node.errors import HoldfastError
 from node.limits import REPAIR_CONCURRENCY, REPAIR_DEADLINE_S, REPAIR_GROUP_KEYS, REPAIR_RUN_S
@@ -106,7 +106,7 @@ class RepairQueue:
         observer: RepairMetrics,
         log: Log,
         pause: RepairPauseFlag,
-        throttle: Throttle,
+        throttle: BackgroundThrottle,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -179,7 +179,7 @@ class RepairQueue:
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         for view in self._cluster.views:
             if dequeue := dequeues.get(view.index):
-                self._cluster.notify_slots(view, range(view.n), *dequeue, deadline=deadline)
+                self._cluster.send_one_way_ops(view, range(view.n), *dequeue, deadline=deadline)
         return done
 
     async def _record_outcome(
@@ -194,7 +194,7 @@ class RepairQueue:
             if isinstance(outcome, HoldfastError):
                 raise outcome
             if outcome.below_floor:
-                await self._rewrite_version(work.view, key)
+                await self._recommit_with_new_epoch(work.view, key)
         except DocumentConflict:
             return True  # a newer version exists, with its own entry if a drive missed it
         except HoldfastError as error:
@@ -218,19 +218,19 @@ class RepairQueue:
         self._observer.count_repaired_shards(len(outcome.repaired))
         return True
 
-    async def _rewrite_version(self, view: SetView, key: bytes) -> None:
+    async def _recommit_with_new_epoch(self, view: SetView, key: bytes) -> None:
         """Rewrites a version that is at or below a drive's floor as a new version with the same data.
 
         Uses the current bucket generation, because a failed DeleteBucket has fenced the older ones.
         """
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        found = await self._repairer.find_resolved(view, key, deadline=deadline)
+        found = await self._repairer.find_current_version(view, key, deadline=deadline)
         record = found.record
         if record is None:
             return
         shards = self._repairer.rebuild_inline_shards(found, range(view.n))
         bucket, name = records.split_catalog_key(key)
-        await write_with_bucket_retry(
+        await write_retrying_stale_bucket(
             self._writer,
             self._buckets,
             view,
@@ -238,13 +238,13 @@ class RepairQueue:
             name,
             lambda epoch, base: records.replace(record, epoch=epoch, base=base),
             shards={slot: shards.get(slot, b"") for slot in range(view.n)},
-            condition=_if_unchanged(record),
+            condition=_build_same_version_condition(record),
             deadline=deadline,
         )
-        self._observer.count_recommit()
+        self._observer.count_recommitted_version()
 
 
-def _if_unchanged(record: Record) -> Condition:
+def _build_same_version_condition(record: Record) -> Condition:
     """Returns the condition that the key still has this version, or is absent if it is a tombstone."""
 
     def condition(there: Record | None) -> None:

@@ -20,21 +20,25 @@ from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import RecordKind
 from node.quorum.erasure_sets import Cluster, SetView
-from node.quorum.slot_requests import call_slots
-from node.repair.key_repair import rebuild_quorum
+from node.quorum.slot_requests import run_ops_on_slots
+from node.repair.key_repair import rebuild_quorum_size
 
 
 def is_quorum_lost(cluster: Cluster, view: SetView) -> bool:
     """Returns whether fewer than W drives of the set still have their registers."""
-    return view.n - len(cluster.rebuilding_slots(view)) < rebuild_quorum(view)
+    return view.n - len(cluster.rebuilding_slots(view)) < rebuild_quorum_size(view)
 
 
-async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[bytes]) -> int:
+async def resolve_from_surviving_drives(
+    cluster: Cluster, view: SetView, keys: Sequence[bytes]
+) -> int:
     """Resolves the in-doubt writes of `keys` if every survivor responds. Returns how many were discarded."""
     survivors = frozenset(range(view.n)) - cluster.rebuilding_slots(view)
     reads = [drive_ops.Read(key) for key in keys]
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
-    answers = await call_slots(cluster, view, dict.fromkeys(survivors, reads), deadline=deadline)
+    answers = await run_ops_on_slots(
+        cluster, view, dict.fromkeys(survivors, reads), deadline=deadline
+    )
     if answers.keys() != survivors:
         return 0
     wanted: dict[int, list[drive_ops.DriveOp]] = {}
@@ -44,7 +48,7 @@ async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[b
         states = {slot: r for slot, r in replies.items() if isinstance(r, drive_ops.KeyState)}
         if states.keys() != survivors:
             continue
-        for epoch, entry, holders in _find_in_doubt(states):
+        for epoch, entry, holders in _find_in_doubt_writes(states):
             record = records.decode(entry.record)
             is_committed = len(holders) >= (record.k if record.kind == RecordKind.OBJECT else 1)
             op = (
@@ -58,11 +62,11 @@ async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[b
             if is_committed:
                 break  # the notification drops the older versions
     if wanted:
-        await call_slots(cluster, view, wanted, deadline=deadline)
+        await run_ops_on_slots(cluster, view, wanted, deadline=deadline)
     return dropped
 
 
-def _find_in_doubt(
+def _find_in_doubt_writes(
     states: Mapping[int, drive_ops.KeyState],
 ) -> list[tuple[bytes, drive_ops.StoredEntry, frozenset[int]]]:
     """Returns the writes above the newest committed one, newest first, with their holders."""

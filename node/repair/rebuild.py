@@ -25,17 +25,17 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from node.buckets.repair_pause import RepairPauseFlag
-from node.buckets.throttle import Throttle
-from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDrive
+from node.buckets.throttle import BackgroundThrottle
+from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDriveStatus
 from node.errors import HoldfastError, QuorumLost
 from node.limits import MAX_REBUILD_RETRY_KEYS, REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
 from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.quorum.erasure_sets import Cluster, SetView
-from node.quorum.slot_requests import call_slots
+from node.quorum.slot_requests import run_ops_on_slots
 from node.repair import quorum_loss_recovery
-from node.repair.key_repair import KeyRepairer, RepairResult, RepairTask, rebuild_quorum
+from node.repair.key_repair import KeyRepairer, RepairResult, RepairTask, rebuild_quorum_size
 
 REBUILD_CONCURRENCY = 4
 REBUILD_RUN_S = 50.0
@@ -65,7 +65,7 @@ class DriveRebuilder:
         repairer: KeyRepairer,
         log: Log,
         pause: RepairPauseFlag,
-        throttle: Throttle,
+        throttle: BackgroundThrottle,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -89,7 +89,7 @@ class DriveRebuilder:
             if progress is None:
                 now = self._clock.monotonic()
                 progress = self.rebuilds[drive.drive_id] = RebuildProgress(
-                    drive.path, now, self._estimate_keys(view)
+                    drive.path, now, self._estimate_key_count(view)
                 )
                 self._log.info("drive rebuild started", drive=drive.path)
             try:
@@ -101,7 +101,7 @@ class DriveRebuilder:
                     )
                 progress.problem = str(error)  # the next run resumes at the cursor
 
-    def _needs_rebuild(self, drive: LocalDrive) -> bool:
+    def _needs_rebuild(self, drive: LocalDriveStatus) -> bool:
         return (
             drive.state is DriveState.ONLINE
             and drive.usage is not None
@@ -109,7 +109,7 @@ class DriveRebuilder:
             and drive.drive_id not in self._finished
         )
 
-    def _estimate_keys(self, view: SetView) -> int:
+    def _estimate_key_count(self, view: SetView) -> int:
         drives = (d for d in self._drives.local_drives() if d.drive_id in view.drive_of)
         return max((d.usage.keys_estimate for d in drives if d.usage is not None), default=0)
 
@@ -118,7 +118,7 @@ class DriveRebuilder:
     ) -> None:
         """Continues one drive's rebuild up to `until`. Raises QuorumLost if too few other drives take part."""
         slot = view.drive_of.index(drive_id)
-        adopted = await self._propagate_view(view, slot)
+        adopted = await self._announce_drive_replacement(view, slot)
         progress.problem = ""
         if not progress.ended:
             progress.ended = await self._scan_and_repair(
@@ -128,21 +128,27 @@ class DriveRebuilder:
             await self._retry_failed_keys(view, slot, adopted.keys(), progress, until)
         if progress.ended and not progress.failed_keys:
             # Adopt again, to include what was fenced or collected during the scan.
-            await self._finish_rebuild(drive_id, progress, await self._propagate_view(view, slot))
+            await self._finish_rebuild(
+                drive_id, progress, await self._announce_drive_replacement(view, slot)
+            )
 
     # ---- view, floors and bucket fences ----------------------------------------------------------
-    async def _propagate_view(self, view: SetView, slot: int) -> dict[int, drive_ops.FenceState]:
+    async def _announce_drive_replacement(
+        self, view: SetView, slot: int
+    ) -> dict[int, drive_ops.FenceState]:
         """Has the other drives adopt the view, copies their bucket fences and returns their promises."""
-        if not self._cluster.do_views_agree():
+        if not self._cluster.do_all_nodes_know_replacements():
             raise QuorumLost("an online node does not know of the drive replacement yet")
         others = [other for other in range(view.n) if other != slot]
-        answers = await self._repairer.request_slots(
-            view, dict.fromkeys(others, drive_ops.AdoptView(view.number)), self._request_deadline()
+        answers = await self._repairer.run_one_op_per_slot(
+            view,
+            dict.fromkeys(others, drive_ops.AdoptView(view.number)),
+            self._new_request_deadline(),
         )
         adopted = {s: a for s, a in answers.items() if isinstance(a, drive_ops.FenceState)}
-        if len(adopted) < rebuild_quorum(view):
+        if len(adopted) < rebuild_quorum_size(view):
             raise QuorumLost(
-                f"no quorum for the rebuild: {len(adopted)} drives responded, {rebuild_quorum(view)} needed"
+                f"no quorum for the rebuild: {len(adopted)} drives responded, {rebuild_quorum_size(view)} needed"
             )
         fences: dict[str, int] = {}
         for promised in adopted.values():
@@ -153,8 +159,8 @@ class DriveRebuilder:
         ]
         for begin in range(0, len(wanted), REDUNDANCY_SCAN_PAGE):
             page = wanted[begin : begin + REDUNDANCY_SCAN_PAGE]
-            responses = await call_slots(
-                self._cluster, view, {slot: page}, deadline=self._request_deadline()
+            responses = await run_ops_on_slots(
+                self._cluster, view, {slot: page}, deadline=self._new_request_deadline()
             )
             if [type(reply) for reply in responses.get(slot, [])] != [drive_ops.Done] * len(page):
                 raise QuorumLost("the replacement drive did not accept the bucket fences")
@@ -191,15 +197,15 @@ class DriveRebuilder:
         self, view: SetView, adopted: Collection[int], after: bytes
     ) -> tuple[list[bytes], bytes | None]:
         """Returns the next keys that other drives hold or promised, and the key up to which the list is complete."""
-        answers = await self._repairer.request_slots(
+        answers = await self._repairer.run_one_op_per_slot(
             view,
             dict.fromkeys(adopted, drive_ops.ListEntries(after, REDUNDANCY_SCAN_PAGE, epochs=True)),
-            self._request_deadline(),
+            self._new_request_deadline(),
         )
         pages = [page for page in answers.values() if isinstance(page, drive_ops.CatalogPage)]
-        if len(pages) < rebuild_quorum(view):
+        if len(pages) < rebuild_quorum_size(view):
             raise QuorumLost(
-                f"no quorum for the rebuild: {len(pages)} drives responded, {rebuild_quorum(view)} needed"
+                f"no quorum for the rebuild: {len(pages)} drives responded, {rebuild_quorum_size(view)} needed"
             )
         horizon = min((p.entries[-1].key for p in pages if p.more and p.entries), default=None)
         keys = {
@@ -254,7 +260,7 @@ class DriveRebuilder:
             dropped = 0
             for begin in range(0, len(keys), REDUNDANCY_SCAN_PAGE):
                 page = keys[begin : begin + REDUNDANCY_SCAN_PAGE]
-                dropped += await quorum_loss_recovery.resolve_by_survivors(
+                dropped += await quorum_loss_recovery.resolve_from_surviving_drives(
                     self._cluster, view, page
                 )
             if dropped:
@@ -277,14 +283,14 @@ class DriveRebuilder:
         adopted: Mapping[int, drive_ops.FenceState],
     ) -> None:
         floor = max((promised.floor for promised in adopted.values()), default=ep.ZERO)
-        await self._drives.request(
-            drive_id, drive_ops.FinishRebuild(floor), deadline=self._request_deadline()
+        await self._drives.request_decoded_reply(
+            drive_id, drive_ops.FinishRebuild(floor), deadline=self._new_request_deadline()
         )
         del self.rebuilds[drive_id]
         self._finished.add(drive_id)
         self._log.info("drive rebuild finished", drive=progress.drive, keys=progress.keys)
 
-    def _request_deadline(self) -> float:
+    def _new_request_deadline(self) -> float:
         return self._clock.monotonic() + REPAIR_DEADLINE_S
 
 

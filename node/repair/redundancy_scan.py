@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from erasure.stripe import StripeLayout
-from node.buckets.throttle import Throttle
+from node.buckets.throttle import BackgroundThrottle
 from node.drives.dispatcher import DriveDispatcher
 from node.errors import DeadlineExceeded, HoldfastError, QuorumLost
 from node.limits import REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
@@ -24,7 +24,7 @@ from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
 from node.protocol.record import Record, RecordKind
 from node.quorum.erasure_sets import Cluster, SetView
-from node.quorum.slot_requests import call_slots
+from node.quorum.slot_requests import run_ops_on_slots
 
 SCAN_PAGE_TIMEOUT_S = 5.0  # per page and drive
 SHARD_CHECK_BATCH = 8  # shard files of one drive per message
@@ -88,15 +88,15 @@ class RedundancyReport:
     finished_s: float = 0.0
 
     @property
-    def objects(self) -> int:
+    def object_count(self) -> int:
         return sum(each.objects for each in self.sets)
 
     @property
-    def tombstones(self) -> int:
+    def tombstone_count(self) -> int:
         return sum(each.tombstones for each in self.sets)
 
     @property
-    def by_shards(self) -> Counter[int]:
+    def objects_by_shard_count(self) -> Counter[int]:
         return sum((each.by_shards for each in self.sets), Counter())
 
     @property
@@ -143,7 +143,9 @@ class ScanProgress:
 class RedundancyScanner:
     """Runs redundancy scans, for a waiting caller (`scan_now`) or in the background (`request_scan`, `run_once`)."""
 
-    def __init__(self, cluster: Cluster, dispatcher: DriveDispatcher, throttle: Throttle) -> None:
+    def __init__(
+        self, cluster: Cluster, dispatcher: DriveDispatcher, throttle: BackgroundThrottle
+    ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._drives = dispatcher
@@ -201,10 +203,10 @@ class RedundancyScanner:
             report.sets.append(SetRedundancy(index=view.index, n=view.n, k=view.geometry.k))
         now = self._clock.monotonic()
         return ScanProgress(
-            report, now, self._estimate_keys(), set_began=now, views=self._cluster.views
+            report, now, self._estimate_key_count(), set_began=now, views=self._cluster.views
         )
 
-    def _estimate_keys(self) -> int:
+    def _estimate_key_count(self) -> int:
         """Returns an upper bound on the keys: the sum of the highest drive estimate in each set."""
         most: dict[int, int] = {}
         for drive in self._drives.local_drives():
@@ -216,19 +218,19 @@ class RedundancyScanner:
     # ---- one page -------------------------------------------------------------------------------
     async def _scan_page(self, scan: ScanProgress) -> bool:
         """Scans one page. Returns whether it was the last page of the last set."""
-        view, report = self._cluster.latest_view(scan.views[scan.at]), scan.report.sets[scan.at]
-        pages = await self._fetch_pages(view, scan.after)
+        view, report = self._cluster.latest_set_view(scan.views[scan.at]), scan.report.sets[scan.at]
+        pages = await self._fetch_page_from_each_drive(view, scan.after)
         horizon = min(
             (p.entries[-1].key for p in pages.values() if p.more and p.entries), default=None
         )
-        for seen in await self._find_holders(view, pages, horizon):
+        for scanned_key in await self._find_slots_holding_keys(view, pages, horizon):
             scan.keys += 1
-            if (_find_missing_slots(view, seen) or seen.unresponsive) and len(
+            if (_find_missing_slots(view, scanned_key) or scanned_key.unresponsive) and len(
                 scan.to_recheck
             ) < MAX_RECHECKED_KEYS:
-                scan.to_recheck.append(seen)
+                scan.to_recheck.append(scanned_key)
             else:
-                _add_to_report(view, scan, seen)
+                _add_to_report(view, scan, scanned_key)
         report.unresponsive.update(_drive_names(view, set(range(view.n)) - pages.keys()))
         if horizon is not None:
             scan.after = horizon
@@ -239,22 +241,26 @@ class RedundancyScanner:
         scan.report.finished_s = self._clock.now()
         return scan.at == len(scan.report.sets)
 
-    async def _fetch_pages(self, view: SetView, after: bytes) -> dict[int, drive_ops.CatalogPage]:
+    async def _fetch_page_from_each_drive(
+        self, view: SetView, after: bytes
+    ) -> dict[int, drive_ops.CatalogPage]:
         """Returns a page from each drive, retrying late ones. Raises QuorumLost.
 
         One drive sends its page and the others compare digests, as in node.buckets.quorum_listing.
         """
         op = drive_ops.ListEntries(after, REDUNDANCY_SCAN_PAGE)
         able = self._cluster.online_slots(view) - self._cluster.rebuilding_slots(view)
-        near = [s for m in self._cluster.preferred_members(view) for s in m.slots if s in able][:1]
-        pages = await self._request_pages(view, near, op)
+        near = [s for m in self._cluster.members_by_preference(view) for s in m.slots if s in able][
+            :1
+        ]
+        pages = await self._send_page_request(view, near, op)
         first = next(iter(pages.values()), None)
         if first is not None:
             limit = len(first.entries) if first.more else REDUNDANCY_SCAN_PAGE
-            op = drive_ops.ListEntries(after, limit, known=drive_ops.entries_digest(first))
+            op = drive_ops.ListEntries(after, limit, known=drive_ops.catalog_page_digest(first))
         for _ in range(_MAX_ATTEMPTS):
             missing = [slot for slot in range(view.n) if slot not in pages]
-            for slot, page in (await self._request_pages(view, missing, op)).items():
+            for slot, page in (await self._send_page_request(view, missing, op)).items():
                 if first is not None and page.same:
                     page = drive_ops.CatalogPage(first.entries, page.floor, first.more)
                 pages[slot] = page
@@ -267,10 +273,10 @@ class RedundancyScanner:
             )
         return pages
 
-    async def _request_pages(
+    async def _send_page_request(
         self, view: SetView, slots: Iterable[int], op: drive_ops.ListEntries
     ) -> dict[int, drive_ops.CatalogPage]:
-        found = await call_slots(
+        found = await run_ops_on_slots(
             self._cluster,
             view,
             dict.fromkeys(slots, (op,)),
@@ -278,7 +284,7 @@ class RedundancyScanner:
         )
         return {s: a[0] for s, a in found.items() if isinstance(a[0], drive_ops.CatalogPage)}
 
-    async def _find_holders(
+    async def _find_slots_holding_keys(
         self, view: SetView, pages: Mapping[int, drive_ops.CatalogPage], horizon: bytes | None
     ) -> list[_ScannedKey]:
         """Returns each key up to `horizon` with the slots that hold its newest version and all of its files."""
@@ -326,7 +332,7 @@ class RedundancyScanner:
             for slot, waiting in files.items():
                 batch[slot] = waiting[:SHARD_CHECK_BATCH]
                 files[slot] = waiting[SHARD_CHECK_BATCH:]
-            answers = await call_slots(
+            answers = await run_ops_on_slots(
                 self._cluster,
                 view,
                 {slot: [check for _, check in checks] for slot, checks in batch.items() if checks},
@@ -348,14 +354,14 @@ class RedundancyScanner:
         if suspects and wait_s > 0:
             await self._clock.sleep(wait_s)
         for begin in range(0, len(suspects), REDUNDANCY_SCAN_PAGE):
-            for seen in await self._reread_keys(
+            for scanned_key in await self._reread_keys(
                 view, suspects[begin : begin + REDUNDANCY_SCAN_PAGE]
             ):
-                _add_to_report(view, scan, seen)
+                _add_to_report(view, scan, scanned_key)
 
     async def _reread_keys(self, view: SetView, suspects: list[_ScannedKey]) -> list[_ScannedKey]:
-        reads = [drive_ops.Read(seen.key) for seen in suspects]
-        answers = await call_slots(
+        reads = [drive_ops.Read(scanned_key.key) for scanned_key in suspects]
+        answers = await run_ops_on_slots(
             self._cluster,
             view,
             dict.fromkeys(range(view.n), reads),
@@ -363,7 +369,7 @@ class RedundancyScanner:
         )
         found: list[_ScannedKey] = []
         files: dict[int, list[tuple[bytes, drive_ops.ShardCheck]]] = {}
-        for at, seen in enumerate(suspects):
+        for at, scanned_key in enumerate(suspects):
             replies = {slot: given[at] for slot, given in answers.items()}
             states = {
                 slot: state
@@ -377,24 +383,29 @@ class RedundancyScanner:
                 next((e.record for e in newest.values() if e.epoch == epoch), b"")
             )
             if record is None:
-                if len(states) < view.read_quorum or newest or not seen.holders:
-                    found.append(seen)  # corrupt, or its state is unknown
+                if len(states) < view.read_quorum or newest or not scanned_key.holders:
+                    found.append(scanned_key)  # corrupt, or its state is unknown
                 continue  # otherwise it was deleted and collected meanwhile
             holders = frozenset(s for s, e in newest.items() if e.epoch == epoch and not e.bare)
             floored = frozenset(slot for slot, s in states.items() if epoch <= s.floor)
             unresponsive = frozenset(range(view.n)) - states.keys() - corrupt
-            found.append(_ScannedKey(seen.key, record.kind, epoch, holders, floored, unresponsive))
+            found.append(
+                _ScannedKey(scanned_key.key, record.kind, epoch, holders, floored, unresponsive)
+            )
             for slot in holders:
-                checks = ((seen.key, check) for check in _build_shard_checks(record))
+                checks = ((scanned_key.key, check) for check in _build_shard_checks(record))
                 files.setdefault(slot, []).extend(checks)
         lost, late = await self._check_shard_files(view, files)
         return [
             replace(
-                seen,
-                holders=frozenset(s for s in seen.holders if (s, seen.key) not in lost | late),
-                unresponsive=seen.unresponsive | frozenset(s for s, key in late if key == seen.key),
+                scanned_key,
+                holders=frozenset(
+                    s for s in scanned_key.holders if (s, scanned_key.key) not in lost | late
+                ),
+                unresponsive=scanned_key.unresponsive
+                | frozenset(s for s, key in late if key == scanned_key.key),
             )
-            for seen in found
+            for scanned_key in found
         ]
 
 
@@ -432,34 +443,34 @@ def _drive_names(view: SetView, slots: Iterable[int]) -> list[str]:
     return [f"{view.slots[slot].node}{view.slots[slot].path}" for slot in slots]
 
 
-def _find_missing_slots(view: SetView, seen: _ScannedKey) -> frozenset[int]:
+def _find_missing_slots(view: SetView, scanned_key: _ScannedKey) -> frozenset[int]:
     """Returns the slots known to be missing the version. A collected tombstone is not missing."""
-    there = seen.holders | seen.unresponsive
-    if seen.kind == RecordKind.TOMBSTONE:
-        there |= seen.floored
+    there = scanned_key.holders | scanned_key.unresponsive
+    if scanned_key.kind == RecordKind.TOMBSTONE:
+        there |= scanned_key.floored
     return frozenset(range(view.n)) - there
 
 
-def _add_to_report(view: SetView, scan: ScanProgress, seen: _ScannedKey) -> None:
+def _add_to_report(view: SetView, scan: ScanProgress, scanned_key: _ScannedKey) -> None:
     report = scan.report.sets[scan.at]
-    missed = _find_missing_slots(view, seen)
-    report.unresponsive.update(_drive_names(view, seen.unresponsive))
-    if seen.kind == RecordKind.TOMBSTONE:
+    missed = _find_missing_slots(view, scanned_key)
+    report.unresponsive.update(_drive_names(view, scanned_key.unresponsive))
+    if scanned_key.kind == RecordKind.TOMBSTONE:
         report.tombstones += 1
         report.degraded_tombstones += bool(missed)
     else:
         report.objects += 1
-        report.by_shards[len(seen.holders)] += 1
-        report.unverified[len(seen.holders)] += bool(seen.unresponsive) and not missed
-        bucket = seen.key.partition(b"\0")[0].decode(errors="replace")
+        report.by_shards[len(scanned_key.holders)] += 1
+        report.unverified[len(scanned_key.holders)] += bool(scanned_key.unresponsive) and not missed
+        bucket = scanned_key.key.partition(b"\0")[0].decode(errors="replace")
         report.unreadable += view.n - len(missed) < view.geometry_for(bucket).k
     if missed and len(scan.report.degraded) < MAX_DEGRADED_KEYS:
         scan.report.degraded.append(
             DegradedKey(
                 set_index=view.index,
-                key=seen.key,
-                epoch=seen.epoch,
-                holders=seen.holders,
+                key=scanned_key.key,
+                epoch=scanned_key.epoch,
+                holders=scanned_key.holders,
                 missed=missed,
             )
         )

@@ -11,10 +11,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from erasure.geometry import Geometry
-from node.buckets.registry import BucketRegistry, write_with_bucket_retry
+from node.buckets.registry import BucketRegistry, write_retrying_stale_bucket
 from node.errors import HoldfastError, NoSuchBucket, TargetFailed
 from node.limits import SYNC_BUDGET_S
-from node.model.conditions import DestinationOccupied, absent_condition
+from node.model.conditions import RelocationTargetOccupied, never_written_condition
 from node.model.encryption import SEALS
 from node.model.objects import ObjectReader
 from node.protocol import record as records
@@ -22,7 +22,7 @@ from node.protocol.record import Part, Record, RecordKind
 from node.quorum.coordinator import WriteCoordinator
 from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.lookup import LookupResult, QuorumLookup
-from node.shards.body_writer import BodyWriter, StoredBody
+from node.shards.body_writer import BodyWriter, StagedBody
 from node.shards.download_streams import ShardStreamFactory
 from node.shards.inline_reader import read_inline_object
 from node.shards.object_reader import InMemoryReader, ShardedObjectReader
@@ -37,7 +37,7 @@ class _StagedCopy:
     """The parts of a version, stored in its new erasure set but not yet committed."""
 
     parts: list[Part] = field(default_factory=list)
-    stored: list[StoredBody] = field(default_factory=list)  # only parts that have data
+    stored: list[StagedBody] = field(default_factory=list)  # only parts that have data
 
     def inline_shards(self, n: int) -> dict[int, bytes]:
         return (self.stored[0].shards or {}) if self.stored else dict.fromkeys(range(n), b"")
@@ -83,7 +83,7 @@ class KeyRelocator:
         """
         bucket, key = placed_by or name
         catalog_key = records.catalog_key(*name)
-        found = await self._lookup.fence_previous_set(
+        found = await self._lookup.fence_and_find_in_previous_set(
             former, catalog_key, inline=True, deadline=deadline
         )
         record = found.record
@@ -112,7 +112,7 @@ class KeyRelocator:
             )
 
         try:
-            await write_with_bucket_retry(
+            await write_retrying_stale_bucket(
                 self._writer,
                 self._buckets,
                 target,
@@ -121,11 +121,11 @@ class KeyRelocator:
                 make,
                 shards=copy.inline_shards(target.n) if inline else None,
                 staged=copy.staged_slots(),
-                condition=absent_condition,
+                condition=never_written_condition,
                 former=former,
                 deadline=self._clock.monotonic() + SYNC_BUDGET_S,
             )
-        except DestinationOccupied:
+        except RelocationTargetOccupied:
             self._discard_copy(target, copy)
             return 0
         return record.size

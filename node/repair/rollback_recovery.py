@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from node.drives.dispatcher import DriveDispatcher, LocalDrive
+from node.drives.dispatcher import DriveDispatcher, LocalDriveStatus
 from node.errors import HoldfastError
 from node.limits import ROLLBACK_WARN_AFTER_S
 from node.observe.log import Log
@@ -61,11 +61,11 @@ class RollbackRecovery:
                 )
             self.stuck[drive.path] = f"The rebuild is blocked because {why}: {REMEDY}"
 
-    async def _try_start_rebuild(self, drive: LocalDrive) -> str:
+    async def _try_start_rebuild(self, drive: LocalDriveStatus) -> str:
         """Starts the rebuild if the drive was rolled back. Returns the reason if it cannot start, else ""."""
         if drive.fault != DriveFault.ROLLED_BACK:
             return ""
-        why = self._find_blocker(drive)
+        why = self._reason_rebuild_is_blocked(drive)
         if not why:
             self._log.warning("drive lost acknowledged writes; rebuilding it", drive=drive.path)
             try:
@@ -74,7 +74,7 @@ class RollbackRecovery:
                 why = str(error)
         return why
 
-    def _find_blocker(self, drive: LocalDrive) -> str:
+    def _reason_rebuild_is_blocked(self, drive: LocalDriveStatus) -> str:
         view = self._cluster.set_for_drive(drive.drive_id)
         if view is None:
             return "the drive belongs to no erasure set"

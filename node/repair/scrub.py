@@ -15,8 +15,8 @@ from dataclasses import dataclass
 
 import msgspec
 
-from node.buckets.throttle import Throttle
-from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDrive
+from node.buckets.throttle import BackgroundThrottle
+from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDriveStatus
 from node.errors import DriveFailed, HoldfastError
 from node.limits import MIB, REPAIR_DEADLINE_S, SCRUB_EVERY_S
 from node.observe.log import Log
@@ -39,7 +39,7 @@ _replace_fields = msgspec.structs.replace
 class _ScrubPass:
     """The state of one drive's scrub during a job run."""
 
-    drive: LocalDrive
+    drive: LocalDriveStatus
     view: SetView
     slot: int
     state: ScrubState
@@ -58,7 +58,7 @@ class Scrubber:
         self,
         cluster: Cluster,
         dispatcher: DriveDispatcher,
-        throttle: Throttle,
+        throttle: BackgroundThrottle,
         observer: IntegrityMetrics,
         log: Log,
     ) -> None:
@@ -101,7 +101,7 @@ class Scrubber:
                 passes.append(scrub)
             elif state.started_s or await self._start_pass_if_due(scrub):
                 passes.append(scrub)
-            self._observer.set_last_scrub(drive.path, scrub.state.finished_s)
+            self._observer.set_last_scrub_time(drive.path, scrub.state.finished_s)
         outcomes = await asyncio.gather(*map(self._continue_pass, passes), return_exceptions=True)
         for scrub, outcome in zip(passes, outcomes, strict=True):
             if isinstance(outcome, HoldfastError):
@@ -129,7 +129,7 @@ class Scrubber:
     async def _save_state(self, scrub: _ScrubPass, state: ScrubState) -> None:
         scrub.state = self.states[scrub.drive.drive_id] = state
         scrub.marked_at = self._clock.monotonic()
-        await self._drives.request(
+        await self._drives.request_decoded_reply(
             scrub.drive.drive_id,
             drive_ops.SaveScrubState(state),
             deadline=scrub.marked_at + REPAIR_DEADLINE_S,
@@ -145,7 +145,7 @@ class Scrubber:
                 SCRUB_CHUNK_BYTES // 4,
             )
             began = self._clock.monotonic()
-            page = await self._request_drive(scrub, op)
+            page = await self._run_drive_op(scrub, op)
             assert isinstance(page, drive_ops.ScrubPage)
             await self._limit_rate(scrub, page.size_bytes, began)
             await self._clock.sleep(SCRUB_PAGE_PAUSE_S)
@@ -172,7 +172,7 @@ class Scrubber:
         now = self._clock.now()
         self._unthrottled.discard(scrub.drive.drive_id)
         await self._save_state(scrub, _replace_fields(state, started_s=0.0, finished_s=now))
-        self._observer.set_last_scrub(scrub.drive.path, now)
+        self._observer.set_last_scrub_time(scrub.drive.path, now)
         self._log.info(
             "scrub finished", drive=scrub.drive_name, keys=state.keys, faults=state.faults
         )
@@ -214,7 +214,7 @@ class Scrubber:
         while True:
             began = self._clock.monotonic()
             try:
-                reply = await self._request_drive(
+                reply = await self._run_drive_op(
                     scrub, drive_ops.ShardScan(data_id, size, block, SCRUB_CHUNK_BYTES)
                 )
             except DriveFailed as error:
@@ -232,14 +232,14 @@ class Scrubber:
 
     async def _has_version(self, scrub: _ScrubPass, key: bytes, epoch: bytes) -> bool:
         """Returns whether the version still exists. Its file may have been deleted with it during the check."""
-        state = await self._request_drive(scrub, drive_ops.Read(key))
+        state = await self._run_drive_op(scrub, drive_ops.Read(key))
         return isinstance(state, drive_ops.KeyState) and any(
             e.epoch == epoch for e in state.entries
         )
 
-    async def _request_drive(self, scrub: _ScrubPass, op: drive_ops.DriveOp) -> drive_ops.Reply:
+    async def _run_drive_op(self, scrub: _ScrubPass, op: drive_ops.DriveOp) -> drive_ops.Reply:
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        return await self._drives.request(scrub.drive.drive_id, op, deadline=deadline)
+        return await self._drives.request_decoded_reply(scrub.drive.drive_id, op, deadline=deadline)
 
     async def _limit_rate(self, scrub: _ScrubPass, size_bytes: int, began: float) -> None:
         self._observer.count_scrubbed_bytes(scrub.drive.path, size_bytes)
@@ -258,7 +258,7 @@ class Scrubber:
             self._observer.count_corrupt_block(scrub.drive_name)
         self._log.warning("scrub found damaged data", drive=scrub.drive_name, reason=reason)
         entry = drive_ops.EnqueueRepair(key, epoch, (scrub.slot,))
-        self._cluster.notify_slots(
+        self._cluster.send_one_way_ops(
             scrub.view,
             range(scrub.view.n),
             entry,

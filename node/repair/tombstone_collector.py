@@ -27,7 +27,7 @@ from node.protocol import record as records
 from node.protocol.drive_ops import TombstoneState
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.repair.key_repair import KeyRepairer
-from node.repair.work_assignment import node_rank
+from node.repair.work_assignment import rendezvous_rank
 
 COLLECT_PAGE = 256  # tombstones per set that a node drops in one run
 COLLECT_WAITING = 4096  # tombstones in their grace period
@@ -82,14 +82,14 @@ class TombstoneCollector:
         problem: HoldfastError | None = None
         for view in self._cluster.views:
             try:
-                depth = max(depth, await self._collect_set(view, waits=waits))
+                depth = max(depth, await self._collect_in_erasure_set(view, waits=waits))
             except HoldfastError as error:  # continue with the other sets
                 problem = problem or error
-        self._observer.set_tombstones(depth)
+        self._observer.set_tombstone_count(depth)
         if problem is not None:
             raise problem
 
-    async def _collect_set(self, view: SetView, *, waits: bool) -> int:
+    async def _collect_in_erasure_set(self, view: SetView, *, waits: bool) -> int:
         progress = self._progress.setdefault(view.index, _SetProgress())
         page = await self._list_candidates(view, progress)
         if page is None:
@@ -99,7 +99,7 @@ class TombstoneCollector:
         progress.after = page.next_after
         progress.scans += not page.next_after
         await self._drop_due_tombstones(view, progress)
-        mine = self._select_assigned(view, progress, page)
+        mine = self._select_own_tombstones(view, progress, page)
         if mine:
             due_at = self._clock.monotonic() + COLLECT_GRACE_S
             progress.due_at.update(
@@ -107,7 +107,7 @@ class TombstoneCollector:
             )
         return page.depth
 
-    def _select_assigned(
+    def _select_own_tombstones(
         self, view: SetView, progress: _SetProgress, page: drive_ops.TombstonePage
     ) -> list[Tombstone]:
         names = [member.node for member in view.members]
@@ -116,12 +116,12 @@ class TombstoneCollector:
             (key, epoch)
             for key, epoch, since_s in page.entries
             if (key, epoch) not in progress.due_at
-            and not self._may_mask_old_copy(view, key)
-            and (since_s < stray_s or node_rank(key, self._cluster.me, names) == 0)
+            and not self._may_hide_copy_in_previous_set(view, key)
+            and (since_s < stray_s or rendezvous_rank(key, self._cluster.me, names) == 0)
         ]
         return mine[: max(COLLECT_WAITING - len(progress.due_at), 0)]
 
-    def _may_mask_old_copy(self, view: SetView, key: bytes) -> bool:
+    def _may_hide_copy_in_previous_set(self, view: SetView, key: bytes) -> bool:
         if not self._cluster.is_rebalancing:
             return False
         bucket, name = records.split_catalog_key(key)
@@ -141,7 +141,7 @@ class TombstoneCollector:
         ]
         if not drives:
             return None
-        reply = await self._drives.request(
+        reply = await self._drives.request_decoded_reply(
             drives[progress.scans % len(drives)],
             drive_ops.ListTombstones(
                 progress.after, COLLECT_PAGE, self._clock.now() - COLLECT_AFTER_S
@@ -156,7 +156,7 @@ class TombstoneCollector:
         """Returns the tombstones that satisfy the collection rule. Raises QuorumLost unless all drives respond."""
         op = drive_ops.CheckTombstones(tuple(tombstones))
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        answers = await self._repairer.request_slots(
+        answers = await self._repairer.run_one_op_per_slot(
             view, dict.fromkeys(range(view.n), op), deadline
         )
         kinds = [
@@ -180,14 +180,14 @@ class TombstoneCollector:
                 ]
                 self._queue_repair(view, tombstone, tuple(slots))
         if blocked:
-            self._observer.count_blocked_tombstones(blocked)
+            self._observer.count_uncollectable_tombstones(blocked)
         return collectable
 
     def _queue_repair(self, view: SetView, tombstone: Tombstone, slots: tuple[int, ...]) -> None:
         """Queues a repair for a tombstone whose commit notification and repair entry were lost."""
         key, epoch = tombstone
         mine = view.by_node[self._cluster.me].slots
-        self._cluster.notify_slots(
+        self._cluster.send_one_way_ops(
             view,
             mine,
             drive_ops.EnqueueRepair(key, epoch, slots),
@@ -204,7 +204,7 @@ class TombstoneCollector:
         for tombstone in due:
             del progress.due_at[tombstone]  # if a drive keeps it, it becomes a candidate again
         op = drive_ops.CollectTombstones(*due[0], tuple(due[1:]))
-        answers = await self._repairer.request_slots(
+        answers = await self._repairer.run_one_op_per_slot(
             view, dict.fromkeys(range(view.n), op), now + REPAIR_DEADLINE_S
         )
         done = sum(isinstance(reply, drive_ops.Done) for reply in answers.values())

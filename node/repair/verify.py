@@ -10,7 +10,7 @@ from node.protocol import drive_ops
 from node.protocol.record import Part
 from node.quorum.erasure_sets import Cluster
 from node.quorum.lookup import LookupResult
-from node.quorum.slot_requests import call_slots
+from node.quorum.slot_requests import run_ops_on_slots
 
 
 async def verify_shards(cluster: Cluster, found: LookupResult, bucket: str) -> None:
@@ -28,7 +28,7 @@ async def verify_shards(cluster: Cluster, found: LookupResult, bucket: str) -> N
         if damaged:
             entry = drive_ops.EnqueueRepair(found.key, record.epoch, tuple(sorted(damaged)))
             deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
-            cluster.notify_slots(view, found.holders, entry, deadline=deadline)
+            cluster.send_one_way_ops(view, found.holders, entry, deadline=deadline)
         if len(intact) < needed:
             raise QuorumLost(f"{len(intact)} new shards verified, {needed} needed")
 
@@ -48,7 +48,7 @@ async def _verify_part(
     layout = StripeLayout(part.size, record.k, part.stripe_bytes)
     check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
-    answers = await call_slots(
+    answers = await run_ops_on_slots(
         cluster, view, dict.fromkeys(found.holders, (check,)), deadline=deadline
     )
     intact = {slot for slot, (reply,) in answers.items() if isinstance(reply, drive_ops.ByteCount)}

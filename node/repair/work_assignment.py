@@ -49,10 +49,10 @@ class WorkAssignment:
     def candidate_nodes(self, missed: tuple[int, ...]) -> _CandidateNodes:
         known = self._cache.get(missed)
         if known is None:
-            known = self._cache[missed] = self._find_candidates(missed)
+            known = self._cache[missed] = self._compute_candidate_nodes(missed)
         return known
 
-    def _find_candidates(self, missed: tuple[int, ...]) -> _CandidateNodes:
+    def _compute_candidate_nodes(self, missed: tuple[int, ...]) -> _CandidateNodes:
         view, me, membership = self._view, self._cluster.me, self._cluster.membership
         # A drive that is being rebuilt gets its data from the rebuild. Writes that it misses wait until that ends.
         missing = set(missed) - self._rebuilding
@@ -92,7 +92,7 @@ class DriveQueueReader:
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         op = self._build_list_op(b"")
         asked = [
-            (drive.drive_id, view, self._drives.call(drive.drive_id, op, deadline=deadline))
+            (drive.drive_id, view, self._drives.submit_op(drive.drive_id, op, deadline=deadline))
             for drive in self._drives.local_drives()
             if drive.state is DriveState.ONLINE
             and (view := self._cluster.set_for_drive(drive.drive_id)) is not None
@@ -113,7 +113,7 @@ class DriveQueueReader:
             return None
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         try:
-            reply = await self._drives.request(
+            reply = await self._drives.request_decoded_reply(
                 page.drive_id, self._build_list_op(page.cursor), deadline=deadline
             )
         except HoldfastError:
@@ -149,13 +149,13 @@ class DriveQueueReader:
         if entry.decided and candidates.online_s is None:
             return False  # no online drive needs the repair
         age_s = self.age_s(entry)
-        wait_s = TAKEOVER_DELAY_S * node_rank(entry.key, self._cluster.me, candidates.able)
+        wait_s = TAKEOVER_DELAY_S * rendezvous_rank(entry.key, self._cluster.me, candidates.able)
         if wait_s and candidates.online_s is not None:
             age_s = min(age_s, candidates.online_s)
         return age_s >= after_s + wait_s
 
 
-def node_rank(key: bytes, me: str, nodes: Collection[str]) -> int:
+def rendezvous_rank(key: bytes, me: str, nodes: Collection[str]) -> int:
     """Returns the rank of `me` among `nodes` for this key, or the rank after the last if it is not among them."""
     order = sorted(nodes, key=lambda node: _rendezvous_hash(key, node))
     return order.index(me) if me in order else len(order)

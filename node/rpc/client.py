@@ -94,14 +94,14 @@ class PeerClient:
     async def stop(self) -> None:
         await asyncio.gather(*(link.stop() for link in self.links.values()))
 
-    def on_peer_activity(self, callback: Callable[[str], None]) -> None:
+    def set_peer_activity_callback(self, callback: Callable[[str], None]) -> None:
         """Registers a callback for every batch received from a peer, which shows that it is online."""
         for link in self.links.values():
             link.on_peer_activity = callback
 
-    def on_link_failure(self, notice: Callable[[str, LinkFailure], None]) -> None:
+    def set_link_failure_callback(self, callback: Callable[[str, LinkFailure], None]) -> None:
         """Registers a callback for when the reason for a peer's connection failure changes."""
-        self._on_failure = notice
+        self._on_failure = callback
 
     def on_peer_offline(self, peer: str) -> None:
         """Fails all calls to a peer that membership has declared offline."""
@@ -113,19 +113,19 @@ class PeerClient:
 
     def on_peer_online(self, peer: str) -> None:
         """Resumes using a peer immediately, because its heartbeats have returned."""
-        self._guard.allow_probes(peer)
+        self._guard.allow_breaker_probes(peer)
         for lane in LINK_LANES:
             link = self.links[(peer, lane)]
-            link.restart_connecting()
+            link.restart_connection_attempt()
             if link.state is LinkState.READY:
                 self._guard.record_probe_success(self._guard.get_target("peer", peer, lane))
 
-    def retry_now(self, peer: str) -> None:
+    def reconnect_and_probe(self, peer: str) -> None:
         """Handles a heartbeat: reconnects links that are backing off and probes idle breakers."""
         now = self._clock.monotonic()
         for lane in LINK_LANES:
             link = self.links[(peer, lane)]
-            link.retry_now()
+            link.end_reconnect_backoff()
             # Connecting closes the breaker anyway, and a probe waiting for that would block real calls.
             breaker = self._guard.get_target("peer", peer, lane).breaker
             if link.state is LinkState.READY and breaker.needs_probe(now):
@@ -160,18 +160,18 @@ class PeerClient:
             _NAMES[method],
             policy,
             target,
-            partial(link.submit, method, payload, expires_at, self._request_id()),
+            partial(link.submit_call, method, payload, expires_at, self._request_id()),
             deadline=deadline,
         )
 
-    def notify(self, peer: str, method: RpcMethod, payload: bytes) -> None:
+    def send_one_way(self, peer: str, method: RpcMethod, payload: bytes) -> None:
         """Sends a one-way message, even if the breaker is open, since no caller waits. It may arrive twice."""
         route = self._routes.get((peer, method))
         if route is None:
             return
         link, _ = route
         expires_at = self._clock.monotonic() + _POLICIES[method].attempt_s
-        link.notify(method, payload, expires_at, self._request_id())
+        link.send_one_way(method, payload, expires_at, self._request_id())
 
     async def open_upload(self, peer: str, header: bytes, *, deadline: float) -> ShardUpload:
         """Opens a byte stream to a peer, which ends with the peer's reply."""
@@ -195,7 +195,7 @@ class PeerClient:
             _NAMES[RpcMethod.HELLO],
             policy,
             self._guard.get_target("peer", link.peer, link.lane),
-            lambda: link.submit(RpcMethod.HELLO, b"", deadline, self._request_id()),
+            lambda: link.submit_call(RpcMethod.HELLO, b"", deadline, self._request_id()),
             deadline=deadline,
         )
 

@@ -5,8 +5,8 @@ queued while its last batch was in flight, so batches grow with load and a singl
 task or timer of its own: it is an entry in `_waiting`, and the guard applies its timeout.
 
 When the stream breaks, waiting calls fail with TargetFailed. The link reconnects immediately after a working
-session, and otherwise backs off from 100 ms to 1 s; a heartbeat (`retry_now`) ends the backoff. Calls queue while the
-link is connecting and fail immediately during a backoff.
+session, and otherwise backs off from 100 ms to 1 s; a heartbeat (`end_reconnect_backoff`) ends the backoff. Calls queue
+while the link is connecting and fail immediately during a backoff.
 
 One-way messages release locks, and a lost release blocks its key for a lease. The link therefore keeps each one
 until the peer has replied to a later call, and sends what is left again in its next session.
@@ -30,7 +30,7 @@ from node.rpc.errors import BAD_MESSAGE, STALE_INCARNATION, WRONG_TARGET, PeerRe
 from node.rpc.methods import Lane, RpcMethod
 from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.interfaces import Clock, PeerConnection, PeerStream, PeerTransport, Rng
-from node.runtime.scheduling import call_after_pending_io, wake_future
+from node.runtime.scheduling import call_after_pending_io, resolve_if_pending
 
 NOTIFY_DELAY_S = 0.005  # how long a one-way message waits to share a batch with a call
 
@@ -79,7 +79,7 @@ class _QueuedCall(msgspec.Struct):
     future: asyncio.Future[bytes] | None
 
 
-class _UnconfirmedMessage(msgspec.Struct):
+class _UnconfirmedOneWayMessage(msgspec.Struct):
     message: _QueuedCall
     queued_at: float
     confirmed_by: int  # a reply to the call with this id, or to a later one
@@ -117,7 +117,7 @@ class PeerLink:
         self._waiting: dict[int, asyncio.Future[bytes]] = {}
         self._next_id = 1
         # At most half a queue, so that resending leaves space for calls.
-        self._unconfirmed: collections.deque[_UnconfirmedMessage] = collections.deque(
+        self._unconfirmed: collections.deque[_UnconfirmedOneWayMessage] = collections.deque(
             maxlen=limits.PEER_QUEUE_FRAMES // 2
         )
         self._writer_wakeup: asyncio.Future[None] | None = None  # wakes the writer
@@ -131,7 +131,7 @@ class PeerLink:
         self._last_error: HoldfastError = TargetFailed(f"{peer}: not connected yet")
 
     # ---- calls --------------------------------------------------------------------------------------
-    def submit(
+    def submit_call(
         self, method: RpcMethod, payload: bytes, expires_at: float, request_id: str
     ) -> asyncio.Future[bytes]:
         """Queues a call. The future completes with the reply, or fails when the link breaks."""
@@ -149,7 +149,9 @@ class PeerLink:
             self._wake_writer()
         return future
 
-    def notify(self, method: RpcMethod, payload: bytes, expires_at: float, request_id: str) -> None:
+    def send_one_way(
+        self, method: RpcMethod, payload: bytes, expires_at: float, request_id: str
+    ) -> None:
         """Queues a one-way message. It may arrive twice, or never if the peer stays offline.
 
         It is sent with the next call, or alone after NOTIFY_DELAY_S.
@@ -157,7 +159,9 @@ class PeerLink:
         message = _QueuedCall(method, payload, expires_at, request_id, None)
         # Calls get their ids as they leave the queue, so no earlier call has this one.
         later_call = self._next_id + len(self._queue)
-        self._unconfirmed.append(_UnconfirmedMessage(message, self._clock.monotonic(), later_call))
+        self._unconfirmed.append(
+            _UnconfirmedOneWayMessage(message, self._clock.monotonic(), later_call)
+        )
         if self.state is LinkState.READY and len(self._queue) < limits.PEER_QUEUE_FRAMES:
             self._queue.append(message)
             if self._notify_timer is None:
@@ -181,7 +185,9 @@ class PeerLink:
             self._notify_timer.cancel()
             self._notify_timer = None
         if self._writer_wakeup is not None:
-            call_after_pending_io(self._writer_wakeup.get_loop(), wake_future, self._writer_wakeup)
+            call_after_pending_io(
+                self._writer_wakeup.get_loop(), resolve_if_pending, self._writer_wakeup
+            )
             self._writer_wakeup = None
 
     def _drop_finished_calls(self) -> None:
@@ -204,13 +210,13 @@ class PeerLink:
             await asyncio.gather(self._task, return_exceptions=True)
         self._fail_pending_calls(TargetFailed("this node is stopping"))
 
-    def retry_now(self) -> None:
+    def end_reconnect_backoff(self) -> None:
         if self._pause is not None and not self._pause.done():
             self._pause.set_result(None)
             if self.state is LinkState.PAUSING:
                 self.state = LinkState.DIALLING  # calls now queue instead of failing
 
-    def restart_connecting(self) -> None:
+    def restart_connection_attempt(self) -> None:
         """Restarts a connection attempt that began while the peer was offline and may be waiting for lost packets.
 
         Queued calls are kept, so the peer is usable as soon as it is reported online.
@@ -218,7 +224,7 @@ class PeerLink:
         if self.state is LinkState.DIALLING and self._stream is not None:
             self._skip_backoff = True
             self._stream.abort()
-        self.retry_now()
+        self.end_reconnect_backoff()
 
     def disconnect(self) -> None:
         """Drops the connection to a peer that was declared offline, so that the next one is new."""
@@ -259,7 +265,7 @@ class PeerLink:
                 self._stream = None
                 stopped = self.state is LinkState.STOPPED
                 self.state = LinkState.STOPPED if stopped else LinkState.PAUSING
-                # An attempt aborted by `restart_connecting` sent nothing, so its calls stay queued.
+                # An attempt aborted by `restart_connection_attempt` sent nothing, so its calls stay queued.
                 if self._worked or not self._skip_backoff:
                     self._fail_pending_calls(self._last_error)
             self._on_lost(self, self._last_error)
@@ -274,7 +280,7 @@ class PeerLink:
     async def _back_off(self, seconds: float) -> None:
         loop = asyncio.get_running_loop()
         pause = self._pause = loop.create_future()
-        timer = loop.call_later(seconds * self._rng.uniform(0.8, 1.0), wake_future, pause)
+        timer = loop.call_later(seconds * self._rng.uniform(0.8, 1.0), resolve_if_pending, pause)
         try:
             await pause
         finally:
@@ -328,7 +334,7 @@ class PeerLink:
             nonce=self._rng.bytes(auth.NONCE_BYTES),
         )
         await stream.send(hello.SerializeToString())
-        challenge = pb.Challenge.FromString(await self._receive_required(stream))
+        challenge = pb.Challenge.FromString(await self._receive_handshake_message(stream))
         if challenge.error:
             raise decode_error(self.peer, challenge.error, challenge.detail)
         try:
@@ -346,12 +352,12 @@ class PeerLink:
         if not self._roster.record_if_current(self.peer, challenge.incarnation):
             raise PeerRefused(STALE_INCARNATION, f"{self.peer} responded with a stale incarnation")
         await stream.send(pb.Proof(proof=proof).SerializeToString())
-        verdict = pb.Verdict.FromString(await self._receive_required(stream))
+        verdict = pb.Verdict.FromString(await self._receive_handshake_message(stream))
         if not verdict.accepted:
             raise decode_error(self.peer, verdict.error, verdict.detail)
         return challenge.session, key
 
-    async def _receive_required(self, stream: PeerStream) -> bytes:
+    async def _receive_handshake_message(self, stream: PeerStream) -> bytes:
         message = await stream.receive()
         if message is None:
             raise TargetFailed(f"{self.peer} closed the connection during the handshake")
@@ -363,9 +369,9 @@ class PeerLink:
             name=f"link writer {self.peer} {self.lane}",
         )
         try:
-            seal = auth.MessageAuthenticator(key, auth.TO_CALLER)
+            authenticator = auth.MessageAuthenticator(key, auth.TO_CALLER)
             while (message := await stream.receive()) is not None:
-                self._deliver_replies(seal.verify(message))
+                self._deliver_replies(authenticator.verify(message))
         finally:
             writer.cancel()
             await asyncio.gather(writer, return_exceptions=True)
@@ -386,7 +392,9 @@ class PeerLink:
             else:
                 future.set_result(reply.payload)
 
-    async def _write_calls(self, stream: PeerStream, seal: auth.MessageAuthenticator) -> None:
+    async def _write_calls(
+        self, stream: PeerStream, authenticator: auth.MessageAuthenticator
+    ) -> None:
         loop = asyncio.get_running_loop()
         try:
             while True:
@@ -395,7 +403,7 @@ class PeerLink:
                     await self._writer_wakeup
                 body = self._encode_call_batch()
                 if body:
-                    await stream.send(seal.sign(body))
+                    await stream.send(authenticator.sign(body))
         except Exception as error:  # a session must not outlive its writer
             if isinstance(error, TargetFailed):
                 self._last_error = error

@@ -18,7 +18,7 @@ class Lane(enum.StrEnum):
 class RpcMethod(enum.IntEnum):
     """An RPC method. The numbers are sent on the wire and must never be changed or reused."""
 
-    HELLO = 1  # on any lane: see PeerClient.retry_now
+    HELLO = 1  # on any lane: see PeerClient.reconnect_and_probe
     HEARTBEAT = 2
     PREPARE = 3
     COMMIT = 4

@@ -130,7 +130,7 @@ class _Transfer:
             raise decode_error(self.peer, ending.error, ending.detail)
         return ending.payload
 
-    def _report_success(self) -> None:
+    def _report_early_success_to_breaker(self) -> None:
         """Reports success early, so that a breaker's probe does not last for the whole transfer."""
         if self._ticket:
             self._streams.guard.record_success(self._target, self._ticket, 0.0)
@@ -162,12 +162,12 @@ class _Transfer:
         else:
             outcome = "cancelled"
             self._target.breaker.record_inconclusive(self._ticket)
-        streams.guard.observer.record_outcome(PATH, self.name, outcome, seconds)
+        streams.guard.observer.record_call_durations(PATH, self.name, outcome, seconds)
         if error is not None and self._stream is not None:
             self._stream.abort()
 
 
-def _retrieve_exception(answer: asyncio.Task[bytes | None]) -> None:
+def _suppress_unawaited_error(answer: asyncio.Task[bytes | None]) -> None:
     if not answer.cancelled():
         answer.exception()
 
@@ -184,19 +184,19 @@ class ShardUpload(_Transfer):
         # Await the reply from the start: a receiver that fails early sends its error, which cannot be read after a
         # failed send.
         self._answer = asyncio.get_running_loop().create_task(stream.receive())
-        self._answer.add_done_callback(_retrieve_exception)
+        self._answer.add_done_callback(_suppress_unawaited_error)
 
     async def send(self, data: bytes | memoryview) -> None:
         """Sends up to limits.PEER_FRAME_BYTES. On return, flow control allows more and `data` may be reused."""
         assert len(data) <= limits.PEER_MAX_MESSAGE_BYTES
         if not data:
             return  # an empty message is the end mark
-        stream, answer = self._require_open()
+        stream, answer = self._require_open_stream()
         try:
             if answer.done():
                 raise TargetFailed(f"{self.peer}: the receiver aborted the upload")
             await self._await_with_timeout(stream.send(data), self._policy.attempt_s)
-            self._report_success()
+            self._report_early_success_to_breaker()
         except TargetFailed as error:
             reported = (
                 error
@@ -211,7 +211,7 @@ class ShardUpload(_Transfer):
 
     async def finish(self) -> bytes:
         """Ends the data and returns the peer's reply."""
-        stream, answer = self._require_open()
+        stream, answer = self._require_open_stream()
         try:
             await self._await_with_timeout(stream.send(END_MARK), self._policy.attempt_s)
             await self._await_with_timeout(stream.half_close(), self._policy.attempt_s)
@@ -232,7 +232,7 @@ class ShardUpload(_Transfer):
         if self._answer is not None:
             self._answer.cancel()
 
-    def _require_open(self) -> tuple[PeerStream, asyncio.Task[bytes | None]]:
+    def _require_open_stream(self) -> tuple[PeerStream, asyncio.Task[bytes | None]]:
         if self._failed is not None:
             raise self._failed
         if self._stream is None or self._answer is None or self._over:
@@ -268,7 +268,7 @@ class ShardDownload(_Transfer):
         try:
             stream = self._stream
             if stream is None:
-                stream = await self._open_and_confirm()
+                stream = await self._open_and_await_acceptance()
             data = await self._await_with_timeout(stream.receive(), self._policy.attempt_s)
         except BaseException as error:
             self._closed = True
@@ -280,10 +280,10 @@ class ShardDownload(_Transfer):
             raise StopAsyncIteration
         return data
 
-    async def _open_and_confirm(self) -> PeerStream:
+    async def _open_and_await_acceptance(self) -> PeerStream:
         stream = await self._open_stream()
         self._parse_reply(await self._await_with_timeout(stream.receive(), self._policy.attempt_s))
-        self._report_success()
+        self._report_early_success_to_breaker()
         return stream
 
     def close(self) -> None:

@@ -70,9 +70,9 @@ class Slab:
         assert self._pins > 0
         self._pins -= 1
         if self._released and not self._pins:
-            self._arena._free_range(self.offset, self._span_bytes, self._share)
+            self._arena._release_range(self.offset, self._span_bytes, self._share)
 
-    def trim(self, start: int, end: int) -> int:
+    def free_pages_outside(self, start: int, end: int) -> int:
         """Frees the pages outside bytes [start, end) of the view, unless pinned. Returns the size still allocated."""
         if self._released or self._pins:
             return self._span_bytes
@@ -81,9 +81,9 @@ class Slab:
         behind = self._span_bytes - before - kept
         begin, self.offset, self._span_bytes = self.offset, self.offset + before, kept
         if before:
-            self._arena._free_range(begin, before, self._share)
+            self._arena._release_range(begin, before, self._share)
         if behind:
-            self._arena._free_range(self.offset + kept, behind, self._share)
+            self._arena._release_range(self.offset + kept, behind, self._share)
         return kept
 
     def release(self) -> None:
@@ -91,7 +91,7 @@ class Slab:
         if not self._released:
             self._released = True
             if not self._pins:
-                self._arena._free_range(self.offset, self._span_bytes, self._share)
+                self._arena._release_range(self.offset, self._span_bytes, self._share)
 
 
 class Arena:
@@ -124,7 +124,7 @@ class Arena:
             return None
         return self._alloc_first_fit(nbytes, share)
 
-    def try_alloc_spare(self, nbytes: int) -> Slab | None:
+    def try_alloc_low_priority(self, nbytes: int) -> Slab | None:
         """Returns an optional slab, or None if memory is scarce."""
         if self.waiter_count or self.free_bytes - nbytes < self.size_bytes * (1 - CLIENT_SHARE):
             return None
@@ -155,7 +155,7 @@ class Arena:
                 future.result().release()  # granted at the moment of cancellation
             elif place in queue:
                 queue.remove(place)
-                self._serve_waiters()  # a smaller request behind it may now fit
+                self._allocate_for_waiters()  # a smaller request behind it may now fit
             raise
         finally:
             timer.cancel()
@@ -184,7 +184,7 @@ class Arena:
             return Slab(self, offset, nbytes, span, share)
         return None
 
-    def _free_range(self, offset: int, span: int, share: SlabQuota) -> None:
+    def _release_range(self, offset: int, span: int, share: SlabQuota) -> None:
         self.free_bytes += span
         self._used[share] -= span
         index = bisect.bisect_left(self._offsets, offset)
@@ -194,13 +194,13 @@ class Arena:
             before = self._offsets[index - 1]
             if before + self._sizes[before] == offset:
                 self._sizes[before] += span
-                self._serve_waiters()
+                self._allocate_for_waiters()
                 return
         self._offsets.insert(index, offset)
         self._sizes[offset] = span
-        self._serve_waiters()
+        self._allocate_for_waiters()
 
-    def _serve_waiters(self) -> None:
+    def _allocate_for_waiters(self) -> None:
         for share in (SlabQuota.PEER, SlabQuota.CLIENT):
             queue = self._queues[share]
             while queue:

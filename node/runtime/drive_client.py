@@ -83,7 +83,9 @@ class DriveProcess(DriveConnection):
     def pid(self) -> int | None:
         return None if self._process is None else self._process.pid
 
-    def connect_worker(self, caller: int, arena: int, arena_bytes: int) -> socket.socket | None:
+    def create_worker_connection(
+        self, caller: int, arena: int, arena_bytes: int
+    ) -> socket.socket | None:
         """Returns a new connection for a worker, given its number and its arena's descriptor.
 
         Returns None if no process is running. `on_start` is called when the next one starts.
@@ -110,20 +112,20 @@ class DriveProcess(DriveConnection):
         except OSError as error:
             self._on_start_failure(error)
             return
-        given = {"socket": theirs}
+        inherited_sockets = {"socket": theirs}
         try:
             if self._settings.shared:
-                self._handoff, given["door"] = socket.socketpair(
+                self._handoff, inherited_sockets["door"] = socket.socketpair(
                     socket.AF_UNIX, socket.SOCK_SEQPACKET
                 )
                 self._handoff.setblocking(False)
             self._process = subprocess.Popen(
-                self._build_command_line(given),
+                self._build_command_line(inherited_sockets),
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 close_fds=True,
                 pass_fds=(
-                    *(each.fileno() for each in given.values()),
+                    *(each.fileno() for each in inherited_sockets.values()),
                     self._arena.descriptor,
                     self._ack_record,
                 ),
@@ -133,18 +135,18 @@ class DriveProcess(DriveConnection):
             )
         except OSError as error:
             ours.close()
-            self._close_handoff()
+            self._close_fd_passing_socket()
             self._on_start_failure(error)
             return
         finally:
-            for each in given.values():
+            for each in inherited_sockets.values():
                 each.close()
         self.starts += 1
         self._on_connected(ours)
         if self.on_start is not None:
             self.on_start()
 
-    def _build_command_line(self, given: dict[str, socket.socket]) -> list[str]:
+    def _build_command_line(self, inherited_sockets: dict[str, socket.socket]) -> list[str]:
         settings, reserve = self._settings, self._settings.reserve
         return [
             sys.executable,
@@ -152,7 +154,7 @@ class DriveProcess(DriveConnection):
             "-m",
             "node.runtime.drive_process",
             os.path.abspath(self.path),
-            *(f"{name}={each.fileno()}" for name, each in given.items()),
+            *(f"{name}={each.fileno()}" for name, each in inherited_sockets.items()),
             f"arena={self._arena.descriptor}",
             f"arena_bytes={self._arena.size_bytes}",
             f"witness={self._ack_record}",
@@ -166,7 +168,7 @@ class DriveProcess(DriveConnection):
         """Schedules a restart, unless the node is stopping."""
         if self._socket is None:
             return
-        self._close_handoff()
+        self._close_fd_passing_socket()
         if self._process is not None:
             self._dead.append(self._process)
             self._process = None
@@ -176,7 +178,7 @@ class DriveProcess(DriveConnection):
         if not self._stopped:
             self._schedule_respawn()
 
-    def _close_handoff(self) -> None:
+    def _close_fd_passing_socket(self) -> None:
         if self._handoff is not None:
             self._handoff.close()
             self._handoff = None
@@ -198,7 +200,7 @@ class WorkerDriveClient(DriveConnection):
     def start(self) -> None:
         self._loop = asyncio.get_running_loop()
 
-    def attach(self, connection: socket.socket) -> None:
+    def replace_connection(self, connection: socket.socket) -> None:
         self._on_disconnected("the drive process was restarted")
         connection.setblocking(False)
         self._on_connected(connection)

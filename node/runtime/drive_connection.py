@@ -50,7 +50,7 @@ class DriveConnection:
         self._has_answered = False  # on this connection
 
     @property
-    def running(self) -> bool:
+    def is_running(self) -> bool:
         return self._socket is not None
 
     def restart(self) -> None:
@@ -67,24 +67,24 @@ class DriveConnection:
         self.send(frame, partial(_resolve_future, future))
         return future
 
-    def send(self, frame: bytes, answered: Answered) -> None:
-        """Like `submit`, but passes the reply or error to `answered`."""
+    def send(self, frame: bytes, on_reply: Answered) -> None:
+        """Like `submit`, but passes the reply or error to `on_reply`."""
         loop = self._loop
         assert loop is not None, "not started"
         if self._socket is None:
-            answered(TargetFailed(f"the process of drive {self.path} is not running"))
+            on_reply(TargetFailed(f"the process of drive {self.path} is not running"))
             return
         if len(self._calls) >= DRIVE_QUEUE_CALLS:
-            answered(Shed(f"drive {self.path} has too many calls outstanding"))
+            on_reply(Shed(f"drive {self.path} has too many calls outstanding"))
             return
         call = self._next_call = (self._next_call + 1) & 0xFFFFFFFF
-        self._calls[call] = answered
+        self._calls[call] = on_reply
         self._out += HEAD.pack(len(frame) + 4, call), frame
         if not self._flush_planned and not self._writing:
             self._flush_planned = True
-            call_after_pending_io(loop, self._flush)
+            call_after_pending_io(loop, self._flush_send_buffer)
 
-    def _flush(self) -> None:
+    def _flush_send_buffer(self) -> None:
         self._flush_planned = False
         connection = self._socket
         while self._out and connection is not None:
@@ -114,7 +114,7 @@ class DriveConnection:
     def _flush_when_writable(self, connection: socket.socket) -> None:
         if not self._writing and self._loop is not None:
             self._writing = True
-            self._loop.add_writer(connection.fileno(), self._flush)
+            self._loop.add_writer(connection.fileno(), self._flush_send_buffer)
 
     def _read_replies(self, inbox: MessageReader) -> None:
         try:
@@ -137,9 +137,9 @@ class DriveConnection:
             # The tag follows the array header. Failed replies also go to the health monitor.
             if reply[1] == _FAILED_TAG and self.on_failed is not None:
                 self.on_failed(reply)
-            answered = self._calls.pop(call, None)  # an earlier callback may have failed all calls
-            if answered is not None:
-                answered(reply)
+            on_reply = self._calls.pop(call, None)  # an earlier callback may have failed all calls
+            if on_reply is not None:
+                on_reply(reply)
 
     # ---- connecting and disconnecting ----
     def _on_connected(self, connection: socket.socket) -> None:
@@ -164,8 +164,8 @@ class DriveConnection:
         self._writing = False
         self._out.clear()
         calls, self._calls = self._calls, {}
-        for answered in calls.values():
-            answered(TargetFailed(f"{self.path}: {why}"))
+        for on_reply in calls.values():
+            on_reply(TargetFailed(f"{self.path}: {why}"))
         if self.on_change is not None:
             self.on_change(False)
 

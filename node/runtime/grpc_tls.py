@@ -29,13 +29,13 @@ _HANDSHAKE = b"\x16"  # the first byte of a TLS response that is not an alert
 
 
 def client_credentials(certificates: CertificateStore) -> Any:
-    found = certificates.bundle
-    return _client_credentials(found.ca, found.key, found.certificate)
+    bundle = certificates.bundle
+    return _client_credentials(bundle.ca, bundle.key, bundle.certificate)
 
 
-def _build_certificate_config(found: CertificateBundle) -> Any:
+def _build_certificate_config(bundle: CertificateBundle) -> Any:
     make: Callable[..., Any] = grpc.ssl_server_certificate_configuration
-    return make([(found.key, found.certificate)], root_certificates=found.ca)
+    return make([(bundle.key, bundle.certificate)], root_certificates=bundle.ca)
 
 
 class ServerCredentials:
@@ -60,24 +60,26 @@ class ServerCredentials:
         except IndexError:
             return None
 
-    async def renew(self, host: str, port: int) -> None:
+    async def activate_renewed_certificate(self, host: str, port: int) -> None:
         """Makes the server at this address use the current certificates. Raises OSError if it should be retried."""
-        found = self._certificates.bundle
-        if found is self._active:
+        bundle = self._certificates.bundle
+        if bundle is self._active:
             return
-        async with _half_open_handshake(host, port):
-            self._renewed.append(found)
+        async with _hold_tls_handshake_open(host, port):
+            self._renewed.append(bundle)
             with contextlib.suppress(OSError):
-                async with _half_open_handshake(host, port):  # makes gRPC fetch the new credentials
-                    self._active = found
+                async with _hold_tls_handshake_open(
+                    host, port
+                ):  # makes gRPC fetch the new credentials
+                    self._active = bundle
             self._renewed.clear()
             await asyncio.sleep(KEPT_S)
-        if found is not self._active:
+        if bundle is not self._active:
             raise ConnectionAbortedError(f"{host}:{port} did not respond to a handshake")
 
 
 @contextlib.asynccontextmanager
-async def _half_open_handshake(host: str, port: int) -> AsyncIterator[None]:
+async def _hold_tls_handshake_open(host: str, port: int) -> AsyncIterator[None]:
     """Starts a TLS handshake and leaves it unfinished, so that gRPC holds a reference to its credentials."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # no data is sent

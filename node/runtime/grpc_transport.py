@@ -357,7 +357,7 @@ class GrpcServer:
         """Switches to renewed certificates, if any. Raises OSError if it should be retried."""
         await self.listener.reload_certificate()
         if self._proof is not None:
-            await self._proof.renew(*self._address)
+            await self._proof.activate_renewed_certificate(*self._address)
 
     async def stop(self, grace_s: float = 0.0) -> None:
         """Stops the server. Peer links never end, so they are aborted; other calls get `grace_s`.
@@ -394,15 +394,15 @@ class _HeartbeatChannel:
         self._in_flight = 0
         self._lock = threading.Lock()
 
-    def try_acquire_slot(self, limit: int) -> bool:
-        """Reserves a heartbeat slot, if fewer than `limit` are in flight. The caller must call `release_slot`."""
+    def try_reserve_in_flight_slot(self, limit: int) -> bool:
+        """Reserves a heartbeat slot, if fewer than `limit` are in flight. The caller must release it."""
         with self._lock:
             if self._in_flight >= limit:
                 return False
             self._in_flight += 1
             return True
 
-    def release_slot(self) -> None:
+    def release_in_flight_slot(self) -> None:
         with self._lock:
             self._in_flight -= 1
 
@@ -444,14 +444,14 @@ class GrpcHeartbeatSender:
         self,
         peers: Sequence[str],
         interval_s: float,
-        make: Callable[[str], bytes],
-        answered: Callable[[str, bytes, float], None],
+        build_heartbeat: Callable[[str], bytes],
+        on_reply: Callable[[str, bytes, float], None],
     ) -> None:
         self._loop = asyncio.get_running_loop()
         lanes = [_HeartbeatChannel(peer, self._certificates) for peer in peers]
         self._thread = threading.Thread(
             target=self._send_periodically,
-            args=(lanes, interval_s, make, answered),
+            args=(lanes, interval_s, build_heartbeat, on_reply),
             name="heartbeats",
             daemon=True,
         )
@@ -467,8 +467,8 @@ class GrpcHeartbeatSender:
         self,
         lanes: list[_HeartbeatChannel],
         interval_s: float,
-        make: Callable[[str], bytes],
-        answered: Callable[[str, bytes, float], None],
+        build_heartbeat: Callable[[str], bytes],
+        on_reply: Callable[[str, bytes, float], None],
     ) -> None:
         due = time.monotonic()
         pool = ThreadPoolExecutor(
@@ -477,9 +477,9 @@ class GrpcHeartbeatSender:
         while not self._stopping.wait(max(0.0, due - time.monotonic())):
             due = max(due + interval_s, time.monotonic() + interval_s / 2)
             for lane in lanes:
-                beat = make(lane.peer)
-                if beat and lane.try_acquire_slot(HEARTBEATS_IN_FLIGHT):
-                    pool.submit(self._send_heartbeat, lane, lane.get_stub(), beat, answered)
+                beat = build_heartbeat(lane.peer)
+                if beat and lane.try_reserve_in_flight_slot(HEARTBEATS_IN_FLIGHT):
+                    pool.submit(self._send_heartbeat, lane, lane.get_stub(), beat, on_reply)
         for lane in lanes:
             lane.close()  # cancels heartbeats in flight
         pool.shutdown(wait=False, cancel_futures=True)
@@ -489,7 +489,7 @@ class GrpcHeartbeatSender:
         lane: _HeartbeatChannel,
         stub: Callable[..., bytes],
         beat: bytes,
-        answered: Callable[[str, bytes, float], None],
+        on_reply: Callable[[str, bytes, float], None],
     ) -> None:
         """Sends one heartbeat, on a pool thread."""
         sent_at = time.monotonic()
@@ -499,11 +499,11 @@ class GrpcHeartbeatSender:
             lane.has_failed = True
             return
         finally:
-            lane.release_slot()
+            lane.release_in_flight_slot()
         lane.has_failed = False
         loop = self._loop
         if loop is not None and not self._stopping.is_set() and not loop.is_closed():
             try:
-                loop.call_soon_threadsafe(answered, lane.peer, answer, time.monotonic() - sent_at)
+                loop.call_soon_threadsafe(on_reply, lane.peer, answer, time.monotonic() - sent_at)
             except RuntimeError:
                 self._stopping.set()  # the loop has just been closed

@@ -50,8 +50,8 @@ class Drive(Protocol):
         """
         ...
 
-    def send(self, frame: bytes, answered: Callable[[bytes | HoldfastError], None]) -> None:
-        """Like `submit`, but calls `answered` once with the reply or error.
+    def send(self, frame: bytes, on_reply: Callable[[bytes | HoldfastError], None]) -> None:
+        """Like `submit`, but calls `on_reply` once with the reply or error.
 
         The callback may run before `send` returns, and must not raise.
         """
@@ -112,12 +112,12 @@ class HeartbeatSender(Protocol):
         self,
         peers: Sequence[str],
         interval_s: float,
-        make: Callable[[str], bytes],
-        answered: Callable[[str, bytes, float], None],
+        build_heartbeat: Callable[[str], bytes],
+        on_reply: Callable[[str, bytes, float], None],
     ) -> None:
-        """Sends `make(peer)`, unless it is empty, to each peer every interval.
+        """Sends `build_heartbeat(peer)`, unless it is empty, to each peer every interval.
 
-        `make` may run on another thread. `answered(peer, response, rtt_s)` runs on the event loop.
+        `build_heartbeat` may run on another thread. `on_reply(peer, response, rtt_s)` runs on the event loop.
         """
         ...
 

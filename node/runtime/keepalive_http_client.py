@@ -87,7 +87,7 @@ class _ResponseParser:
         if not self.done.done():
             self.done.set_exception(error)
 
-    def release_parser(self) -> None:
+    def break_reference_cycle(self) -> None:
         """Breaks the cycle with the parser, which would keep the body in memory until the next collection."""
         del self._parser
 
@@ -150,7 +150,7 @@ class _ConnectionPool:
             return await exchange.done
         finally:
             connection.exchange = None
-            exchange.release_parser()
+            exchange.break_reference_cycle()
             if exchange.keeps_connection:
                 self._idle.append(connection)
             else:

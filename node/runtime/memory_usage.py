@@ -12,7 +12,7 @@ from node.limits import KIB
 _PROC = Path("/proc")
 
 
-def process_tree_bytes() -> int:
+def process_tree_memory_bytes() -> int:
     """Returns the memory of this process and its children, excluding the page cache, or 0 if unknown.
 
     It avoids the more exact `smaps`, which takes a lock that a hung drive process may hold indefinitely.
@@ -23,8 +23,8 @@ def process_tree_bytes() -> int:
     return own + sum(_sum_proc_fields(child, "status", "RssAnon:") for child in _child_pids())
 
 
-def proportional_bytes(pid: int) -> int:
-    """Returns a process's proportional memory use. Never use it on a drive process (see `process_tree_bytes`)."""
+def proportional_set_size_bytes(pid: int) -> int:
+    """Returns a process's proportional memory use. Not for a drive process (see `process_tree_memory_bytes`)."""
     return _sum_proc_fields(pid, "smaps_rollup", "Pss_Anon:", "Pss_Shmem:")
 
 

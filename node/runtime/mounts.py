@@ -7,7 +7,7 @@ import os
 from node.storage_engine.layout import is_rebuild_interrupted
 
 
-def may_adopt_drive(path: str) -> bool:
+def may_auto_format_drive(path: str) -> bool:
     """Returns whether an empty drive may be adopted automatically. May block on a hung mount."""
     return is_mount_point(path) or is_rebuild_interrupted(path)
 

@@ -22,12 +22,12 @@ def call_after_pending_io(
     soon(*(soon,) * GATHER_ITERATIONS, action, *arguments)
 
 
-def wake_future(waiting: asyncio.Future[None]) -> None:
+def resolve_if_pending(waiting: asyncio.Future[None]) -> None:
     if not waiting.done():
         waiting.set_result(None)
 
 
-def aligned_delay(now: float, pause_s: float) -> float:
+def align_delay_to_tick(now: float, pause_s: float) -> float:
     """Returns a delay close to `pause_s` that ends on a shared background tick. `now` is monotonic.
 
     An idle node is woken mostly by timers, and each wake-up costs more than the work that it does.

@@ -44,7 +44,7 @@ class ShutdownSignal:
         await self._requested.wait()
 
 
-async def wait_for_drive_processes() -> None:
+async def wait_for_drive_processes_exit() -> None:
     """Waits for the drive processes to flush and exit, so that the drives can be reopened or moved."""
     for _ in range(round(DRIVES_END_S / CHILD_POLL_INTERVAL_S)):
         if not _has_children():

@@ -22,7 +22,7 @@ def find_block_device(path: str, sysfs: Path = Path("/sys")) -> str | None:
     return f"/dev/{disk.name}"
 
 
-async def predicts_failure(path: str) -> bool | None:
+async def smart_predicts_failure(path: str) -> bool | None:
     """Returns whether SMART predicts a failure, or None if unknown. Times out after SMARTCTL_TIMEOUT_S."""
     device = await asyncio.to_thread(find_block_device, path)
     if device is None:

@@ -27,7 +27,7 @@ from typing import cast
 from node import limits
 from node.errors import HoldfastError, TargetFailed
 from node.runtime.buffers import alloc_uninitialized
-from node.runtime.scheduling import wake_future
+from node.runtime.scheduling import resolve_if_pending
 from node.runtime.tls import CertificateBundle, CertificateStore
 
 CONNECT_S = 2.0
@@ -125,7 +125,7 @@ class FramedConnection(asyncio.BufferedProtocol):
     def resume_writing(self) -> None:
         self._full = False
         if self._writer is not None:
-            wake_future(self._writer)
+            resolve_if_pending(self._writer)
 
     # ---- in ------------------------------------------------------------------------------------------
     async def receive(self) -> tuple[FrameKind, bytes]:
@@ -170,7 +170,7 @@ class FramedConnection(asyncio.BufferedProtocol):
             self._transport.pause_reading()
 
 
-def _frame_payload(kind: FrameKind, data: bytes) -> bytes | None:
+def _payload_or_raise(kind: FrameKind, data: bytes) -> bytes | None:
     if kind is FrameKind.DATA:
         return data
     if kind is FrameKind.END:
@@ -194,7 +194,7 @@ class InboundTcpStream:
     async def receive(self) -> bytes | None:
         if self._ended:
             return None
-        message = _frame_payload(*await self._pipe.receive())
+        message = _payload_or_raise(*await self._pipe.receive())
         self._ended = message is None
         return message
 
@@ -250,7 +250,9 @@ class TcpStreamListener:
 
     async def _start_server(self, listening: socket.socket) -> None:
         material = None if self._certificates is None else self._certificates.bundle
-        context = None if material is None else material.peer_context(ssl.PROTOCOL_TLS_SERVER)
+        context = (
+            None if material is None else material.build_peer_tls_context(ssl.PROTOCOL_TLS_SERVER)
+        )
         server = await asyncio.get_running_loop().create_server(
             lambda: FramedConnection(self._on_connection), sock=listening.dup(), ssl=context
         )
@@ -368,7 +370,7 @@ class TcpConnectionPool:
     async def _connect(self, port: int) -> FramedConnection:
         context = None
         if self._certificates is not None:
-            context = self._certificates.bundle.peer_context(ssl.PROTOCOL_TLS_CLIENT)
+            context = self._certificates.bundle.build_peer_tls_context(ssl.PROTOCOL_TLS_CLIENT)
         pipe = FramedConnection()
         try:
             async with asyncio.timeout(CONNECT_S):
@@ -411,10 +413,10 @@ class OutboundTcpStream:
     async def receive(self) -> bytes | None:
         if self._ahead:
             return self._ahead.pop()
-        message = _frame_payload(*await self._require_connection().receive())
+        message = _payload_or_raise(*await self._require_connection().receive())
         if message is not None and self._ended:
             # Usually the last message. Read ahead so that the connection is freed early.
-            self._ahead.append(_frame_payload(*await self._require_connection().receive()))
+            self._ahead.append(_payload_or_raise(*await self._require_connection().receive()))
         if message is None or self._ahead == [None]:
             self._release_connection()
         return message

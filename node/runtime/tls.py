@@ -30,7 +30,7 @@ class CertificateBundle:
     ca: bytes
     expires_s: float
 
-    def peer_context(self, side: ssl._SSLMethod) -> ssl.SSLContext:
+    def build_peer_tls_context(self, side: ssl._SSLMethod) -> ssl.SSLContext:
         context = ssl.SSLContext(side)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.verify_mode = ssl.CERT_REQUIRED
@@ -63,18 +63,18 @@ class CertificateStore:
     async def reload(self) -> bool:
         """Reloads the files and returns whether they changed. Raises ConfigError if they are unusable."""
         try:
-            found = await self._files.read()
+            pem_contents = await self._files.read()
         except OSError as error:
             raise ConfigError(
                 f"{error.filename or self._paths[0]} cannot be read: {_describe_os_error(error)}"
             ) from error
-        if found == self._found:
+        if pem_contents == self._found:
             return False
-        material = self._parse_bundle(found)
+        material = self._parse_bundle(pem_contents)
         # Try a scratch context first, to detect a mismatched key.
         self._load_into_context(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), material)
         self._load_into_context(self.context, material)
-        self.bundle, self._found = material, found
+        self.bundle, self._found = material, pem_contents
         return True
 
     def _load_into_context(self, context: ssl.SSLContext, material: CertificateBundle) -> None:
@@ -90,9 +90,10 @@ class CertificateStore:
                 "certificate's own key, without a passphrase"
             ) from error
 
-    def _parse_bundle(self, found: Sequence[bytes]) -> CertificateBundle:
+    def _parse_bundle(self, pem_contents: Sequence[bytes]) -> CertificateBundle:
         texts = [
-            _convert_to_utf8(path, data) for path, data in zip(self._paths, found, strict=True)
+            _convert_to_utf8(path, data)
+            for path, data in zip(self._paths, pem_contents, strict=True)
         ]
         certificates = _parse_certificates(self.files.certificate, texts[0])
         if self.files.ca:
@@ -116,7 +117,7 @@ def read_pem(path: str) -> bytes:
 
 def _read_file(path: str) -> bytes:
     try:
-        return text_files.read_raw(Path(path))
+        return text_files.read_bounded_bytes(Path(path))
     except OSError as error:
         raise ConfigError(f"{path} cannot be read: {_describe_os_error(error)}") from error
 

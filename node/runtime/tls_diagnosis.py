@@ -19,13 +19,13 @@ _STRANGE_ISSUERS = frozenset({2, 18, 19, 20, 21, 24, 79})
 _NO_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
 
 
-def local_certificate_problem(mine: CertificateStore, host: str) -> str:
+def local_certificate_problem(own_bundle: CertificateStore, host: str) -> str:
     """Returns why peers would reject this node's certificate for `host`, or "" if it is valid."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    asking = _build_tls_context(mine, ssl.PROTOCOL_TLS_CLIENT).wrap_bio(
+    asking = _build_tls_context(own_bundle, ssl.PROTOCOL_TLS_CLIENT).wrap_bio(
         to_client, to_server, server_hostname=host
     )
-    answering = _build_tls_context(mine, ssl.PROTOCOL_TLS_SERVER).wrap_bio(
+    answering = _build_tls_context(own_bundle, ssl.PROTOCOL_TLS_SERVER).wrap_bio(
         to_server, to_client, server_side=True
     )
     for use, side in (("serverAuth", asking), ("clientAuth", answering)) * 2:
@@ -34,21 +34,21 @@ def local_certificate_problem(mine: CertificateStore, host: str) -> str:
         except ssl.SSLWantReadError:
             continue
         except ssl.SSLCertVerificationError as error:
-            return _explain_verify_error(error, use, host, mine.files)
+            return _explain_verify_error(error, use, host, own_bundle.files)
     return ""
 
 
-async def peer_certificate_problem(mine: CertificateStore, peer: str) -> str:
+async def peer_certificate_problem(own_bundle: CertificateStore, peer: str) -> str:
     """Returns the certificate problem that prevents connecting to a peer, or "" if there is none."""
     host, _, port = peer.rpartition(":")
     host = host.strip("[]")
-    context = _build_tls_context(mine, ssl.PROTOCOL_TLS_CLIENT)
+    context = _build_tls_context(own_bundle, ssl.PROTOCOL_TLS_CLIENT)
     for pause_s in (STEP_TIMEOUT_S, 0.0):
         try:
             if await _peer_accepts_certificate(context, host, int(port)):
                 return ""
         except ssl.SSLCertVerificationError as error:
-            return f"the peer's certificate: {_explain_verify_error(error, 'serverAuth', host, mine.files)}"
+            return f"the peer's certificate: {_explain_verify_error(error, 'serverAuth', host, own_bundle.files)}"
         except ssl.SSLError as error:
             if error.reason in _NO_TLS:
                 return "the peer does not use TLS: set HOLDFAST_TLS_CA on all nodes, or on none"
@@ -75,9 +75,9 @@ async def _peer_accepts_certificate(context: ssl.SSLContext, host: str, port: in
         writer.transport.abort()
 
 
-def _build_tls_context(mine: CertificateStore, side: ssl._SSLMethod) -> ssl.SSLContext:
+def _build_tls_context(own_bundle: CertificateStore, side: ssl._SSLMethod) -> ssl.SSLContext:
     """Returns a context with the same certificates that gRPC uses, without rereading the files."""
-    context = mine.bundle.peer_context(side)
+    context = own_bundle.bundle.build_peer_tls_context(side)
     context.set_alpn_protocols(["h2"])
     return context
 

@@ -45,7 +45,7 @@ def format_log_line(
         request.client_ip or "-",
         _format_requester(request),
         request.request_id,
-        _format_operation(request),
+        _format_operation_field(request),
         codec.percent_encode(request.key) or "-",
         _quote_field(f"{request.method} {target} HTTP/1.1"),
         str(status or "-"),
@@ -74,13 +74,13 @@ def _format_requester(request: Request) -> str:
     caller = request.caller
     if caller is None or caller.anonymous:
         return "-"
-    if caller.is_owner:
+    if caller.owns_created_objects:
         return canonical_id(caller.owner)
     account = request.services.identity.get_account_id(caller.owner)
     return _sanitize_field(f"arn:aws:iam::{account}:user/{caller.name}")
 
 
-def _format_operation(request: Request) -> str:
+def _format_operation_field(request: Request) -> str:
     """Returns the operation field, such as REST.GET.OBJECT, REST.PUT.PART or REST.GET.VERSIONING."""
     row = request.operation
     if row is None:

@@ -124,7 +124,7 @@ class AdmissionPermit:
         self.recall = recall
         return True
 
-    def release_above(self, nbytes: int) -> None:
+    def shrink_loan_to(self, nbytes: int) -> None:
         self.can_return = False
         surplus = self.lent_bytes - nbytes
         if surplus > 0:
@@ -132,7 +132,7 @@ class AdmissionPermit:
             self.queue.permits.release(surplus)
 
     @property
-    def wait_started_at(self) -> float:
+    def waiting_for_client_since(self) -> float:
         """When the current wait for the client began, or the current time if there is none."""
         return self._clock.monotonic() if self._since is None else self._since
 
@@ -184,40 +184,40 @@ class AdmissionQueue:
         """Reserves memory without waiting. Returns the reserved weight, or 0 if the request does not fit."""
         weight = self.reservation_size(cost_bytes)
         if self.permits.running + weight > self._capacity:
-            self._reclaim_memory(weight)
+            self._recall_lent_memory(weight)
         if not self.permits.try_acquire(weight):
             return 0
-        if self._counts and self.permits.free >= weight:
+        if self._counts and self.permits.free_permits >= weight:
             self._counts.clear()
         return weight
 
     def try_lend_memory(self, nbytes: int) -> bool:
         return self._clock.monotonic() >= self._lends_from and self.permits.try_acquire(nbytes)
 
-    def _reclaim_memory(self, wanted: int) -> None:
+    def _recall_lent_memory(self, wanted: int) -> None:
         """Recalls lent memory until `wanted` bytes are free, starting with the longest-stalled clients."""
         self._lends_from = self._clock.monotonic() + LEND_AFTER_S
         borrowers = [client for client in self.clients if client.can_return]
-        for client in sorted(borrowers, key=lambda each: each.wait_started_at):
-            if self.permits.free >= wanted:
+        for client in sorted(borrowers, key=lambda each: each.waiting_for_client_since):
+            if self.permits.free_permits >= wanted:
                 return
             client.recall()
 
-    def would_reject(self, weight: int) -> bool:
-        if self.permits.free >= weight and not self.permits.waiting:
+    def would_reject_immediately(self, weight: int) -> bool:
+        if self.permits.free_permits >= weight and not self.permits.waiter_count:
             return False
-        position = self.permits.waiting + 1
+        position = self.permits.waiter_count + 1
         return (
-            self._count_evicted() + len(self.find_slow_clients()) < position
-            and self._estimate_wait_s(position) > self.wait_s
+            self._count_pending_evictions() + len(self.find_slow_clients()) < position
+            and self._estimate_queue_wait_s(position) > self.wait_s
         )
 
     async def wait_for_permit(self, weight: int) -> None:
         """Waits for a permit. Raises Shed if none is expected or obtained in time."""
-        position = self.permits.waiting + 1
-        given = self._count_evicted()
+        position = self.permits.waiter_count + 1
+        given = self._count_pending_evictions()
         given += self.evict_slow_clients(position - given)
-        if given < position and self._estimate_wait_s(position) > self.wait_s:
+        if given < position and self._estimate_queue_wait_s(position) > self.wait_s:
             raise Shed(f"{position} {self.traffic} requests would have to wait for a permit")
         loop = asyncio.get_running_loop()
         time_limit = asyncio.timeout(self.wait_s)
@@ -226,7 +226,7 @@ class AdmissionQueue:
         def recheck_wait() -> None:
             # For transfers, estimate this request's own wait. For other classes, check that the queue moves.
             ahead = position if self.traffic in _TRANSFERS else 1
-            if not time_limit.expired() and self._estimate_wait_s(ahead) > self.wait_s:
+            if not time_limit.expired() and self._estimate_queue_wait_s(ahead) > self.wait_s:
                 time_limit.reschedule(loop.time())
             else:
                 evict_periodically()
@@ -246,7 +246,7 @@ class AdmissionQueue:
             timer.cancel()
 
     # ---- wait estimates --------------------------------------------------------------------------
-    def _estimate_wait_s(self, position: int) -> float:
+    def _estimate_queue_wait_s(self, position: int) -> float:
         """Estimates the wait at a queue position. Without enough data, returns the shortest possible wait."""
         now = self._clock.monotonic()
         counts = self._counts
@@ -259,21 +259,21 @@ class AdmissionQueue:
             if any(client.can_return for client in self.clients):
                 return 0.0  # lent memory is being returned
             return (
-                self._estimate_finish_s(position, now)
+                self._wait_at_current_rates_s(position, now)
                 if is_known
-                else self._best_case_finish_s(position)
+                else self._wait_at_peak_rate_s(position)
             )
         if not is_known:
             return 0.0
         freed = self.freed - before
         return position * (now - since) / freed if freed else _FOREVER_S
 
-    def _estimate_finish_s(self, position: int, now: float) -> float:
+    def _wait_at_current_rates_s(self, position: int, now: float) -> float:
         """Estimates when `position` running transfers will have finished, at their rates so far."""
         left = sorted(client.estimate_remaining_s(now) for client in self.clients)
         return left[position - 1] if position <= len(left) else _FOREVER_S
 
-    def _best_case_finish_s(self, position: int) -> float:
+    def _wait_at_peak_rate_s(self, position: int) -> float:
         left = sorted(client.remaining_bytes for client in self.clients)
         if not left:
             return 0.0
@@ -290,7 +290,7 @@ class AdmissionQueue:
         ]
         return [client for *_, client in sorted(slow)]
 
-    def _count_evicted(self) -> int:
+    def _count_pending_evictions(self) -> int:
         return sum(client.evicted for client in self.clients)
 
     def evict_slow_clients(self, wanted: int) -> int:
@@ -328,46 +328,46 @@ class AdmissionController:
         """
         queue = self.queues[traffic]
         weight = queue.try_reserve(cost_bytes) or await self._wait_in_queue(queue, cost_bytes)
-        self._observer.adjust_admitted(traffic, "running", 1)
+        self._observer.adjust_admission_gauge(traffic, "running", 1)
         client = AdmissionPermit(self._clock, queue, weight, size_bytes)
         queue.clients.add(client)
         return client
 
-    def would_reject(self, traffic: TrafficClass, cost_bytes: int) -> bool:
+    def would_reject_immediately(self, traffic: TrafficClass, cost_bytes: int) -> bool:
         queue = self.queues[traffic]
-        return queue.would_reject(queue.reservation_size(cost_bytes))
+        return queue.would_reject_immediately(queue.reservation_size(cost_bytes))
 
     def record_rejection(self, traffic: TrafficClass) -> Shed:
-        self._observer.count_rejected(traffic)
+        self._observer.count_admission_rejection(traffic)
         return Shed(f"no permit for {traffic} requests is expected in time")
 
-    async def reclassify(
+    async def change_traffic_class(
         self, client: AdmissionPermit, traffic: TrafficClass, cost_bytes: int, size_bytes: int
     ) -> None:
         """Moves a request to another class. It keeps its old permit until it has the new one."""
         queue = self.queues[traffic]
         weight = queue.try_reserve(cost_bytes) or await self._wait_in_queue(queue, cost_bytes)
-        self._observer.adjust_admitted(traffic, "running", 1)
+        self._observer.adjust_admission_gauge(traffic, "running", 1)
         self.release(client)
         client.assign_queue(queue, weight, size_bytes)
         queue.clients.add(client)
 
     async def _wait_in_queue(self, queue: AdmissionQueue, cost_bytes: int) -> int:
         weight = queue.reservation_size(cost_bytes)
-        self._observer.adjust_admitted(queue.traffic, "waiting", 1)
+        self._observer.adjust_admission_gauge(queue.traffic, "waiting", 1)
         try:
             await queue.wait_for_permit(weight)
         except Shed:
-            self._observer.count_rejected(queue.traffic)
+            self._observer.count_admission_rejection(queue.traffic)
             raise
         finally:
-            self._observer.adjust_admitted(queue.traffic, "waiting", -1)
+            self._observer.adjust_admission_gauge(queue.traffic, "waiting", -1)
         return weight
 
     def release(self, client: AdmissionPermit) -> None:
         if client.lent_bytes:
-            client.release_above(0)
+            client.shrink_loan_to(0)
         client.queue.clients.discard(client)
         client.queue.freed += 1
         client.queue.permits.release(client.weight)
-        self._observer.adjust_admitted(client.queue.traffic, "running", -1)
+        self._observer.adjust_admission_gauge(client.queue.traffic, "running", -1)

@@ -47,7 +47,7 @@ HealthResult = tuple[bool, dict[str, Any]]
 class SharedPortApi(Protocol):
     """An API that shares the S3 port: node.iam_api at the root path, or node.minio_admin below /minio/."""
 
-    def matches_request(self, scope: Scope) -> bool: ...
+    def is_iam_request(self, scope: Scope) -> bool: ...
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None: ...
 
 
@@ -93,7 +93,7 @@ class S3App(FastAPI):
                 for other in (self.query, self.madmin):
                     if (
                         other is not None
-                        and other.matches_request(scope)
+                        and other.is_iam_request(scope)
                         and not self._is_virtual_hosted(scope)
                     ):
                         await other(scope, receive, send)
@@ -111,7 +111,7 @@ class S3App(FastAPI):
         """
         return (
             scope["method"] in _READS
-            and not _is_signed(scope)
+            and not _has_aws_signature(scope)
             and not self._is_virtual_hosted(scope)
         )
 
@@ -121,7 +121,7 @@ class S3App(FastAPI):
         return any(bucket_from_host(name, domain) for domain in self._domains)
 
 
-def _is_signed(scope: Scope) -> bool:
+def _has_aws_signature(scope: Scope) -> bool:
     """Returns whether the request has an AWS signature. The credentials of monitoring systems do not count."""
     query = scope["query_string"]
     return (
@@ -202,7 +202,7 @@ def _add_health_routes(app: FastAPI, health: HealthChecks) -> None:
         return respond(health.check_live())
 
     async def ready() -> JSONResponse:
-        return respond(health.check_ready())
+        return respond(health.check_read_ready())
 
     async def ready_write() -> JSONResponse:
         return respond(health.check_write_ready())
@@ -210,10 +210,10 @@ def _add_health_routes(app: FastAPI, health: HealthChecks) -> None:
     # Parsed manually: a declared parameter would load much of FastAPI's validation code at startup.
     async def cluster(request: Request) -> JSONResponse:
         maintenance = request.query_params.get("maintenance", "").lower() not in _NO
-        return respond(health.check_cluster(maintenance), 412 if maintenance else 503)
+        return respond(health.check_cluster_write_quorum(maintenance), 412 if maintenance else 503)
 
     async def cluster_read() -> JSONResponse:
-        return respond(health.check_cluster_read())
+        return respond(health.check_cluster_read_quorum())
 
     paths: dict[str, Callable[..., Any]] = {
         "/live": live,

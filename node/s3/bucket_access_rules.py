@@ -11,7 +11,7 @@ ENFORCED, PREFERRED, WRITER = "BucketOwnerEnforced", "BucketOwnerPreferred", "Ob
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class BucketRules:
+class BucketAccessRules:
     """The owner, ACL, policy, CORS rules and Block Public Access flags of a bucket, ready for evaluation."""
 
     generation: int = 0
@@ -29,4 +29,4 @@ class BucketRules:
         return self.ownership not in ("", ENFORCED)
 
 
-NO_RULES = BucketRules()
+NO_RULES = BucketAccessRules()

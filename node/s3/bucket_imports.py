@@ -121,7 +121,7 @@ def read_bucket_settings(archive: bytes) -> dict[str, dict[str, str]]:
     return dict(sorted(found.items()))
 
 
-def _find_ambiguous_locks(buckets: Mapping[str, Mapping[str, str]]) -> set[str]:
+def _buckets_with_unknown_object_lock(buckets: Mapping[str, Mapping[str, str]]) -> set[str]:
     """Returns the buckets whose versioning and Object Lock state the archive does not reveal.
 
     Some MinIO releases export both as enabled for every bucket, whatever is set. Their archives look like those of
@@ -129,16 +129,16 @@ def _find_ambiguous_locks(buckets: Mapping[str, Mapping[str, str]]) -> set[str]:
     """
     if not all(_LOCK in files for files in buckets.values()):
         return set()
-    plain = {name for name, files in buckets.items() if not _has_element(files[_LOCK], "Rule")}
+    plain = {name for name, files in buckets.items() if not _has_xml_element(files[_LOCK], "Rule")}
     is_contradictory = any(_is_versioning_suspended(files) for files in buckets.values())
     return plain if len(plain) > 1 or is_contradictory else set()
 
 
 def _is_versioning_suspended(files: Mapping[str, str]) -> bool:
-    return _has_element(files.get(_VERSIONING, ""), "Status[.='Suspended']")
+    return _has_xml_element(files.get(_VERSIONING, ""), "Status[.='Suspended']")
 
 
-def _has_element(text: str, path: str) -> bool:
+def _has_xml_element(text: str, path: str) -> bool:
     try:
         return foreign.parse_xml(text.encode()).find(path) is not None
     except ClientError:  # reported when the setting is applied
@@ -199,11 +199,13 @@ class BucketImporter:
     async def stage(self, archive: bytes) -> None:
         """Applies the archive to the draft. Raises InvalidArchive, or AuthError if a permission is missing."""
         buckets = read_bucket_settings(archive)
-        ambiguous = set() if self._options.all_locked else _find_ambiguous_locks(buckets)
+        ambiguous = (
+            set() if self._options.all_locked else _buckets_with_unknown_object_lock(buckets)
+        )
         for bucket, files in buckets.items():
             await self._ensure_bucket(bucket)
-            kept = self._drop_lock_files(bucket, files) if bucket in ambiguous else files
-            await self._stage_files(bucket, kept)
+            kept = self._without_object_lock_files(bucket, files) if bucket in ambiguous else files
+            await self._stage_setting_files(bucket, kept)
 
     async def _ensure_bucket(self, bucket: str) -> None:
         try:
@@ -215,7 +217,7 @@ class BucketImporter:
             )
             self.done.append(f"bucket {bucket}")
 
-    def _drop_lock_files(self, bucket: str, files: Mapping[str, str]) -> dict[str, str]:
+    def _without_object_lock_files(self, bucket: str, files: Mapping[str, str]) -> dict[str, str]:
         """Drops the ambiguous files. Enabling Object Lock cannot be undone, so it is not done on a guess."""
         if _is_versioning_suspended(files):
             return {name: text for name, text in files.items() if name != _LOCK}
@@ -226,7 +228,7 @@ class BucketImporter:
             )
         return {name: text for name, text in files.items() if name not in (_VERSIONING, _LOCK)}
 
-    async def _stage_files(self, bucket: str, files: Mapping[str, str]) -> None:
+    async def _stage_setting_files(self, bucket: str, files: Mapping[str, str]) -> None:
         for name, setting, title in _SETTINGS:
             if name not in files:
                 continue
@@ -234,12 +236,14 @@ class BucketImporter:
                 work = self._apply_setting(
                     bucket, setting, files[name].encode(), _OF_OBJECTS not in files
                 )
-                await self._record_outcome(f"{title} of {bucket}", bucket, work)
+                await self._apply_and_record_result(f"{title} of {bucket}", bucket, work)
             else:
                 self.lost.append(
                     f"{title} of {bucket}: {name} is empty; the export probably failed"
                 )
-        await self._record_outcome(f"quota of {bucket}", bucket, self._apply_quota(bucket, files))
+        await self._apply_and_record_result(
+            f"quota of {bucket}", bucket, self._apply_quota(bucket, files)
+        )
         self.lost += [
             f"{name} of {bucket}: Holdfast does not recognize this file"
             for name in files
@@ -250,16 +254,16 @@ class BucketImporter:
                 f"replication of {bucket}: configure it again, with targets from HOLDFAST_REPLICATION_TARGETS"
             )
 
-    async def _record_outcome(
-        self, what: str, bucket: str, work: Awaitable[list[UnsupportedSetting]]
+    async def _apply_and_record_result(
+        self, description: str, bucket: str, work: Awaitable[list[UnsupportedSetting]]
     ) -> None:
         settings = self._draft.drafts[bucket].settings
         try:
-            self.lost += [f"{what}: {loss.reason}" for loss in await work]
+            self.lost += [f"{description}: {loss.reason}" for loss in await work]
         except ClientError as error:
-            self.lost.append(f"{what}: {error}")
+            self.lost.append(f"{description}: {error}")
         if self._draft.drafts[bucket].settings != settings:
-            self.done.append(what)
+            self.done.append(description)
 
     async def _apply_setting(
         self, bucket: str, setting: SettingKind, text: bytes, of_minio: bool
@@ -279,14 +283,14 @@ class BucketImporter:
         root = foreign.parse_xml(text)
         losses = (
             await foreign.apply_setting(setting, root, put)
-            if foreign.has_settings(setting, root)
+            if foreign.document_has_settings(setting, root)
             else []
         )
         if setting is foreign.ENCRYPTION and not losses:
-            self._plan_master_key(bucket)
+            self._stage_missing_master_key(bucket)
         return losses
 
-    def _plan_master_key(self, bucket: str) -> None:
+    def _stage_missing_master_key(self, bucket: str) -> None:
         name = self._draft.drafts[bucket].settings.get(DEFAULT_ENCRYPTION, "").partition(" ")[2]
         if not name or name in self._options.master_keys or name in self._new_keys:
             return

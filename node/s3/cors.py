@@ -36,13 +36,13 @@ class CorsRule:
     exposed: tuple[str, ...]
     max_age_s: str
 
-    def response_headers(self, origin: str, requested: Iterable[str]) -> Headers:
+    def response_headers(self, origin: str, requested_headers: Iterable[str]) -> Headers:
         anyone = "*" in self.origins
         found = [
             encode_header(b"Access-Control-Allow-Origin", "*" if anyone else origin),
             (b"Access-Control-Allow-Methods", ", ".join(self.methods).encode()),
         ]
-        if asked := ", ".join(requested):
+        if asked := ", ".join(requested_headers):
             found.append(encode_header(b"Access-Control-Allow-Headers", asked))
         if self.exposed:
             found.append(encode_header(b"Access-Control-Expose-Headers", ", ".join(self.exposed)))
@@ -59,7 +59,7 @@ PRESIGNED_RULE = CorsRule(
 )
 
 
-def is_presigned_origin(query: Mapping[str, str], origin: str | None) -> bool:
+def presigned_url_allows_origin(query: Mapping[str, str], origin: str | None) -> bool:
     """Returns whether a presigned URL allows this origin. The signature must be verified separately."""
     return bool(origin) and query.get(ORIGIN) == origin and "X-Amz-Signature" in query
 
@@ -91,7 +91,7 @@ def _parse_rule(element: Element) -> CorsRule:
             raise CodedError(
                 "InvalidRequest", f'"{pattern[:100]}" can not have more than one wildcard.'
             )
-    age = xml_schema.child_text(element, "MaxAgeSeconds").strip()
+    age = xml_schema.first_child_text(element, "MaxAgeSeconds").strip()
     if age and not (age.isascii() and age.isdigit() and len(age) < 10):
         raise xml_bodies.malformed_xml_error("MaxAgeSeconds must be a non-negative integer")
     return CorsRule(
@@ -109,9 +109,9 @@ def parse_requested_headers(headers: Mapping[str, str]) -> list[str]:
 
 
 def find_matching_rule(
-    rules: Iterable[CorsRule], origin: str, method: str, requested: Iterable[str]
+    rules: Iterable[CorsRule], origin: str, method: str, requested_headers: Iterable[str]
 ) -> CorsRule | None:
-    names = [name.lower() for name in requested]
+    names = [name.lower() for name in requested_headers]
     for rule in rules:
         if (
             method in rule.methods

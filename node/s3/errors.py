@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from iam.errors import AuthError
 from node import errors as node_errors
 from node.http.asgi import Headers
-from node.xml_writer import element, fields, replace_illegal_characters
+from node.xml_writer import element, elements, replace_illegal_characters
 
 SERVER_HEADER = (b"Server", b"Holdfast")
 XML_HEADER = (b"Content-Type", b"application/xml")
@@ -193,17 +193,17 @@ def to_error_response(error: BaseException) -> ErrorResponse:
     )
 
 
-def retry_headers(seconds: int) -> Headers:
+def retry_after_headers(seconds: int) -> Headers:
     """Returns the retry delay headers, or none for 0. AWS SDKs read only x-amz-retry-after, in milliseconds."""
     if not seconds:
         return []
     return [(b"Retry-After", b"%d" % seconds), (b"x-amz-retry-after", b"%d" % (seconds * 1000))]
 
 
-def render_control_error(fault: ErrorResponse, *, request_id: str, host_id: str) -> bytes:
+def render_s3_control_error(fault: ErrorResponse, *, request_id: str, host_id: str) -> bytes:
     """Returns an S3 Control error document, which nests the error one level deeper."""
-    error = fields(Code=fault.code, Message=replace_illegal_characters(fault.message))
-    content = fields(Error=error, RequestId=request_id, HostId=host_id)
+    error = elements(Code=fault.code, Message=replace_illegal_characters(fault.message))
+    content = elements(Error=error, RequestId=request_id, HostId=host_id)
     return element("ErrorResponse", content).encode()
 
 
@@ -211,17 +211,19 @@ def render_error(fault: ErrorResponse, *, resource: str, request_id: str, host_i
     """Returns an S3 error document. Code and Message come before the details."""
     return element(
         "Error",
-        fields(Code=fault.code, Message=replace_illegal_characters(fault.message)),
+        elements(Code=fault.code, Message=replace_illegal_characters(fault.message)),
         [
             element(name, replace_illegal_characters(text))
             for name, text in fault.details.items()
             if name.isidentifier()
         ],
-        fields(Resource=replace_illegal_characters(resource), RequestId=request_id, HostId=host_id),
+        elements(
+            Resource=replace_illegal_characters(resource), RequestId=request_id, HostId=host_id
+        ),
     ).encode()
 
 
 def bad_request_response(error: node_errors.HoldfastError) -> tuple[int, Headers, bytes]:
     fault = to_error_response(error)
-    headers = [SERVER_HEADER, XML_HEADER, *retry_headers(fault.retry_after_s)]
+    headers = [SERVER_HEADER, XML_HEADER, *retry_after_headers(fault.retry_after_s)]
     return fault.status, headers, render_error(fault, resource="", request_id="", host_id="")

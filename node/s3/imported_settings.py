@@ -152,7 +152,7 @@ class UnsupportedSetting:
         return f"{self.title}: {self.reason}"
 
 
-def unsupported_setting(setting: SettingKind, reason: object) -> UnsupportedSetting:
+def describe_unsupported(setting: SettingKind, reason: object) -> UnsupportedSetting:
     return UnsupportedSetting(setting.name, setting.title, str(reason))
 
 
@@ -167,7 +167,7 @@ def parse_xml(data: bytes) -> Element:
     return root
 
 
-def has_settings(setting: SettingKind, root: Element) -> bool:
+def document_has_settings(setting: SettingKind, root: Element) -> bool:
     """Returns whether the document sets anything. Servers also return empty documents."""
     if setting is ACL:
         # Garage names no owner, and lists the permissions of its access keys as grants.
@@ -187,17 +187,17 @@ def has_settings(setting: SettingKind, root: Element) -> bool:
 async def apply_setting(setting: SettingKind, root: Element, put: Put) -> list[UnsupportedSetting]:
     """Applies as much of an XML document as possible and returns the rest. Raises AuthError."""
     if not setting.operation:
-        return [unsupported_setting(setting, "must be configured again on this cluster")]
+        return [describe_unsupported(setting, "must be configured again on this cluster")]
     try:
         if setting is VERSIONING:
             return await _apply_versioning(root, put)
         if setting in (LIFECYCLE, NOTIFICATIONS):
-            return await _apply_rules(setting, root, put)
+            return await _apply_supported_rules(setting, root, put)
         if setting is ENCRYPTION:
             _translate_kms_key(root)
         await put(setting.operation, _serialize_document(setting, list(root)))
     except (ClientError, InvalidName) as error:
-        return [unsupported_setting(setting, error)]
+        return [describe_unsupported(setting, error)]
     return []
 
 
@@ -213,8 +213,8 @@ async def apply_policy(
         if text:
             await put(POLICY.operation, text)
     except (ClientError, MalformedPolicy, NodesTooOld) as error:
-        return [unsupported_setting(POLICY, error)]
-    return [unsupported_setting(POLICY, line) for line in lost]
+        return [describe_unsupported(POLICY, error)]
+    return [describe_unsupported(POLICY, line) for line in lost]
 
 
 async def _apply_versioning(root: Element, put: Put) -> list[UnsupportedSetting]:
@@ -238,7 +238,9 @@ async def _apply_versioning(root: Element, put: Put) -> list[UnsupportedSetting]
     return losses
 
 
-async def _apply_rules(setting: SettingKind, root: Element, put: Put) -> list[UnsupportedSetting]:
+async def _apply_supported_rules(
+    setting: SettingKind, root: Element, put: Put
+) -> list[UnsupportedSetting]:
     """Applies the rules that are valid here, so that one unsupported rule does not cost the others."""
     rules = [rule for rule in root if rule.tag != "ExpiryUpdatedAt"]  # MinIO's bookkeeping
     try:
@@ -254,13 +256,13 @@ async def _apply_rules(setting: SettingKind, root: Element, put: Put) -> list[Un
             kept.append(rule)
         except ClientError as error:
             name = rule.findtext("ID") or rule.findtext("Id") or number
-            losses.append(unsupported_setting(setting, f"rule {name}: {error}"))
+            losses.append(describe_unsupported(setting, f"rule {name}: {error}"))
     if kept:
         try:
             await put(setting.operation, _serialize_document(setting, kept))
         except ClientError as error:
             losses.append(
-                unsupported_setting(setting, f"only the last valid rule is kept: {error}")
+                describe_unsupported(setting, f"only the last valid rule is kept: {error}")
             )
     return losses
 

@@ -73,7 +73,7 @@ class LocalS3Client:
             can_list_all = False
         # The condition keys of a top-level listing.
         request.context = {**request.context, "s3:prefix": "", "s3:delimiter": "/"}
-        mine, seen = buckets.make_account_filter(request), []
+        mine, seen = buckets.make_same_account_predicate(request), []
         for number, info in enumerate(await self.services.store.list_buckets(deadline=deadline)):
             if number % _YIELD_EVERY == _YIELD_EVERY - 1:
                 await asyncio.sleep(0)
@@ -105,16 +105,16 @@ class LocalS3Client:
         head = self.services.store.head_bucket
         return await self._authorize_and_run(request, lambda _: head(bucket, deadline=deadline))
 
-    async def is_public(self, info: BucketInfo, *, deadline: float) -> bool:
+    async def is_bucket_public(self, info: BucketInfo, *, deadline: float) -> bool:
         """Returns whether the bucket's policy or ACL grants public access that Block Public Access does not stop."""
         if info.settings:
             await asyncio.sleep(0)  # a list of buckets may parse thousands of policies
-        rules = await self.services.authorizer.load_rules_for(info, deadline=deadline)
+        rules = await self.services.authorizer.access_rules_from_info(info, deadline=deadline)
         by_policy = rules.policy_is_public and "RestrictPublicBuckets" not in rules.blocked
         acls_count = rules.acls_enabled and "IgnorePublicAcls" not in rules.blocked
-        return by_policy or (acls_count and acl.is_public(rules.acl))
+        return by_policy or (acls_count and acl.is_public_acl(rules.acl))
 
-    async def check_master_key(
+    async def check_master_key_usable(
         self, scope: Scope, caller: Caller, bucket: str, key_id: str, *, deadline: float
     ) -> None:
         """Raises the error that uploads would get if this master key were the bucket's default."""
@@ -122,7 +122,9 @@ class LocalS3Client:
             "PutBucketEncryption", scope, caller, bucket, deadline=deadline
         )
         await authorize_operation(request, _OPERATIONS["PutBucketEncryption"])
-        await request.store.check_master_key(await request.bucket_info(), master_key_name(key_id))
+        await request.store.check_master_key_usable(
+            await request.load_bucket_info(), master_key_name(key_id)
+        )
 
     async def run_operation(
         self,
@@ -150,12 +152,12 @@ class LocalS3Client:
             )
         if (row.level is ResourceLevel.OBJECT) != bool(key):
             raise CodedError("InvalidRequest", f"{operation} takes {'a' if not key else 'no'} key")
-        required = row.required_parameters
+        required = row.required_query_parameters
         if unknown := query.keys() - required - row.optional:
             raise CodedError(
                 "InvalidRequest", f"{operation} does not accept the parameter {min(unknown)[:100]}"
             )
-        header_support.reject_unsupported(headers)
+        header_support.reject_unsupported_headers(headers)
         request = self._build_request(operation, scope, caller, bucket, key, deadline=deadline)
         request.query = {**dict.fromkeys(required, ""), **query}
         request.headers |= headers
@@ -247,7 +249,7 @@ class LocalS3Client:
 
         async def copy(request: Request) -> None:
             if not accept_standard_class:
-                self_copy.check_storage_class(source)
+                self_copy.reject_transitioned_object(source)
             await self_copy.copy_onto_itself(request, source, version)
 
         await self._authorize_and_run(request, copy)

@@ -49,7 +49,7 @@ from node.s3.messages.body import open_body
 from node.s3.messages.codec import encode_header
 from node.s3.messages.headers import CHECKSUM_HEADERS, parse_checksum_algorithm
 from node.s3.response_writer import ResponseWriter
-from node.s3.routing import Router, is_s3_control
+from node.s3.routing import Router, is_s3_control_request
 from node.s3.types import BodyKind, Operation, Reply, Request, S3Services
 
 SLOW_REQUEST_S = 3.0  # slower requests are logged even if they succeed
@@ -91,8 +91,9 @@ class S3Pipeline:
     def would_reject_upload(self, scope: Scope) -> bool:
         return (
             scope["method"] == "PUT"
-            and _parse_length(dict(scope["headers"]).get(b"content-length", b"")) > limits.MIB
-            and self.admission.would_reject(TrafficClass.UPLOAD, limits.UPLOAD_BYTES)
+            and _parse_content_length(dict(scope["headers"]).get(b"content-length", b""))
+            > limits.MIB
+            and self.admission.would_reject_immediately(TrafficClass.UPLOAD, limits.UPLOAD_BYTES)
         )
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -141,7 +142,7 @@ class S3Pipeline:
         except Exception as error:  # every failure becomes an S3 error
             fault = errors.to_error_response(error)
             if isinstance(error, Shed):
-                self._metrics.count_shed("s3")
+                self._metrics.count_load_shedding("s3")
             if fault.internal:
                 self._log.error(
                     "unexpected error",
@@ -151,7 +152,7 @@ class S3Pipeline:
                 )
             await self._send_error(scope, request, responder, fault)
         finally:
-            self._record_request(request, responder, name, fault, began)
+            self._record_logs_and_metrics(request, responder, name, fault, began)
 
     # ---- request ---------------------------------------------------------------------------------
     async def _admit_and_serve(
@@ -162,9 +163,11 @@ class S3Pipeline:
         client = await admission.admit(*classify_request(operation, size_bytes), size_bytes)
         name = operation.name if operation.implemented else "NotImplemented"
         self._metrics.adjust_in_flight(name, 1)
-        request.receive = partial(self._tracked_receive, client, request.receive)
+        request.receive = partial(self._receive_and_measure, client, request.receive)
         if request.receive_into is not None:
-            request.receive_into = partial(self._tracked_receive_into, client, request.receive_into)
+            request.receive_into = partial(
+                self._receive_into_and_measure, client, request.receive_into
+            )
         responder.client = client
         try:
             time_limit = self._set_deadline(request, operation, size_bytes, began)
@@ -184,15 +187,15 @@ class S3Pipeline:
             self._metrics.adjust_in_flight(name, -1)
             admission.release(client)
 
-    def _tracked_receive(self, client: AdmissionPermit, receive: Receive) -> Awaitable[Message]:
+    def _receive_and_measure(self, client: AdmissionPermit, receive: Receive) -> Awaitable[Message]:
         return client.track_transfer(
-            receive(), lambda it: self._metrics.count_received(len(it.get("body", b"")))
+            receive(), lambda it: self._metrics.count_received_bytes(len(it.get("body", b"")))
         )
 
-    def _tracked_receive_into(
+    def _receive_into_and_measure(
         self, client: AdmissionPermit, into: ReceiveInto, view: memoryview
     ) -> Awaitable[int]:
-        return client.track_transfer(into(view), self._metrics.count_received)
+        return client.track_transfer(into(view), self._metrics.count_received_bytes)
 
     def _set_deadline(
         self, request: Request, operation: Operation, size_bytes: int, began: float
@@ -266,7 +269,7 @@ class S3Pipeline:
         with memoryview(data) as view:
             await body.readinto(view)
             body.update_digests(view)
-        await body.finish()
+        await body.finish_and_verify()
         return bytes(data)
 
     # ---- response --------------------------------------------------------------------------------
@@ -280,7 +283,7 @@ class S3Pipeline:
         if max(size, reading.min_memory_bytes) > limits.SMALL_BODY_BYTES:
             assert responder.client is not None
             try:
-                await self.admission.reclassify(
+                await self.admission.change_traffic_class(
                     responder.client, TrafficClass.DOWNLOAD, reading.min_memory_bytes, size
                 )
             except BaseException:
@@ -337,7 +340,7 @@ class S3Pipeline:
                 raise ResponseBodyError(fault.code)
             return
         headers = [] if fault.status == 304 else [XML_HEADER]
-        headers += errors.retry_headers(fault.retry_after_s)
+        headers += errors.retry_after_headers(fault.retry_after_s)
         details = fault.details
         if fault.status == 416 and "ActualObjectSize" in details:
             headers.append((b"Content-Range", f"bytes */{details['ActualObjectSize']}".encode()))
@@ -352,8 +355,8 @@ class S3Pipeline:
             headers.append((b"x-amz-bucket-region", self._services.region.encode("latin-1")))
         body = b""
         request_id, host = request.request_id, self._services.host_id
-        if is_s3_control(request):
-            body = errors.render_control_error(fault, request_id=request_id, host_id=host)
+        if is_s3_control_request(request):
+            body = errors.render_s3_control_error(fault, request_id=request_id, host_id=host)
         elif fault.status != 304 and request.method != "HEAD":
             path = request.raw_path.decode("latin-1")
             body = errors.render_error(fault, resource=path, request_id=request_id, host_id=host)
@@ -364,7 +367,7 @@ class S3Pipeline:
         if abort is not None:
             abort()
 
-    def _record_request(
+    def _record_logs_and_metrics(
         self,
         request: Request,
         responder: ResponseWriter,
@@ -390,13 +393,13 @@ class S3Pipeline:
                     ),
                 )
         self._metrics.record_request(name, responder.status or 499, seconds, first_byte_s)
-        slow = seconds > SLOW_REQUEST_S and seconds > _slow_threshold_s(request, responder)
+        slow = seconds > SLOW_REQUEST_S and seconds > _slow_request_threshold_s(request, responder)
         if audit.current_record.get() is not None:
             if request.caller is not None:
-                audit.set_caller(request.caller.principal.arn, request.caller.access_key)
-            audit.set_action(f"s3:{name}")
+                audit.record_caller(request.caller.principal.arn, request.caller.access_key)
+            audit.record_action(f"s3:{name}")
             sent = responder.sent_bytes
-            audit.set_result(request.request_id, responder.status, error=code, sent_bytes=sent)
+            audit.record_result(request.request_id, responder.status, error=code, sent_bytes=sent)
         self._trace.add(
             TracedRequest(
                 self._services.clock.now(),
@@ -439,14 +442,16 @@ def _declared_body_size(request: Request) -> int:
     """Returns the declared body size, or 0 if it is invalid, in which case opening the body reports the error."""
     headers = request.headers
     text = headers.get("x-amz-decoded-content-length") or headers.get("content-length") or ""
-    return min(_parse_length(text.encode("latin-1")), limits.MAX_OBJECT_BYTES) if text else 0
+    return (
+        min(_parse_content_length(text.encode("latin-1")), limits.MAX_OBJECT_BYTES) if text else 0
+    )
 
 
-def _parse_length(text: bytes) -> int:
+def _parse_content_length(text: bytes) -> int:
     return int(text) if text.isdigit() and len(text) < 19 else 0
 
 
-def _slow_threshold_s(request: Request, responder: ResponseWriter) -> float:
+def _slow_request_threshold_s(request: Request, responder: ResponseWriter) -> float:
     size = max(_declared_body_size(request), responder.sent_bytes)
     return SLOW_REQUEST_S + size / SLOW_BYTES_PER_S
 

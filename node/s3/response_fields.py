@@ -12,14 +12,19 @@ from iam.model import canonical_id, owner_display_name
 from node.errors import CodedError
 from node.http.asgi import Headers
 from node.model.replication import replication_status
-from node.model.versions import NULL, client_visible_id, is_native_id, is_source_id
+from node.model.versions import (
+    NULL,
+    client_visible_id,
+    is_foreign_version_id,
+    is_holdfast_version_id,
+)
 from node.protocol.record import Record
 from node.remote_s3.object_metadata import decode_stored_header
 from node.s3.messages import codec
 from node.s3.messages.codec import encode_header
 from node.s3.messages.encryption import encryption_headers
 from node.s3.types import Request
-from node.xml_writer import EMPTY, Xml, element, fields, join
+from node.xml_writer import EMPTY, Xml, element, elements, join
 
 # The headers that a response-* query parameter overrides, in S3's capitalization. Others are sent as stored.
 _SPELLED = {
@@ -66,23 +71,25 @@ def detect_checksum_type(checksums: Mapping[str, str]) -> str:
     return "COMPOSITE" if "-" in "".join(checksums.values()) else "FULL_OBJECT"
 
 
-def render_checksum_info(checksums: Mapping[str, str]) -> Xml:
+def render_checksum_algorithm_and_type(checksums: Mapping[str, str]) -> Xml:
     return (
-        _cached_checksum_info(detect_checksum_type(checksums), *checksums) if checksums else EMPTY
+        _render_algorithm_and_type_cached(detect_checksum_type(checksums), *checksums)
+        if checksums
+        else EMPTY
     )
 
 
 @lru_cache(maxsize=64)
-def _cached_checksum_info(kind: str, *algorithms: str) -> Xml:
+def _render_algorithm_and_type_cached(kind: str, *algorithms: str) -> Xml:
     names = [element("ChecksumAlgorithm", name) for name in algorithms]
     return join(names, element("ChecksumType", kind))
 
 
-def render_checksums(checksums: Mapping[str, str], *, with_type: bool = True) -> Xml:
+def render_checksum_values(checksums: Mapping[str, str], *, with_type: bool = True) -> Xml:
     if not checksums:
         return EMPTY
     values = {f"Checksum{name}": value for name, value in checksums.items()}
-    return fields(**values, ChecksumType=detect_checksum_type(checksums) if with_type else None)
+    return elements(**values, ChecksumType=detect_checksum_type(checksums) if with_type else None)
 
 
 def build_object_headers(request: Request, record: Record) -> Headers:
@@ -129,14 +136,18 @@ def object_url(request: Request) -> str:
 
 @lru_cache(maxsize=1024)
 def render_owner(owner: str, tag: str = "Owner") -> Xml:
-    return element(tag, fields(ID=canonical_id(owner), DisplayName=owner_display_name(owner)))
+    return element(tag, elements(ID=canonical_id(owner), DisplayName=owner_display_name(owner)))
 
 
 def parse_version_id(version_id: str | None) -> str:
     """Validates a versionId parameter and returns it, or "" for the current version. Raises InvalidArgument."""
     if version_id is None:
         return ""
-    if version_id == NULL or is_native_id(version_id) or is_source_id(version_id):
+    if (
+        version_id == NULL
+        or is_holdfast_version_id(version_id)
+        or is_foreign_version_id(version_id)
+    ):
         return version_id
     raise CodedError(
         "InvalidArgument",

@@ -58,7 +58,7 @@ class ResponseWriter:
         if self.is_late:  # clients also look for an error document in a 200 response
             body = body.removeprefix(_DECLARATION)
             await self._send({"type": "http.response.body", "body": body, "more_body": False})
-            self.sent_bytes = self._metrics.count_sent(len(body))
+            self.sent_bytes = self._metrics.count_sent_bytes(len(body))
             return
         if status not in (204, 304) and not self._head:
             headers.append((b"Content-Length", str(len(body)).encode()))
@@ -66,7 +66,7 @@ class ResponseWriter:
         await self._send(
             {"type": "http.response.body", "body": b"" if self._head else body, "more_body": False}
         )
-        self.sent_bytes = self._metrics.count_sent(len(body))
+        self.sent_bytes = self._metrics.count_sent_bytes(len(body))
 
     async def send_headers(self, status: int, headers: Headers) -> None:
         self.status = status
@@ -83,7 +83,7 @@ class ResponseWriter:
         size = len(data)
         sending = self._send({"type": "http.response.body", "body": data, "more_body": more})
         await self.client.track_transfer(sending, lambda _: size)
-        self.sent_bytes += self._metrics.count_sent(size)
+        self.sent_bytes += self._metrics.count_sent_bytes(size)
 
     async def end_response(self) -> None:
         await self._send({"type": "http.response.body", "body": b"", "more_body": False})

@@ -44,7 +44,7 @@ _CONTROL = b"/v20180820/"
 _TAGS = f"{_CONTROL.decode()}tags/arn:aws:s3:::"
 
 
-def is_s3_control(request: Request) -> bool:
+def is_s3_control_request(request: Request) -> bool:
     """Returns whether the request is for S3 Control, the account-level API that shares this endpoint."""
     return request.raw_path.startswith(_CONTROL) and "x-amz-account-id" in request.headers
 
@@ -120,14 +120,14 @@ class Router:
         self._slots: dict[tuple[ResourceLevel, str], _CandidateOperations] = {}
         self._subresources: dict[ResourceLevel, frozenset[str]] = {}
         # `id` has a meaning only together with a subresource, and applications use that name too.
-        required = frozenset().union(*(row.required_parameters for row in rows)) - {"id"}
+        required = frozenset().union(*(row.required_query_parameters for row in rows)) - {"id"}
         self._defined = required.union(sigv2.FIELDS, *(row.optional for row in rows)) - {"id"}
         # In lower case, so that a misspelt `?versionid=` does not delete the current version.
         self._selectors = frozenset(map(str.lower, {*required, *FOREIGN_SUBRESOURCES, "versionId"}))
         for level in ResourceLevel:
             here = [row for row in rows if row.level is level]
             self._subresources[level] = required & frozenset().union(
-                *(row.required_parameters for row in here)
+                *(row.required_query_parameters for row in here)
             )
             for method in {row.method for row in here}:
                 mine = tuple(row for row in here if row.method == method)
@@ -140,7 +140,7 @@ class Router:
         request.host = request.headers.get("host", "")
         if self._website_domain and (site := bucket_from_host(request.host, self._website_domain)):
             return self._route_website(site, request)
-        if "x-amz-account-id" in request.headers and is_s3_control(request):
+        if "x-amz-account-id" in request.headers and is_s3_control_request(request):
             return self._route_s3_control(request)
         self._parse_bucket_and_key(request)
         invalid: Mapping[str, CodedError] = {}
@@ -148,9 +148,9 @@ class Router:
             request.query, invalid = parse_query(request.raw_query)
             if "X-Amz-Signature" in request.query:
                 if not _SIGNATURE.issuperset(request.query):
-                    _copy_query_to_headers(request.query, request.headers)
+                    _copy_presigned_query_to_headers(request.query, request.headers)
             elif "AWSAccessKeyId" in request.query:
-                _copy_query_to_headers(request.query, request.headers)
+                _copy_presigned_query_to_headers(request.query, request.headers)
                 for name in sigv2.FIELDS:
                     request.query.pop(name, None)
         if request.key:
@@ -159,11 +159,11 @@ class Router:
             level = ResourceLevel.BUCKET if request.bucket else ResourceLevel.SERVICE
         request.operation = row = self._select_operation(level, request)
         for name, error in invalid.items():
-            used = name in row.optional or name in row.required_parameters
+            used = name in row.optional or name in row.required_query_parameters
             if used or name in self._defined or name.lower().startswith("x-amz-"):
                 raise error
         if not header_support.are_all_basic(request.headers):
-            header_support.reject_unsupported(request.headers)
+            header_support.reject_unsupported_headers(request.headers)
         if request.bucket:
             check_bucket_name(request.bucket)
             check_object_key(request.key)
@@ -220,7 +220,7 @@ class Router:
         subresources = self._subresources[level]
         named = query.keys() & subresources
         row = self._find_first_match(slot.rows if named else slot.plain, request)
-        self._check_extra_parameters(row, request, named)
+        self._reject_unexpected_parameters(row, request, named)
         return row
 
     def _find_first_match(self, rows: tuple[Operation, ...], request: Request) -> Operation:
@@ -232,16 +232,16 @@ class Router:
                 return row
         raise _method_not_allowed_error(request)
 
-    def _check_extra_parameters(
+    def _reject_unexpected_parameters(
         self, row: Operation, request: Request, named: frozenset[str] | set[str]
     ) -> None:
-        required = row.required_parameters
+        required = row.required_query_parameters
         for name in request.query:
             if name in _SIGNATURE or name in required or name in row.optional:
                 continue
             if name in named:
                 slot = self._slots[row.level, request.method]
-                if required or any(name in other.required_parameters for other in slot.rows):
+                if required or any(name in other.required_query_parameters for other in slot.rows):
                     raise CodedError(
                         "InvalidArgument",
                         "Conflicting or incomplete query string parameters: "
@@ -250,7 +250,7 @@ class Router:
                     )
                 raise _method_not_allowed_error(request)
             if name[:2].lower() == "x-":  # x-id, client-defined markers and S3 headers
-                header_support.reject_unsupported({name.lower(): request.query[name]})
+                header_support.reject_unsupported_headers({name.lower(): request.query[name]})
                 continue
             if name in FOREIGN_SUBRESOURCES or (
                 name.lower() in self._selectors
@@ -275,7 +275,7 @@ def _has_parameter(query: Mapping[str, str], item: str) -> bool:
     return found is not None and (not equals or found == value)
 
 
-def _copy_query_to_headers(query: Mapping[str, str], headers: dict[str, str]) -> None:
+def _copy_presigned_query_to_headers(query: Mapping[str, str], headers: dict[str, str]) -> None:
     for name, value in query.items():
         lower = name.lower()
         if not lower.startswith("x-amz-") or lower in _NOT_HOISTED:

@@ -16,7 +16,7 @@ from node.model.buckets import BucketInfo
 from node.model.objects import ObjectReader
 from node.objects.store import ObjectStore
 from node.runtime.interfaces import Clock, Rng
-from node.s3.bucket_access_rules import BucketRules
+from node.s3.bucket_access_rules import BucketAccessRules
 from node.s3.errors import XML_HEADER
 from node.s3.messages.codec import NAMESPACE
 from node.xml_writer import Content, Xml, encode_document
@@ -44,13 +44,15 @@ class BodyKind(StrEnum):
 class Authorizer(Protocol):
     """Authorizes S3 requests. The package node.s3.authorization implements it."""
 
-    async def load_rules(self, bucket: str, *, deadline: float) -> BucketRules: ...
-    async def load_rules_for(self, info: BucketInfo, *, deadline: float) -> BucketRules: ...
+    async def load_access_rules(self, bucket: str, *, deadline: float) -> BucketAccessRules: ...
+    async def access_rules_from_info(
+        self, info: BucketInfo, *, deadline: float
+    ) -> BucketAccessRules: ...
     async def authorize(
         self, request: Request, action: str, bucket: str, key: str | None, version: str | None
     ) -> None: ...
-    async def authorize_on_new_bucket(self, request: Request, action: str) -> None: ...
-    async def require_owner_account(self, request: Request) -> None: ...
+    async def authorize_during_bucket_creation(self, request: Request, action: str) -> None: ...
+    async def require_bucket_owner_account(self, request: Request) -> None: ...
     async def check_expected_owner(self, request: Request, bucket: str, expected: str) -> None: ...
     async def may_list_objects(self, request: Request, info: BucketInfo) -> bool: ...
     async def is_bucket_visible(self, request: Request, info: BucketInfo) -> bool: ...
@@ -128,7 +130,7 @@ class Request:
         assert self.caller is not None, "authentication comes first"
         return self.caller.owner
 
-    async def bucket_info(self) -> BucketInfo:
+    async def load_bucket_info(self) -> BucketInfo:
         """Returns the bucket's settings, which are cached for the request. Raises NoSuchBucket."""
         if self.cached_bucket is None:
             self.cached_bucket = await self.store.get_cached_bucket(
@@ -189,7 +191,7 @@ class Operation:
     slow: bool = False
 
     @cached_property
-    def required_parameters(self) -> frozenset[str]:
+    def required_query_parameters(self) -> frozenset[str]:
         return frozenset(item.partition("=")[0] for item in self.query)
 
 
@@ -197,5 +199,5 @@ def xml_reply(root: str, *content: Content, namespace: str = NAMESPACE) -> Reply
     return Reply(200, [XML_HEADER], encode_document(root, namespace, content))
 
 
-def document_reply(document: Xml) -> Reply:
+def reply_from_xml(document: Xml) -> Reply:
     return Reply(headers=[XML_HEADER], body=document.encode())

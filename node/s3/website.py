@@ -37,12 +37,12 @@ class Redirect:
     key: str | None = None  # replaces the whole key
     prefix: str | None = None  # replaces the prefix that the rule matched
 
-    def build_location(self, key: str, matched: str, own_host: str) -> str:
-        """Returns the Location for a request for `key`, of which the rule matched the prefix `matched`."""
+    def build_location(self, key: str, matched_prefix: str, own_host: str) -> str:
+        """Returns the Location for a request for `key`, of which the rule matched the prefix `matched_prefix`."""
         if self.key is not None:
-            target = _build_target_path(self.key, "")
+            target = _build_redirect_path(self.key, "")
         elif self.prefix is not None:
-            target = _build_target_path(self.prefix, key[len(matched) :])
+            target = _build_redirect_path(self.prefix, key[len(matched_prefix) :])
         else:
             target = key_to_url_path(key)
         if not self.host and not self.protocol:
@@ -80,7 +80,7 @@ def key_to_url_path(key: str) -> str:
     return f"/%2F{path[1:]}" if path.startswith("/") else f"/{path}"
 
 
-def _build_target_path(replacement: str, rest: str) -> str:
+def _build_redirect_path(replacement: str, rest: str) -> str:
     """Returns the URL path for a rule's replacement, followed by the rest of the requested key.
 
     A `?` or `#` in the replacement starts a query or a fragment, as on AWS. The requested key is always escaped.
@@ -95,11 +95,11 @@ def _build_target_path(replacement: str, rest: str) -> str:
 
 
 @lru_cache(maxsize=256)
-def parse_website(text: str) -> WebsiteConfig:
-    return validate_website(xml_bodies.parse_xml(text.encode(), "WebsiteConfiguration"))
+def parse_stored_website_config(text: str) -> WebsiteConfig:
+    return validate_website_config(xml_bodies.parse_xml(text.encode(), "WebsiteConfiguration"))
 
 
-def validate_website(document: Element) -> WebsiteConfig:
+def validate_website_config(document: Element) -> WebsiteConfig:
     """Validates a document that matches GRAMMAR and returns its site. Raises InvalidArgument or InvalidRequest."""
     parts = {xml_bodies.strip_namespace(part.tag): part for part in document}
     everything = parts.get("RedirectAllRequestsTo")
@@ -111,12 +111,12 @@ def validate_website(document: Element) -> WebsiteConfig:
         return WebsiteConfig(redirect_all=_parse_redirect(everything))
     if "IndexDocument" not in parts:
         raise _invalid_argument_error("A value for IndexDocument Suffix must be provided")
-    index = xml_schema.child_text(parts["IndexDocument"], "Suffix")
+    index = xml_schema.first_child_text(parts["IndexDocument"], "Suffix")
     if not index or "/" in index:
         raise _invalid_argument_error("The IndexDocument Suffix is not well formed")
     error_key = ""
     if "ErrorDocument" in parts:
-        error_key = xml_schema.child_text(parts["ErrorDocument"], "Key")
+        error_key = xml_schema.first_child_text(parts["ErrorDocument"], "Key")
         if not error_key:
             raise _invalid_argument_error("The ErrorDocument Key is not well formed")
     rules = tuple(_parse_rule(rule) for rule in parts.get("RoutingRules", ()))
@@ -128,8 +128,8 @@ def validate_website(document: Element) -> WebsiteConfig:
 def _parse_rule(element: Element) -> RoutingRule:
     prefix, error = "", 0
     for condition in xml_bodies.find_children(element, "Condition"):
-        prefix = xml_schema.child_text(condition, "KeyPrefixEquals")
-        text = xml_schema.child_text(condition, "HttpErrorCodeReturnedEquals").strip()
+        prefix = xml_schema.first_child_text(condition, "KeyPrefixEquals")
+        text = xml_schema.first_child_text(condition, "HttpErrorCodeReturnedEquals").strip()
         if text and not re.fullmatch("[45][0-9][0-9]", text):
             raise _invalid_argument_error(
                 "HttpErrorCodeReturnedEquals must be an HTTP error, 4XX or 5XX"

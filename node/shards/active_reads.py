@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from node.limits import SHARD_KEEP_INTERVAL_S
 from node.protocol import drive_ops
 from node.quorum.erasure_sets import Cluster, SetView
-from node.quorum.slot_requests import call_slots
+from node.quorum.slot_requests import run_ops_on_slots
 
 KEEP_BATCH_SIZE = 1024  # data ids per message
 
@@ -34,7 +34,7 @@ class ActiveReads:
 
         return end
 
-    def needs_renewal(self) -> bool:
+    def needs_pin_renewal(self) -> bool:
         began, _, _ = next(iter(self._readings.values()), (float("inf"), 0, ()))
         return began <= self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S
 
@@ -52,4 +52,4 @@ class ActiveReads:
             for at in range(0, len(data_ids), KEEP_BATCH_SIZE):
                 keep = drive_ops.ShardPin(data_ids[at : at + KEEP_BATCH_SIZE])
                 asked = dict.fromkeys(range(view.n), (keep,))
-                await call_slots(self._cluster, view, asked, deadline=deadline)
+                await run_ops_on_slots(self._cluster, view, asked, deadline=deadline)

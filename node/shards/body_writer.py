@@ -24,7 +24,7 @@ from node.limits import (
     STRIPE_DATA_BYTES,
     TRANSFER_LIMIT_S,
 )
-from node.model.objects import Body, BodyResult
+from node.model.objects import Body, BodyDigests
 from node.protocol import drive_ops
 from node.protocol.record import Part
 from node.quorum.erasure_sets import Cluster, SetView
@@ -41,11 +41,11 @@ MAX_STAGING_UPLOADS = 64  # bodies of any origin that hold stripe buffers
 UPLOAD_BUFFER_TIMEOUT_S = 60.0
 
 
-class StoredBody(msgspec.Struct, frozen=True, kw_only=True):
+class StagedBody(msgspec.Struct, frozen=True, kw_only=True):
     """A body whose shards are durable or will travel with the commit. It is not visible yet."""
 
     part: Part
-    result: BodyResult
+    result: BodyDigests
     inline: bool
     shards: dict[int, bytes] | None = None  # framed inline shards by slot
     staged: frozenset[int] | None = None  # slots whose files are durable
@@ -93,7 +93,7 @@ class BodyWriter:
         number: int = 1,
         may_inline: bool = True,
         budget_s: float,
-    ) -> StoredBody:
+    ) -> StagedBody:
         """Stores `body`. `budget_s` is the time allowed after the body has arrived."""
         self.check_writable(view, geometry)
         data_id = self._rng.bytes(16)
@@ -123,7 +123,7 @@ class BodyWriter:
         body: Body,
         data_id: bytes,
         number: int,
-    ) -> StoredBody:
+    ) -> StagedBody:
         data = bytearray(body.size)
         memory = memoryview(data)
         await body.readinto(memory)
@@ -133,8 +133,8 @@ class BodyWriter:
             frames = await await_with_timeout(
                 self._cpu.run(_hash_and_encode, body, memory, data_id, geometry)
             )
-        result = await body.finish()
-        return StoredBody(
+        result = await body.finish_and_verify()
+        return StagedBody(
             part=Part(
                 number, body.size, data_id, max(body.size, 1), result.md5_hex, result.checksums
             ),
@@ -155,7 +155,7 @@ class BodyWriter:
         number: int,
         stripe_bytes: int,
         budget_s: float,
-    ) -> StoredBody:
+    ) -> StagedBody:
         layout = StripeLayout(body.size, geometry.k, stripe_bytes)
         rows = [
             ShardAssignment(shard, shard, slot)
@@ -177,11 +177,11 @@ class BodyWriter:
         writers.start()
         try:
             await self._stream_stripes(writers, layout, view.n, data_id, body)
-            result = await body.finish()
+            result = await body.finish_and_verify()
             staged = await writers.sync(self._clock.monotonic() + budget_s)
         finally:
             writers.close()
-        return StoredBody(
+        return StagedBody(
             part=Part(number, body.size, data_id, stripe_bytes, result.md5_hex, result.checksums),
             result=result,
             inline=False,
@@ -205,7 +205,7 @@ class BodyWriter:
                     deadline=self._clock.monotonic() + UPLOAD_BUFFER_TIMEOUT_S,
                     share=SlabQuota.CLIENT,
                 )
-                rows = stripes.row_views(slab.view, layout.k, frame_bytes)
+                rows = stripes.shard_payload_views(slab.view, layout.k, frame_bytes)
                 for row, carried in layout.data_bytes_per_row(index):
                     if carried:
                         await body.readinto(rows[row][:carried])
@@ -222,7 +222,7 @@ class BodyWriter:
             if slab is not None:
                 slab.release()
             if encoding is not None:
-                encoding.add_done_callback(_release_stripe)
+                encoding.add_done_callback(_release_stripe_of_task)
 
     async def _encode_stripe(
         self, stripe: Stripe, layout: StripeLayout, n: int, data_id: bytes, body: Body
@@ -241,10 +241,10 @@ class BodyWriter:
             raise
         return stripe
 
-    def discard_staged(self, view: SetView, stored: StoredBody) -> None:
+    def discard_staged(self, view: SetView, stored: StagedBody) -> None:
         if stored.staged:
             drop = drive_ops.StageDrop(stored.part.data_id)
-            self._cluster.notify_slots(
+            self._cluster.send_one_way_ops(
                 view, stored.staged, drop, deadline=self._clock.monotonic() + BUFFER_WAIT_S
             )
 
@@ -256,6 +256,6 @@ def _hash_and_encode(
     return stripes.encode_inline_shards(memory, data_id, geometry.k, geometry.n)
 
 
-def _release_stripe(task: asyncio.Task[Stripe]) -> None:
+def _release_stripe_of_task(task: asyncio.Task[Stripe]) -> None:
     if not task.cancelled() and task.exception() is None:
         task.result().slab.release()

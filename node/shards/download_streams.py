@@ -42,7 +42,7 @@ class StripeFrames:
     slab: Slab | None = None
     shards: tuple[int, ...] = ()
 
-    def release_except(self, shard: int) -> int:
+    def release_all_but_shard(self, shard: int) -> int:
         """Releases all frames except that of `shard`, if present. Returns the bytes still held."""
         frames, self.frames = self.frames, []
         if shard not in self.shards:
@@ -51,7 +51,7 @@ class StripeFrames:
         index = self.shards.index(shard)
         if self.slab is not None:
             size = len(self.slab.view) // len(frames)
-            return self.slab.trim(index * size, (index + 1) * size)
+            return self.slab.free_pages_outside(index * size, (index + 1) * size)
         frame = frames[index]
         if isinstance(frame, memoryview):  # a view that keeps its whole message alive
             return memoryview(frame.obj).nbytes
@@ -101,7 +101,7 @@ class LocalShardReader:
         finally:
             _release_frames(read)
             if fetching is not None:
-                fetching.add_done_callback(_release_result)
+                fetching.add_done_callback(_release_frames_of_task)
 
     async def _read_batch(self, stripes: range) -> list[StripeFrames]:
         """Reads the first stripe, and as many more as spare memory allows, with one operation per drive."""
@@ -109,7 +109,9 @@ class LocalShardReader:
         deadline = self.clock.monotonic() + BUFFER_WAIT_S
         wanted = [self.lead + size * len(self.drives) for size in sizes]
         slabs = [await self.arena.alloc(wanted[0], deadline=deadline, share=self.share)]
-        while len(slabs) < len(wanted) and (slab := self.arena.try_alloc_spare(wanted[len(slabs)])):
+        while len(slabs) < len(wanted) and (
+            slab := self.arena.try_alloc_low_priority(wanted[len(slabs)])
+        ):
             slabs.append(slab)
         read = [
             StripeFrames(stripe, [], slab) for stripe, slab in zip(stripes, slabs, strict=False)
@@ -123,7 +125,7 @@ class LocalShardReader:
             op = drive_ops.ShardRead(self.data_id, offset, *run, tuple(more))
             calls.append((drive, drive_ops.encode(op)))
         try:
-            answers = await self.dispatcher.call_group(
+            answers = await self.dispatcher.submit_to_drives(
                 calls, tuple, operation="ShardRead", deadline=deadline, slabs=slabs
             )
         except BaseException:
@@ -159,14 +161,16 @@ async def serve_download(
                 size = layout.frame_bytes(frames.stripe)
                 group = max(1, PEER_FRAME_BYTES // size)
                 for first in range(0, len(frames.frames), group):
-                    yield _build_message(frames, first, group, size)
+                    yield _build_download_message(frames, first, group, size)
             finally:
                 frames.release()
 
 
-def _build_message(read: StripeFrames, first: int, most: int, size: int) -> bytes | memoryview:
-    """Builds a message of up to `most` frames of `size` bytes. The frames before `first` were already sent."""
-    frames = read.frames[first : first + most]
+def _build_download_message(
+    read: StripeFrames, first: int, max_frames: int, size: int
+) -> bytes | memoryview:
+    """Builds a message of up to `max_frames` frames of `size` bytes. The frames before `first` were already sent."""
+    frames = read.frames[first : first + max_frames]
     there = {index: data for index, data in enumerate(frames) if data is not None}
     head = _MESSAGE.pack(read.stripe, first, len(frames), sum([1 << index for index in there]))
     if len(there) < len(frames) or read.slab is None:
@@ -182,7 +186,7 @@ def _release_frames(read: Iterable[StripeFrames]) -> None:
         frames.release()
 
 
-def _release_result(task: asyncio.Future[list[StripeFrames]]) -> None:
+def _release_frames_of_task(task: asyncio.Future[list[StripeFrames]]) -> None:
     if not task.cancelled() and task.exception() is None:
         _release_frames(task.result())
 
@@ -199,20 +203,20 @@ class ShardStream:
         self._task: asyncio.Task[None] | None = None
 
     def start(
-        self, frames: AsyncGenerator[StripeFrames, None], took: Callable[[float], None]
+        self, frames: AsyncGenerator[StripeFrames, None], report_latency: Callable[[float], None]
     ) -> None:
-        """Starts fetching. `took(seconds)` receives the wait per stripe, averaged over one batch."""
-        self._task = asyncio.get_running_loop().create_task(self._prefetch(frames, took))
+        """Starts fetching. `report_latency(seconds)` receives the wait per stripe, averaged over one batch."""
+        self._task = asyncio.get_running_loop().create_task(self._prefetch(frames, report_latency))
 
     async def _prefetch(
-        self, frames: AsyncGenerator[StripeFrames, None], took: Callable[[float], None]
+        self, frames: AsyncGenerator[StripeFrames, None], report_latency: Callable[[float], None]
     ) -> None:
         time = asyncio.get_running_loop().time
         began, waits_s = time(), deque[float](maxlen=STRIPE_BATCH)
         try:
             async for item in frames:
                 waits_s.append(time() - began)
-                took(sum(waits_s) / len(waits_s))
+                report_latency(sum(waits_s) / len(waits_s))
                 try:
                     await self._ready.put(item)
                 except BaseException:

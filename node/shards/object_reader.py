@@ -59,7 +59,7 @@ class _UnlimitedMemory:
     def borrow(self, nbytes: int, recall: object) -> bool:
         return True
 
-    def release_above(self, nbytes: int) -> None:
+    def shrink_loan_to(self, nbytes: int) -> None:
         return None
 
 
@@ -138,13 +138,15 @@ class ShardedObjectReader:
                         payload = self._rows.get(row)
                         if payload is None:
                             async with self._sources.row_reads:
-                                payload = await self._read_row(part_slice.part, layout, stripe, row)
+                                payload = await self._read_or_reconstruct_block(
+                                    part_slice.part, layout, stripe, row
+                                )
                         given = clock.monotonic()
-                        self._begin_row(row, watched=credit is not None)
+                        self._on_client_block_start(row, watched=credit is not None)
                         yield payload[first:past]
                         del payload  # the next row needs its memory
                         self._speed.record_transfer(past - first, clock.monotonic() - given)
-                        self._end_row()
+                        self._on_client_block_done()
                     self._release_frames()
                 self._stop_read_ahead()
         finally:
@@ -153,7 +155,7 @@ class ShardedObjectReader:
     async def close(self) -> None:
         """Releases all buffers, even while `chunks` is suspended because its consumer stopped early."""
         self._end()
-        self._end_row()
+        self._on_client_block_done()
         self._release_frames()
         self._stop_read_ahead()
 
@@ -187,7 +189,7 @@ class ShardedObjectReader:
             doubted=self._failed_rows,
         )
 
-    def _begin_row(self, row: int, *, watched: bool) -> None:
+    def _on_client_block_start(self, row: int, *, watched: bool) -> None:
         self._row = row
         if self._recalled:
             self._reclaim_memory()
@@ -195,14 +197,14 @@ class ShardedObjectReader:
             loop = asyncio.get_running_loop()
             self._timer = loop.call_later(SLOW_ROW_S, self._on_slow_client)
 
-    def _end_row(self) -> None:
+    def _on_client_block_done(self) -> None:
         self._row = None
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
         if self._ahead is None:
             self._release_frames()
-            self._credit.release_above(0)
+            self._credit.shrink_loan_to(0)
 
     def _on_slow_client(self) -> None:
         self._speed.mark_slow()
@@ -219,14 +221,16 @@ class ShardedObjectReader:
         self._ahead.close()
         self._ahead = None
         self._rows = {}
-        self._credit.release_above(sum([frames.release_except(row) for frames in self._held]))
+        self._credit.shrink_loan_to(
+            sum([frames.release_all_but_shard(row) for frames in self._held])
+        )
 
     def _stop_read_ahead(self) -> None:
         self._recalled = False
         if self._ahead is not None:
             self._ahead.close()
             self._ahead = None
-        self._credit.release_above(0)
+        self._credit.shrink_loan_to(0)
 
     def _release_frames(self) -> None:
         held, self._held, self._rows = self._held, [], {}
@@ -234,12 +238,12 @@ class ShardedObjectReader:
             frames.release()
 
     # ---- row by row -----------------------------------------------------------------------------------
-    async def _read_row(
+    async def _read_or_reconstruct_block(
         self, part: Part, layout: StripeLayout, stripe: int, row: int
     ) -> memoryview:
         """Reads one row into private memory, because a slow client holds it for a long time."""
         if self._failed_rows.get(row, 0) <= stripe:
-            payload = await self._read_row_from_shard(part, layout, stripe, row)
+            payload = await self._read_block_from_shard(part, layout, stripe, row)
             if payload is not None:
                 self._failed_rows.pop(row, None)
                 return payload
@@ -256,7 +260,7 @@ class ShardedObjectReader:
             finally:
                 reader.close()
 
-    async def _read_row_from_shard(
+    async def _read_block_from_shard(
         self, part: Part, layout: StripeLayout, stripe: int, row: int
     ) -> memoryview | None:
         """Reads a row from the one shard that stores it. Returns None if that fails."""
@@ -265,7 +269,7 @@ class ShardedObjectReader:
         node = view.node_of[slot]
         online_members = {member.node for member in cluster.online_members(view)}
         lacks_it = slot in self._found.responses and slot not in self._found.holders
-        if lacks_it or node not in online_members or slot in cluster.deprioritized_slots(view):
+        if lacks_it or node not in online_members or slot in cluster.slots_avoided_for_reads(view):
             return None
         stream = self._sources.open_stream(
             node, [view.drive_of[slot]], (row,), part.data_id, layout, stripe, stripe + 1

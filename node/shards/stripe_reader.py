@@ -75,7 +75,7 @@ class StripeReader:
         self._streams: list[ShardStream] = []
         me, known, barred = sources.cluster.me, set(holders), set(exclude)
         reachable = {member.node for member in sources.cluster.online_members(view)}
-        deprioritized = sources.cluster.deprioritized_slots(view)
+        deprioritized = sources.cluster.slots_avoided_for_reads(view)
         self._available = [
             ShardSource(
                 shard=shard,
@@ -123,36 +123,39 @@ class StripeReader:
         self._retries_left = _MAX_RETRIES
         self._corrupt.clear()
         held: list[StripeFrames] = []
-        good: dict[int, memoryview] = {}
+        intact_blocks: dict[int, memoryview] = {}
         try:
             asked: set[ShardStream] = set()
-            while len(good) < k:
+            while len(intact_blocks) < k:
                 waiting = [s for s in self._streams if s not in asked]
                 if not waiting:
-                    self._replace_shards(self._undelivered_shards(good), stripe)
+                    self._switch_to_other_shards(self._undelivered_shards(intact_blocks), stripe)
                     continue
                 asked.update(waiting)
-                await self._collect_frames(waiting, held, good)
-                lost = self._undelivered_shards(good)
-                if lost and len(good) < k:
-                    self._replace_shards(lost, stripe)
-            missing = [shard for shard in wanted if shard not in good]
+                await self._collect_frames(waiting, held, intact_blocks)
+                lost = self._undelivered_shards(intact_blocks)
+                if lost and len(intact_blocks) < k:
+                    self._switch_to_other_shards(lost, stripe)
+            missing = [shard for shard in wanted if shard not in intact_blocks]
             if missing:
-                good |= stripes.reconstruct_shards(
-                    dict(list(good.items())), k, self._view.n, missing
+                intact_blocks |= stripes.reconstruct_shards(
+                    dict(list(intact_blocks.items())), k, self._view.n, missing
                 )
         except BaseException:
             for frames in held:
                 frames.release()
             raise
         self._stripe += 1
-        return good, held
+        return intact_blocks, held
 
-    def _undelivered_shards(self, good: dict[int, memoryview]) -> set[int]:
-        return {source.shard for source in self._plan.chosen} - good.keys()
+    def _undelivered_shards(self, intact_blocks: dict[int, memoryview]) -> set[int]:
+        return {source.shard for source in self._plan.chosen} - intact_blocks.keys()
 
     async def _collect_frames(
-        self, streams: list[ShardStream], held: list[StripeFrames], good: dict[int, memoryview]
+        self,
+        streams: list[ShardStream],
+        held: list[StripeFrames],
+        intact_blocks: dict[int, memoryview],
     ) -> None:
         """Awaits the streams one by one under a shared deadline. They fetch concurrently in their own tasks."""
         time = asyncio.get_running_loop().time
@@ -169,10 +172,10 @@ class StripeReader:
                 self._streams.remove(stream)
             else:
                 held.append(frames)
-                self._verify_frames(stream, frames, good)
+                self._verify_frames(stream, frames, intact_blocks)
 
     def _verify_frames(
-        self, stream: ShardStream, frames: StripeFrames, good: dict[int, memoryview]
+        self, stream: ShardStream, frames: StripeFrames, intact_blocks: dict[int, memoryview]
     ) -> None:
         received = {
             shard: data
@@ -180,7 +183,7 @@ class StripeReader:
             if data is not None and shard not in self._bad
         }
         intact = verify_frames(received, data_id=self._part.data_id, block=frames.stripe)
-        good |= intact
+        intact_blocks |= intact
         missing = [s for s in stream.shards if s not in received and s not in self._bad]
         corrupt = [s for s in received if s not in intact]
         if missing:
@@ -196,7 +199,7 @@ class StripeReader:
                 self._bad.add(shard)
                 self._read_repair(self._slot_of[shard], reason)
 
-    def _replace_shards(self, lost: set[int], stripe: int) -> None:
+    def _switch_to_other_shards(self, lost: set[int], stripe: int) -> None:
         k = self._record.k
         check_recoverable(self._record, len(self._corrupt))
         kept = tuple(s for s in self._plan.chosen if s.shard not in lost)

@@ -17,7 +17,7 @@ from node.runtime.buffers import alloc_uninitialized
 DRIVE_RUN_BYTES = 2 * MIB  # maximum bytes of one shard in a batch of stripes
 
 
-def row_views(buffer: memoryview, rows: int, frame_bytes: int) -> list[memoryview]:
+def shard_payload_views(buffer: memoryview, rows: int, frame_bytes: int) -> list[memoryview]:
     """Returns the payload (after the checksum) of each row of a stripe buffer."""
     return [
         buffer[row * frame_bytes + CHECKSUM_BYTES : (row + 1) * frame_bytes] for row in range(rows)
@@ -38,7 +38,7 @@ def encode_stripe(
 ) -> None:
     """Hashes the data rows, zeroes the padding, computes parity and checksums all n frames in place."""
     k, frame_bytes = layout.k, layout.frame_bytes(stripe)
-    rows = row_views(buffer, n, frame_bytes)
+    rows = shard_payload_views(buffer, n, frame_bytes)
     for row, carried in layout.data_bytes_per_row(stripe):
         if digest is not None and carried:
             digest(rows[row][:carried])

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 from node.errors import TargetFailed
 from node.model.checksums import Digest, base64_digest, new_digest
-from node.model.objects import BodyResult, ObjectReader
+from node.model.objects import BodyDigests, ObjectReader
 
 
 class _HashingBody:
@@ -19,7 +19,7 @@ class _HashingBody:
         self._md5 = hashlib.md5(usedforsecurity=False)
         self._digests: dict[str, Digest] = {}
 
-    def add_checksum(self, algorithm: str) -> None:
+    def enable_checksum(self, algorithm: str) -> None:
         if algorithm and algorithm not in self._digests:
             self._digests[algorithm] = new_digest(algorithm)
 
@@ -28,9 +28,9 @@ class _HashingBody:
         for digest in self._digests.values():
             digest.update(view)
 
-    async def finish(self) -> BodyResult:
+    async def finish_and_verify(self) -> BodyDigests:
         checksums = {name: base64_digest(digest) for name, digest in self._digests.items()}
-        return BodyResult(md5_hex=self._md5.hexdigest(), checksums=checksums)
+        return BodyDigests(md5_hex=self._md5.hexdigest(), checksums=checksums)
 
 
 class BytesBody(_HashingBody):
@@ -72,7 +72,7 @@ class CopySourceBody(_HashingBody):
             filled += take
         return filled
 
-    async def finish(self) -> BodyResult:
+    async def finish_and_verify(self) -> BodyDigests:
         if self._left or await anext(self._chunks, None) is not None:
             raise TargetFailed("the source object is longer than its declared size")
-        return await super().finish()
+        return await super().finish_and_verify()

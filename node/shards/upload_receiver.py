@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from erasure.stripe import StripeLayout
-from node.drives.dispatcher import DriveDispatcher, may_have_open_file
+from node.drives.dispatcher import DriveDispatcher, may_leave_shard_file_open
 from node.errors import TargetFailed
 from node.limits import BUFFER_WAIT_S, SHARD_WRITER_LAG_S, STRIPES_IN_FLIGHT, SYNC_BUDGET_S
 from node.protocol import drive_ops
@@ -35,17 +35,17 @@ class _StripeBatch:
     length: int
 
     @classmethod
-    def from_layout(cls, layout: StripeLayout, first: int, most: int) -> _StripeBatch:
-        stripes = range(first, min(first + most, layout.stripes))
+    def from_layout(cls, layout: StripeLayout, first: int, max_stripes: int) -> _StripeBatch:
+        stripes = range(first, min(first + max_stripes, layout.stripes))
         return cls(stripes, layout.frame_offset(first), sum(map(layout.frame_bytes, stripes)))
 
-    def row_offset(self, row: int) -> int:
+    def shard_offset_in_buffer(self, row: int) -> int:
         """Returns a row's offset in its slab, with the same page alignment as in its file, for direct I/O."""
         lead = self.offset % PAGE_BYTES
         return lead + row * -(-(lead + self.length) // PAGE_BYTES) * PAGE_BYTES
 
-    def slab_bytes(self, rows: int) -> int:
-        return self.row_offset(rows - 1) + self.length
+    def buffer_bytes(self, rows: int) -> int:
+        return self.shard_offset_in_buffer(rows - 1) + self.length
 
 
 class ShardReceiver:
@@ -98,9 +98,9 @@ class ShardReceiver:
         if self._gaps or self._try_allocate_buffer():
             await self.send(slab.view[begin:end])
             return
-        run = _StripeBatch.from_layout(self._layout, self._stripe, 1)
+        batch = _StripeBatch.from_layout(self._layout, self._stripe, 1)
         self._stripe += 1
-        await self._write_batch(run, slab, lambda row: begin + row * run.length)
+        await self._write_batch(batch, slab, lambda row: begin + row * batch.length)
 
     async def finish(self) -> tuple[bytes, ...]:
         """Syncs the files and returns an encoded reply per row: Done if its file is durable."""
@@ -131,37 +131,44 @@ class ShardReceiver:
     def _try_allocate_buffer(self) -> bool:
         if self._stripe >= self._layout.stripes:
             raise TargetFailed("shard upload exceeded its declared size")
-        run = _StripeBatch.from_layout(self._layout, self._stripe, stripes_per_batch(self._layout))
+        batch = _StripeBatch.from_layout(
+            self._layout, self._stripe, stripes_per_batch(self._layout)
+        )
         slab = (
-            self._arena.try_alloc_spare(run.slab_bytes(len(self._rows)))
-            if len(run.stripes) > 1
+            self._arena.try_alloc_low_priority(batch.buffer_bytes(len(self._rows)))
+            if len(batch.stripes) > 1
             else None
         )
         if slab is None:
-            run = _StripeBatch.from_layout(self._layout, self._stripe, 1)
-            slab = self._arena.try_alloc(run.slab_bytes(len(self._rows)), SlabQuota.PEER)
+            batch = _StripeBatch.from_layout(self._layout, self._stripe, 1)
+            slab = self._arena.try_alloc(batch.buffer_bytes(len(self._rows)), SlabQuota.PEER)
         if slab is not None:
-            self._start_batch(run, slab)
+            self._start_batch(batch, slab)
         return slab is not None
 
     async def _wait_for_buffer(self) -> None:
-        run = _StripeBatch.from_layout(self._layout, self._stripe, 1)
-        size, deadline = run.slab_bytes(len(self._rows)), self._clock.monotonic() + BUFFER_WAIT_S
+        batch = _StripeBatch.from_layout(self._layout, self._stripe, 1)
+        size, deadline = (
+            batch.buffer_bytes(len(self._rows)),
+            self._clock.monotonic() + BUFFER_WAIT_S,
+        )
         self._start_batch(
-            run, await self._arena.alloc(size, deadline=deadline, share=SlabQuota.PEER)
+            batch, await self._arena.alloc(size, deadline=deadline, share=SlabQuota.PEER)
         )
 
-    def _start_batch(self, run: _StripeBatch, slab: Slab) -> None:
-        self._filling, self._stripe = (run, slab), run.stripes.stop
-        starts = list(map(run.row_offset, range(len(self._rows))))
-        for size in map(self._layout.frame_bytes, run.stripes):
+    def _start_batch(self, batch: _StripeBatch, slab: Slab) -> None:
+        self._filling, self._stripe = (batch, slab), batch.stripes.stop
+        starts = list(map(batch.shard_offset_in_buffer, range(len(self._rows))))
+        for size in map(self._layout.frame_bytes, batch.stripes):
             self._gaps += [slab.view[at : at + size] for at in starts]
             starts = [at + size for at in starts]
 
     async def _flush_batch(self) -> None:
         assert self._filling is not None
-        (run, slab), self._filling = self._filling, None
-        writing = asyncio.ensure_future(self._write_batch(run, slab, run.row_offset))
+        (batch, slab), self._filling = self._filling, None
+        writing = asyncio.ensure_future(
+            self._write_batch(batch, slab, batch.shard_offset_in_buffer)
+        )
         # Released in a callback, because a task that is cancelled before it starts runs no code.
         writing.add_done_callback(lambda _: slab.release())
         self._writing.append(writing)
@@ -169,45 +176,45 @@ class ShardReceiver:
             await self._writing.popleft()
 
     async def _write_batch(
-        self, run: _StripeBatch, slab: Slab, start: Callable[[int], int]
+        self, batch: _StripeBatch, slab: Slab, start: Callable[[int], int]
     ) -> None:
         """`start(row)` returns the offset of a row's frames in the slab."""
-        wanted: dict[int, drive_ops.DriveOp] = {
+        ops_by_row: dict[int, drive_ops.DriveOp] = {
             row: drive_ops.StageWrite(
-                self._data_id, run.offset, slab.offset + start(row), run.length
+                self._data_id, batch.offset, slab.offset + start(row), batch.length
             )
             for row in range(len(self._rows))
         }
-        await self._send_to_drives(wanted, slab)
+        await self._send_to_drives(ops_by_row, slab)
 
     async def _send_to_drives(
-        self, wanted: dict[int, drive_ops.DriveOp], slab: Slab | None = None
+        self, ops_by_row: dict[int, drive_ops.DriveOp], slab: Slab | None = None
     ) -> None:
         """Sends one operation of the same kind to each row's drive. A drive that fails or lags is dropped."""
-        chosen = [row for row in wanted if row not in self.faults]
+        chosen = [row for row in ops_by_row if row not in self.faults]
         if not chosen:
             return
 
         def call_group() -> asyncio.Future[tuple[bytes, ...]]:
-            return self._drives.call_group(
-                [(self._rows[row][0], drive_ops.encode(wanted[row])) for row in chosen],
+            return self._drives.submit_to_drives(
+                [(self._rows[row][0], drive_ops.encode(ops_by_row[row])) for row in chosen],
                 tuple,
-                operation=type(wanted[chosen[0]]).__name__,
+                operation=type(ops_by_row[chosen[0]]).__name__,
                 deadline=self._clock.monotonic() + SYNC_BUDGET_S,
                 late_s=SHARD_WRITER_LAG_S,
                 slabs=(slab,) if slab is not None else (),
             )
 
         answers = await (
-            call_group() if slab is None else self._drives.with_stripe_permit(call_group)
+            call_group() if slab is None else self._drives.send_stripe_throttled(call_group)
         )
         for row, reply in zip(chosen, map(drive_ops.decode_reply, answers), strict=True):
             if isinstance(reply, drive_ops.Failed):
                 self.faults.setdefault(row, reply)
-                if may_have_open_file(wanted[row], reply):
+                if may_leave_shard_file_open(ops_by_row[row], reply):
                     self._drop_staged_file(self._rows[row][0])
 
     def _drop_staged_file(self, drive: bytes) -> None:
         drop = drive_ops.StageDrop(self._data_id)
-        call = self._drives.call(drive, drop, deadline=self._clock.monotonic() + SYNC_BUDGET_S)
+        call = self._drives.submit_op(drive, drop, deadline=self._clock.monotonic() + SYNC_BUDGET_S)
         call.add_done_callback(ignore_result)

@@ -44,7 +44,7 @@ class Stripe:
     frame_bytes: int
     users: int = 0
 
-    def byte_range(self, rows: Sequence[ShardAssignment]) -> tuple[int, int]:
+    def byte_range_of_shards(self, rows: Sequence[ShardAssignment]) -> tuple[int, int]:
         return rows[0].row * self.frame_bytes, (rows[0].row + len(rows)) * self.frame_bytes
 
     def release(self) -> None:
@@ -91,11 +91,11 @@ class ShardSink:
     async def sync(self) -> tuple[int, ...]:
         """Returns the slots whose shards are durable."""
         replies = list(map(drive_ops.decode_reply, await self.finish()))
-        self._record_full_drives(enumerate(replies))
+        self._record_out_of_space_drives(enumerate(replies))
         by_row = zip(self.rows, replies, strict=True)
         return tuple(row.slot for row, reply in by_row if isinstance(reply, drive_ops.Done))
 
-    def _record_full_drives(self, replies: Iterable[tuple[int, drive_ops.Reply]]) -> None:
+    def _record_out_of_space_drives(self, replies: Iterable[tuple[int, drive_ops.Reply]]) -> None:
         for index, reply in replies:
             if isinstance(reply, drive_ops.Failed) and reply.fault == drive_ops.DriveFault.NO_SPACE:
                 self.full.add(self.rows[index].slot)
@@ -115,7 +115,7 @@ class LocalSink(ShardSink):
         self._check_drive_faults()
 
     async def write(self, stripe: Stripe) -> None:
-        await self._receiver.send_stripe(stripe.slab, *stripe.byte_range(self.rows))
+        await self._receiver.send_stripe(stripe.slab, *stripe.byte_range_of_shards(self.rows))
         self._check_drive_faults()
 
     async def finish(self) -> Sequence[bytes]:
@@ -125,7 +125,7 @@ class LocalSink(ShardSink):
         self._receiver.abort()
 
     def _check_drive_faults(self) -> None:
-        self._record_full_drives(self._receiver.faults.items())
+        self._record_out_of_space_drives(self._receiver.faults.items())
         if len(self._receiver.faults) == len(self.rows):
             raise TargetFailed("no local drive accepted the shards")
 
@@ -148,7 +148,7 @@ class PeerSink(ShardSink):
 
     async def write(self, stripe: Stripe) -> None:
         assert self._upload is not None
-        begin, end = stripe.byte_range(self.rows)
+        begin, end = stripe.byte_range_of_shards(self.rows)
         for at in range(begin, end, PEER_FRAME_BYTES):
             await self._upload.send(stripe.slab.view[at : min(at + PEER_FRAME_BYTES, end)])
 
@@ -220,17 +220,22 @@ class ShardWriters:
                 f"no write quorum: {live} drives are accepting data, {self._needed} needed",
             )
 
-    def _can_reconstruct(self, held: int) -> bool:
-        return self._cluster.can_reconstruct(self._view, held, self._k, self._needed)
+    def _can_reconstruct(self, shard_count: int) -> bool:
+        return self._cluster.can_reconstruct(self._view, shard_count, self._k, self._needed)
 
     def _quorum_error(
-        self, good: int, message: str, errors: Mapping[str, BaseException] = MappingProxyType({})
+        self,
+        usable_drives: int,
+        message: str,
+        errors: Mapping[str, BaseException] = MappingProxyType({}),
     ) -> QuorumLost:
         """Builds the error. `errors` adds, by node, failures that have not dropped a sink."""
         dropped = {sink.node: sink.error for sink in self.sinks if sink.error is not None}
         causes = [f"{node}: {error}" for node, error in {**errors, **dropped}.items()]
         lost = QuorumLost(f"{message} ({'; '.join(causes)})" if causes else message)
-        lost.drives_full = good + sum(len(sink.full) for sink in self.sinks) >= self._needed
+        lost.drives_full = (
+            usable_drives + sum(len(sink.full) for sink in self.sinks) >= self._needed
+        )
         return lost
 
     def start(self) -> None:
@@ -279,10 +284,10 @@ class ShardWriters:
             sink.queue.append(stripe)
             sink.arrived.set()
         stripe.release()
-        while behind := await self._wait_for_lagging(STRIPES_IN_FLIGHT - 1):
+        while behind := await self._wait_for_lagging_sinks(STRIPES_IN_FLIGHT - 1):
             self._cancel_sinks(behind)
 
-    async def _wait_for_lagging(self, stripes: int) -> list[ShardSink]:
+    async def _wait_for_lagging_sinks(self, stripes: int) -> list[ShardSink]:
         """Waits until no live sink has more than `stripes` queued, or returns those that lag a quorum too long."""
         lagging_since = self._clock.monotonic()
         while True:
@@ -327,7 +332,7 @@ class ShardWriters:
     async def sync(self, deadline: float) -> frozenset[int]:
         """Drains the sinks after the last stripe and syncs. Returns the slots that hold a durable shard."""
         # Late sinks are no longer dropped: they delay nothing now, and the others may still fail.
-        late = {sink.node for sink in await self._wait_for_lagging(0)}
+        late = {sink.node for sink in await self._wait_for_lagging_sinks(0)}
         for sink in self.sinks:
             sink.ended = True
             sink.arrived.set()
@@ -343,19 +348,21 @@ class ShardWriters:
             lambda: len(slots()) >= self._needed, deadline - self._clock.monotonic()
         )
         if len(slots()) >= self._needed:
-            await self._wait_grace_period(fan_out, late)
+            await self._wait_for_slower_syncs(fan_out, late)
         for task in tasks.values():
             task.cancel()
-        held = len(slots())
-        if held < self._needed:
-            message = f"no write quorum: {held} drives stored the data, {self._needed} needed"
-            lost = self._quorum_error(held, message, fan_out.errors)
-            if lost.drives_full or not self._can_reconstruct(held):
+        shard_count = len(slots())
+        if shard_count < self._needed:
+            message = (
+                f"no write quorum: {shard_count} drives stored the data, {self._needed} needed"
+            )
+            lost = self._quorum_error(shard_count, message, fan_out.errors)
+            if lost.drives_full or not self._can_reconstruct(shard_count):
                 raise lost
         self._synced = True
         return frozenset(slots())
 
-    async def _wait_grace_period(
+    async def _wait_for_slower_syncs(
         self, fan_out: FanOut[str, tuple[int, ...]], waited_for: set[str]
     ) -> None:
         """Gives slower drives extra time after a quorum is durable; very little if quiet or already `waited_for`."""

@@ -12,7 +12,7 @@ _SEVERITIES: tuple[models.Severity, ...] = ("critical", "warning", "info")
 
 
 def merge_alerts(
-    reports: Mapping[str, NodeReport], silent: tuple[models.MissingNode, ...]
+    reports: Mapping[str, NodeReport], missing_nodes: tuple[models.UnreportedNode, ...]
 ) -> models.Alerts:
     """Returns the merged alerts. One that fires on any node is not also listed as pending."""
     firing = _deduplicate_alerts({node: each.alerts for node, each in reports.items()})
@@ -21,7 +21,7 @@ def merge_alerts(
     return models.Alerts(
         alerts=firing,
         pending=tuple(each for each in pending if (each.name, each.summary) not in fired),
-        silent=silent,
+        silent=missing_nodes,
     )
 
 

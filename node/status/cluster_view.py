@@ -25,8 +25,8 @@ from node.status import nodes as member_status
 from node.status import pools as pool_status
 from node.status import replication as replication_status
 from node.status import vault_keys as encryption_status
-from node.status.interfaces import StatusEngine, StatusNode
-from node.status.notices import collect_notices
+from node.status.interfaces import EngineStatusSource, NodeStatusSource
+from node.status.notices import collect_operator_notices
 from node.status.reports import (
     ActivateDriveRequest,
     NodeReport,
@@ -35,21 +35,21 @@ from node.status.reports import (
     ReadTraceRequest,
     StartScrubRequest,
     StatusExchange,
-    build_scan_report,
+    build_redundancy_scan_report,
 )
 from node.status.safe_shutdown import NodeReadiness, ReadinessRequest, StopNodeRequest
 
 _readiness_decoder = msgspec.msgpack.Decoder(NodeReadiness)
 
 
-class ClusterView:
+class ClusterAdminService:
     """Reports cluster status and runs administrative actions. It is loaded lazily, with the console."""
 
-    def __init__(self, node: StatusNode, exchange: StatusExchange) -> None:
+    def __init__(self, node: NodeStatusSource, exchange: StatusExchange) -> None:
         self._node = node
         self._exchange = exchange
 
-    def _require_engine(self) -> StatusEngine:
+    def _require_engine(self) -> EngineStatusSource:
         engine = self._node.engine
         if engine is None:
             raise Unavailable("the node is waiting for its cluster")
@@ -58,14 +58,14 @@ class ClusterView:
     # ---- status ---------------------------------------------------------------------------------
     def cluster_status(self) -> models.ClusterStatus:
         node = self._node
-        self._exchange.mark_viewed()
+        self._exchange.record_status_viewed()
         engine = node.engine
         topology = engine.topology if engine is not None else None
-        ready, details = self._node.health.check_ready()
+        ready, details = self._node.health.check_read_ready()
         now = node.clock.monotonic()
         reports = {name: (now - at, report) for name, (at, report) in self._exchange.cached.items()}
         reports[node.settings.node] = (0.0, self._exchange.build_local_report())
-        online = self._exchange.online_reports().values()
+        online = self._exchange.reports_of_online_nodes().values()
         durability: Any = topology.durability if topology else node.settings.durability or "strict"
         return models.ClusterStatus(
             cluster_id=topology.cluster_id.hex() if topology else "",
@@ -75,10 +75,10 @@ class ClusterView:
             durability=durability,
             ready=ready,
             write_ready=self._node.health.check_write_ready()[0],
-            notices=collect_notices(
+            notices=collect_operator_notices(
                 node,
                 details.get("reasons", ()),
-                replication=self._replication_problem(),
+                replication=self._replication_blocked_reason(),
                 inventory=max(report.inventory_problem for report in online),
             ),
             nodes=member_status.describe_nodes(node, reports),
@@ -91,12 +91,12 @@ class ClusterView:
 
     def repair_status(self) -> models.RepairStatus:
         """Returns the repair status: the longest queue of any online node, and the sum of their repairs."""
-        self._exchange.mark_viewed()
-        reports = self._exchange.online_reports()
+        self._exchange.record_status_viewed()
+        reports = self._exchange.reports_of_online_nodes()
         every = list(reports.values())
         queue = max(f.queue for f in every)
         repaired = sum(f.repaired for f in every)
-        rate = self._exchange.repair_rate(repaired)
+        rate = self._exchange.repairs_per_second(repaired)
         return models.RepairStatus(
             queue=queue,
             oldest_s=max(f.oldest_s for f in every) if queue else 0.0,
@@ -111,55 +111,57 @@ class ClusterView:
                 for name, f in reports.items()
                 for fill in f.fills
             ),
-            census=repair_status.find_newest_scan(reports),
+            census=repair_status.find_newest_redundancy_scan(reports),
         )
 
     # ---- actions --------------------------------------------------------------------------------
-    async def pause_repair(self, paused: bool, *, deadline: float) -> models.RepairStatus:
+    async def set_repair_paused(self, paused: bool, *, deadline: float) -> models.RepairStatus:
         """Stores the setting first, so that it survives restarts and nodes that miss the notification read it."""
         await self._require_engine().pause.save(paused, deadline=deadline)
-        await self._exchange.broadcast(PauseRepairRequest(paused), deadline=deadline)
+        await self._exchange.broadcast_admin_request(PauseRepairRequest(paused), deadline=deadline)
         return self.repair_status()
 
-    def _replication_problem(self) -> str:
-        return max(each.replication_problem for each in self._exchange.online_reports().values())
+    def _replication_blocked_reason(self) -> str:
+        return max(
+            each.replication_problem for each in self._exchange.reports_of_online_nodes().values()
+        )
 
     async def replication_status(self, bucket: str, *, deadline: float) -> models.ReplicationStatus:
         return await replication_status.fetch_replication_status(
-            self._require_engine(), bucket, self._replication_problem(), deadline=deadline
+            self._require_engine(), bucket, self._replication_blocked_reason(), deadline=deadline
         )
 
-    async def run_redundancy_scan(self, *, deadline: float) -> models.RedundancyScan:
+    async def run_redundancy_scan_and_wait(self, *, deadline: float) -> models.RedundancyScan:
         await self._require_engine().redundancy_scanner.scan_now(deadline=deadline)
-        return self.scan_progress()
+        return self.get_redundancy_scan_progress()
 
-    def start_scan(self) -> models.RedundancyScan:
+    def start_redundancy_scan(self) -> models.RedundancyScan:
         self._require_engine().redundancy_scanner.request_scan()
-        return self.scan_progress()
+        return self.get_redundancy_scan_progress()
 
-    def scan_progress(self) -> models.RedundancyScan:
-        report = build_scan_report(
+    def get_redundancy_scan_progress(self) -> models.RedundancyScan:
+        report = build_redundancy_scan_report(
             self._require_engine().redundancy_scanner, self._node.clock.monotonic()
         )
         return repair_status.describe_redundancy_scan(self._node.settings.node, report)
 
     async def start_scrub(self, *, deadline: float) -> models.ScrubStatus:
         self._require_engine().scrubber.request_scrub()
-        await self._exchange.broadcast(StartScrubRequest(), deadline=deadline)
+        await self._exchange.broadcast_admin_request(StartScrubRequest(), deadline=deadline)
         return self.scrub_status()
 
     def scrub_status(self) -> models.ScrubStatus:
-        self._exchange.mark_viewed()
-        return repair_status.describe_scrub(self._exchange.online_reports())
+        self._exchange.record_status_viewed()
+        return repair_status.describe_scrub(self._exchange.reports_of_online_nodes())
 
     async def list_vault_keys(self) -> models.VaultKeys:
         return await encryption_status.list_vault_keys(self._require_engine())
 
-    async def scan_master_key_batch(
-        self, wanted: models.KeyScanRequest, *, rewrap: bool, deadline: float
+    async def scan_master_key_usage(
+        self, scan_request: models.KeyScanRequest, *, rewrap: bool, deadline: float
     ) -> models.KeyScanResult:
-        return await encryption_status.scan_key_versions(
-            self._require_engine(), wanted, rewrap=rewrap, deadline=deadline
+        return await encryption_status.scan_master_key_usage(
+            self._require_engine(), scan_request, rewrap=rewrap, deadline=deadline
         )
 
     def list_locks(self, after: str | None = None) -> tuple[models.Lock, ...]:
@@ -180,7 +182,7 @@ class ClusterView:
             for entry in found
         )
 
-    async def release_lock(self, resource: str, *, deadline: float) -> bool:
+    async def force_release_lock(self, resource: str, *, deadline: float) -> bool:
         locks, membership = self._require_engine().locks, self._node.membership
         held = locks.table.list_by_name(self._node.clock.monotonic(), resource, limit=1)
         if not held or held[0].resource != resource:
@@ -191,17 +193,19 @@ class ClusterView:
             call = locks.transport.call(server, ForceRelease(resource), LOCK_ATTEMPT_S)
             task = asyncio.ensure_future(call)
             fan_out.add(server, task)
-        await fan_out.wait_for_responsive(membership.is_quiet)
+        await fan_out.wait_for_responsive_nodes(membership.has_no_recent_traffic)
         return True
 
-    async def accept_drive(
+    async def put_drive_into_service(
         self, node: str, path: str, *, rebuild: bool = False, deadline: float
     ) -> None:
         if node == self._node.settings.node:
-            await self._exchange.accept_drive(path, rebuild=rebuild)
+            await self._exchange.put_drive_into_service(path, rebuild=rebuild)
             return
-        node_logs.check_node_name(self._node, node)
-        await self._exchange.send(node, ActivateDriveRequest(path, rebuild), deadline=deadline)
+        node_logs.require_configured_node(self._node, node)
+        await self._exchange.send_admin_request(
+            node, ActivateDriveRequest(path, rebuild), deadline=deadline
+        )
 
     # ---- pools ----------------------------------------------------------------------------------
     def list_pools(self) -> models.Pools:
@@ -216,9 +220,9 @@ class ClusterView:
             feature_level=min(
                 [node.settings.feature_level, *(p.versions.get(LEVEL, OLDEST) for p in peers)]
             ),
-            change=pool_status.pool_change_phase(cluster),
+            change=pool_status.current_rebalance_phase(cluster),
             awaited=engine.pools.awaited if engine else (),
-            move=pool_status.rebalance_progress(self._exchange.online_reports())
+            move=pool_status.describe_rebalance_progress(self._exchange.reports_of_online_nodes())
             if cluster and cluster.former_weights
             else None,
         )
@@ -241,21 +245,27 @@ class ClusterView:
 
     # ---- nodes ------------------------------------------------------------------------------------
     async def fetch_readiness(self, node: str, *, deadline: float) -> models.NodeReadiness:
-        return await self._request_readiness(node, ReadinessRequest(), deadline)
+        return await self._send_readiness_or_stop_request(node, ReadinessRequest(), deadline)
 
     async def stop_node(
         self, node: str, *, restart: bool, force: bool, deadline: float
     ) -> models.NodeReadiness:
-        return await self._request_readiness(node, StopNodeRequest(restart, force), deadline)
+        return await self._send_readiness_or_stop_request(
+            node, StopNodeRequest(restart, force), deadline
+        )
 
-    async def _request_readiness(
+    async def _send_readiness_or_stop_request(
         self, name: str, request: ReadinessRequest | StopNodeRequest, deadline: float
     ) -> models.NodeReadiness:
         if name == self._node.settings.node:
-            report = await safe_shutdown.handle_node_request(self._node, request, deadline=deadline)
+            report = await safe_shutdown.handle_readiness_or_stop_request(
+                self._node, request, deadline=deadline
+            )
         else:
             report = _readiness_decoder.decode(
-                await node_logs.call_node(self._node, self._exchange, name, request, deadline)
+                await node_logs.send_admin_request(
+                    self._node, self._exchange, name, request, deadline
+                )
             )
         return models.NodeReadiness(
             node=name,
@@ -272,7 +282,7 @@ class ClusterView:
             self._node, self._exchange, node, ReadLogRequest(after, level), deadline=deadline
         )
 
-    async def fetch_trace(
+    async def fetch_recent_requests(
         self, node: str, after: int | None, *, failed: bool, slow: bool, deadline: float
     ) -> models.RecentRequests:
         request = ReadTraceRequest(after, failed, slow)
@@ -285,7 +295,7 @@ class ClusterView:
             self._node, self._exchange, node, deadline=deadline
         )
 
-    async def fetch_history(
+    async def fetch_metrics_history(
         self, node: str, *, coarse: bool, deadline: float
     ) -> models.MetricsHistory:
         return await history_status.collect_metrics_history(
@@ -293,23 +303,23 @@ class ClusterView:
         )
 
     def list_alerts(self) -> models.Alerts:
-        self._exchange.mark_viewed()
-        online = self._exchange.online_reports()
+        self._exchange.record_status_viewed()
+        online = self._exchange.reports_of_online_nodes()
         silent = tuple(
-            models.MissingNode(node=name, reason=reason)
+            models.UnreportedNode(node=name, reason=reason)
             for name in self._node.settings.node_names
-            if (reason := self._not_reporting_reason(name, online))
+            if (reason := self._reason_alerts_are_unknown(name, online))
         )
         return alert_status.merge_alerts(online, silent)
 
-    def _not_reporting_reason(self, name: str, reports: Mapping[str, NodeReport]) -> str:
+    def _reason_alerts_are_unknown(self, name: str, reports: Mapping[str, NodeReport]) -> str:
         """Returns why a node's current alerts are unknown, or "" if they are known."""
         membership = self._node.membership
         if name == self._node.settings.node:
             return ""
         if name not in membership.online_peers():
             return "offline"
-        if membership.is_suspect(name):
+        if membership.is_suspect_or_offline(name):
             return "not responding"
         return "" if name in reports else "no status report yet"
 

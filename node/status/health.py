@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from node.observe.health import ClusterSnapshot, SetLayout
-from node.status.interfaces import StatusNode
+from node.status.interfaces import NodeStatusSource
 
 
-def build_health_snapshot(node: StatusNode) -> ClusterSnapshot:
+def build_health_snapshot(node: NodeStatusSource) -> ClusterSnapshot:
     engine, me = node.engine, node.settings.node
     members = node.settings.node_names if engine is None else engine.cluster.nodes
     names = members if me in members else (*members, me)
@@ -17,7 +17,7 @@ def build_health_snapshot(node: StatusNode) -> ClusterSnapshot:
         if peer in names and node.peers.is_connected(peer)
     )
     alive = frozenset((me, *linked))
-    differences = node.handshake.peer_mismatches()
+    differences = node.handshake.incompatible_peers()
     not_ready = ""
     if differences:
         peer, why = next(iter(differences.items()))

@@ -50,7 +50,7 @@ class CertificateStatus(Protocol):
     faults: dict[str, str]
 
 
-class StatusEngine(Protocol):
+class EngineStatusSource(Protocol):
     """The components that status reports read and that exist only after cluster bootstrap."""
 
     topology: Topology
@@ -80,7 +80,7 @@ class StatusEngine(Protocol):
     def count_ready_lock_servers(self) -> int: ...
 
 
-class StatusNode(Protocol):
+class NodeStatusSource(Protocol):
     """The components that status reports read and that exist from the start of the process."""
 
     settings: Settings
@@ -103,4 +103,4 @@ class StatusNode(Protocol):
     @property
     def certificate_monitor(self) -> CertificateStatus | None: ...
     @property
-    def engine(self) -> StatusEngine | None: ...
+    def engine(self) -> EngineStatusSource | None: ...

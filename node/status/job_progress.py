@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from node.admin_api import models
-from node.status.reports import NodeReport, RebuildReport, ScanReport
+from node.status.reports import NodeReport, RebuildReport, RedundancyScanReport
 
 
-def describe_redundancy_scan(node: str, reported: ScanReport) -> models.RedundancyScan:
+def describe_redundancy_scan(node: str, reported: RedundancyScanReport) -> models.RedundancyScan:
     """Returns the model of a node's redundancy scan. The expected keys and the time left are upper bounds."""
     total: dict[int, int] = {}
     for each in reported.sets:
@@ -25,36 +25,36 @@ def describe_redundancy_scan(node: str, reported: ScanReport) -> models.Redundan
         rate_per_s=rate,
         eta_s=left / rate if rate > 0 else None,
         objects=sum(each.objects for each in reported.sets),
-        by_shards=_sort_shard_counts(total),
+        by_shards=_format_shard_count_histogram(total),
         complete=all(each.every_drive for each in reported.sets),
         whole=bool(reported.sets) and all(each.whole for each in reported.sets),
         tombstones=sum(each.tombstones for each in reported.sets),
         finished_s=reported.finished_s or None,
         sets=tuple(
-            models.SetRedundancy(
+            models.ErasureSetRedundancy(
                 index=each.index,
                 n=each.n,
                 k=each.k,
                 objects=each.objects,
-                by_shards=_sort_shard_counts(each.by_shards),
+                by_shards=_format_shard_count_histogram(each.by_shards),
                 unreadable=each.unreadable,
                 tombstones=each.tombstones,
                 tombstones_short=each.tombstones_short,
                 complete=each.every_drive,
                 whole=each.whole,
                 silent=each.silent,
-                unasked=_sort_shard_counts(each.unasked),
+                unasked=_format_shard_count_histogram(each.unasked),
             )
             for each in reported.sets
         ),
     )
 
 
-def _sort_shard_counts(by_shards: Mapping[int, int]) -> dict[str, int]:
+def _format_shard_count_histogram(by_shards: Mapping[int, int]) -> dict[str, int]:
     return {str(shards): by_shards[shards] for shards in sorted(by_shards) if by_shards[shards]}
 
 
-def find_newest_scan(reported: Mapping[str, NodeReport]) -> models.RedundancyScan | None:
+def find_newest_redundancy_scan(reported: Mapping[str, NodeReport]) -> models.RedundancyScan | None:
     known = [
         describe_redundancy_scan(node, each.census)
         for node, each in reported.items()

@@ -10,11 +10,11 @@ import msgspec
 from node.admin_api import models
 from node.observe.metric_types import CALL_BOUNDS_S, REQUEST_BOUNDS_S
 from node.observe.metrics_history import HistoryPage, IntervalStats
-from node.observe.samples import quantile
+from node.observe.samples import histogram_quantile
 from node.quorum.fan_out import FanOut
 from node.rpc.methods import RpcMethod
-from node.status.interfaces import StatusNode
-from node.status.node_logs import check_node_name
+from node.status.interfaces import NodeStatusSource
+from node.status.node_logs import require_configured_node
 from node.status.reports import MetricsHistoryRequest, StatusExchange
 
 HISTORY_ASK_S = 1.5  # how long a chart waits for the other nodes
@@ -23,44 +23,51 @@ _page_decoder = msgspec.msgpack.Decoder(HistoryPage)
 
 
 async def collect_metrics_history(
-    node: StatusNode, exchange: StatusExchange, only: str, *, coarse: bool, deadline: float
+    node: NodeStatusSource,
+    exchange: StatusExchange,
+    only_node: str,
+    *,
+    coarse: bool,
+    deadline: float,
 ) -> models.MetricsHistory:
     """Returns the metrics of one node, or of all nodes. Does not wait for offline or unresponsive nodes."""
     me, request = node.settings.node, MetricsHistoryRequest(coarse)
-    if only:
-        check_node_name(node, only)
-    wanted = (only,) if only else tuple(dict.fromkeys((me, *node.settings.node_names)))
+    if only_node:
+        require_configured_node(node, only_node)
+    queried_nodes = (
+        (only_node,) if only_node else tuple(dict.fromkeys((me, *node.settings.node_names)))
+    )
     alive = node.membership.online_peers()
     payload = msgspec.msgpack.encode(request)
     until = min(deadline, node.clock.monotonic() + HISTORY_ASK_S)
     fan_out: FanOut[str, bytes] = FanOut()
-    for peer in wanted:
+    for peer in queried_nodes:
         if peer in alive:
             fan_out.add(peer, node.peers.call(peer, RpcMethod.ADMIN, payload, deadline=until))
-    await fan_out.wait_for_responsive(node.membership.is_quiet)
+    await fan_out.wait_for_responsive_nodes(node.membership.has_no_recent_traffic)
     pages = {peer: _page_decoder.decode(answer) for peer, answer in fan_out.results.items()}
-    if me in wanted:
-        pages[me] = exchange.read_history(request)
-    silent = tuple(
-        models.MissingNode(
-            node=name, reason=_missing_node_reason(name in alive, fan_out.errors.get(name))
+    if me in queried_nodes:
+        pages[me] = exchange.read_metrics_history(request)
+    missing_nodes = tuple(
+        models.UnreportedNode(
+            node=name, reason=_describe_why_node_is_missing(name in alive, fan_out.errors.get(name))
         )
-        for name in wanted
+        for name in queried_nodes
         if name not in pages
     )
-    return merge_histories(wanted, pages, silent, now_s=node.clock.now())
+    return merge_histories(queried_nodes, pages, missing_nodes, now_s=node.clock.now())
 
 
-def _missing_node_reason(alive: bool, error: BaseException | None) -> str:
+def _describe_why_node_is_missing(alive: bool, error: BaseException | None) -> str:
     if not alive:
         return "offline"
     return f"request failed: {error}" if error is not None else "not responding"
 
 
 def merge_histories(
-    wanted: Sequence[str],
+    queried_nodes: Sequence[str],
     pages: Mapping[str, HistoryPage],
-    silent: tuple[models.MissingNode, ...],
+    missing_nodes: tuple[models.UnreportedNode, ...],
     *,
     now_s: float,
 ) -> models.MetricsHistory:
@@ -75,8 +82,8 @@ def merge_histories(
     each = [rows.get(at_s, []) for at_s in times]
     return models.MetricsHistory(
         step_s=step_s,
-        nodes=tuple(wanted),
-        silent=silent,
+        nodes=tuple(queried_nodes),
+        silent=missing_nodes,
         at_s=tuple(times),
         heard=tuple(map(len, each)),
         requests_per_s=_compute_rates(each, "requests"),
@@ -90,9 +97,13 @@ def merge_histories(
     )
 
 
-def _compute_rates(rows: Iterable[list[IntervalStats]], what: str) -> tuple[float | None, ...]:
+def _compute_rates(
+    rows: Iterable[list[IntervalStats]], field_name: str
+) -> tuple[float | None, ...]:
     return tuple(
-        round(sum(getattr(step, what) / step.seconds for step in steps if step.seconds > 0), 3)
+        round(
+            sum(getattr(step, field_name) / step.seconds for step in steps if step.seconds > 0), 3
+        )
         if steps
         else None
         for steps in rows
@@ -100,12 +111,12 @@ def _compute_rates(rows: Iterable[list[IntervalStats]], what: str) -> tuple[floa
 
 
 def _compute_quantiles(
-    rows: Iterable[list[IntervalStats]], what: str, bounds: Sequence[float], part: float
+    rows: Iterable[list[IntervalStats]], field_name: str, bounds: Sequence[float], fraction: float
 ) -> tuple[float | None, ...]:
     found = []
     for steps in rows:
-        counts = map(sum, zip(*(getattr(step, what) for step in steps), strict=True))
+        counts = map(sum, zip(*(getattr(step, field_name) for step in steps), strict=True))
         cumulated = list(zip((*bounds, float("inf")), accumulate(counts), strict=False))
         seen = bool(cumulated) and cumulated[-1][1] > 0
-        found.append(round(quantile(cumulated, part), 6) if seen else None)
+        found.append(round(histogram_quantile(cumulated, fraction), 6) if seen else None)
     return tuple(found)

@@ -7,7 +7,7 @@ import msgspec
 from node.admin_api import models
 from node.errors import ClientError, Unavailable
 from node.status import support_bundle
-from node.status.interfaces import StatusNode
+from node.status.interfaces import NodeStatusSource
 from node.status.reports import (
     AdminRequest,
     LogPage,
@@ -24,7 +24,7 @@ _bundle_decoder = msgspec.msgpack.Decoder(SupportBundle)
 
 
 async def fetch_log(
-    node: StatusNode,
+    node: NodeStatusSource,
     exchange: StatusExchange,
     name: str,
     request: ReadLogRequest,
@@ -36,13 +36,15 @@ async def fetch_log(
     if name == node.settings.node:
         page = exchange.read_log(request)
     else:
-        page = _log_decoder.decode(await call_node(node, exchange, name, request, deadline))
+        page = _log_decoder.decode(
+            await send_admin_request(node, exchange, name, request, deadline)
+        )
     lines = tuple(map(models.LogLine.model_validate_json, page.lines))
     return models.RecentLogLines(node=name, lines=lines, next_after=page.next_after)
 
 
 async def fetch_request_trace(
-    node: StatusNode,
+    node: NodeStatusSource,
     exchange: StatusExchange,
     name: str,
     request: ReadTraceRequest,
@@ -52,9 +54,11 @@ async def fetch_request_trace(
     """Returns recent S3 requests of the node `name` (default: this one)."""
     name = name or node.settings.node
     if name == node.settings.node:
-        page = exchange.read_trace(request)
+        page = exchange.read_request_trace(request)
     else:
-        page = _trace_decoder.decode(await call_node(node, exchange, name, request, deadline))
+        page = _trace_decoder.decode(
+            await send_admin_request(node, exchange, name, request, deadline)
+        )
     requests = tuple(
         models.TracedRequest.model_validate(each, from_attributes=True) for each in page.requests
     )
@@ -62,29 +66,33 @@ async def fetch_request_trace(
 
 
 async def fetch_support_bundle(
-    node: StatusNode, exchange: StatusExchange, name: str, *, deadline: float
+    node: NodeStatusSource, exchange: StatusExchange, name: str, *, deadline: float
 ) -> models.SupportBundle:
     if name == node.settings.node:
         found = support_bundle.build_support_bundle(node)
     else:
         found = _bundle_decoder.decode(
-            await call_node(node, exchange, name, SupportBundleRequest(), deadline)
+            await send_admin_request(node, exchange, name, SupportBundleRequest(), deadline)
         )
     return models.SupportBundle(node=name, files=found.files)
 
 
-async def call_node(
-    node: StatusNode, exchange: StatusExchange, name: str, request: AdminRequest, deadline: float
+async def send_admin_request(
+    node: NodeStatusSource,
+    exchange: StatusExchange,
+    name: str,
+    request: AdminRequest,
+    deadline: float,
 ) -> bytes:
     """Returns the encoded response of the node `name`. Raises Unavailable, naming that node, if there is none."""
-    check_node_name(node, name)
+    require_configured_node(node, name)
     try:
-        return await exchange.send(name, request, deadline=deadline)
+        return await exchange.send_admin_request(name, request, deadline=deadline)
     except Unavailable as error:
         raise Unavailable(f"{name} is not responding: {error}") from error
 
 
-def check_node_name(node: StatusNode, name: str) -> None:
+def require_configured_node(node: NodeStatusSource, name: str) -> None:
     names = node.settings.node_names
     if name not in names:
         raise ClientError(f"there is no node {name}; the nodes are {', '.join(names)}")

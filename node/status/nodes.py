@@ -13,7 +13,7 @@ from node.cluster.membership import PeerStatus
 from node.config.volumes import sites_by_node
 from node.guard.breaker import BreakerState
 from node.quorum.erasure_sets import DRIVES_ONLINE, Cluster
-from node.status.interfaces import StatusNode
+from node.status.interfaces import NodeStatusSource
 from node.status.reports import DriveReport, NodeReport
 
 _BREAKERS: dict[BreakerState, models.BreakerName] = {
@@ -24,7 +24,7 @@ _BREAKERS: dict[BreakerState, models.BreakerName] = {
 
 
 def describe_nodes(
-    node: StatusNode, reports: Mapping[str, tuple[float, NodeReport]]
+    node: NodeStatusSource, reports: Mapping[str, tuple[float, NodeReport]]
 ) -> tuple[models.Node, ...]:
     """Returns the status of every node that is configured or is still a cluster member.
 
@@ -40,7 +40,7 @@ def describe_nodes(
 
 
 def _describe_node(
-    node: StatusNode, name: str, site: str, reports: tuple[float, NodeReport] | None
+    node: NodeStatusSource, name: str, site: str, reports: tuple[float, NodeReport] | None
 ) -> models.Node:
     node_report = reports[1] if reports else None
     slow = node.engine is not None and node.engine.cluster.latencies.is_slow(name)
@@ -53,7 +53,7 @@ def _describe_node(
             self=True,
             incarnation=node.incarnation,
             rtt_ms=0.0,
-            lag_ms=node.membership.lag_s * 1000,
+            lag_ms=node.membership.event_loop_lag_s * 1000,
             facts_age_s=0.0,
             drives=_describe_drives(node, name, node_report, alive=True),
         )
@@ -80,12 +80,15 @@ def _describe_node(
 
 
 def _describe_drives(
-    node: StatusNode, name: str, node_report: NodeReport | None, *, alive: bool
+    node: NodeStatusSource, name: str, node_report: NodeReport | None, *, alive: bool
 ) -> tuple[models.Drive, ...]:
     """Returns a node's drives in configured order. Their reported state is used only if the node is online."""
     sets = _set_index_by_drive(node, name)
     report = (
-        {drive.index: _refresh_drive_state(node, name, drive) for drive in node_report.drives}
+        {
+            drive.index: _update_drive_state_from_heartbeat(node, name, drive)
+            for drive in node_report.drives
+        }
         if node_report
         else {}
     )
@@ -97,16 +100,18 @@ def _describe_drives(
     )
 
 
-def _refresh_drive_state(node: StatusNode, name: str, drive: DriveReport) -> DriveReport:
+def _update_drive_state_from_heartbeat(
+    node: NodeStatusSource, name: str, drive: DriveReport
+) -> DriveReport:
     """Updates a peer's drive report, which may be seconds old, if heartbeats show that the drive has started."""
     if name == node.settings.node or drive.state != "starting":
         return drive
-    if node.membership.peer_value(name, DRIVES_ONLINE) >> drive.index & 1:
+    if node.membership.peer_heartbeat_value(name, DRIVES_ONLINE) >> drive.index & 1:
         return msgspec.structs.replace(drive, state="online", problem="")
     return drive
 
 
-def _suggest_drive_command(report: DriveReport) -> Literal["", "accept", "rebuild"]:
+def _suggest_drive_fix_command(report: DriveReport) -> Literal["", "accept", "rebuild"]:
     """Returns the `holdfast drive` subcommand that fixes the drive's problem, or "" if there is none."""
     if report.state == "unformatted":
         return "accept"
@@ -126,7 +131,7 @@ def _describe_drive(
 ) -> models.Drive:
     if report is None:
         return models.Drive(index=index, path=path, drive_id="", set=set_index, state="unknown")
-    remedy = _suggest_drive_command(report) if alive else ""
+    remedy = _suggest_drive_fix_command(report) if alive else ""
     return models.Drive(
         index=index,
         path=path,
@@ -145,7 +150,7 @@ def _describe_drive(
     )
 
 
-def _set_index_by_drive(node: StatusNode, name: str) -> dict[int, int]:
+def _set_index_by_drive(node: NodeStatusSource, name: str) -> dict[int, int]:
     if node.engine is None:
         return {}
     return {

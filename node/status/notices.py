@@ -7,19 +7,19 @@ from collections.abc import Iterable, Mapping
 from node.cluster.membership import PeerStatus
 from node.cluster.pools import LISTED
 from node.drives.startup_classification import find_node_replacements
-from node.status.interfaces import StatusNode
+from node.status.interfaces import NodeStatusSource
 
 
-def collect_notices(
-    node: StatusNode, not_ready: Iterable[str], *, replication: str, inventory: str
+def collect_operator_notices(
+    node: NodeStatusSource, not_ready: Iterable[str], *, replication: str, inventory: str
 ) -> tuple[str, ...]:
     """Returns one sentence per problem. The arguments are the reasons why the node or a job is blocked, if any."""
     faults = {} if node.certificate_monitor is None else node.certificate_monitor.faults
     found = [
         *not_ready,
         *faults.values(),
-        *_describe_link_failures(node, faults),
-        *_describe_volume_mismatches(node),
+        *_describe_peer_connection_failures(node, faults),
+        *_describe_volume_list_mismatches(node),
     ]
     found += node.bootstrap.waiting_for
     if node.bootstrap.cluster is not None:
@@ -39,7 +39,9 @@ def collect_notices(
     return tuple(dict.fromkeys(found))
 
 
-def _describe_link_failures(node: StatusNode, faults: Mapping[str, str]) -> list[str]:
+def _describe_peer_connection_failures(
+    node: NodeStatusSource, faults: Mapping[str, str]
+) -> list[str]:
     """Describes peer connection failures, except those that an offline node or a TLS fault already explains."""
     explained = node.peers.peers if node.settings.node in faults else faults
     return [
@@ -50,8 +52,8 @@ def _describe_link_failures(node: StatusNode, faults: Mapping[str, str]) -> list
     ]
 
 
-def _describe_volume_mismatches(node: StatusNode) -> list[str]:
-    mine = node.membership.local_value(LISTED)
+def _describe_volume_list_mismatches(node: NodeStatusSource) -> list[str]:
+    mine = node.membership.local_heartbeat_value(LISTED)
     return [
         f"{state.name} has different drives or sites in HOLDFAST_VOLUMES than this node: set "
         "the same value on every node, and restart them one at a time"

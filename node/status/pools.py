@@ -46,7 +46,7 @@ def describe_pools(
     return tuple(found)
 
 
-def pool_change_phase(cluster: DriveFormat | None) -> models.ChangeName:
+def current_rebalance_phase(cluster: DriveFormat | None) -> models.ChangeName:
     if cluster is None or not cluster.is_placement_changing:
         return ""
     return "moving" if cluster.former_weights else "starting"
@@ -72,7 +72,7 @@ def _sum_capacity(
     }
 
 
-def rebalance_progress(reports: Mapping[str, NodeReport]) -> models.RebalanceProgress:
+def describe_rebalance_progress(reports: Mapping[str, NodeReport]) -> models.RebalanceProgress:
     """Returns the combined rebalancing progress of the nodes, each of which moves the keys of its erasure sets."""
     every = [(node, each.move) for node, each in reports.items()]
     left, rate = sum(m.keys_left for _, m in every), sum(m.rate for _, m in every)

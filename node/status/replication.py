@@ -5,11 +5,11 @@ from __future__ import annotations
 from node.admin_api import models
 from node.errors import CodedError
 from node.model.replication import LATE, REPLICATION, parse_stored_rules
-from node.status.interfaces import StatusEngine
+from node.status.interfaces import EngineStatusSource
 
 
 async def fetch_replication_status(
-    engine: StatusEngine, bucket: str, problem: str, *, deadline: float
+    engine: EngineStatusSource, bucket: str, problem: str, *, deadline: float
 ) -> models.ReplicationStatus:
     """Returns the bucket's status. `problem` comes from the sending node. Raises if the bucket has no rules."""
     info = await engine.objects.head_bucket(bucket, deadline=deadline)

@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from node.drives.dispatcher import DriveState, LocalDrive
+from node.drives.dispatcher import DriveState, LocalDriveStatus
 from node.errors import ClientError, DriveFailed, Unavailable
 from node.limits import ADMIN_PAGE, BOOTSTRAP_TIMEOUT_S, STATUS_REPORT_IDLE_INTERVAL_S
 from node.object_jobs.lifecycle import LifecycleStatus
@@ -27,7 +27,7 @@ from node.quorum.fan_out import FanOut
 from node.repair.redundancy_scan import RedundancyScanner
 from node.rpc.methods import RpcMethod
 from node.status import safe_shutdown, support_bundle
-from node.status.interfaces import StatusNode
+from node.status.interfaces import NodeStatusSource
 from node.status.safe_shutdown import ReadinessRequest, StopNodeRequest
 from node.status.support_bundle import SupportBundleRequest
 
@@ -61,7 +61,7 @@ class RebuildReport(msgspec.Struct, array_like=True, frozen=True):
     problem: str = ""
 
 
-class SetScanReport(msgspec.Struct, array_like=True, frozen=True):
+class ErasureSetScanReport(msgspec.Struct, array_like=True, frozen=True):
     """The result for one erasure set in a node's last redundancy scan."""
 
     index: int
@@ -78,11 +78,11 @@ class SetScanReport(msgspec.Struct, array_like=True, frozen=True):
     unasked: dict[int, int] = {}
 
 
-class ScanReport(msgspec.Struct, array_like=True, frozen=True):
+class RedundancyScanReport(msgspec.Struct, array_like=True, frozen=True):
     """A node's last and current redundancy scans. `finished_s` is 0 if none has ended, `seconds` < 0 if none runs."""
 
     finished_s: float = 0.0
-    sets: tuple[SetScanReport, ...] = ()
+    sets: tuple[ErasureSetScanReport, ...] = ()
     keys: int = 0
     expected: int = 0
     seconds: float = -1.0
@@ -121,7 +121,7 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     repaired: int = 0
     paused: bool = False
     fills: tuple[RebuildReport, ...] = ()
-    census: ScanReport = ScanReport()
+    census: RedundancyScanReport = RedundancyScanReport()
     undecided_oldest_s: float = 0.0
     move: RebalanceReport = RebalanceReport()
     lifecycle: LifecycleReport = LifecycleReport()
@@ -207,7 +207,7 @@ _request_decoder = msgspec.msgpack.Decoder(AdminRequest)
 class StatusExchange:
     """Builds this node's status report and caches those of its peers, with their monotonic arrival times."""
 
-    def __init__(self, node: StatusNode) -> None:
+    def __init__(self, node: NodeStatusSource) -> None:
         self._node = node
         self.cached: dict[str, tuple[float, NodeReport]] = {}
         self._repaired: list[tuple[float, int]] = []  # samples for the rate
@@ -222,7 +222,9 @@ class StatusExchange:
         self._polled_at = node.clock.monotonic()
         await self._collect_reports(RpcMethod.INFO, b"", deadline)
         now = node.clock.monotonic()
-        self._repaired.append((now, sum(f.repaired for f in self.online_reports().values())))
+        self._repaired.append(
+            (now, sum(f.repaired for f in self.reports_of_online_nodes().values()))
+        )
         del self._repaired[:-30]
 
     def is_poll_due(self) -> bool:
@@ -232,7 +234,7 @@ class StatusExchange:
             or now - self._polled_at >= STATUS_REPORT_IDLE_INTERVAL_S
         ):
             return True
-        reported = self.online_reports()
+        reported = self.reports_of_online_nodes()
         return len(reported) <= len(self._node.membership.online_peers()) or any(
             f.queue or f.undecided or f.fills or f.move.moved for f in reported.values()
         )
@@ -248,14 +250,14 @@ class StatusExchange:
         if isinstance(admin_request, ReadLogRequest):
             return _encode(self.read_log(admin_request))
         if isinstance(admin_request, ReadTraceRequest):
-            return _encode(self.read_trace(admin_request))
+            return _encode(self.read_request_trace(admin_request))
         if isinstance(admin_request, SupportBundleRequest):
             return _encode(support_bundle.build_support_bundle(self._node))
         if isinstance(admin_request, MetricsHistoryRequest):
-            return _encode(self.read_history(admin_request))
+            return _encode(self.read_metrics_history(admin_request))
         if isinstance(admin_request, ReadinessRequest | StopNodeRequest):
             return _encode(
-                await safe_shutdown.handle_node_request(
+                await safe_shutdown.handle_readiness_or_stop_request(
                     self._node, admin_request, deadline=context.deadline
                 )
             )
@@ -263,18 +265,18 @@ class StatusExchange:
         if engine is None:
             raise Unavailable("the node is waiting for its cluster")
         if isinstance(admin_request, PauseRepairRequest):
-            engine.pause.set_paused(admin_request.paused)
+            engine.pause.set_cached_value(admin_request.paused)
         elif isinstance(admin_request, StartScrubRequest):
             engine.scrubber.request_scrub()
         else:
-            await self.accept_drive(admin_request.path, rebuild=admin_request.rebuild)
+            await self.put_drive_into_service(admin_request.path, rebuild=admin_request.rebuild)
         return _encode(self.build_local_report())
 
     # ---- recent log lines and requests ------------------------------------------------------------
     def read_log(self, admin_request: ReadLogRequest) -> LogPage:
         """Returns this node's recent log lines. They are also available during cluster bootstrap."""
         lowest = LEVELS.get(admin_request.level, 0)
-        first = self._cursor_base()
+        first = self._initial_page_cursor()
 
         def wanted(line: bytes) -> bool:
             return LEVELS.get(_level_decoder.decode(line).level, lowest) >= lowest
@@ -283,8 +285,8 @@ class StatusExchange:
         lines, at = recent.read_page(after, wanted, ADMIN_PAGE)
         return LogPage(lines, first + at)
 
-    def read_trace(self, admin_request: ReadTraceRequest) -> TracePage:
-        first = self._cursor_base()
+    def read_request_trace(self, admin_request: ReadTraceRequest) -> TracePage:
+        first = self._initial_page_cursor()
         every = not (admin_request.failed or admin_request.slow)
 
         def wanted(request: TracedRequest) -> bool:
@@ -298,15 +300,15 @@ class StatusExchange:
         requests, at = self._node.trace.read_page(after, wanted, ADMIN_PAGE)
         return TracePage(requests, first + at)
 
-    def read_history(self, admin_request: MetricsHistoryRequest) -> HistoryPage:
+    def read_metrics_history(self, admin_request: MetricsHistoryRequest) -> HistoryPage:
         return self._node.history.get_page(coarse=admin_request.coarse)
 
-    def _cursor_base(self) -> int:
+    def _initial_page_cursor(self) -> int:
         """Returns the first cursor value. It grows with each start, so that a reader can follow across restarts."""
         return self._node.incarnation * 1000
 
     # ---- this node's report -------------------------------------------------------------------------
-    def _build_drive_report(self, drive: LocalDrive) -> DriveReport:
+    def _build_drive_report(self, drive: LocalDriveStatus) -> DriveReport:
         usage = drive.usage
         engine = self._node.engine
         stuck = engine.rollback_recovery.stuck.get(drive.path, "") if engine else ""
@@ -361,7 +363,7 @@ class StatusExchange:
                 )
                 for progress in engine.rebuilder.rebuilds.values()
             ),
-            build_scan_report(engine.redundancy_scanner, now),
+            build_redundancy_scan_report(engine.redundancy_scanner, now),
             resolver.oldest_s,
             RebalanceReport(
                 moving.moved, moving.moved_bytes, moving.keys_left, moving.rate, moving.problem
@@ -375,21 +377,28 @@ class StatusExchange:
         )
 
     def is_any_drive_rebuilding(self) -> bool:
-        if self._node.gate.rebuilding_mask():
+        if self._node.gate.rebuilding_drives_bitmask():
             return True
         alive = self._node.membership.online_peers()
         return any(reported.fills for peer, (_, reported) in self.cached.items() if peer in alive)
 
-    async def send(self, peer: str, admin_request: AdminRequest, *, deadline: float) -> bytes:
+    async def send_admin_request(
+        self, peer: str, admin_request: AdminRequest, *, deadline: float
+    ) -> bytes:
         """Sends a request to one peer and returns the encoded response, or raises the peer's error."""
         return await self._node.peers.call(
             peer, RpcMethod.ADMIN, _encode(admin_request), deadline=deadline
         )
 
-    async def broadcast(self, admin_request: AdminRequest, *, deadline: float) -> None:
+    async def broadcast_admin_request(
+        self, admin_request: AdminRequest, *, deadline: float
+    ) -> None:
         """Sends a request to every online peer and caches their reports, without waiting for unresponsive peers."""
         await self._collect_reports(
-            RpcMethod.ADMIN, _encode(admin_request), deadline, self._node.membership.is_quiet
+            RpcMethod.ADMIN,
+            _encode(admin_request),
+            deadline,
+            self._node.membership.has_no_recent_traffic,
         )
 
     async def _collect_reports(
@@ -404,21 +413,21 @@ class StatusExchange:
         fan_out: FanOut[str, bytes] = FanOut()
         for peer in node.membership.online_peers():
             fan_out.add(peer, node.peers.call(peer, method, payload, deadline=deadline))
-        await fan_out.wait_for_responsive(silent)
+        await fan_out.wait_for_responsive_nodes(silent)
         now = node.clock.monotonic()
         for peer, answer in fan_out.results.items():
             self.cached[peer] = (now, _report_decoder.decode(answer))
 
-    def mark_viewed(self) -> None:
+    def record_status_viewed(self) -> None:
         """Records that a user is viewing the status, which makes polling more frequent for a while."""
         self._viewed_at = self._node.clock.monotonic()
 
-    def online_reports(self) -> dict[str, NodeReport]:
+    def reports_of_online_nodes(self) -> dict[str, NodeReport]:
         alive = self._node.membership.online_peers()
         cached = {peer: reported for peer, (_, reported) in self.cached.items() if peer in alive}
         return {self._node.settings.node: self.build_local_report(), **cached}
 
-    def median_peer_time(self) -> float:
+    def median_peer_wall_clock(self) -> float:
         """Returns the median wall-clock time of the peers, or this node's time if none has reported one."""
         now, alive = self._node.clock.monotonic(), self._node.membership.online_peers()
         clocks = [
@@ -428,15 +437,15 @@ class StatusExchange:
         ]
         return statistics.median(clocks) if clocks else self._node.clock.now()
 
-    def repair_rate(self, repaired: int) -> float:
+    def repairs_per_second(self, repaired: int) -> float:
         if not self._repaired:
             return 0.0
         began, before = self._repaired[0]
         seconds = self._node.clock.monotonic() - began
         return max(repaired - before, 0) / seconds if seconds > 0 else 0.0
 
-    async def accept_drive(self, path: str, *, rebuild: bool) -> None:
-        paths = self._node.settings.local_paths
+    async def put_drive_into_service(self, path: str, *, rebuild: bool) -> None:
+        paths = self._node.settings.local_drive_paths
         if path not in paths:
             raise ClientError(f"this node has no drive {path}; its drives are {', '.join(paths)}")
         index = paths.index(path)
@@ -444,16 +453,16 @@ class StatusExchange:
             node = self._node
             deadline = node.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
             try:
-                await node.gate.request_by_index(
+                await node.gate.request_by_drive_index(
                     index, drive_ops.RetireContents(), deadline=deadline
                 )
             except DriveFailed as error:
                 raise ClientError(f"{path} cannot be rebuilt: {error}") from error
-        elif await self._accept_rolled_back(index):
+        elif await self._accept_rolled_back_drive(index):
             return
-        await self._node.bootstrap.accept_drive(index)
+        await self._node.bootstrap.accept_empty_drive(index)
 
-    async def _accept_rolled_back(self, index: int) -> bool:
+    async def _accept_rolled_back_drive(self, index: int) -> bool:
         """Accepts a rolled-back drive with its current contents. Returns False if the drive is not rolled back."""
         node = self._node
         drive = node.gate.local_drives()[index]
@@ -462,24 +471,24 @@ class StatusExchange:
         known = node.engine.rollback_check.drive_watermarks(drive.drive_id)
         deadline = node.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
         try:
-            await node.gate.request_by_index(
+            await node.gate.request_by_drive_index(
                 index, drive_ops.AcceptRollback(known), deadline=deadline
             )
         except DriveFailed as error:
             raise ClientError(
                 f"{drive.path} cannot be accepted with its current contents: {error}"
             ) from error
-        node.gate.check_now(drive.drive_id)
+        node.gate.check_health_now(drive.drive_id)
         return True
 
 
-def build_scan_report(scanner: RedundancyScanner, now: float) -> ScanReport:
+def build_redundancy_scan_report(scanner: RedundancyScanner, now: float) -> RedundancyScanReport:
     """Returns the report of this node's redundancy scan. `now` is monotonic time."""
     last, progress = scanner.last, scanner.progress
-    sets: tuple[SetScanReport, ...] = ()
+    sets: tuple[ErasureSetScanReport, ...] = ()
     if last is not None:
         sets = tuple(
-            SetScanReport(
+            ErasureSetScanReport(
                 each.index,
                 each.n,
                 each.k,
@@ -497,10 +506,10 @@ def build_scan_report(scanner: RedundancyScanner, now: float) -> ScanReport:
         )
     finished_s = last.finished_s if last is not None else 0.0
     if progress is None:
-        return ScanReport(
+        return RedundancyScanReport(
             finished_s, sets, seconds=0.0 if scanner.is_running else -1.0, problem=scanner.problem
         )
-    return ScanReport(
+    return RedundancyScanReport(
         finished_s, sets, progress.keys, progress.expected, now - progress.began, scanner.problem
     )
 

@@ -15,7 +15,7 @@ from node.errors import CodedError
 from node.limits import HANDSHAKE_REQUEST_TIMEOUT_S
 from node.quorum.fan_out import FanOut
 from node.rpc.methods import RpcMethod
-from node.status.interfaces import StatusEngine, StatusNode
+from node.status.interfaces import EngineStatusSource, NodeStatusSource
 
 NEEDED = "NodeNeeded"
 _LOCK = "cluster/departure"
@@ -44,8 +44,8 @@ _READINESS_REQUEST = msgspec.msgpack.encode(ReadinessRequest())
 _readiness_decoder = msgspec.msgpack.Decoder(NodeReadiness)
 
 
-async def handle_node_request(
-    node: StatusNode, request: ReadinessRequest | StopNodeRequest, *, deadline: float
+async def handle_readiness_or_stop_request(
+    node: NodeStatusSource, request: ReadinessRequest | StopNodeRequest, *, deadline: float
 ) -> NodeReadiness:
     """Handles a request for this node, idempotently. Raises CodedError if the cluster needs the node."""
     if isinstance(request, StopNodeRequest):
@@ -58,7 +58,7 @@ async def handle_node_request(
     return NodeReadiness(node.incarnation, tuple(details["reasons"]), node.shutdown.is_requested)
 
 
-def _shut_down(node: StatusNode, request: StopNodeRequest) -> None:
+def _shut_down(node: NodeStatusSource, request: StopNodeRequest) -> None:
     node.shutdown.request(restart=request.restart)
     node.log.warning(
         "node shutdown requested by operator", restart=node.shutdown.restart, force=request.force
@@ -66,14 +66,14 @@ def _shut_down(node: StatusNode, request: StopNodeRequest) -> None:
 
 
 async def _shut_down_if_safe(
-    node: StatusNode, engine: StatusEngine, request: StopNodeRequest, deadline: float
+    node: NodeStatusSource, engine: EngineStatusSource, request: StopNodeRequest, deadline: float
 ) -> None:
     try:
         async with await engine.lock_service.acquire(
             (_LOCK,), LockMode.WRITE, deadline, lock_class="config"
         ) as held:
-            reasons = await _find_unstable_peers(node, deadline)
-            reasons += node.health.check_cluster(maintenance=True)[1]["reasons"]
+            reasons = await _describe_unavailable_peers(node, deadline)
+            reasons += node.health.check_cluster_write_quorum(maintenance=True)[1]["reasons"]
             if reasons:
                 me = node.settings.node
                 raise CodedError(NEEDED, f"{me} cannot be stopped safely: {'; '.join(reasons)}")
@@ -83,7 +83,7 @@ async def _shut_down_if_safe(
         raise CodedError(NEEDED, f"the cluster is not writable ({error})") from error
 
 
-async def _find_unstable_peers(node: StatusNode, deadline: float) -> list[str]:
+async def _describe_unavailable_peers(node: NodeStatusSource, deadline: float) -> list[str]:
     """Describes the peers that look online but are stopping, unresponsive or newly restarted."""
     membership = node.membership
     alive = membership.online_peers()
@@ -93,7 +93,7 @@ async def _find_unstable_peers(node: StatusNode, deadline: float) -> list[str]:
         fan_out.add(
             peer, node.peers.call(peer, RpcMethod.ADMIN, _READINESS_REQUEST, deadline=until)
         )
-    await fan_out.wait_for_responsive(membership.is_quiet)
+    await fan_out.wait_for_responsive_nodes(membership.has_no_recent_traffic)
     found = []
     for peer in alive:
         if peer in fan_out.results:

@@ -21,7 +21,7 @@ from node.config.options import Secret
 from node.config.settings import Settings
 from node.limits import RECENT_LOG_LINES
 from node.observe.log import HIDDEN, recent
-from node.status.interfaces import StatusNode
+from node.status.interfaces import NodeStatusSource
 
 _SHORTEST = 6  # shorter URL parts are not secret and would match ordinary text
 
@@ -36,16 +36,16 @@ class SupportBundle(msgspec.Struct, array_like=True, frozen=True):
     files: dict[str, str]
 
 
-def build_support_bundle(node: StatusNode) -> SupportBundle:
+def build_support_bundle(node: NodeStatusSource) -> SupportBundle:
     """Returns this node's support bundle. It is also available during cluster bootstrap."""
     lines, _ = recent.read_page(None, lambda _line: True, RECENT_LOG_LINES)
     requests, _ = node.trace.read_page(None, lambda _request: True, RECENT_LOG_LINES)
     health = {
         "live": node.health.check_live(),
-        "ready": node.health.check_ready(),
+        "ready": node.health.check_read_ready(),
         "ready/write": node.health.check_write_ready(),
-        "cluster": node.health.check_cluster(maintenance=False),
-        "cluster?maintenance=true": node.health.check_cluster(maintenance=True),
+        "cluster": node.health.check_cluster_write_quorum(maintenance=False),
+        "cluster?maintenance=true": node.health.check_cluster_write_quorum(maintenance=True),
     }
     files = {
         "config.json": _format_json(
@@ -62,9 +62,9 @@ def build_support_bundle(node: StatusNode) -> SupportBundle:
         "trace.jsonl": "".join(
             f"{json.dumps(msgspec.structs.asdict(each))}\n" for each in requests
         ),
-        "machine.json": _format_json(_collect_system_info(node.settings.local_paths)),
+        "machine.json": _format_json(_collect_system_info(node.settings.local_drive_paths)),
     }
-    secrets = sorted(_encoded_secrets(node.settings), key=len, reverse=True)
+    secrets = sorted(_secrets_in_all_encodings(node.settings), key=len, reverse=True)
     return SupportBundle({name: _redact_secrets(secrets, text) for name, text in files.items()})
 
 
@@ -79,7 +79,7 @@ def _redact_secrets(secrets: list[str], text: str) -> str:
     return text
 
 
-def _encoded_secrets(settings: Settings) -> set[str]:
+def _secrets_in_all_encodings(settings: Settings) -> set[str]:
     """Returns every configured secret in plain, JSON-escaped and URL-encoded form."""
     found = set()
     for secret in _find_secrets([getattr(settings, name) for name in settings.__slots__]):
@@ -106,15 +106,15 @@ def _find_secrets(value: Any) -> Iterator[str]:
 
 # ---- system information ------------------------------------------------------------------------------
 def _collect_system_info(drives: tuple[str, ...]) -> dict[str, Any]:
-    mounts = _read_or_empty("/proc/self/mountinfo").splitlines()
+    mounts = _read_file_or_empty("/proc/self/mountinfo").splitlines()
     return {
         "holdfast": version("holdfast"),
         "python": platform.python_version(),
         "system": " ".join(os.uname()),
         "processors": len(os.sched_getaffinity(0)),
-        "load": _read_or_empty("/proc/loadavg").strip(),
-        "memory": _read_or_empty("/proc/meminfo").splitlines()[:5],
-        "limits": _read_or_empty("/proc/self/limits").splitlines(),
+        "load": _read_file_or_empty("/proc/loadavg").strip(),
+        "memory": _read_file_or_empty("/proc/meminfo").splitlines()[:5],
+        "limits": _read_file_or_empty("/proc/self/limits").splitlines(),
         "drives": {path: _find_mount(path, mounts) for path in drives},
         "packages": {each.name: each.version for each in distributions()},
     }
@@ -129,7 +129,7 @@ def _find_mount(path: str, mounts: list[str]) -> str:
     return max(above, key=lambda line: len(line.split()[4]), default="")
 
 
-def _read_or_empty(path: str) -> str:
+def _read_file_or_empty(path: str) -> str:
     try:
         return Path(path).read_text(errors="replace")
     except OSError:  # some containers hide it

@@ -9,10 +9,10 @@ from node.config import feature_levels
 from node.errors import ClientError, VaultUnavailable
 from node.model.encryption import VAULT_PREFIX
 from node.object_jobs.rewrap import DataKeyRewrapper, RewrapCursor
-from node.status.interfaces import StatusEngine
+from node.status.interfaces import EngineStatusSource
 
 
-async def list_vault_keys(engine: StatusEngine) -> models.VaultKeys:
+async def list_vault_keys(engine: EngineStatusSource) -> models.VaultKeys:
     if engine.vault_keys is None:
         return models.VaultKeys()
     try:
@@ -21,22 +21,26 @@ async def list_vault_keys(engine: StatusEngine) -> models.VaultKeys:
         return models.VaultKeys(configured=True, problem=str(error))
 
 
-async def scan_key_versions(
-    engine: StatusEngine, wanted: models.KeyScanRequest, *, rewrap: bool, deadline: float
+async def scan_master_key_usage(
+    engine: EngineStatusSource,
+    scan_request: models.KeyScanRequest,
+    *,
+    rewrap: bool,
+    deadline: float,
 ) -> models.KeyScanResult:
-    if not wanted.name.startswith(VAULT_PREFIX):
+    if not scan_request.name.startswith(VAULT_PREFIX):
         raise ClientError(
             f"specify a Vault key as {VAULT_PREFIX}NAME; built-in master keys keep all their versions"
         )
     if engine.vault_keys is None:
         raise ClientError("HOLDFAST_VAULT is not set on this node")
     rewrapper = DataKeyRewrapper(engine.objects, engine.vault_keys)
-    after = None if wanted.after is None else RewrapCursor(**wanted.after.model_dump())
-    step = await rewrapper.run_batch(wanted.name, after, rewrap=rewrap, deadline=deadline)
+    after = None if scan_request.after is None else RewrapCursor(**scan_request.after.model_dump())
+    step = await rewrapper.run_batch(scan_request.name, after, rewrap=rewrap, deadline=deadline)
     return models.KeyScanResult(
         newest_version=step.newest_version,
         in_use=step.in_use,
-        older_nodes=not engine.cluster.supports_level(feature_levels.VAULT_CONFIRMS),
+        older_nodes=not engine.cluster.supports_feature_level(feature_levels.VAULT_CONFIRMS),
         rewrapped=step.rewrapped,
         failures=tuple(
             models.KeyScanFailure(**asdict(at), reason=why) for at, why in step.failures

@@ -12,7 +12,7 @@ together form one atomic batch, and a write is acknowledged only after the sync 
 - ack_record, sync_failure_recovery: detection of lost writes after a failed sync
 - message_reader, worker_handoff, errors: socket framing and errors
 
-A PUT goes through DriveServer.handle_batch, DriveStore.run_catalog_op, KeyOps.commit and DriveStore.end_batch. A large
-object's shard file is written first, through DriveStore.start_file_op and ShardFiles. node.runtime.drive_process is the
-entry point.
+A PUT goes through DriveServer.handle_batch, DriveStore.run_catalog_op, KeyOps.commit and
+DriveStore.write_batch_and_route_replies. A large object's shard file is written first, through DriveStore.start_file_op
+and ShardFiles. node.runtime.drive_process is the entry point.
 """

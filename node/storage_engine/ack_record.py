@@ -38,20 +38,20 @@ class AckRecord:
             _DRIVE.pack_into(self._memory, 0, drive_id)
 
     @property
-    def synced_sequence(self) -> int:
+    def synced_sequence_number(self) -> int:
         return int(_NUMBER.unpack_from(self._memory, _DURABLE_AT)[0])
 
-    def record_sync(self, number: int) -> None:
+    def record_catalog_sync(self, number: int) -> None:
         with self._lock:
             if number > _NUMBER.unpack_from(self._memory, _DURABLE_AT)[0]:
                 _NUMBER.pack_into(self._memory, _DURABLE_AT, number)
 
     @property
-    def is_rollback_checked(self) -> bool:
+    def has_passed_rollback_check(self) -> bool:
         """Returns whether the drive has passed the rollback check since the node started."""
         return bool(self._memory[_CHECKED_AT])
 
-    def mark_rollback_checked(self) -> None:
+    def mark_rollback_check_passed(self) -> None:
         self._memory[_CHECKED_AT] = 1
 
     def record_file_sync(self, data_id: bytes) -> None:
@@ -79,7 +79,7 @@ class AckRecord:
     def clear_sync_failure(self) -> None:
         _TIME.pack_into(self._memory, _DOUBTED_AT, 0.0)
 
-    def files_to_verify(self, before_s: float) -> list[bytes]:
+    def files_synced_near_failure(self, before_s: float) -> list[bytes]:
         """Returns the files completed from `before_s` before the failure onward."""
         since = self._sync_failed_at - before_s
         count = min(_NUMBER.unpack_from(self._memory, _COUNT_AT)[0], _FILES)

@@ -20,9 +20,9 @@ class DriveError(Exception):
         return Failed(str(self.fault), self.detail)
 
 
-def from_os_error(error: OSError, doing: str, *, writing: bool) -> DriveError:
+def from_os_error(error: OSError, action: str, *, writing: bool) -> DriveError:
     """Converts an OSError. A read error affects only one file, but a write error condemns the drive."""
-    detail = f"{doing}: {error.strerror or error}"
+    detail = f"{action}: {error.strerror or error}"
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         return DriveError(DriveFault.NO_SPACE, detail)
     if error.errno == errno.ENOENT:

@@ -69,10 +69,10 @@ def check_format_version(data: bytes) -> None:
         )
 
 
-def retire_contents(path: str) -> None:
+def move_drive_data_aside(path: str) -> None:
     """Moves all Holdfast data into RETIRED, leaving an empty drive. Safe to repeat after a crash."""
     aside = os.path.join(path, RETIRED)
-    quarantine_retired(path, math.inf)
+    quarantine_old_data(path, math.inf)
     try:
         if os.path.exists(os.path.join(aside, FORMAT_NAME)):
             raise DriveError(
@@ -100,7 +100,7 @@ def is_rebuild_interrupted(path: str) -> bool:
     )
 
 
-def mark_retired_obsolete(path: str) -> None:
+def mark_old_data_obsolete(path: str) -> None:
     with contextlib.suppress(OSError):  # there is none, or the operator is deleting it
         os.close(
             os.open(
@@ -109,7 +109,7 @@ def mark_retired_obsolete(path: str) -> None:
         )
 
 
-def quarantine_retired(path: str, before_s: float) -> None:
+def quarantine_old_data(path: str, before_s: float) -> None:
     """Moves retired data that became obsolete before `before_s` to quarantine, which is purged after a day."""
     aside = os.path.join(path, RETIRED)
     with contextlib.suppress(OSError):  # there is none, or it is still needed
@@ -117,7 +117,7 @@ def quarantine_retired(path: str, before_s: float) -> None:
             os.rename(aside, os.path.join(path, QUARANTINE, f"{RETIRED}-{int(1000 * time.time())}"))
 
 
-def is_bootstrapped(data: bytes) -> bool:
+def is_cluster_bootstrapped(data: bytes) -> bool:
     """Returns whether the cluster's bootstrap has finished, in which case an empty drive needs a rebuild."""
     try:
         return msgspec.json.decode(data, type=_FormatHeader).state == "formed"
@@ -194,7 +194,7 @@ def shard_file_path(path: str, data_id: bytes) -> str:
     return f"{path}/{SHARDS}/{name[:2]}/{name}"
 
 
-def make_directories(path: str) -> None:
+def create_shard_directories(path: str) -> None:
     """Creates shards/00 to shards/ff and the quarantine directory, durably."""
     try:
         shards = os.path.join(path, SHARDS)

@@ -72,27 +72,27 @@ class MultiWorkerServer(DriveServer):
         self._unfinished = defaultdict[int, set[bytes]](set)  # open shard files, by caller
 
     def run(self) -> None:
-        self.try_open()
-        with selectors.DefaultSelector() as waiting:
-            waiting.register(self._node.connection, selectors.EVENT_READ, self._node)
-            waiting.register(self._handoff, selectors.EVENT_READ)
+        self.try_open_drive()
+        with selectors.DefaultSelector() as selector:
+            selector.register(self._node.connection, selectors.EVENT_READ, self._node)
+            selector.register(self._handoff, selectors.EVENT_READ)
             while 0 in self._callers:
-                for key, _ in waiting.select():
+                for key, _ in selector.select():
                     if key.data is None:
-                        self._accept_worker(waiting)
+                        self._accept_worker(selector)
                     elif not self._receive_frames(key.data):
-                        waiting.unregister(key.data.connection)
+                        selector.unregister(key.data.connection)
                         self._disconnect(key.data)
         self.close()
 
-    def _accept_worker(self, waiting: selectors.BaseSelector) -> None:
+    def _accept_worker(self, selector: selectors.BaseSelector) -> None:
         try:
             data, descriptors, _, _ = socket.recv_fds(self._handoff, HANDOFF_MESSAGE.size, 2)
         except OSError:
             return
         if len(data) != HANDOFF_MESSAGE.size or len(descriptors) != 2:
             if not data:  # the main process has exited
-                waiting.unregister(self._handoff)
+                selector.unregister(self._handoff)
             return
         number, arena_bytes = HANDOFF_MESSAGE.unpack(data)
         caller = _ClientConnection(number, socket.socket(fileno=descriptors[0]))
@@ -102,7 +102,7 @@ class MultiWorkerServer(DriveServer):
         self._arenas[number] = memoryview(mmap.mmap(descriptors[1], arena_bytes))
         os.close(descriptors[1])
         self._callers[number] = caller
-        waiting.register(caller.connection, selectors.EVENT_READ, caller)
+        selector.register(caller.connection, selectors.EVENT_READ, caller)
 
     def _receive_frames(self, caller: _ClientConnection) -> bool:
         """Handles a caller's frames. Returns False if it has disconnected."""
@@ -110,7 +110,7 @@ class MultiWorkerServer(DriveServer):
             frames = caller.inbox.receive()
         except (OSError, EOFError):
             return False
-        self.handle_batch(self._tag_frames(caller.number, frames))
+        self.handle_batch(self._tag_frames_with_caller(caller.number, frames))
         return True
 
     def _disconnect(self, caller: _ClientConnection) -> None:
@@ -123,16 +123,16 @@ class MultiWorkerServer(DriveServer):
                 self.store.files.discard_staged(data_id, lambda _: None)
 
     # ---- multiplexing callers ----
-    def _tag_frames(self, caller: int, frames: list[Message]) -> Iterator[Message]:
+    def _tag_frames_with_caller(self, caller: int, frames: list[Message]) -> Iterator[Message]:
         """Tags a caller's frames with its number, and holds back duplicate checks."""
         for call, frame in frames:
             call_id = caller << _CALL_BITS | call
             tag = frame[DRIVE_ID_BYTES + 1] if len(frame) > DRIVE_ID_BYTES + 1 else None
             if tag == _CHECK:
                 with self._checking:
-                    waiting = self._checks.setdefault(frame[:DRIVE_ID_BYTES].tobytes(), [])
-                    waiting.append(call_id)
-                    if len(waiting) > 1:
+                    selector = self._checks.setdefault(frame[:DRIVE_ID_BYTES].tobytes(), [])
+                    selector.append(call_id)
+                    if len(selector) > 1:
                         continue
             elif caller and tag in _STAGES:
                 self._track_staged_file(caller, frame[DRIVE_ID_BYTES:])
@@ -149,7 +149,7 @@ class MultiWorkerServer(DriveServer):
         elif isinstance(op, drive_ops.StageSync | drive_ops.StageDrop):
             self._unfinished[caller].discard(op.data_id)
 
-    def _copy_check_replies(self, replies: Sequence[EncodedReply]) -> list[EncodedReply]:
+    def _fan_out_health_check_replies(self, replies: Sequence[EncodedReply]) -> list[EncodedReply]:
         found: list[EncodedReply] = []
         with self._checking:
             for drive_id, (first, *others) in list(self._checks.items()):
@@ -162,7 +162,7 @@ class MultiWorkerServer(DriveServer):
     def _send_replies(self, replies: Sequence[EncodedReply]) -> None:
         by_caller: defaultdict[int, list[EncodedReply]] = defaultdict(list)
         for call, reply in (
-            (*replies, *self._copy_check_replies(replies)) if self._checks else replies
+            (*replies, *self._fan_out_health_check_replies(replies)) if self._checks else replies
         ):
             by_caller[call >> _CALL_BITS].append((call & _CALL, reply))
         for number, mine in by_caller.items():
@@ -180,7 +180,7 @@ class MultiWorkerServer(DriveServer):
                     caller.connection.shutdown(socket.SHUT_RDWR)
                     raise
 
-    def try_open(self, *, fresh: bool = False) -> None:
-        super().try_open(fresh=fresh)
+    def try_open_drive(self, *, fresh: bool = False) -> None:
+        super().try_open_drive(fresh=fresh)
         if self.store is not None:
             self.store.files.arenas = self._arenas

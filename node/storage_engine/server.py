@@ -24,7 +24,7 @@ from node.storage_engine import layout
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.catalog.wal_flusher import EncodedReply
-from node.storage_engine.catalog.watermarks import accept_rollback
+from node.storage_engine.catalog.watermarks import accept_lost_writes
 from node.storage_engine.errors import DriveError
 from node.storage_engine.message_reader import HEAD, Message, MessageReader
 from node.storage_engine.store import DriveOptions, DriveStore, ReplyChannel
@@ -44,7 +44,7 @@ _DAMAGED = frozenset({DriveFault.CORRUPT, DriveFault.ROLLED_BACK})
 
 
 class DriveServer:
-    """Serves one drive over one socket. Call `run`, or drive it with `try_open`, `handle_batch` and `close`."""
+    """Serves one drive over one socket. Call `run`, or drive it with `try_open_drive`, `handle_batch` and `close`."""
 
     def __init__(
         self,
@@ -58,14 +58,14 @@ class DriveServer:
         self._arena = arena
         self._ack_record = ack_record or AckRecord()
         self._sending = threading.Lock()
-        self._replies = ReplyChannel(self._send_replies, self._mark_failed)
+        self._replies = ReplyChannel(self._send_replies, self._mark_drive_failed)
         self.store: DriveStore | None = None
         self._closed: DriveError = DriveError(DriveFault.UNFORMATTED)  # why the store is not open
         self.condemned: DriveError | None = None
 
     def run(self) -> None:
         """Serves until the node closes the socket."""
-        self.try_open()
+        self.try_open_drive()
         inbox = MessageReader(self._socket, DRIVE_ID_BYTES)
         with contextlib.suppress(EOFError, ConnectionError):
             while True:
@@ -97,20 +97,20 @@ class DriveServer:
                     continue
             except DriveError as error:
                 if error.condemns:
-                    self._mark_failed(error)
+                    self._mark_drive_failed(error)
                 reply = error.to_reply()
             except msgspec.MsgspecError as error:
                 reply = drive_ops.Failed(DriveFault.BAD_REQUEST, str(error))
             (waiting if waits else now).append((call, drive_ops.encode(reply)))
         if self.store is not None and self.condemned is None:
             try:
-                self.store.end_batch(waiting, now)
+                self.store.write_batch_and_route_replies(waiting, now)
             except DriveError as error:
-                self._mark_failed(error)
+                self._mark_drive_failed(error)
         if self.condemned is not None:
             # Acknowledge nothing from a batch that may not have been written.
             failed = drive_ops.encode(
-                drive_ops.Failed(self._reported_fault(), self.condemned.detail)
+                drive_ops.Failed(self._fault_to_report(), self.condemned.detail)
             )
             now = [(call, failed) for call, _ in (*now, *waiting)]
         if now:
@@ -123,12 +123,12 @@ class DriveServer:
         if self.condemned is not None and not isinstance(
             op, drive_ops.RetireContents | drive_ops.AcceptRollback
         ):
-            raise DriveError(self._reported_fault(), self.condemned.detail)
+            raise DriveError(self._fault_to_report(), self.condemned.detail)
         if self.store is None and isinstance(op, drive_ops.HealthCheck | drive_ops.FormatRead):
-            self.try_open()
+            self.try_open_drive()
         store = self.store
         if store is None or type(op) in _DIRECTORY_OPS:
-            return self._handle_directory_op(drive_id, op)
+            return self._handle_format_or_recovery_op(drive_id, op)
         if drive_id != store.drive_id and not (
             drive_id == NO_DRIVE and isinstance(op, drive_ops.HealthCheck)
         ):
@@ -149,19 +149,19 @@ class DriveServer:
         except OSError:
             return  # the node has exited, which the serving thread also detects
 
-    def _mark_failed(self, error: DriveError) -> None:
+    def _mark_drive_failed(self, error: DriveError) -> None:
         if self.condemned is None:
             self.condemned = error
             self._ack_record.record_sync_failure()
 
-    def _reported_fault(self) -> DriveFault:
+    def _fault_to_report(self) -> DriveFault:
         """Returns the fault that a condemned drive reports. Catalog damage is kept: a restart would not fix it."""
         damaged = self.condemned is not None and self.condemned.fault in _DAMAGED
         return self.condemned.fault if self.condemned and damaged else DriveFault.CONDEMNED
 
     def _close_if_damaged(self) -> None:
         """Closes a store whose catalog is damaged, so that the drive can be rebuilt."""
-        damage = self.condemned if self._reported_fault() in _DAMAGED else None
+        damage = self.condemned if self._fault_to_report() in _DAMAGED else None
         if self.store is None or (damage := damage or self.store.corruption_error) is None:
             return
         store, self.store = self.store, None
@@ -170,7 +170,7 @@ class DriveServer:
             store.close(_CLOSE_S)
 
     # ---- operations without an open store ----
-    def try_open(self, *, fresh: bool = False) -> None:
+    def try_open_drive(self, *, fresh: bool = False) -> None:
         """Opens the drive if it is formatted, and otherwise records why not."""
         try:
             data = layout.read_format(self._options.path)
@@ -184,13 +184,15 @@ class DriveServer:
                 self._arena,
                 self._replies,
                 self._ack_record,
-                new_cluster=not layout.is_bootstrapped(data),
-                fresh=fresh or not layout.is_bootstrapped(data),
+                new_cluster=not layout.is_cluster_bootstrapped(data),
+                fresh=fresh or not layout.is_cluster_bootstrapped(data),
             )
         except DriveError as error:
             self._closed = error
 
-    def _handle_directory_op(self, drive_id: bytes, op: drive_ops.DriveOp) -> drive_ops.Reply:
+    def _handle_format_or_recovery_op(
+        self, drive_id: bytes, op: drive_ops.DriveOp
+    ) -> drive_ops.Reply:
         match op:
             case drive_ops.FormatRead():
                 return drive_ops.FileContents(layout.read_format(self._options.path))
@@ -201,33 +203,33 @@ class DriveServer:
                 if self.store is not None or self._closed.fault not in _DAMAGED:
                     why = "it can be opened" if self.store is not None else str(self._closed)
                     raise DriveError(DriveFault.BAD_REQUEST, f"not a damaged drive: {why}")
-                layout.retire_contents(self._options.path)
+                layout.move_drive_data_aside(self._options.path)
                 self._closed = DriveError(DriveFault.UNFORMATTED)
                 return drive_ops.Done()
             case drive_ops.AcceptRollback():
-                return self._accept_rollback(op)
+                return self._accept_lost_writes(op)
             case drive_ops.HealthCheck() if drive_id == NO_DRIVE and self._is_unformatted():
                 # Write nothing to an unformatted drive.
                 space = layout.FreeSpace(self._options.path, self._options.reserve)
                 total, free = space.refresh()
-                return drive_ops.DriveUsage(
+                return drive_ops.DriveHealthReport(
                     total, free, 0, 0, 0, 0.0, reserve_bytes=space.reserve_bytes, formatted=False
                 )
         raise self._closed
 
-    def _accept_rollback(self, op: drive_ops.AcceptRollback) -> drive_ops.Reply:
+    def _accept_lost_writes(self, op: drive_ops.AcceptRollback) -> drive_ops.Reply:
         self._close_if_damaged()
         is_open = self.store is not None
         if is_open or self._closed.fault is not DriveFault.ROLLED_BACK:
             raise DriveError(DriveFault.BAD_REQUEST, "this drive has not lost acknowledged writes")
         engine = RocksDatabase(os.path.join(self._options.path, layout.CATALOG))
         try:
-            accept_rollback(engine, op.watermarks)
+            accept_lost_writes(engine, op.watermarks)
         finally:
             engine.close()
         self._ack_record.bind_to_drive(NO_DRIVE, empty=True)  # clear the acknowledgement record too
         self._closed = DriveError(DriveFault.UNFORMATTED)
-        self.try_open()
+        self.try_open_drive()
         if self.store is None:
             raise self._closed
         return drive_ops.Done()
@@ -254,7 +256,7 @@ class DriveServer:
         if there != data:
             layout.write_format(path, data)
         if self.store is None:
-            self.try_open(fresh=not there)
+            self.try_open_drive(fresh=not there)
         if self.store is None:
             raise self._closed
         return drive_ops.Done()

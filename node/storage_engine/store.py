@@ -105,15 +105,15 @@ class DriveStore:
             self._space = layout.FreeSpace(options.path, options.reserve)
             self._ballast = BallastFile(catalog, self._space)
             self._ballast.adjust_size()
-            layout.make_directories(options.path)
+            layout.create_shard_directories(options.path)
             if not options.relaxed:
                 layout.run_health_check(options.path)
             if ack_record.has_sync_failure:
                 sync_failure_recovery.evict_page_cache(catalog)
-            engine = self._ballast.open_with_space(lambda: RocksDatabase(catalog))
-            found = engine.latest_sequence()
+            engine = self._ballast.shrink_until_catalog_opens(lambda: RocksDatabase(catalog))
+            found = engine.latest_sequence_number()
             try:
-                _check_acknowledged_writes(engine, ack_record)
+                _raise_if_acked_writes_lost(engine, ack_record)
                 if engine.get(row_format.ROW_ROLLED_BACK) is not None:
                     raise rolled_back_error()
                 self.catalog = Catalog(
@@ -139,7 +139,7 @@ class DriveStore:
         self._scans = ScanOps(self.catalog)
         self._keys = KeyOps(self.catalog, self._space, time.monotonic)
         if not there or options.relaxed:  # no acknowledged write can be missing
-            ack_record.mark_rollback_checked()
+            ack_record.mark_rollback_check_passed()
         self._watermarks = WatermarkStore(self.catalog, drive_id, ack_record, found)
         self._rollback_checked = False
         self._handlers = self._build_handlers()
@@ -158,23 +158,23 @@ class DriveStore:
             drive_ops.Commit: keys.commit,
             drive_ops.CommitCopy: keys.commit,
             drive_ops.MarkCommitted: keys.mark_committed,
-            drive_ops.Discard: keys.discard,
+            drive_ops.Discard: keys.discard_aborted_write,
             drive_ops.Repair: keys.repair,
-            drive_ops.CollectTombstones: keys.collect_tombstones,
+            drive_ops.CollectTombstones: keys.purge_tombstones,
             drive_ops.BucketFence: keys.fence_bucket,
-            drive_ops.AdoptView: keys.adopt_view,
+            drive_ops.AdoptView: keys.advance_membership_version,
             drive_ops.RestoreFence: keys.restore_fence,
             drive_ops.MarkRepaired: keys.mark_repaired,
             drive_ops.EnqueueRepair: keys.enqueue_repair,
             drive_ops.Scan: scans.list_objects,
-            drive_ops.ListEntries: scans.list_entries,
-            drive_ops.ListPending: scans.list_pending,
+            drive_ops.ListEntries: scans.list_catalog_entries,
+            drive_ops.ListPending: scans.list_in_doubt_and_repairs,
             drive_ops.ListTombstones: scans.list_tombstones,
-            drive_ops.CheckTombstones: keys.check_tombstones,
-            drive_ops.Scrub: scrubs.scrub_page,
-            drive_ops.SaveScrubState: scrubs.save_state,
+            drive_ops.CheckTombstones: keys.report_tombstone_states,
+            drive_ops.Scrub: scrubs.scrub_next_keys,
+            drive_ops.SaveScrubState: scrubs.save_progress,
             drive_ops.FinishRebuild: self._finish_rebuild,
-            drive_ops.ShardPin: self._pin_shards,
+            drive_ops.ShardPin: self._postpone_shard_deletion,
             drive_ops.ReadUsage: self.catalog.usage.read_usage,
             drive_ops.Recount: self.catalog.usage.recount,
             drive_ops.StoreWatermarks: self._watermarks.store_watermarks,
@@ -187,7 +187,7 @@ class DriveStore:
             return run_batched_ops(self.run_catalog_op, op)
         function = self._handlers.get(type(op))
         if not self._rollback_checked and not isinstance(op, _ALLOWED_BEFORE_ROLLBACK_CHECK):
-            self._rollback_checked = self._ack_record.is_rollback_checked
+            self._rollback_checked = self._ack_record.has_passed_rollback_check
             if not self._rollback_checked:
                 raise DriveError(DriveFault.REBUILDING, "the rollback check has not finished")
         return None if function is None else function(op)
@@ -198,7 +198,7 @@ class DriveStore:
         match op:
             case drive_ops.StageOpen():
                 self._unlink_if_space_low()
-                data = self.catalog.get_file_row(_validate_data_id(op.data_id))
+                data = self.catalog.get_shard_file_row(_validate_data_id(op.data_id))
                 staged = op.data_id in self.catalog.staged
                 self.files.open(op, referenced=data is not None, staged=staged, finish=finish)
             case drive_ops.StageWrite():
@@ -213,20 +213,20 @@ class DriveStore:
             case drive_ops.ShardCheck():
                 if not self._is_file_referenced(op.data_id) and self.catalog.rebuilding and op.deep:
                     on_durable = partial(self._on_file_synced, op.data_id, op.size)
-                    self.files.restore_retired(
+                    self.files.restore_from_old_data(
                         op, on_durable, partial(self._reply_after_flush, call)
                     )
                 elif not self._is_file_referenced(op.data_id):
                     # Left by an aborted upload or awaiting deletion: possibly intact, but unreferenced.
                     raise DriveError(DriveFault.NOT_FOUND, f"{op.data_id.hex()} is not stored here")
                 else:
-                    self.files.verify(op, finish)
+                    self.files.verify_whole_file(op, finish)
             case drive_ops.ShardScan():
-                self.files.verify_blocks(op, finish)
+                self.files.verify_file_range(op, finish)
             case drive_ops.IdentityRead():
-                self.files.submit(self._identity.read, finish)
+                self.files.submit_io(self._identity.read, finish)
             case drive_ops.IdentityWrite():
-                self.files.submit(partial(self._identity.write, op, self._space), finish)
+                self.files.submit_io(partial(self._identity.write, op, self._space), finish)
             case drive_ops.HealthCheck():
                 threading.Thread(
                     target=self._run_health_check, args=(finish,), name="check", daemon=True
@@ -238,7 +238,9 @@ class DriveStore:
                     DriveFault.BAD_REQUEST, f"unknown drive operation {type(op).__name__}"
                 )
 
-    def end_batch(self, waiting: list[EncodedReply], now: list[EncodedReply]) -> None:
+    def write_batch_and_route_replies(
+        self, waiting: list[EncodedReply], now: list[EncodedReply]
+    ) -> None:
         """Writes the pending batch. The caller then sends `now`; replies left in `waiting` follow the flush."""
         self.files.new_batch = True
         changed = self.catalog.write_pending_batch()
@@ -271,13 +273,15 @@ class DriveStore:
 
     def _finish_rebuild(self, op: drive_ops.FinishRebuild) -> tuple[drive_ops.Reply, bool]:
         answer = self._keys.finish_rebuild(op)
-        layout.mark_retired_obsolete(self._options.path)
+        layout.mark_old_data_obsolete(self._options.path)
         return answer
 
     def _is_file_referenced(self, data_id: bytes) -> bool:
-        return data_id in self.catalog.staged or self.catalog.get_file_row(data_id) is not None
+        return (
+            data_id in self.catalog.staged or self.catalog.get_shard_file_row(data_id) is not None
+        )
 
-    def _pin_shards(self, op: drive_ops.ShardPin) -> tuple[drive_ops.Reply, bool]:
+    def _postpone_shard_deletion(self, op: drive_ops.ShardPin) -> tuple[drive_ops.Reply, bool]:
         self._unlinks.mark_being_read(op.data_ids)
         return drive_ops.Done(), False
 
@@ -287,7 +291,7 @@ class DriveStore:
                 self.files.queue_unlink(data_id)
 
     def _drop_staged_file(self, data_id: bytes, finish: ResultCallback) -> None:
-        referenced = self.catalog.get_file_row(data_id) is not None
+        referenced = self.catalog.get_shard_file_row(data_id) is not None
         if data_id in self.catalog.staged:
             self.catalog.drop_staged_file(data_id)
             if not referenced:
@@ -300,9 +304,9 @@ class DriveStore:
         if now < self._next_housekeeping:
             return
         self._next_housekeeping = now + limits.DRIVE_HOUSEKEEPING_S
-        for data_id in self.files.list_idle(limits.DRIVE_STAGE_IDLE_S):
+        for data_id in self.files.list_idle_open_files(limits.DRIVE_STAGE_IDLE_S):
             self.files.discard_staged(data_id, lambda _: None)
-        layout.quarantine_retired(self._options.path, time.time() - DRIVE_RETIRED_KEEP_S)
+        layout.quarantine_old_data(self._options.path, time.time() - DRIVE_RETIRED_KEEP_S)
         old = time.time() - limits.DRIVE_STAGED_KEEP_S
         for data_id, staged in list(self.catalog.staged.items()):
             if staged.since_s < old:
@@ -315,7 +319,11 @@ class DriveStore:
 
     def close(self, timeout_s: float) -> None:
         """Closes cleanly if that is possible within the timeout. Otherwise the next start runs a sweep."""
-        tidy = self._flusher.stop(timeout_s) and not self._sweeping and not self.files.open_count()
+        tidy = (
+            self._flusher.stop(timeout_s)
+            and not self._sweeping
+            and not self.files.count_open_files()
+        )
         written = False
         try:
             if tidy:
@@ -359,7 +367,7 @@ class DriveStore:
 
     def _run_health_check(self, finish: ResultCallback) -> None:
         try:
-            finish(self._check_and_measure())
+            finish(self._check_health_and_usage())
         except DriveError as error:
             finish(error)
 
@@ -374,7 +382,7 @@ class DriveStore:
             f"part of the catalog is unreadable; rebuild the drive with `holdfast drive rebuild` ({damage})",
         )
 
-    def _check_and_measure(self) -> drive_ops.DriveUsage:
+    def _check_health_and_usage(self) -> drive_ops.DriveHealthReport:
         if (damage := self.corruption_error) is not None:
             raise damage
         path = self._options.path
@@ -395,10 +403,10 @@ class DriveStore:
         self._ballast.adjust_size()
         total, free = self._space.refresh()
         catalog = self.catalog
-        return drive_ops.DriveUsage(
+        return drive_ops.DriveHealthReport(
             total,
             free,
-            catalog.engine.keys_estimate(),
+            catalog.engine.estimate_key_count(),
             len(catalog.in_doubt),
             catalog.queue_depth,
             took_s,
@@ -407,12 +415,14 @@ class DriveStore:
             self._space.reserve_bytes,
             self._space.is_full,
             catalog.usage.counted_s,
-            self._ack_record.is_rollback_checked,
+            self._ack_record.has_passed_rollback_check,
         )
 
     def _verify_recent_files(self) -> None:
         """Verifies recent files after a failed sync, before the first reply (see `sync_failure_recovery`)."""
-        files = filter(self._is_file_referenced, self._ack_record.files_to_verify(RECHECK_WINDOW_S))
+        files = filter(
+            self._is_file_referenced, self._ack_record.files_synced_near_failure(RECHECK_WINDOW_S)
+        )
         path_of = partial(layout.shard_file_path, self._options.path)
         failed = sync_failure_recovery.quarantine_corrupt_files(self._options.path, files, path_of)
         self.catalog.restart_scrub()
@@ -455,9 +465,9 @@ class DriveStore:
         threading.Thread(target=run, name="sweep", daemon=True).start()
 
 
-def _check_acknowledged_writes(engine: RocksDatabase, ack_record: AckRecord) -> None:
+def _raise_if_acked_writes_lost(engine: RocksDatabase, ack_record: AckRecord) -> None:
     """Raises DriveError(ROLLED_BACK) if the catalog lacks writes that an earlier process acknowledged."""
-    if engine.latest_sequence() >= ack_record.synced_sequence:
+    if engine.latest_sequence_number() >= ack_record.synced_sequence_number:
         return
     with contextlib.suppress(DriveError):  # if it can be written, the flag survives a node restart
         mark_rolled_back(engine)

@@ -24,7 +24,7 @@ def evict_page_cache(directory: str) -> None:
             if entry.is_file(follow_symlinks=False):
                 _sync_and_evict(entry.path)
                 if entry.name.endswith(".log") or entry.name.startswith("MANIFEST-"):
-                    wal_truncation.truncate_unwritten(entry.path)
+                    wal_truncation.truncate_unwritten_tail(entry.path)
     except FileNotFoundError:
         return  # opening the catalog reports this
     except OSError as error:

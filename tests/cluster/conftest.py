@@ -11,7 +11,7 @@ import pytest
 
 from chaos.cluster import BUCKET, START_S, ClusterHarness, save_node_logs
 from chaos.cluster_probe import wait_for
-from chaos.environments import ClusterEnvironment, choose_environment, root_s3_client
+from chaos.environments import ClusterEnvironment, choose_environment, create_root_s3_client
 
 from .faulty_s3 import FaultyS3Server
 from .poweroff_report import REPORT
@@ -69,10 +69,10 @@ def started(world: ClusterEnvironment, tmp: Path) -> Iterator[ClusterHarness]:
     cluster = ClusterHarness(world, tmp)
     try:
         world.set_up()
-        took_s = wait_for("all nodes accept writes", cluster.is_ready, START_S)
+        took_s = wait_for("all nodes accept writes", cluster.all_nodes_accept_writes, START_S)
         REPORT.figure("start", "four nodes accept writes after", took_s)
-        with root_s3_client(world, 1) as s3:
-            s3.request_checked("PUT", f"/{BUCKET}")
+        with create_root_s3_client(world, 1) as s3:
+            s3.request_expecting_status("PUT", f"/{BUCKET}")
         yield cluster
     finally:
         save_node_logs(world)

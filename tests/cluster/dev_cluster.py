@@ -18,7 +18,7 @@ from typing import Any, NamedTuple, Self
 from unittest import mock
 
 from node.cli import main
-from node.cli.dev import NODE_COMMAND, Credentials, find_busy_ports, plan_nodes
+from node.cli.dev import NODE_COMMAND, Credentials, build_local_nodes, find_busy_ports
 from tests.servers.process import ROOT, Servers, aws_client, request, until
 
 CREDENTIALS = Credentials(
@@ -78,7 +78,7 @@ class DevCluster:
     ) -> None:
         self.servers = Servers()
         self.dir, self.credentials, self.settings = self.servers.dir, credentials, settings
-        self.members = plan_nodes(
+        self.members = build_local_nodes(
             nodes=nodes * pools, drives=drives, directory=self.dir, base_port=free_base_port(nodes * pools),
             credentials=credentials, parity=None, durability="strict", environ={},
         )  # fmt: skip

@@ -20,7 +20,7 @@ import yaml
 
 from chaos.cluster import ClusterHarness, wait_for_client_result
 from chaos.cluster_probe import wait_for
-from chaos.environments import NODES, find_free_port, root_s3_client
+from chaos.environments import NODES, create_root_s3_client, find_free_port
 from chaos.http_client import Connection, TransportError
 from tests.servers.prometheus import scale_rule_durations
 from tests.unit import documents
@@ -104,7 +104,7 @@ def test_alerts_fire_on_power_loss_and_clear_on_return(
     limit_s = 60 if "short" in request.node.name else 600
     wait_for("no alert at first", lambda: not prometheus.firing(), limit_s)
     load = ["--seconds", str(limit_s * 3), "--rate", "15", "--conns", "4", "--timeout", "10"]
-    writer = cluster.start_ledger("write", [1, 2], "alerts", *load)
+    writer = cluster.start_verifying_client("write", [1, 2], "alerts", *load)
 
     def raised(wanted: set[str]) -> float:
         began = time.monotonic()
@@ -132,8 +132,8 @@ def test_alerts_fire_on_power_loss_and_clear_on_return(
 def test_every_runbook_command_runs(cluster: ClusterHarness) -> None:
     """Commands that do not apply to a healthy cluster of one pool without replication or Vault must be refused."""
     world, ran = cluster.world, set()
-    with root_s3_client(world, 1) as s3:
-        s3.request_checked("PUT", "/photos")
+    with create_root_s3_client(world, 1) as s3:
+        s3.request_expecting_status("PUT", "/photos")
     assert cluster.put_object(1, "runbook", 1) == 200
     settings = {
         "HOLDFAST_ENDPOINT": "http://{}:{}".format(*world.s3_address(1)),

@@ -20,7 +20,13 @@ import pytest
 
 from chaos.cluster import BUCKET, REPAIR_S, ClusterHarness, wait_for_client_result
 from chaos.cluster_probe import OPEN, parse_metric_samples, wait_for
-from chaos.environments import DRIVES, NODES, LabEnvironment, find_drive_process, root_s3_client
+from chaos.environments import (
+    DRIVES,
+    NODES,
+    LabEnvironment,
+    create_root_s3_client,
+    find_drive_process,
+)
 from chaos.http_client import TransportError
 from chaos.lab import Lab
 from chaos.ledger import expected_body
@@ -46,7 +52,7 @@ def lab(cluster: ClusterHarness) -> Iterator[Lab]:
             lab.fabric.restore_link(node)
             lab.resume(node)
         for drive in DRIVES:
-            lab.drives.free_space(node, drive)
+            lab.drives.remove_filler_file(node, drive)
             if lab.context.state.faults.get(f"{node}.{drive}"):
                 lab.drives.clear_faults(node, drive)
 
@@ -60,7 +66,7 @@ def run_with_fault(
     hold_s: float = 6.0,
 ) -> dict[str, Any]:
     """Applies a fault while clients use the nodes `through`. No request may fail and no acknowledged write be lost."""
-    writer = cluster.start_ledger("write", through, name, *LOAD)
+    writer = cluster.start_verifying_client("write", through, name, *LOAD)
     cluster.wait_for_writes(through)
     fault()
     began = time.monotonic()
@@ -85,7 +91,7 @@ def run_with_fault(
     REPORT.figure(what, "p99 during, after the first 3 s", p99(began + 3, ended))
     assert failed == 0 and figures["wrong"] == [], (figures["failures"][:3], figures["wrong"][:3])
     assert stall_s <= 15
-    cluster.verify_journal(list(NODES), name)
+    cluster.verify_acknowledged_writes(list(NODES), name)
     return figures
 
 
@@ -106,7 +112,7 @@ def test_client_fails_over_when_its_node_loses_power(cluster: ClusterHarness, la
         if not off and time.monotonic() >= cut:
             # This write is in flight at the power cut, and leaves its lock and partial data behind.
             with (
-                root_s3_client(cluster.world, 4, timeout_s=0.05) as s3,
+                create_root_s3_client(cluster.world, 4, timeout_s=0.05) as s3,
                 contextlib.suppress(TransportError),
             ):
                 s3.request("PUT", f"/{BUCKET}/{key}", body=body)
@@ -137,7 +143,7 @@ def test_one_way_partition_fails_no_request_at_other_nodes(
         REPORT.figure("7 one-way", "breakers of the survivors open after", took_s, limit=8, aim=3)
         wait_for(
             "node 4 knows that it is alone",
-            lambda: not cluster.observer.is_healthy(4),
+            lambda: not cluster.observer.passes_health_check(4),
             8,
             since=began,
         )
@@ -146,7 +152,7 @@ def test_one_way_partition_fails_no_request_at_other_nodes(
         assert time.monotonic() - asked < 2
 
     run_with_fault(cluster, "one-way", [1, 2, 3], cut, lab.fabric.clear_partitions, hold_s=2.0)
-    wait_for("all nodes accept writes", cluster.is_ready, 30)
+    wait_for("all nodes accept writes", cluster.all_nodes_accept_writes, 30)
 
 
 def test_packet_loss_fails_no_request_at_other_nodes(cluster: ClusterHarness, lab: Lab) -> None:
@@ -290,7 +296,7 @@ def shard_files(lab: Lab, node: int, drive: int) -> list[Path]:
 def test_corrupt_catalog_loses_no_data(cluster: ClusterHarness, lab: Lab) -> None:
     """Flips one bit in each data file of a drive's catalog while its node is stopped."""
     load = ["--seconds", "3", "--rate", "60", "--conns", "4"]
-    assert cluster.run_ledger("write", list(NODES), "records", *load)["failed"] == 0
+    assert cluster.run_verifying_client("write", list(NODES), "records", *load)["failed"] == 0
     lab.term(4)
     catalog = lab.drives.mount_point(4, 1) / "catalog"
     files = [
@@ -304,41 +310,41 @@ def test_corrupt_catalog_loses_no_data(cluster: ClusterHarness, lab: Lab) -> Non
         lab.drives.flip_bit(4, 1, str(path.relative_to(lab.drives.mount_point(4, 1))))
     lab.drives.drop_caches(4, 1)
     lab.start(4)
-    wait_for("all nodes accept writes", cluster.is_ready, 60)
-    cluster.verify_journal([4], "records")
-    cluster.verify_journal([1, 2], "records")
+    wait_for("all nodes accept writes", cluster.all_nodes_accept_writes, 60)
+    cluster.verify_acknowledged_writes([4], "records")
+    cluster.verify_acknowledged_writes([1, 2], "records")
     lab.term(4)
     for path, content in kept.items():
         if path.exists():
             path.write_bytes(content)
     lab.start(4)
-    wait_for("all nodes accept writes", cluster.is_ready, 60)
-    cluster.verify_journal([4], "records")
+    wait_for("all nodes accept writes", cluster.all_nodes_accept_writes, 60)
+    cluster.verify_acknowledged_writes([4], "records")
     wait_for("every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5)
 
 
 def test_replaced_drive_is_rebuilt_under_load(cluster: ClusterHarness, lab: Lab) -> None:
     load = ["--seconds", "3", "--rate", "60", "--conns", "4"]
-    assert cluster.run_ledger("write", list(NODES), "old", *load)["failed"] == 0
+    assert cluster.run_verifying_client("write", list(NODES), "old", *load)["failed"] == 0
     run_with_fault(
         cluster, "replaced", list(NODES), lambda: lab.drives.replace(4, 3), lambda: None, hold_s=8.0
     )
     took_s = wait_for("every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5)
     REPORT.figure("7 replaced", "fully redundant, after the load, in", took_s)
     cluster.world.poweroff(1, 2)
-    cluster.verify_journal([3, 4], "old")  # needs the shards of the new drive
+    cluster.verify_acknowledged_writes([3, 4], "old")  # needs the shards of the new drive
 
 
 @pytest.mark.full
 def test_wiped_drive_is_rebuilt_after_a_restart(cluster: ClusterHarness, lab: Lab) -> None:
     load = ["--seconds", "3", "--rate", "60", "--conns", "4", "--large-every", "2"]
-    assert cluster.run_ledger("write", list(NODES), "wiped", *load)["failed"] == 0
+    assert cluster.run_verifying_client("write", list(NODES), "wiped", *load)["failed"] == 0
     lab.drives.wipe(3, 1)
-    cluster.verify_journal(list(NODES), "wiped")
+    cluster.verify_acknowledged_writes(list(NODES), "wiped")
     lab.kill(3)
     lab.start(3)
-    wait_for("all nodes accept writes", cluster.is_ready, 60)
-    cluster.verify_journal(list(NODES), "wiped")
+    wait_for("all nodes accept writes", cluster.all_nodes_accept_writes, 60)
+    cluster.verify_acknowledged_writes(list(NODES), "wiped")
     wait_for("every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5)
 
 
@@ -347,7 +353,7 @@ def test_drives_swapped_between_nodes_are_never_written_to(
     cluster: ClusterHarness, lab: Lab
 ) -> None:
     load = ["--seconds", "3", "--rate", "60", "--conns", "4"]
-    assert cluster.run_ledger("write", list(NODES), "swap", *load)["failed"] == 0
+    assert cluster.run_verifying_client("write", list(NODES), "swap", *load)["failed"] == 0
     wait_for("every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5)
     one, two = lab.drives.mount_point(3, 2), lab.drives.mount_point(4, 2)
     for node in (3, 4):
@@ -364,7 +370,7 @@ def test_drives_swapped_between_nodes_are_never_written_to(
 
     for node in (3, 4):
         wait_for(f"node {node} names the drive", lambda node=node: named(node), 30)
-    cluster.verify_journal([1, 2], "swap")
+    cluster.verify_acknowledged_writes([1, 2], "swap")
     assert formats == [(path / "format.json").read_bytes() for path in (one, two)]
     for node in (3, 4):
         if lab.pids(node):
@@ -372,8 +378,8 @@ def test_drives_swapped_between_nodes_are_never_written_to(
     swap_contents(one, two)
     for node in (3, 4):
         lab.start(node)
-    wait_for("all nodes accept writes", cluster.is_ready, 60)
-    cluster.verify_journal(list(NODES), "swap")
+    wait_for("all nodes accept writes", cluster.all_nodes_accept_writes, 60)
+    cluster.verify_acknowledged_writes(list(NODES), "swap")
     wait_for("every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5)
 
 
@@ -394,24 +400,24 @@ def test_full_drives_refuse_writes_allow_deletes_and_corrupt_nothing(
 ) -> None:
     """Eight of sixteen drives fill up under load, which leaves a quorum for reads and deletes but not for writes."""
     load = [*LOAD, "--large-every", "2", "--large", str(2 * MIB)]
-    writer = cluster.start_ledger("write", list(NODES), "full", *load)
+    writer = cluster.start_verifying_client("write", list(NODES), "full", *load)
     cluster.wait_for_writes(list(NODES), 20)
     for node in (3, 4):
         for drive in DRIVES:
-            lab.drives.fill_space(node, drive, leave=4 * MIB)
+            lab.drives.fill_with_filler_file(node, drive, leave=4 * MIB)
     time.sleep(5.0)  # duration of the fault
     figures = wait_for_client_result(writer, stop_line="stop")
     assert figures["wrong"] == []
     odd = [f for f in figures["failures"] if not f["why"].startswith(("503", "507"))]
     assert figures["failed"] > 0 and not odd, odd[:3]
     assert cluster.put_object(1, "too-much", 1, 4 * MIB) in (503, 507)
-    cluster.verify_journal(list(NODES), "full")
-    with root_s3_client(cluster.world, 2) as s3:
+    cluster.verify_acknowledged_writes(list(NODES), "full")
+    with create_root_s3_client(cluster.world, 2) as s3:
         assert s3.request("DELETE", f"/{BUCKET}/at-the-cut").status == 204
         assert s3.request("DELETE", f"/{BUCKET}/too-much").status == 204
     for node in (3, 4):
         for drive in DRIVES:
-            lab.drives.free_space(node, drive)
+            lab.drives.remove_filler_file(node, drive)
     wait_for("free space", lambda: cluster.put_object(3, "again", 1, 4 * MIB) == 200, 30)
-    cluster.verify_journal(list(NODES), "full")
+    cluster.verify_acknowledged_writes(list(NODES), "full")
     wait_for("every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5)

@@ -89,13 +89,13 @@ def test_stale_corrupt_and_missing_values_are_detected() -> None:
     slot = KeyState(key="k", size=10, last=2)
     slot.record_ack(1)
     slot.record_unknown_outcome(2)
-    assert slot.check_read(200, expected_body("k", 1, 10)) is None
+    assert slot.find_read_error(200, expected_body("k", 1, 10)) is None
     # The write of unknown outcome took effect.
-    assert slot.check_read(200, expected_body("k", 2, 10)) is None
-    assert "stale version 1" in str(slot.check_read(200, expected_body("k", 1, 10)))
-    assert "damaged" in str(slot.check_read(200, expected_body("k", 2, 10)[:-1] + b"\0"))
-    assert "another key" in str(slot.check_read(200, expected_body("j", 2, 10)))
-    assert "missing" in str(slot.check_read(404, b""))
+    assert slot.find_read_error(200, expected_body("k", 2, 10)) is None
+    assert "stale version 1" in str(slot.find_read_error(200, expected_body("k", 1, 10)))
+    assert "damaged" in str(slot.find_read_error(200, expected_body("k", 2, 10)[:-1] + b"\0"))
+    assert "another key" in str(slot.find_read_error(200, expected_body("j", 2, 10)))
+    assert "missing" in str(slot.find_read_error(404, b""))
 
 
 def test_the_longest_gap_counts_the_ends_of_the_run() -> None:

@@ -34,21 +34,23 @@ def one_round(
     world = cluster.world
     victims = rng.sample(list(NODES), count)
     load = [*LOAD, "--seed", journal]
-    writer = cluster.start_ledger("write", list(NODES), journal, *load)
+    writer = cluster.start_verifying_client("write", list(NODES), journal, *load)
     cluster.wait_for_writes(list(NODES), int(40 * rng.uniform(1.5, 4.0)))
     cut = world.poweroff(*victims)
     time.sleep(rng.uniform(0.2, 4.0))  # the outage
     returned = time.monotonic()
     for node in rng.sample(victims, count):
         world.poweron(node)
-    ready_s = wait_for("all nodes accept writes", cluster.is_ready, START_S, since=returned)
+    ready_s = wait_for(
+        "all nodes accept writes", cluster.all_nodes_accept_writes, START_S, since=returned
+    )
     cluster.wait_for_writes(list(NODES))
     figures = wait_for_client_result(writer, stop_line="stop")
     acknowledged = sum(figures["ok"].get(kind, 0) for kind in ("put", "delete"))
     assert acknowledged > 0 and figures["wrong"] == [], figures["wrong"]
     ends = [end for _, end, _, ok in figures["operations"] if ok]
     assert min(ends) < cut and max(ends) > returned, "it took writes before and again after"
-    cluster.verify_journal(list(NODES), journal)
+    cluster.verify_acknowledged_writes(list(NODES), journal)
     repaired_s = wait_for(
         "every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5
     )
@@ -77,7 +79,7 @@ def test_rounds_of_power_failures_lose_nothing_acknowledged(
         done.append(one_round(cluster, rng, f"r{rounds}-{number}", (1, 2, 4)[number % 3]))
         print(number, done[-1])
     for number in range(rounds):  # later rounds must not lose earlier writes
-        cluster.verify_journal(list(NODES), f"r{rounds}-{number}")
+        cluster.verify_acknowledged_writes(list(NODES), f"r{rounds}-{number}")
     name = f"6 rounds {rounds}"
     total = sum(each["acknowledged"] for each in done)
     REPORT.figure(name, f"acknowledged writes lost (of {total})", 0, unit="", limit=0)
@@ -89,12 +91,12 @@ def test_two_nodes_lose_power_simultaneously_under_load(cluster: ClusterHarness)
     """Committed objects stay readable. Writes are refused without hanging, and resume automatically."""
     world, survivors = cluster.world, [1, 2]
     before = ["--seconds", "3", "--rate", "60", "--conns", "4"]
-    assert cluster.run_ledger("write", [1, 2, 3, 4], "committed", *before)["failed"] == 0
+    assert cluster.run_verifying_client("write", [1, 2, 3, 4], "committed", *before)["failed"] == 0
     wait_for("every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5)
-    writer = cluster.start_ledger("write", survivors, "pair", *LOAD)
+    writer = cluster.start_verifying_client("write", survivors, "pair", *LOAD)
     cluster.wait_for_writes(survivors)
     cut = world.poweroff(3, 4)
-    cluster.verify_journal(survivors, "committed")  # starts immediately after the cut
+    cluster.verify_acknowledged_writes(survivors, "committed")  # starts immediately after the cut
     REPORT.figure("6 pair", "all committed keys read, begun at the cut", time.monotonic() - cut)
     for peer in (3, 4):
         opened = lambda peer=peer: cluster.all_breakers_in_state(peer, OPEN)  # noqa: E731
@@ -102,11 +104,11 @@ def test_two_nodes_lose_power_simultaneously_under_load(cluster: ClusterHarness)
     begun = time.monotonic()
     assert cluster.put_object(1, "refused-by-two", 1) == 503
     assert time.monotonic() - begun < 2
-    cluster.verify_journal(survivors, "committed")
+    cluster.verify_acknowledged_writes(survivors, "committed")
     returned = time.monotonic()
     world.poweron(3)
     world.poweron(4)
-    wait_for("all nodes accept writes", cluster.is_ready, START_S, since=returned)
+    wait_for("all nodes accept writes", cluster.all_nodes_accept_writes, START_S, since=returned)
     cluster.wait_for_writes(survivors)
     figures = wait_for_client_result(writer, stop_line="stop")
     stall_s = max(end - start for start, end, _, _ in figures["operations"])
@@ -114,5 +116,5 @@ def test_two_nodes_lose_power_simultaneously_under_load(cluster: ClusterHarness)
     refused = [op for op in figures["failures"] if not op["why"].startswith("503")]
     assert figures["wrong"] == [] and not refused, refused
     assert stall_s <= 15
-    cluster.verify_journal(list(NODES), "pair")
+    cluster.verify_acknowledged_writes(list(NODES), "pair")
     wait_for("every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5)

@@ -16,7 +16,7 @@ import pytest
 from chaos.cluster import REPAIR_S, START_S, ClusterHarness, wait_for_client_result
 from chaos.cluster_probe import CLOSED, OPEN, wait_for
 from chaos.environments import NODES
-from chaos.ledger import expected_body, longest_gap
+from chaos.ledger import expected_body, longest_gap_between_successes
 
 from .poweroff_report import REPORT
 
@@ -115,7 +115,7 @@ def test_2_upload_through_a_survivor_completes(
     name = f"2 {'streamed' if how else 'multipart'}"
     address = "{}:{}".format(*cluster.world.s3_address(1))
     common = ["--endpoint", address, "--size-mb", str(size_mb), "--key", f"big-{size_mb}"]
-    process = cluster.start_client("upload", "put", *common, *how)
+    process = cluster.start_client_program("upload", "put", *common, *how)
     assert process.stdout is not None
     mark = process.stdout.readline()
     assert mark.startswith("mark 45"), mark
@@ -132,7 +132,7 @@ def test_2_upload_through_a_survivor_completes(
     for node in (1, 3):
         reader = "{}:{}".format(*cluster.world.s3_address(node))
         back = wait_for_client_result(
-            cluster.start_client("upload", "verify", *common, "--endpoint", reader), 1200
+            cluster.start_client_program("upload", "verify", *common, "--endpoint", reader), 1200
         )
         assert back == {"failure": None, "mib": size_mb, "wrong_mib": 0}
 
@@ -143,11 +143,11 @@ def test_2_upload_through_a_survivor_completes(
 def test_3_returned_node_is_repaired_and_another_may_fail(cluster: ClusterHarness) -> None:
     world, observer = cluster.world, cluster.observer
     before = ["--seconds", "3", "--rate", "60", "--conns", "4"]
-    assert cluster.run_ledger("write", [1, 2, 3, 4], "before", *before)["failed"] == 0
+    assert cluster.run_verifying_client("write", [1, 2, 3, 4], "before", *before)["failed"] == 0
     world.poweroff(4)
     wait_for("breakers of node 4 are open", partial(cluster.all_breakers_in_state, 4, OPEN), 20)
     missed = ["--seconds", "5", "--rate", "60", "--conns", "4"]
-    figures = cluster.run_ledger("write", [1, 2, 3], "missed", *missed)
+    figures = cluster.run_verifying_client("write", [1, 2, 3], "missed", *missed)
     assert figures["failed"] == 0, figures["failures"]
 
     returned = time.monotonic()
@@ -155,13 +155,15 @@ def test_3_returned_node_is_repaired_and_another_may_fail(cluster: ClusterHarnes
     closed = partial(cluster.all_breakers_in_state, 4, CLOSED)
     closed_s = wait_for("breakers of node 4 are closed", closed, 60, since=returned)
     REPORT.figure("3 return", "breakers closed after power-on", closed_s, limit=30, aim=None)
-    ready_s = wait_for("node 4 accepts writes", partial(observer.is_healthy, 4), 60, since=returned)
+    ready_s = wait_for(
+        "node 4 accepts writes", partial(observer.passes_health_check, 4), 60, since=returned
+    )
     REPORT.figure("3 return", "node 4 accepts writes after power-on", ready_s, limit=30, aim=None)
     assert closed_s <= 30 and ready_s <= 30
 
     assert cluster.put_object(4, "through4", 1) == 200
     assert cluster.get_object(4, "through4") == (200, expected_body("through4", 1, 4096))
-    cluster.verify_journal([4], "missed")
+    cluster.verify_acknowledged_writes([4], "missed")
 
     redundant = cluster.is_fully_redundant
     repaired_s = wait_for(
@@ -171,8 +173,8 @@ def test_3_returned_node_is_repaired_and_another_may_fail(cluster: ClusterHarnes
     wait_for("the repair queues are empty", cluster.is_repair_queue_empty, 30, step_s=0.5)
 
     world.poweroff(3)
-    cluster.verify_journal([1, 2, 4], "before")
-    cluster.verify_journal([1, 2, 4], "missed")
+    cluster.verify_acknowledged_writes([1, 2, 4], "before")
+    cluster.verify_acknowledged_writes([1, 2, 4], "missed")
     assert cluster.get_object(1, "through4") == (200, expected_body("through4", 1, 4096))
 
 
@@ -183,7 +185,7 @@ def test_4_small_requests_continue_and_two_nodes_off_refuse_writes(cluster: Clus
     world = cluster.world
     survivors = [1, 2, 3]
     load = ["--seconds", "60", "--rate", "120", "--conns", "16"]
-    writer = cluster.start_ledger("write", survivors, "through", *load)
+    writer = cluster.start_verifying_client("write", survivors, "through", *load)
     cluster.wait_for_writes(survivors, 150)
     cut = world.poweroff(4)
     time.sleep(10)  # the outage
@@ -194,7 +196,7 @@ def test_4_small_requests_continue_and_two_nodes_off_refuse_writes(cluster: Clus
     assert ends and min(ends) < cut < max(ends)
     stall_s = max(end - start for start, end, _, _ in operations)
     late = [end - start for start, end, _, _ in operations if start > cut + 3]
-    gap_s, _ = longest_gap([t for t in ends if t > cut - 1], cut - 1, max(ends))
+    gap_s, _ = longest_gap_between_successes([t for t in ends if t > cut - 1], cut - 1, max(ends))
     REPORT.figure(
         "4 small", f"failed requests of {len(operations)}", figures["failed"], unit="", limit=0
     )
@@ -204,7 +206,7 @@ def test_4_small_requests_continue_and_two_nodes_off_refuse_writes(cluster: Clus
     assert figures["failed"] == 0, figures["failures"]
     assert figures["wrong"] == []
     assert stall_s <= 15
-    cluster.verify_journal(survivors, "through")
+    cluster.verify_acknowledged_writes(survivors, "through")
 
     two_nodes_off(cluster)
 
@@ -229,7 +231,7 @@ def two_nodes_off(cluster: ClusterHarness) -> None:
         slowest_s = max(slowest_s, time.monotonic() - begun)
     REPORT.figure("4 two off", "slowest refusal of a write (503)", slowest_s, limit=2, aim=0.1)
     assert slowest_s <= 2
-    cluster.verify_journal([1, 2], "through")  # reads continue
+    cluster.verify_acknowledged_writes([1, 2], "through")  # reads continue
 
     returned = time.monotonic()
     world.poweron(3)
@@ -242,7 +244,7 @@ def two_nodes_off(cluster: ClusterHarness) -> None:
     )
     REPORT.figure("4 two off", "writes resume after power-on", resumed_s, limit=30)
     assert resumed_s <= 30
-    cluster.verify_journal([1, 2, 3], "through")
+    cluster.verify_acknowledged_writes([1, 2, 3], "through")
 
 
 # -- 5. all nodes simultaneously, under load
@@ -251,7 +253,7 @@ def two_nodes_off(cluster: ClusterHarness) -> None:
 def test_5_all_nodes_off_lose_nothing_acknowledged(cluster: ClusterHarness) -> None:
     world = cluster.world
     load = ["--seconds", "60", "--rate", "120", "--conns", "16", "--timeout", "8"]
-    writer = cluster.start_ledger("write", list(NODES), "blackout", *load)
+    writer = cluster.start_verifying_client("write", list(NODES), "blackout", *load)
     cluster.wait_for_writes(list(NODES), 250)
     world.poweroff(*NODES)
     time.sleep(2)  # the outage
@@ -261,9 +263,11 @@ def test_5_all_nodes_off_lose_nothing_acknowledged(cluster: ClusterHarness) -> N
     returned = time.monotonic()
     for node in NODES:
         world.poweron(node)
-    ready_s = wait_for("all nodes accept writes", cluster.is_ready, START_S, since=returned)
+    ready_s = wait_for(
+        "all nodes accept writes", cluster.all_nodes_accept_writes, START_S, since=returned
+    )
     REPORT.figure("5 blackout", "all nodes accept writes after the first power-on", ready_s)
-    cluster.verify_journal(list(NODES), "blackout")
+    cluster.verify_acknowledged_writes(list(NODES), "blackout")
     REPORT.figure(
         "5 blackout",
         f"acknowledged writes lost (of {acknowledged} operations)",

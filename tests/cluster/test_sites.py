@@ -40,7 +40,7 @@ def module_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
 
 
 def test_loss_of_a_remote_site_fails_no_request(cluster: ClusterHarness) -> None:
-    writer = cluster.start_ledger("write", [1, 2, 3], "far", *LOAD)
+    writer = cluster.start_verifying_client("write", [1, 2, 3], "far", *LOAD)
     cluster.wait_for_writes([1, 2, 3])
     cut = cluster.world.poweroff(4)
     time.sleep(8)  # the outage
@@ -53,12 +53,14 @@ def test_loss_of_a_remote_site_fails_no_request(cluster: ClusterHarness) -> None
     REPORT.figure("sites: far", "longest stall of one request", stall_s, limit=15, aim=2)
     assert figures["failed"] == 0 and figures["wrong"] == [], figures
     assert stall_s <= 15
-    cluster.verify_journal([1, 2, 3], "far")
+    cluster.verify_acknowledged_writes([1, 2, 3], "far")
 
 
 def test_loss_of_the_largest_site_leaves_everything_readable(cluster: ClusterHarness) -> None:
     assert (
-        cluster.run_ledger("write", list(NODES), "large", "--seconds", "5", *LOAD[2:])["failed"]
+        cluster.run_verifying_client("write", list(NODES), "large", "--seconds", "5", *LOAD[2:])[
+            "failed"
+        ]
         == 0
     )
     time.sleep(2)  # commit notifications are synced within 1 s
@@ -66,15 +68,15 @@ def test_loss_of_the_largest_site_leaves_everything_readable(cluster: ClusterHar
     for node in (1, 2):
         opened = partial(cluster.all_breakers_in_state, node, OPEN)
         wait_for(f"breakers of node {node} are open", opened, 8, since=cut)
-    cluster.verify_journal([3, 4], "large")
+    cluster.verify_acknowledged_writes([3, 4], "large")
     begun = time.monotonic()
     assert cluster.put_object(3, "refused", 1) == 503
     REPORT.figure("sites: large", "a write is refused after", time.monotonic() - begun, limit=2)
 
     for node in (1, 2):
         cluster.world.poweron(node)
-    wait_for("all nodes accept writes", cluster.is_ready, 60)
+    wait_for("all nodes accept writes", cluster.all_nodes_accept_writes, 60)
     assert cluster.put_object(3, "again", 1) == 200
     assert cluster.get_object(1, "again") == (200, expected_body("again", 1, 4096))
-    cluster.verify_journal(list(NODES), "large")
+    cluster.verify_acknowledged_writes(list(NODES), "large")
     wait_for("every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5)

@@ -72,7 +72,9 @@ def test_every_pod_is_a_node(values: Document, tmp_path: Path) -> None:
         assert settings.node == f"{pod}.{domain}:9002"
         assert settings.node_names == tuple(f"{each}.{domain}:9002" for each in every)
         mounts = [each["mountPath"] for each in container["volumeMounts"]]
-        assert set(settings.local_paths) == {path for path in mounts if path.startswith("/data")}
+        assert set(settings.local_drive_paths) == {
+            path for path in mounts if path.startswith("/data")
+        }
         assert settings.warnings == ()
     claims = {
         f"{claim['metadata']['name']}-{each['metadata']['name']}-{number}"

@@ -36,7 +36,7 @@ class OneNode:
     def user(self, account: str) -> Any:
         """Creates an administrator user in the account and returns its client."""
         identity, name = self.server.identity, f"user-{next(self._numbers)}"
-        key = identity.changes.new_access_key()
+        key = identity.directory_writer.new_access_key()
 
         def add(found: Directory) -> Directory:
             found = directory.add_user(found, name, now_s=key.created_s)
@@ -44,7 +44,7 @@ class OneNode:
 
         by = self.server.deadline()
         self.server.in_loop(
-            identity.changes.modify_account(self.account_ids[account], add, deadline=by)
+            identity.directory_writer.modify_account(self.account_ids[account], add, deadline=by)
         )
         return make_s3_client(self.server, key.id, key.secret)
 
@@ -83,6 +83,8 @@ def expect_error(call: Callable[..., Any], **arguments: Any) -> tuple[int, str]:
 def run_one_node(kind: type[InProcessCluster] = InProcessCluster) -> Iterator[OneNode]:
     with serve_s3(S3TestServer(cluster=kind, drives=4)) as server:
         server.in_loop(
-            server.identity.changes.create_master_key(MASTER_KEY, deadline=server.deadline())
+            server.identity.directory_writer.create_master_key(
+                MASTER_KEY, deadline=server.deadline()
+            )
         )
         yield OneNode(server)

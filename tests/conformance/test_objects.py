@@ -12,7 +12,7 @@ from xml.etree import ElementTree as ET
 import pytest
 from botocore.exceptions import ClientError
 
-from node.model.objects import NewObject
+from node.model.objects import NewObjectMetadata
 from node.shards.upload_bodies import BytesBody
 from tests.conformance.one_node import OneNode, expect_error
 from tests.fakes.s3_server import HTTP
@@ -169,7 +169,7 @@ def test_listings_and_batch_deletes_are_limited_to_1000_keys(node: OneNode) -> N
         for few in range(0, len(keys), 50):
             await asyncio.gather(
                 *(
-                    put(bucket, key, BytesBody(b""), NewObject(), deadline=until)
+                    put(bucket, key, BytesBody(b""), NewObjectMetadata(), deadline=until)
                     for key in keys[few : few + 50]
                 )
             )

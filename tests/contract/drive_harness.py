@@ -114,7 +114,7 @@ class DriveHarness:
         """Kills the process with SIGKILL and waits until its replacement runs."""
         starts = self.drive.starts
         self.drive.restart()
-        await until(lambda: self.drive.starts > starts and self.drive.running)
+        await until(lambda: self.drive.starts > starts and self.drive.is_running)
 
     async def wait_exited(self) -> None:
         pid = self.drive.pid

@@ -25,7 +25,7 @@ from iam.document import PolicyKind
 from iam.errors import MalformedPolicy
 from iam.evaluate import Decision
 from iam.evaluate import Request as Asked
-from iam.patterns import normalize_key
+from iam.patterns import normalize_condition_key
 from iam.strict_validation import parse_submitted_policy
 from node.runtime.tls import CertificateStore
 from tests.fakes.certificate_authority import CertAuthority
@@ -144,7 +144,7 @@ def test_every_key_of_the_table_is_set(clients: Clients, monkeypatch: pytest.Mon
 
     def noting(policies: Any, request: Asked) -> Decision:
         for name in request.context:
-            head, slash, _ = normalize_key(name).partition("/")
+            head, slash, _ = normalize_condition_key(name).partition("/")
             seen.add(head + slash)
         return evaluate(policies, request)
 

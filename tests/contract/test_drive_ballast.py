@@ -87,7 +87,7 @@ async def test_full_file_system_still_allows_open_read_and_delete(small: Path) -
     async with running_drive(small, settings=DriveProcessOptions(unlink_after_s=0.0)) as world:
         committed = await world.ask(drive_ops.Commit(key, object_record(epoch), b"shard"))
         assert isinstance(committed, drive_ops.CommitVote) and committed.accepted
-        assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveUsage)
+        assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveHealthReport)
         fill(small / "foreign.log")
         assert os.statvfs(small).f_bavail == 0
         for _ in range(2):

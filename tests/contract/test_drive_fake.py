@@ -44,7 +44,7 @@ def test_memory_engine_matches_rocksdb(
             for start in (b"r", *starts):
                 assert list(real.scan(start, b"s")) == list(fake.scan(start, b"s"))
                 assert real.get(start) == fake.get(start)
-                assert real.get_shard(start) == fake.get_shard(start)
+                assert real.get_inline_shard(start) == fake.get_inline_shard(start)
             one, two = real.open_cursor(b"s"), fake.open_cursor(b"s")
             for start in (b"r", *starts):
                 for cursor in (one, two):
@@ -66,7 +66,7 @@ def test_rows_that_were_not_flushed_are_gone_after_a_power_off() -> None:
     engine.write({b"ra": b"3"}, {b"t": b"3"})
     engine.forget_unsynced()
     assert list(engine.scan(b"r", b"s")) == [(b"ra", b"1"), (b"rb", b"1")]
-    assert (engine.get_shard(b"s"), engine.get_shard(b"t")) == (b"1", None)
+    assert (engine.get_inline_shard(b"s"), engine.get_inline_shard(b"t")) == (b"1", None)
 
 
 class DriveClient:
@@ -179,7 +179,7 @@ async def test_real_and_fake_drive_respond_alike(kind: str, tmp_path: Path) -> N
         await ask(drive_ops.MarkRepaired(key, first, (1,)))
         page = await ask(drive_ops.ListPending())
         assert isinstance(page, drive_ops.PendingPage) and page.entries == ()
-        assert isinstance(await ask(drive_ops.HealthCheck()), drive_ops.DriveUsage)
+        assert isinstance(await ask(drive_ops.HealthCheck()), drive_ops.DriveHealthReport)
 
 
 @pytest.mark.parametrize("kind", ["real", "fake"])
@@ -201,4 +201,4 @@ async def test_identity_copy_survives_a_crash(tmp_path: Path) -> None:
         # After a restart an older version is accepted, because it may come from a quorum read.
         assert await world.ask(drive_ops.IdentityWrite(2, b"two")) == drive_ops.Done()
         assert await world.ask(drive_ops.IdentityRead()) == drive_ops.FileContents(b"two")
-        assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveUsage)
+        assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveHealthReport)

@@ -56,7 +56,7 @@ async def test_hung_drive_fails_fast_and_recovers(
     os.kill(hung, signal.SIGSTOP)
     try:
         slab = await arena.alloc(4096, deadline=soon())
-        reading = gate.call(
+        reading = gate.submit_op(
             ids[0],
             drive_ops.ShardRead(b"x" * 16, 0, 4096, slab.offset),
             deadline=soon(),
@@ -68,15 +68,16 @@ async def test_hung_drive_fails_fast_and_recovers(
         assert arena.free_bytes < arena.size_bytes, "the hung process may still write there"
         await until(lambda: gate.drive_state(ids[0]) is DriveState.HUNG)
         with pytest.raises(TargetDown):
-            await gate.call(ids[0], drive_ops.Read(b"b\0k"), deadline=soon())
-        other = await gate.request(ids[1], drive_ops.Read(b"b\0k"), deadline=soon())
+            await gate.submit_op(ids[0], drive_ops.Read(b"b\0k"), deadline=soon())
+        other = await gate.request_decoded_reply(ids[1], drive_ops.Read(b"b\0k"), deadline=soon())
         assert isinstance(other, drive_ops.KeyState)
     finally:
         os.kill(hung, signal.SIGCONT)
     await until(lambda: gate.drive_state(ids[0]) is DriveState.ONLINE)
     assert services[0].pid == hung and services[0].starts == 1, "it was never restarted"
     assert isinstance(
-        await gate.request(ids[0], drive_ops.Read(b"b\0k"), deadline=soon()), drive_ops.KeyState
+        await gate.request_decoded_reply(ids[0], drive_ops.Read(b"b\0k"), deadline=soon()),
+        drive_ops.KeyState,
     )
     await until(lambda: arena.free_bytes == arena.size_bytes)
     gate.stop()
@@ -89,7 +90,9 @@ async def until_formatted(gate: DriveDispatcher, index: int, data: bytes) -> Non
         while True:
             try:
                 deadline = asyncio.get_running_loop().time() + 10
-                await gate.request_by_index(index, drive_ops.FormatWrite(data), deadline=deadline)
+                await gate.request_by_drive_index(
+                    index, drive_ops.FormatWrite(data), deadline=deadline
+                )
                 return
             except (DeadlineExceeded, TargetDown):
                 await asyncio.sleep(0.1)

@@ -42,7 +42,9 @@ async def test_unformatted_drive_accepts_only_formatting(tmp_path: Path) -> None
     async with running_drive(tmp_path, formatted=False) as world:
         (tmp_path / "lost+found").mkdir()
         assert await world.ask(drive_ops.FormatRead(), NO_DRIVE) == drive_ops.FileContents(b"")
-        assert isinstance(await world.ask(drive_ops.HealthCheck(), NO_DRIVE), drive_ops.DriveUsage)
+        assert isinstance(
+            await world.ask(drive_ops.HealthCheck(), NO_DRIVE), drive_ops.DriveHealthReport
+        )
         assert fault_code(await world.ask(drive_ops.Read(KEY))) == DriveFault.UNFORMATTED
         assert sorted(os.listdir(tmp_path)) == ["lost+found"], "nothing is written before bootstrap"
         await world.format()
@@ -175,7 +177,7 @@ async def test_full_drive_rejects_writes_but_allows_deletes(tmp_path: Path) -> N
         state = await world.ask(drive_ops.Read(KEY))
         assert state == drive_ops.KeyState(gone, gone, ())
         usage = await world.ask(drive_ops.HealthCheck())
-        assert isinstance(usage, drive_ops.DriveUsage) and usage.full
+        assert isinstance(usage, drive_ops.DriveHealthReport) and usage.full
         assert usage.reserve_bytes == usage.total_bytes
 
 
@@ -279,7 +281,7 @@ async def test_pending_calls_fail_on_crash_and_the_process_restarts(tmp_path: Pa
         await world.crash()
         for outcome in await asyncio.gather(*calls, return_exceptions=True):
             assert isinstance(outcome, TargetFailed | drive_ops.CommitVote)
-        assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveUsage)
+        assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveHealthReport)
 
 
 async def test_a_second_process_cannot_open_the_same_drive(tmp_path: Path) -> None:
@@ -311,7 +313,7 @@ async def test_invalid_requests_are_rejected_and_the_drive_keeps_serving(tmp_pat
         assert fault_code(await world.ask(drive_ops.Read(b""))) == DriveFault.BAD_REQUEST
         outside = drive_ops.ShardRead(b"d" * 16, 0, 10, (1 << 20) - 5)
         assert fault_code(await world.ask(outside)) == DriveFault.BAD_REQUEST
-        assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveUsage)
+        assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveHealthReport)
 
 
 async def test_catalog_corruption_at_run_time_is_reported_and_rebuildable(
@@ -336,7 +338,7 @@ async def test_catalog_corruption_at_run_time_is_reported_and_rebuildable(
         content[len(content) // 2] ^= 1
         table.write_bytes(bytes(content))
         world.drive.start()
-        assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveUsage), (
+        assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveHealthReport), (
             "not detected yet"
         )
         assert fault_code(await world.ask(drive_ops.RetireContents())) == DriveFault.BAD_REQUEST
@@ -371,4 +373,4 @@ async def test_failed_process_start_is_retried(
         monkeypatch.setattr(socket, "socketpair", none_left)
         await world.crash()
         assert not failures
-        assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveUsage)
+        assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveHealthReport)

@@ -11,7 +11,7 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol.drive_ops import DriveFault
 from node.protocol.register import RepairOutcome
-from node.runtime.mounts import may_adopt_drive
+from node.runtime.mounts import may_auto_format_drive
 from tests.contract.drive_harness import (
     DRIVE,
     FORMAT,
@@ -55,7 +55,7 @@ async def test_rebuilding_drive_rejects_requests_for_missing_keys(
 
         await world.crash()  # the rebuild state survives a restart
         usage = await world.ask(drive_ops.HealthCheck())
-        assert isinstance(usage, drive_ops.DriveUsage) and usage.rebuilding
+        assert isinstance(usage, drive_ops.DriveHealthReport) and usage.rebuilding
         assert fault_code(await world.ask(drive_ops.Read(NEW))) == DriveFault.REBUILDING
 
         assert await world.ask(drive_ops.FinishRebuild()) == drive_ops.Done()
@@ -145,13 +145,13 @@ async def test_a_catalog_that_lost_its_rows_is_refused_until_it_is_retired(tmp_p
             failed = await world.ask(drive_ops.HealthCheck())
             assert isinstance(failed, drive_ops.Failed) and failed.fault == DriveFault.CORRUPT
             assert "holdfast drive rebuild" in failed.detail
-        assert not may_adopt_drive(str(tmp_path))
+        assert not may_auto_format_drive(str(tmp_path))
         assert await world.ask(drive_ops.RetireContents(), NO_DRIVE) == drive_ops.Done()
         assert (tmp_path / "retired" / "format.json").read_bytes() == FORMED
         assert await world.ask(drive_ops.FormatRead(), NO_DRIVE) == drive_ops.FileContents(b"")
-        assert may_adopt_drive(str(tmp_path)), "also where its node ends now"
+        assert may_auto_format_drive(str(tmp_path)), "also where its node ends now"
         assert await world.ask(drive_ops.FormatWrite(FORMED), NO_DRIVE) == drive_ops.Done()
-        assert not may_adopt_drive(str(tmp_path))
+        assert not may_auto_format_drive(str(tmp_path))
         assert fault_code(await world.ask(drive_ops.Read(HAD))) == DriveFault.REBUILDING
 
 
@@ -168,7 +168,9 @@ async def test_formatting_an_emptied_directory_replaces_the_open_drive(
         assert fresh != FORMED
         assert await world.ask(drive_ops.FormatWrite(fresh), NO_DRIVE) == drive_ops.Done()
         usage = await world.ask(drive_ops.HealthCheck(), other)
-        assert isinstance(usage, drive_ops.DriveUsage) and usage.rebuilding
+        assert isinstance(usage, drive_ops.DriveHealthReport) and usage.rebuilding
         assert fault_code(await world.ask(drive_ops.HealthCheck())) == DriveFault.WRONG_DRIVE
         await world.crash()
-        assert isinstance(await world.ask(drive_ops.HealthCheck(), other), drive_ops.DriveUsage)
+        assert isinstance(
+            await world.ask(drive_ops.HealthCheck(), other), drive_ops.DriveHealthReport
+        )

@@ -137,7 +137,7 @@ def test_drive_is_rechecked_after_a_failed_sync(
     else:
         assert check == drive_ops.ByteCount(len(content))
     usage = run.ask(drive_ops.HealthCheck())
-    assert isinstance(usage, drive_ops.DriveUsage) and usage.scrub.started_s > 0, (
+    assert isinstance(usage, drive_ops.DriveHealthReport) and usage.scrub.started_s > 0, (
         "a scrub checks the remaining files"
     )
     run.end()
@@ -220,7 +220,7 @@ def test_failed_recheck_is_retried(
     monkeypatch.setattr(RocksDatabase, "get", once)
     run = ServerRun(tmp_path, arena, acks)
     assert isinstance(run.ask(drive_ops.Read(KEY)), drive_ops.Failed) and not failures
-    assert isinstance(run.ask(drive_ops.HealthCheck()), drive_ops.DriveUsage)
+    assert isinstance(run.ask(drive_ops.HealthCheck()), drive_ops.DriveHealthReport)
     assert (
         isinstance(run.ask(drive_ops.Read(KEY)), drive_ops.KeyState) and not acks.has_sync_failure
     )

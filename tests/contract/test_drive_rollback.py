@@ -59,7 +59,7 @@ async def test_intact_drive_serves_after_the_rollback_check(
         async with running_drive(tmp_path, formatted=False) as world:
             assert fault_code(await world.ask(drive_ops.Read(b"b\0one"))) == DriveFault.REBUILDING
             usage = await world.ask(drive_ops.HealthCheck())
-            assert isinstance(usage, drive_ops.DriveUsage) and not usage.rollback_checked
+            assert isinstance(usage, drive_ops.DriveHealthReport) and not usage.rollback_checked
             assert isinstance(await world.pass_rollback_check(mark), drive_ops.RollbackStatus)
             assert await holds(world, b"b\0two")
             await write(world, b"b\0again%d" % again)

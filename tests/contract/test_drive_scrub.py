@@ -83,7 +83,7 @@ async def test_progress_outlives_a_restart(tmp_path: Path) -> None:
     async with running_drive(tmp_path) as world:
         assert await world.ask(drive_ops.SaveScrubState(state)) == drive_ops.Done()
         usage = await world.ask(drive_ops.HealthCheck())
-        assert isinstance(usage, drive_ops.DriveUsage) and usage.scrub == state
+        assert isinstance(usage, drive_ops.DriveHealthReport) and usage.scrub == state
     async with running_drive(tmp_path) as world:
         usage = await world.ask(drive_ops.HealthCheck())
-        assert isinstance(usage, drive_ops.DriveUsage) and usage.scrub == state
+        assert isinstance(usage, drive_ops.DriveHealthReport) and usage.scrub == state

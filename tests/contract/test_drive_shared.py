@@ -46,9 +46,11 @@ class Caller(DriveHarness):
         self.drive.start()
 
     def connect(self) -> None:
-        given = self.node.drive.connect_worker(self.number, self.arena.descriptor, ARENA_BYTES)
+        given = self.node.drive.create_worker_connection(
+            self.number, self.arena.descriptor, ARENA_BYTES
+        )
         assert given is not None
-        self.drive.attach(given)  # type: ignore[attr-defined]
+        self.drive.replace_connection(given)  # type: ignore[attr-defined]
 
 
 @asynccontextmanager
@@ -115,7 +117,7 @@ async def test_worker_reconnects_after_a_drive_restart(tmp_path: Path) -> None:
     async with shared_drive(tmp_path / "d", 1) as (node, (worker,)):
         node.drive.on_start = worker.connect
         await node.crash()
-        await until(lambda: worker.drive.running)
+        await until(lambda: worker.drive.is_running)
         await node.pass_rollback_check()
         assert isinstance(await worker.ask(drive_ops.Read(b"bucket\0key")), drive_ops.KeyState)
 
@@ -127,17 +129,17 @@ async def test_worker_that_reads_no_responses_is_disconnected(tmp_path: Path) ->
         shard = os.urandom(100_000)
         commit = drive_ops.Commit(b"bucket\0key", data, shard, 0)
         assert await node.ask(commit) == drive_ops.CommitVote(True, of)
-        unread = node.drive.connect_worker(3, hung.arena.descriptor, ARENA_BYTES)
+        unread = node.drive.create_worker_connection(3, hung.arena.descriptor, ARENA_BYTES)
         assert unread is not None
         read = DRIVE + drive_ops.encode(drive_ops.Read(b"bucket\0key", True))
         unread.sendall((HEAD.pack(len(read) + 4, 0) + read) * 64)
         await until(lambda: select.select([unread], [], [], 0)[0])  # the drive is responding
         state = await well.ask(drive_ops.Read(b"bucket\0key"))
         assert isinstance(state, drive_ops.KeyState) and state.highest == of
-        hung.drive.attach(unread)  # the worker resumes reading
+        hung.drive.replace_connection(unread)  # the worker resumes reading
         with pytest.raises(TargetFailed):
             await hung.drive.submit(read)
-        assert not hung.drive.running
+        assert not hung.drive.is_running
         with pytest.raises(Exception, match="not running"):
             await hung.drive.submit(DRIVE + drive_ops.encode(drive_ops.HealthCheck()))
 
@@ -147,4 +149,6 @@ async def test_concurrent_health_checks_all_pass(tmp_path: Path) -> None:
     async with shared_drive(tmp_path / "d") as (node, callers):
         for _ in range(20):
             asked = [each.ask(drive_ops.HealthCheck()) for each in (node, *callers, node)]
-            assert {type(reply) for reply in await asyncio.gather(*asked)} == {drive_ops.DriveUsage}
+            assert {type(reply) for reply in await asyncio.gather(*asked)} == {
+                drive_ops.DriveHealthReport
+            }

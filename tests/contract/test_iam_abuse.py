@@ -206,7 +206,9 @@ async def test_no_secret_is_in_logs_errors_or_metrics(client: IamClient) -> None
     world = client.world
     everywhere = "\n".join((*reported, repr(world.logged), str(world.metrics.requests)))
     known = world.identities.node(1).replica.snapshot
-    everywhere += repr(known) + repr(vars(world.identity)) + repr(vars(world.identity.sessions))
+    everywhere += (
+        repr(known) + repr(vars(world.identity)) + repr(vars(world.identity.token_service))
+    )
     assert not [secret for secret in client.secrets if secret in everywhere]
 
 
@@ -240,7 +242,7 @@ async def test_unauthorized_request_is_rejected(name: str, client: IamClient) ->
         re.search(f"<{element}>(.*?)</{element}>", text)[1]  # type: ignore[index]
         for element in ("AccessKeyId", "SecretAccessKey")
     )
-    session, token = await client.world.identity.sessions.issue_for_caller(
+    session, token = await client.world.identity.token_service.issue_for_caller(
         (await client.world.identity.get_credential(key, deadline=client.world.deadline())).caller,
         -1,
         deadline=client.world.deadline(),

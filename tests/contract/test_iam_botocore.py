@@ -64,7 +64,7 @@ def check_shape(value: Any, shape: Any, where: str) -> None:
 @contextmanager
 def checked_responses() -> Iterator[set[str]]:
     """Checks every response against the model. Yields the set of actions that were called."""
-    write = responses.response_document
+    write = responses.render_response_xml
     asked: set[str] = set()
 
     def checked(action: str, service: str, result: Any, request_id: str) -> bytes:
@@ -76,7 +76,7 @@ def checked_responses() -> Iterator[set[str]]:
         return write(action, service, result, request_id)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(responses, "response_document", checked)
+        patch.setattr(responses, "render_response_xml", checked)
         yield asked
 
 

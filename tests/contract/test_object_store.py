@@ -19,7 +19,7 @@ from node.errors import (
 )
 from node.limits import MIN_PART_BYTES
 from node.model.listings import CompletedPart
-from node.model.objects import BodyResult, ByteRange, Conditions, NewObject, ObjectReader
+from node.model.objects import BodyDigests, ByteRange, Conditions, NewObjectMetadata, ObjectReader
 from node.objects.store import ObjectStore
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import simulate
@@ -52,7 +52,9 @@ class Caller:
         return data
 
     async def write(self, key: str, data: bytes = b"", **options: Any) -> Any:
-        return await self.put("b", key, BytesBody(data), options.pop("new", NewObject()), **options)
+        return await self.put(
+            "b", key, BytesBody(data), options.pop("new", NewObjectMetadata()), **options
+        )
 
 
 def run(scenario: Scenario) -> None:
@@ -182,7 +184,7 @@ def chosen(infos: list[Any]) -> tuple[CompletedPart, ...]:
 def test_upload_id_is_valid_only_for_its_key() -> None:
     async def scenario(store: Caller) -> None:
         await store.write("source", b"data")
-        upload_id = (await store.create_upload("b", "k", NewObject())).upload_id
+        upload_id = (await store.create_upload("b", "k", NewObjectMetadata())).upload_id
         parts = chosen([await store.upload_part("b", "k", upload_id, 1, BytesBody(b"1"))])
         for upload in (("b", "k", "nonsense"), ("b", "other", upload_id)):
             with pytest.raises(NoSuchUpload):
@@ -201,7 +203,7 @@ def test_upload_id_is_valid_only_for_its_key() -> None:
 
 def test_part_numbers_with_gaps() -> None:
     async def scenario(store: Caller) -> None:
-        info = await store.create_upload("b", "k", NewObject())
+        info = await store.create_upload("b", "k", NewObjectMetadata())
         big = b"5" * MIN_PART_BYTES
         infos = [
             await store.upload_part("b", "k", info.upload_id, number, BytesBody(data))
@@ -219,7 +221,7 @@ def test_upload_listing() -> None:
     async def scenario(store: Caller) -> None:
         ids: dict[str, list[str]] = {}
         for key in ("a/1", "a/2", "b", "b", "c"):
-            info = await store.create_upload("b", key, NewObject())
+            info = await store.create_upload("b", key, NewObjectMetadata())
             ids.setdefault(key, []).append(info.upload_id)
         everything = [(key, one) for key in sorted(ids) for one in sorted(ids[key])]
 
@@ -261,14 +263,14 @@ def test_upload_listing() -> None:
 
 def test_failed_upload_keeps_existing_object() -> None:
     class Broken(BytesBody):
-        async def finish(self) -> BodyResult:
+        async def finish_and_verify(self) -> BodyDigests:
             raise CodedError("BadDigest", "not what was announced")
 
     async def scenario(store: Caller) -> None:
         await store.write("k", b"there")
         for size in (10, 1_300_000):
             with pytest.raises(CodedError):
-                await store.put("b", "k", Broken(bytes(size)), NewObject())
+                await store.put("b", "k", Broken(bytes(size)), NewObjectMetadata())
         assert await store.read("k") == b"there"
 
     run(scenario)

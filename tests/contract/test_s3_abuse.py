@@ -29,7 +29,9 @@ def world() -> Iterator[S3TestServer]:
     with serve_s3(S3TestServer(settings)) as found:
         # The valid bucket policy and inventory configuration refer to this user and this key.
         found.in_loop(create_user(found.identity, "x", deadline=found.deadline()))
-        found.in_loop(found.identity.changes.create_master_key("k", deadline=found.deadline()))
+        found.in_loop(
+            found.identity.directory_writer.create_master_key("k", deadline=found.deadline())
+        )
         yield found
 
 

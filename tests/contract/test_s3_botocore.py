@@ -123,7 +123,7 @@ def test_every_operation_of_the_model_has_its_row() -> None:
         assert (row.method, row.level) == (method, level), name
         # A row may omit required keys that routing does not need.
         optional = {"id", "annotationName", "select-type"}
-        assert keys - optional <= row.required_parameters <= keys, name
+        assert keys - optional <= row.required_query_parameters <= keys, name
 
 
 def test_optional_query_keys_are_those_of_the_model() -> None:
@@ -137,7 +137,7 @@ def test_optional_query_keys_are_those_of_the_model() -> None:
             for value in (shape.members.values() if shape is not None else ())
             if value.serialization.get("location") == "querystring"
         }
-        unknown = known - row.optional - row.required_parameters
+        unknown = known - row.optional - row.required_query_parameters
         assert unknown == set(), f"{row.name} does not know {unknown}"
 
 

@@ -75,7 +75,7 @@ def test_each_kind_of_write_has_its_event(world: S3TestServer) -> None:
         ("hook", "ObjectRemoved:Delete", "copy"),
         ("hook", "ObjectRemoved:Delete", "a b"),
     ]
-    (event,) = json.loads(QUEUED[0].message)["Records"]
+    (event,) = json.loads(QUEUED[0].webhook_body)["Records"]
     assert (event["eventVersion"], event["eventSource"]) == ("2.5", "aws:s3")
     assert event["eventTime"].endswith("Z") and event["requestParameters"]["sourceIPAddress"]
     about = event["s3"]

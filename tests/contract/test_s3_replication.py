@@ -131,7 +131,7 @@ def test_a_version_arrives_over_real_connections(world: S3TestServer) -> None:
         )
         there = RemoteBucket(remote, bucket, HttpClient().send, SystemClock())
         headers = {REPLICA_HEADER: replica, "x-amz-meta-a": "grün"}
-        response = await there.request_or_raise(
+        response = await there.send_or_raise(
             "PUT", "x/../y +ü", headers=headers, body=data(), size=5
         )
         assert response.headers["x-amz-version-id"] == ID

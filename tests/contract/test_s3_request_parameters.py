@@ -203,9 +203,9 @@ def test_header_tables_are_disjoint_and_in_the_model() -> None:
 @pytest.mark.parametrize("name", header_support.REFUSED)
 def test_unsupported_header_is_accepted_with_its_neutral_value(name: str) -> None:
     nothing = header_support.REFUSED[name]
-    header_support.reject_unsupported({name: nothing} if nothing else {})
+    header_support.reject_unsupported_headers({name: nothing} if nothing else {})
     with pytest.raises(CodedError, match=name):
-        header_support.reject_unsupported({name: "1"})
+        header_support.reject_unsupported_headers({name: "1"})
 
 
 @pytest.mark.parametrize(

@@ -79,7 +79,7 @@ def setup() -> Iterator[Setup]:
         by = world.deadline()
         root = world.in_loop(world.identity.get_credential(ROOT, deadline=by)).caller
         session, token = world.in_loop(
-            world.identity.sessions.issue_for_caller(root, -1, deadline=by)
+            world.identity.token_service.issue_for_caller(root, -1, deadline=by)
         )
         yield Setup(
             client,

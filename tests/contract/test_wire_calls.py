@@ -184,7 +184,7 @@ async def test_one_way_message_is_delivered() -> None:
         serve_peer(ListeningPeer(handlers={RpcMethod.FINISH: receive})) as callee,
         open_client(callee.name) as peers,
     ):
-        peers.notify(callee.name, RpcMethod.FINISH, b"news")
+        peers.send_one_way(callee.name, RpcMethod.FINISH, b"news")
         await until(lambda: received == [b"news"])
 
 
@@ -263,7 +263,7 @@ async def test_idle_breaker_is_closed_by_a_probe(lane: Lane) -> None:
         assert target.breaker.state is BreakerState.OPEN
 
         def heartbeat_closes_it() -> bool:
-            peers.retry_now(callee.name)
+            peers.reconnect_and_probe(callee.name)
             return target.breaker.state is BreakerState.CLOSED
 
         await until(heartbeat_closes_it)
@@ -274,7 +274,7 @@ async def test_probe_slot_stays_free_while_the_link_connects() -> None:
     async with silent_listener() as name, open_client(name, linked=False, guard=guard) as peers:
         peers.on_peer_offline(name)
         peers.on_peer_online(name)
-        peers.retry_now(name)
+        peers.reconnect_and_probe(name)
         breaker = guard.get_target("peer", name, Lane.BULK).breaker
         assert breaker.state is BreakerState.HALF_OPEN
         assert not breaker.would_refuse(CLOCK.monotonic())

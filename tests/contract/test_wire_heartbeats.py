@@ -31,10 +31,10 @@ class NoLinks:
     def on_peer_online(self, peer: str) -> None:
         self.log.append(("returned", peer))
 
-    def retry_now(self, peer: str) -> None:
+    def reconnect_and_probe(self, peer: str) -> None:
         pass
 
-    def on_peer_activity(self, callback: Callable[[str], None]) -> None:
+    def set_peer_activity_callback(self, callback: Callable[[str], None]) -> None:
         pass
 
 
@@ -98,7 +98,7 @@ async def test_two_nodes_find_each_other_and_exchange_versions() -> None:
         b.begin(a.name, incarnation=22)
         await until(lambda: a.status(b.name) is PeerStatus.UP and b.status(a.name) is PeerStatus.UP)
         assert a.membership is not None and b.membership is not None
-        a.membership.publish("identity", 42)
+        a.membership.set_heartbeat_value("identity", 42)
         await until(lambda: b.membership.peer_state(a.name).versions == {"identity": 42})  # type: ignore[union-attr]
         await until(lambda: a.membership.peer_state(b.name).rtt_s > 0)  # type: ignore[union-attr]
         assert b.membership.peer_state(a.name).incarnation == 11

@@ -110,7 +110,7 @@ def check_drives_agree(world: CrashCluster) -> None:
                     for part in record.parts if not record.inline else ():
                         named[part.data_id] = named.get(part.data_id, 0) + 1
             for data_id, count in named.items():
-                data = drive.catalog.get_file_row(data_id)
+                data = drive.catalog.get_shard_file_row(data_id)
                 if not data_id:
                     continue
                 if data is None or data.references != count:
@@ -147,5 +147,5 @@ async def check_redundancy(world: CrashCluster) -> None:
     census = await world.census(world.online()[0])
     lacking = [(short.key, sorted(short.missed)) for short in census.degraded]
     assert census.is_healthy, (
-        f"missing shards: {lacking}, objects by shards {dict(census.by_shards)}"
+        f"missing shards: {lacking}, objects by shards {dict(census.objects_by_shard_count)}"
     )

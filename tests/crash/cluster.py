@@ -128,7 +128,7 @@ class CrashNode(FakeNode):
             self.clock,
             self.rng,
             self.metrics,  # type: ignore[arg-type]
-            self.membership.publish,
+            self.membership.set_heartbeat_value,
             highest_seen,
         )
         self.engine.identity = IdentityService(

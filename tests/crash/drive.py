@@ -12,7 +12,7 @@ import random
 from collections.abc import Callable
 from typing import Protocol
 
-from node.drives.dispatcher import operation_name_from_tag
+from node.drives.dispatcher import peek_operation_name
 from node.limits import DRIVE_LAZY_SYNC_S
 from node.protocol import drive_ops
 from tests.crash.points import Unsynced
@@ -56,7 +56,7 @@ class CrashDrive(MemoryDrive):
         return self.disk.engine.unsynced + len(self.stages)
 
     def _serve(self, frame: bytes, answered: Callable[[drive_ops.Reply], None]) -> None:
-        name = operation_name_from_tag(frame[16:]) or "unknown"
+        name = peek_operation_name(frame[16:]) or "unknown"
         counted = name != "Check"  # the periodic health check is not part of any scenario
         if counted and not self.watch.before(name, name not in _READING):
             return
@@ -64,7 +64,7 @@ class CrashDrive(MemoryDrive):
         self._write_out()
         if counted:
             self.watch.after()
-        if not self.running:
+        if not self.is_running:
             return
         if waits:
             self._unanswered.append(lambda: answered(reply))
@@ -88,7 +88,7 @@ class CrashDrive(MemoryDrive):
 
     def _flush(self) -> None:
         self._cancel_lazy_flush()
-        if self._flushing or not self.running:
+        if self._flushing or not self.is_running:
             return
         self._flushing = True
         answers, self._unanswered = self._unanswered, []
@@ -109,13 +109,13 @@ class CrashDrive(MemoryDrive):
         answers: list[Callable[[], None]],
         unreferenced: list[bytes],
     ) -> None:
-        if not self.running or not self.watch.before("flush", batches > 0):
+        if not self.is_running or not self.watch.before("flush", batches > 0):
             return
         self.disk.engine.sync_wal(batches)
         self.catalog.durable = written
         self._flushing = False
         self.watch.after()
-        if not self.running:
+        if not self.is_running:
             return
         for answer in answers:
             answer()
@@ -126,7 +126,7 @@ class CrashDrive(MemoryDrive):
             self._flush_lazily()
 
     def power_off(self) -> None:
-        self.running = False
+        self.is_running = False
         self._cancel_lazy_flush()
         unsynced, rng = self.fate()
         engine = self.disk.engine
@@ -162,7 +162,7 @@ class CrashDrive(MemoryDrive):
         found += [
             f"file {data_id.hex()} without a record"
             for data_id in self.disk.files
-            if catalog.get_file_row(data_id) is None
+            if catalog.get_shard_file_row(data_id) is None
         ]
         if catalog.queue_depth:
             found.append(f"{catalog.queue_depth} entries in the repair queue")

@@ -11,7 +11,7 @@ from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
-from node.repair.work_assignment import node_rank
+from node.repair.work_assignment import rendezvous_rank
 from node.storage_engine.catalog import row_format
 from tests.crash.cluster import COORDINATOR, OTHER, CrashCluster, retry_unavailable
 from tests.crash.scenario import (
@@ -52,7 +52,7 @@ def _key_repaired_by(world: CrashCluster, number: int) -> str:
     for count in range(1000):
         key = f"key{count}"
         encoded = records.catalog_key("bucket", key)
-        if node_rank(encoded, world.names[number - 1], world.names) == 0:
+        if rendezvous_rank(encoded, world.names[number - 1], world.names) == 0:
             return key
     raise AssertionError("no such key")
 
@@ -80,7 +80,7 @@ async def _lose_a_shard(world: CrashCluster) -> None:
     entry = drive_ops.EnqueueRepair(encoded, found.record.epoch, (slot,))
     await world.on(
         3,
-        lambda o, d: node.engine.data_path.repairer.request_slots(
+        lambda o, d: node.engine.data_path.repairer.run_one_op_per_slot(
             view, dict.fromkeys(range(view.n), entry), d
         ),
     )

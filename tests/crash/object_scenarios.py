@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.errors import NoSuchBucket
-from node.model.objects import Conditions, NewObject
+from node.model.objects import Conditions, NewObjectMetadata
 from node.protocol.record import replace
 from node.shards.upload_bodies import BytesBody
 from tests.crash.cluster import COORDINATOR, CrashCluster, retry_unavailable
@@ -29,7 +29,7 @@ def _put(data: bytes, conditions: Conditions | None = None) -> Step:
                 "bucket",
                 KEY,
                 BytesBody(data),
-                NewObject(),
+                NewObjectMetadata(),
                 conditions=conditions or Conditions(),
                 deadline=d,
             ),

@@ -16,7 +16,7 @@ from node.objects.upload_records import UploadRecords
 from node.protocol import drive_ops
 from node.protocol import register as reg
 from node.protocol.drive_ops import DriveFault
-from node.protocol.read_rules import ReadOutcome, ReadResult, evaluate_responses
+from node.protocol.read_rules import ReadOutcome, ReadResult, determine_current_version
 from node.protocol.record import RecordKind
 from node.quorum.lookup import QuorumLookup
 from node.repair.key_repair import KeyRepairer, RepairResult
@@ -153,12 +153,12 @@ def test_detects_read_of_an_in_doubt_version(monkeypatch: pytest.MonkeyPatch) ->
     crash_once(HALF_DELETED, None)
 
     def believe(*arguments: Any, **options: Any) -> ReadResult:
-        verdict = evaluate_responses(*arguments, **options)
+        verdict = determine_current_version(*arguments, **options)
         if verdict.outcome is ReadOutcome.UNKNOWN:
             return replace(verdict, outcome=ReadOutcome.VERSION)
         return verdict
 
-    monkeypatch.setattr("node.quorum.lookup.evaluate_responses", believe)
+    monkeypatch.setattr("node.quorum.lookup.determine_current_version", believe)
     assert "shows old, not one of ['new']" in failure_of(HALF_DELETED, None)
 
 
@@ -193,7 +193,7 @@ def test_detects_listing_of_an_in_doubt_version(monkeypatch: pytest.MonkeyPatch)
     async def believe(self: KeyLister, view: Any, bucket: str, entry: Any, deadline: float) -> Any:
         return entry if entry.kind == RecordKind.OBJECT else None
 
-    monkeypatch.setattr(KeyLister, "_resolve_in_doubt", believe)
+    monkeypatch.setattr(KeyLister, "_resolve_in_doubt_entry", believe)
     assert "disagree" in failure_of(scenario, point)
 
 

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from node.errors import NoSuchKey, PreconditionFailed, Unavailable
-from node.model.objects import Conditions, NewObject
+from node.model.objects import Conditions, NewObjectMetadata
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, simulate
 from tests.sim.history import Kind as Did
@@ -68,7 +68,12 @@ class Clients:
             await world.on(
                 at,
                 lambda o, d: o.put(
-                    "bucket", key, BytesBody(data), NewObject(), conditions=conditions, deadline=d
+                    "bucket",
+                    key,
+                    BytesBody(data),
+                    NewObjectMetadata(),
+                    conditions=conditions,
+                    deadline=d,
                 ),
             )
 
@@ -91,7 +96,7 @@ def test_history_is_linearizable_during_rebalance(seed: int) -> None:
         for turn in range(12):
             for node in world.up():
                 world.spawn(node.process, node.engine.rebalancer.run_once())
-                world.run_in(node.process, node.engine.publish_status)
+                world.run_in(node.process, node.engine.publish_heartbeat_values)
             await asyncio.sleep(clients.rng.uniform(1.0, 12.0))
             if turn == 4:
                 world.power_off(victim)

@@ -86,7 +86,7 @@ def test_coordinator_power_off_during_batch_delete(message: int) -> None:
         for key in seen[1]:
             assert await world.get(key, at=3) == make_data(100, keys.index(key))
         there = await versions(world)
-        assert {v.key for v in there if not v.is_marker} == set(keys), "no version was lost"
+        assert {v.key for v in there if not v.is_delete_marker} == set(keys), "no version was lost"
         assert kinds(await delete_all(world, wanted, at=3)) == {RecordKind.MARKER: len(keys)}
         await assert_listings_empty(world)
 

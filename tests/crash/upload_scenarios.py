@@ -7,7 +7,7 @@ from collections.abc import Hashable
 
 from node.errors import NoSuchUpload
 from node.model.listings import CompletedPart
-from node.model.objects import NewObject
+from node.model.objects import NewObjectMetadata
 from node.shards.upload_bodies import BytesBody
 from tests.crash.cluster import COORDINATOR, CrashCluster, retry_unavailable
 from tests.crash.scenario import (
@@ -26,7 +26,9 @@ PIECES = (make_data(PART_BYTES, 5), make_data(3_000, 6))
 
 async def _begin_upload(world: CrashCluster) -> None:
     await prepare_bucket(SMALL_OLD)(world)
-    info = await world.on(4, lambda o, d: o.create_upload("bucket", KEY, NewObject(), deadline=d))
+    info = await world.on(
+        4, lambda o, d: o.create_upload("bucket", KEY, NewObjectMetadata(), deadline=d)
+    )
     world.notes["upload"] = info.upload_id
 
 

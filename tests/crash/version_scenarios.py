@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from node.model.objects import NewObject
+from node.model.objects import NewObjectMetadata
 from node.shards.upload_bodies import BytesBody
 from tests.crash.cluster import COORDINATOR, CrashCluster, retry_unavailable
 from tests.crash.scenario import (
@@ -31,7 +31,10 @@ def prepare_versions(*contents: bytes) -> Step:
         )
         for data in contents:
             record = await world.on(
-                4, lambda o, d, b=data: o.put("bucket", KEY, BytesBody(b), NewObject(), deadline=d)
+                4,
+                lambda o, d, b=data: o.put(
+                    "bucket", KEY, BytesBody(b), NewObjectMetadata(), deadline=d
+                ),
             )
             world.notes["version"] = record.version_id
 
@@ -69,7 +72,7 @@ async def observe_versions(world: CrashCluster, at: int) -> Hashable:
     )
     found = [
         None
-        if listed.is_marker
+        if listed.is_delete_marker
         else await retry_unavailable(lambda v=listed.version_id: _read(world, at, v))
         for listed in page.versions
     ]

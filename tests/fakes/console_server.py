@@ -138,7 +138,7 @@ class FakeClusterView:
     async def list_vault_keys(self) -> models.VaultKeys:
         return models.VaultKeys()
 
-    async def scan_master_key_batch(
+    async def scan_master_key_usage(
         self, wanted: models.KeyScanRequest, *, rewrap: bool, deadline: float
     ) -> models.KeyScanResult:
         self.asked.append((wanted.name, rewrap))
@@ -177,17 +177,17 @@ class FakeClusterView:
         self.asked.append(("restart" if restart else "stop", node))
         return await self.fetch_readiness(node, deadline=deadline)
 
-    async def pause_repair(self, paused: bool, *, deadline: float) -> models.RepairStatus:
+    async def set_repair_paused(self, paused: bool, *, deadline: float) -> models.RepairStatus:
         repair = self.facts.repair.model_copy(update={"paused": paused})
         self.facts = self.facts.model_copy(update={"repair": repair})
         return repair
 
-    async def run_redundancy_scan(self, *, deadline: float) -> models.RedundancyScan:
+    async def run_redundancy_scan_and_wait(self, *, deadline: float) -> models.RedundancyScan:
         return models.RedundancyScan(objects=3, by_shards={"16": 2, "12": 1}, complete=True)
 
-    def start_scan(self) -> models.RedundancyScan:
+    def start_redundancy_scan(self) -> models.RedundancyScan:
         self.counting = True
-        return self.scan_progress()
+        return self.get_redundancy_scan_progress()
 
     async def start_scrub(self, *, deadline: float) -> models.ScrubStatus:
         return self.scrub_status()
@@ -197,7 +197,7 @@ class FakeClusterView:
             drives=(models.DriveScrubProgress(drive="node1:9002/data/disk1", keys=3),)
         )
 
-    def scan_progress(self) -> models.RedundancyScan:
+    def get_redundancy_scan_progress(self) -> models.RedundancyScan:
         return models.RedundancyScan(
             objects=3,
             by_shards={"12": 1, "16": 2},
@@ -207,7 +207,7 @@ class FakeClusterView:
             counted=2,
             expected=3,
             sets=(
-                models.SetRedundancy(
+                models.ErasureSetRedundancy(
                     index=0, n=16, k=8, objects=4, by_shards={"7": 1, "12": 1, "16": 2}, whole=False
                 ),
             ),
@@ -230,13 +230,13 @@ class FakeClusterView:
         line = models.LogLine.model_validate({"event": "a drive is full", "drive": "/data/disk1"})
         return models.RecentLogLines(node=node or "node1:9002", lines=(line,), next_after=7)
 
-    async def fetch_trace(
+    async def fetch_recent_requests(
         self, node: str, after: int | None, *, failed: bool, slow: bool, deadline: float
     ) -> models.RecentRequests:
         self.asked.append(("trace", (node, after, failed, slow)))
         return models.RecentRequests(node=node or "node1:9002", requests=(), next_after=7)
 
-    async def fetch_history(
+    async def fetch_metrics_history(
         self, node: str, *, coarse: bool, deadline: float
     ) -> models.MetricsHistory:
         self.asked.append(("history", (node, coarse)))
@@ -245,10 +245,10 @@ class FakeClusterView:
     def list_alerts(self) -> models.Alerts:
         return self.active
 
-    async def release_lock(self, resource: str, *, deadline: float) -> bool:
+    async def force_release_lock(self, resource: str, *, deadline: float) -> bool:
         return self.held.pop(resource, None) is not None
 
-    async def accept_drive(
+    async def put_drive_into_service(
         self, node: str, path: str, *, rebuild: bool = False, deadline: float
     ) -> None:
         if path.startswith("/nowhere"):
@@ -316,7 +316,7 @@ class ShedCounter:
     def __init__(self) -> None:
         self.count = 0
 
-    def count_shed(self, what: str) -> None:
+    def count_load_shedding(self, what: str) -> None:
         assert what == "console"
         self.count += 1
 

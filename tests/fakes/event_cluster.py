@@ -11,7 +11,7 @@ from node import limits
 from node.app.engine import NodeEngine
 from node.errors import HoldfastError
 from node.model.notifications import RequestOrigin, removal_event_name
-from node.model.objects import NewObject
+from node.model.objects import NewObjectMetadata
 from node.protocol.record import Record
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff
@@ -31,7 +31,7 @@ class EventCluster(InProcessCluster):
     ) -> Record:
         async def work(objects: Any, deadline: float) -> Record:
             record = await objects.put(
-                to, key, BytesBody(data), NewObject(**new), deadline=deadline
+                to, key, BytesBody(data), NewObjectMetadata(**new), deadline=deadline
             )
             await objects.publish_event(to, key, "ObjectCreated:Put", record, RequestOrigin("root"))
             return record

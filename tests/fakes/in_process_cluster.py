@@ -30,7 +30,7 @@ from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS
 from node.identity.directory_encryption import KeyEncryptionKeys
 from node.limits import DRIVE_UNLINK_AFTER_S, MIB, OFFLINE_AFTER_S, QUIET_AFTER_S, SUSPECT_AFTER_S
-from node.model.objects import NewObject
+from node.model.objects import NewObjectMetadata
 from node.objects.store import ObjectStore
 from node.observe.failure_prediction import AvoidanceLevel
 from node.observe.metrics import Metrics
@@ -80,10 +80,10 @@ class NullMetrics:
         self.avoided: dict[str, AvoidanceLevel] = {}  # by peer name or drive path
         vars(self).update(dict.fromkeys(_SUBSYSTEMS, self))
 
-    def drive_avoidance(self, drive: str) -> AvoidanceLevel:
+    def drive_avoidance_level(self, drive: str) -> AvoidanceLevel:
         return self.avoided.get(drive, AvoidanceLevel.PREFERRED)
 
-    def peers_avoided_at(self, step: AvoidanceLevel) -> list[str]:
+    def peers_with_avoidance_at_least(self, step: AvoidanceLevel) -> list[str]:
         return [name for name, reached in self.avoided.items() if reached >= step]
 
     def __getattr__(self, name: str) -> Callable[..., None]:
@@ -121,21 +121,21 @@ class FakeMembership:
     def online_peers(self) -> tuple[str, ...]:
         return tuple(n for n, s in self._status.items() if s in (PeerStatus.UP, PeerStatus.SUSPECT))
 
-    def is_dead(self, peer: str) -> bool:
+    def is_offline(self, peer: str) -> bool:
         return self._status[peer] is PeerStatus.DEAD
 
-    def is_suspect(self, peer: str) -> bool:
+    def is_suspect_or_offline(self, peer: str) -> bool:
         return self._status[peer] in (PeerStatus.SUSPECT, PeerStatus.DEAD)
 
-    def is_quiet(self, peer: str) -> bool:
+    def has_no_recent_traffic(self, peer: str) -> bool:
         node = self._world.nodes[peer]
         cut = frozenset((self._me, peer)) in self._world.cut
         off_at = node.process.off_at
         quiet_for = self._world.clock.monotonic() - off_at if off_at is not None else 0.0
         return cut or quiet_for >= QUIET_AFTER_S
 
-    def quiet_peers(self) -> list[str]:
-        return list(filter(self.is_quiet, self._status))
+    def peers_without_recent_traffic(self) -> list[str]:
+        return list(filter(self.has_no_recent_traffic, self._status))
 
     def peer_state(self, peer: str) -> Any:
         node = self._world.nodes[peer]
@@ -150,16 +150,18 @@ class FakeMembership:
     def peer_states(self) -> tuple[Any, ...]:
         return tuple(map(self.peer_state, self._status))
 
-    def peer_value(self, peer: str, name: str) -> int:
+    def peer_heartbeat_value(self, peer: str, name: str) -> int:
         return int(self._world.nodes[peer].membership.propagated.get(name, 0))
 
-    def on_change(self, callback: Callable[[str, PeerStatus, PeerStatus], None]) -> None:
+    def add_peer_status_listener(
+        self, callback: Callable[[str, PeerStatus, PeerStatus], None]
+    ) -> None:
         self._callbacks.append(callback)
 
-    def local_value(self, name: str) -> int:
+    def local_heartbeat_value(self, name: str) -> int:
         return self._published.get(name, 0)
 
-    def publish(self, name: str, version: int) -> None:
+    def set_heartbeat_value(self, name: str, version: int) -> None:
         self._published[name] = version
         asyncio.get_running_loop().call_later(
             HEARTBEAT_S / 2, lambda: self.propagated.__setitem__(name, version)
@@ -179,7 +181,7 @@ class FakeMembership:
                 if (stream.process.name, stream.peer) == (peer, self._me):
                     stream.break_off()
         elif before is PeerStatus.DEAD:
-            guard.allow_probes(peer)
+            guard.allow_breaker_probes(peer)
         for callback in self._callbacks:
             callback(peer, before, status)
 
@@ -206,14 +208,14 @@ class FakePeers:
             deadline=deadline,
         )
 
-    def notify(self, peer: str, method: RpcMethod, payload: bytes) -> None:
+    def send_one_way(self, peer: str, method: RpcMethod, payload: bytes) -> None:
         target = self._node.guard.get_target("peer", peer, "fast")
         now = asyncio.get_running_loop().time()
         if not target.breaker.would_refuse(now):
             self._world.deliver(self._node.process, peer, method, payload, now + 3.0)
 
     async def open_upload(self, peer: str, header: bytes, *, deadline: float) -> FakeUpload:
-        if self._node.membership.is_dead(peer):
+        if self._node.membership.is_offline(peer):
             raise TargetDown(f"{peer} is offline")
         upload = FakeUpload(self._world, self._node.process, peer)
         await upload.open(header)
@@ -269,7 +271,9 @@ class FakeUpload(_Pipe):
 
         async def run() -> None:
             try:
-                answer = await node.engine.storage.handle_upload(context, header, self._data())
+                answer = await node.engine.storage.handle_shard_upload(
+                    context, header, self._data()
+                )
             except HoldfastError as error:
                 answer = error
             if node.process.alive and not self.reply.done():
@@ -352,7 +356,9 @@ class FakeDownload(_Pipe):
             self.task.cancel()
 
     async def _serve(self, node: FakeNode) -> None:
-        stream = node.engine.storage.handle_download(_context(self.process, 1e12), self._header)
+        stream = node.engine.storage.handle_shard_download(
+            _context(self.process, 1e12), self._header
+        )
         try:
             async for message in stream:
                 if not self.world.delivers(node.process, self.process.name, "download data"):
@@ -404,13 +410,13 @@ class FakeNode:
         )
         self.number, self.epochs = 0, EpochCache()
         self.notify_bucket_change = self.notify_identity_change = None
-        self.oldest_worker_revisions = lambda: (1 << 62, 1 << 62)
+        self.oldest_worker_topology_revisions = lambda: (1 << 62, 1 << 62)
         self.bootstrap: Any = SimpleNamespace(
-            finish_relocation=world.finish_relocation, is_format_stored=True
+            finish_rebalance=world.finish_rebalance, is_format_stored=True
         )
         self.status_exchange: Any = NullMetrics()
         self.guard = Guard(self.clock, self.rng, self.metrics)
-        self.request_counts = self.guard.requests.get_counts
+        self.active_and_total_requests = self.guard.requests.get_running_and_started
         self.arena = Arena(world.arena_bytes)
         self.membership: Any = FakeMembership(world, name)
         self.peers: Any = FakePeers(world, self)
@@ -432,10 +438,10 @@ class FakeNode:
         self.gate.start()
         self.engine.apply_topology(self.engine.topology, ())
         self.engine.locks.start()
-        self.membership.publish(DRIVES_ONLINE, (1 << len(self.drives)) - 1)
-        self.membership.publish(LEVEL, NEWEST)
+        self.membership.set_heartbeat_value(DRIVES_ONLINE, (1 << len(self.drives)) - 1)
+        self.membership.set_heartbeat_value(LEVEL, NEWEST)
         self.membership.propagated[DRIVES_ONLINE] = (1 << len(self.drives)) - 1
-        self.membership.publish(VIEW, self.engine.cluster.view_number)
+        self.membership.set_heartbeat_value(VIEW, self.engine.cluster.replacements_known_to_process)
 
     @property
     def objects(self) -> ObjectStore:
@@ -575,7 +581,7 @@ class InProcessCluster:
         self.revision += 1
         self.publish_topology(only)
 
-    async def finish_relocation(self, revision: int) -> None:
+    async def finish_rebalance(self, revision: int) -> None:
         if revision == self.revision and self.former_weights is not None:
             self.former_weights = None
             self.revision += 1
@@ -587,7 +593,7 @@ class InProcessCluster:
             self.run_in(
                 node.process, lambda n=node: n.engine.apply_topology(self.topology(n.name), ())
             )
-            self.run_in(node.process, node.engine.publish_status)
+            self.run_in(node.process, node.engine.publish_heartbeat_values)
 
     def up(self) -> list[FakeNode]:
         return [node for node in self.nodes.values() if node.process.alive]
@@ -750,7 +756,7 @@ class InProcessCluster:
             HEARTBEAT_S + 3.5
         )  # until all peers know and the drive has been checked
         for node in self.up():
-            self.run_in(node.process, node.engine.publish_status)
+            self.run_in(node.process, node.engine.publish_heartbeat_values)
         await asyncio.sleep(HEARTBEAT_S)
         return fresh
 
@@ -799,7 +805,7 @@ class InProcessCluster:
 
     async def put(self, key: str, data: bytes, *, at: int = 1, bucket: str = "bucket") -> str:
         record = await self.on(
-            at, lambda o, d: o.put(bucket, key, BytesBody(data), NewObject(), deadline=d)
+            at, lambda o, d: o.put(bucket, key, BytesBody(data), NewObjectMetadata(), deadline=d)
         )
         return record.etag
 

@@ -422,8 +422,8 @@ def odd_path_cases() -> Iterator[Case]:
 def is_destructive(row: Operation) -> bool:
     """Returns whether the operation deletes something that `RawClient.prepare` created."""
     if row.method == "POST":
-        return "uploadId" in row.required_parameters
-    return row.method == "DELETE" and row.required_parameters <= {"uploadId"}
+        return "uploadId" in row.required_query_parameters
+    return row.method == "DELETE" and row.required_query_parameters <= {"uploadId"}
 
 
 def query_cases(row: Operation, upload: str) -> Iterator[Case]:
@@ -624,7 +624,7 @@ class RawClient:
             and row.method == "GET"
             and (
                 row.level is ResourceLevel.BUCKET
-                or {"retention", "legal-hold"} & row.required_parameters
+                or {"retention", "legal-hold"} & row.required_query_parameters
             )
         )
         if (status < 300 or bool(absent)) is not row.implemented:

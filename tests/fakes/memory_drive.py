@@ -47,7 +47,7 @@ class MemoryEngine:
     def get(self, row: bytes) -> bytes | None:
         return self.rows.get(row)
 
-    def get_shard(self, row: bytes) -> bytes | None:
+    def get_inline_shard(self, row: bytes) -> bytes | None:
         return self.shards.get(row)
 
     def write(
@@ -105,7 +105,7 @@ class MemoryEngine:
     def open_cursor(self, end: bytes) -> MemoryCursor:
         return MemoryCursor(self._order, self.rows, end)
 
-    def keys_estimate(self) -> int:
+    def estimate_key_count(self) -> int:
         return len(self.rows)
 
     def close(self) -> None:
@@ -160,7 +160,7 @@ class MemoryDrive:
 
     def __init__(self, disk: MemoryDisk, arena: memoryview, wall: Callable[[], float]) -> None:
         self.disk = disk
-        self.running = False
+        self.is_running = False
         self.catalog = Catalog(
             disk.engine,  # type: ignore[arg-type]
             disk.drive_id,
@@ -177,25 +177,25 @@ class MemoryDrive:
             drive_ops.Commit: keys.commit,
             drive_ops.CommitCopy: keys.commit,
             drive_ops.MarkCommitted: keys.mark_committed,
-            drive_ops.Discard: keys.discard,
+            drive_ops.Discard: keys.discard_aborted_write,
             drive_ops.Repair: keys.repair,
-            drive_ops.CollectTombstones: keys.collect_tombstones,
+            drive_ops.CollectTombstones: keys.purge_tombstones,
             drive_ops.BucketFence: keys.fence_bucket,
-            drive_ops.AdoptView: keys.adopt_view,
+            drive_ops.AdoptView: keys.advance_membership_version,
             drive_ops.RestoreFence: keys.restore_fence,
             drive_ops.MarkRepaired: keys.mark_repaired,
             drive_ops.EnqueueRepair: keys.enqueue_repair,
             drive_ops.Scan: scans.list_objects,
-            drive_ops.ListEntries: scans.list_entries,
-            drive_ops.ListPending: scans.list_pending,
+            drive_ops.ListEntries: scans.list_catalog_entries,
+            drive_ops.ListPending: scans.list_in_doubt_and_repairs,
             drive_ops.ListTombstones: scans.list_tombstones,
-            drive_ops.CheckTombstones: keys.check_tombstones,
+            drive_ops.CheckTombstones: keys.report_tombstone_states,
             drive_ops.FinishRebuild: keys.finish_rebuild,
             drive_ops.ReadUsage: self.catalog.usage.read_usage,
             drive_ops.Recount: self.catalog.usage.recount,
-            drive_ops.Scrub: scrubs.scrub_page,
+            drive_ops.Scrub: scrubs.scrub_next_keys,
             drive_ops.ShardPin: self._keep,
-            drive_ops.SaveScrubState: scrubs.save_state,
+            drive_ops.SaveScrubState: scrubs.save_progress,
         }
         self.stages: dict[bytes, bytearray] = {}
         self._identity_version = 0
@@ -211,18 +211,18 @@ class MemoryDrive:
                 del disk.files[data_id]
 
     def start(self) -> None:
-        self.running = True
+        self.is_running = True
         if self.on_change is not None:
             self.on_change(True)
 
     def stop(self) -> None:
-        self.running = False
+        self.is_running = False
 
     def restart(self) -> None:
         raise AssertionError("an in-memory drive must not be restarted")
 
     def power_off(self) -> None:
-        self.running = False
+        self.is_running = False
         self._cancel_lazy_flush()
         self.disk.engine.forget_unsynced()
 
@@ -238,7 +238,7 @@ class MemoryDrive:
         answer: asyncio.Future[bytes] = loop.create_future()
         if not self.before_submit():
             return answer
-        if not self.running:
+        if not self.is_running:
             answer.set_exception(TargetFailed("the drive's process is gone"))
             return answer
 
@@ -253,7 +253,7 @@ class MemoryDrive:
         return answer
 
     def _serve(self, frame: bytes, answered: Callable[[drive_ops.Reply], None]) -> None:
-        if not self.running:
+        if not self.is_running:
             return
         if self.disk.hung:
             self._waiting.append(partial(self._serve, frame, answered))
@@ -296,7 +296,7 @@ class MemoryDrive:
 
     def _flush(self) -> None:
         self._cancel_lazy_flush()
-        if not self.running:
+        if not self.is_running:
             return
         self.disk.engine.sync_wal()
         self.catalog.durable = self.catalog.written
@@ -319,7 +319,7 @@ class MemoryDrive:
         return drive_ops.Done(), False
 
     def _unlink_due(self) -> None:
-        if self.running:
+        if self.is_running:
             for data_id in self._unlinks.pop_due():
                 if data_id not in self.stages:
                     self.disk.files.pop(data_id, None)
@@ -336,13 +336,15 @@ class MemoryDrive:
         self._end_batch(False)
 
     def _drop_staged(self, data_id: bytes) -> None:
-        referenced = self.catalog.get_file_row(data_id) is not None
+        referenced = self.catalog.get_shard_file_row(data_id) is not None
         self.catalog.drop_staged_file(data_id)
         if not referenced:
             self.catalog.unlinks.append(data_id)
 
     def _owned(self, data_id: bytes) -> bool:
-        return data_id in self.catalog.staged or self.catalog.get_file_row(data_id) is not None
+        return (
+            data_id in self.catalog.staged or self.catalog.get_shard_file_row(data_id) is not None
+        )
 
     def _large(self, op: drive_ops.DriveOp) -> tuple[drive_ops.Reply, bool]:
         files, catalog = self.disk.files, self.catalog
@@ -388,7 +390,7 @@ class MemoryDrive:
             case drive_ops.ShardScan():
                 return self._scan(op), False
             case drive_ops.HealthCheck():
-                usage = drive_ops.DriveUsage(
+                usage = drive_ops.DriveHealthReport(
                     1 << 40,
                     1 << 39,
                     0,
@@ -405,7 +407,10 @@ class MemoryDrive:
         return drive_ops.Done(), False
 
     def _check(self, op: drive_ops.ShardCheck) -> drive_ops.Reply:
-        if op.data_id not in self.catalog.staged and self.catalog.get_file_row(op.data_id) is None:
+        if (
+            op.data_id not in self.catalog.staged
+            and self.catalog.get_shard_file_row(op.data_id) is None
+        ):
             raise DriveError(DriveFault.NOT_FOUND, f"{op.data_id.hex()} is not stored here")
         data = self._file(op.data_id)
         if len(data) != op.size:

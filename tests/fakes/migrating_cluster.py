@@ -82,7 +82,7 @@ class MigratingCluster(ReplicatingCluster):
         await job_store.update(
             HERE, lambda job: msgspec.structs.replace(job, ends=True), deadline=end
         )
-        while await job_store.list_buckets(deadline=end):
+        while await job_store.list_migrating_buckets(deadline=end):
             assert self.clock.monotonic() < end
             for node in self.up():
                 await asyncio.wait(
@@ -98,7 +98,9 @@ class MigratingCluster(ReplicatingCluster):
         before = await self.job()
         job_store = self.node(2).engine.migration.job_store
         await job_store.update(
-            HERE, lambda job: jobs.queue_task(job, task), deadline=self.clock.monotonic() + 10
+            HERE,
+            lambda job: jobs.queue_task_if_absent(job, task),
+            deadline=self.clock.monotonic() + 10,
         )
         old = before.reports.get(task)
         return await self.work(lambda job: job.reports.get(task) not in (None, old))
@@ -106,7 +108,15 @@ class MigratingCluster(ReplicatingCluster):
     async def versions(self, bucket: str) -> list[tuple[Any, ...]]:
         page = await self.on(2, lambda o, d: o.list_versions(bucket, deadline=d))
         return [
-            (v.key, v.version_id, v.is_latest, v.is_marker, v.size, v.etag, v.mtime_ns // 10**6)
+            (
+                v.key,
+                v.version_id,
+                v.is_latest,
+                v.is_delete_marker,
+                v.size,
+                v.etag,
+                v.mtime_ns // 10**6,
+            )
             for v in page.versions
         ]
 

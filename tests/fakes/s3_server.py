@@ -59,22 +59,22 @@ class FakeMetrics:
     ) -> None:
         self.requests.append((operation, status))
 
-    def count_received(self, size_bytes: int) -> int:
+    def count_received_bytes(self, size_bytes: int) -> int:
         return size_bytes
 
-    def count_sent(self, size_bytes: int) -> int:
+    def count_sent_bytes(self, size_bytes: int) -> int:
         return size_bytes
 
     def adjust_in_flight(self, operation: str, delta: int) -> None:
         self.running[operation] = self.running.get(operation, 0) + delta
 
-    def count_shed(self, what: str) -> None:
+    def count_load_shedding(self, what: str) -> None:
         self.sheds += 1
 
-    def adjust_admitted(self, traffic: str, state: str, delta: int) -> None:
+    def adjust_admission_gauge(self, traffic: str, state: str, delta: int) -> None:
         self.admitted[traffic, state] += delta
 
-    def count_rejected(self, traffic: str) -> None:
+    def count_admission_rejection(self, traffic: str) -> None:
         self.refusals[traffic] += 1
 
     def render(self) -> bytes:
@@ -88,16 +88,16 @@ class FakeHealth:
     def check_live(self) -> tuple[bool, dict[str, Any]]:
         return True, {"status": "live"}
 
-    def check_ready(self) -> tuple[bool, dict[str, Any]]:
+    def check_read_ready(self) -> tuple[bool, dict[str, Any]]:
         return self.fine, {"status": "ready"}
 
     def check_write_ready(self) -> tuple[bool, dict[str, Any]]:
         return self.fine, {"status": "write"}
 
-    def check_cluster(self, maintenance: bool) -> tuple[bool, dict[str, Any]]:
+    def check_cluster_write_quorum(self, maintenance: bool) -> tuple[bool, dict[str, Any]]:
         return self.fine, {"maintenance": maintenance}
 
-    def check_cluster_read(self) -> tuple[bool, dict[str, Any]]:
+    def check_cluster_read_quorum(self) -> tuple[bool, dict[str, Any]]:
         return self.fine, {"status": "read"}
 
 
@@ -205,7 +205,9 @@ class S3TestServer:
 
     def create_account(self, name: str) -> tuple[str, tuple[str, str]]:
         """Returns the ID of a new account, and its owner's access key and secret."""
-        account = self.in_loop(self.identity.changes.create_account(name, deadline=self.deadline()))
+        account = self.in_loop(
+            self.identity.directory_writer.create_account(name, deadline=self.deadline())
+        )
         (key,) = account.access_keys
         return account.id, (key.id, key.secret)
 

@@ -18,8 +18,8 @@ from botocore.exceptions import ClientError
 from node.config.options import RemoteTargetConfig, Secret
 from node.errors import CodedError
 from node.migration.job import TaskKind
-from node.model.objects import NewObject
-from node.model.replication import ReplicaOrigin, replica_annotations
+from node.model.objects import NewObjectMetadata
+from node.model.replication import ReplicaOrigin, replica_origin_to_metadata
 from node.runtime.http_client import HttpResponse
 from node.shards.upload_bodies import BytesBody
 from tests.conformance.one_node import run_one_node
@@ -189,10 +189,10 @@ def test_copies_by_ebd8a24_keep_their_old_ids_and_are_repaired_in_place(
     data = {}
     for one in versions:
         data[one] = there.get_object(**name, VersionId=one.version)["Body"].read()
-        system = replica_annotations(ReplicaOrigin(one.sort_key, one.mtime_ns, exact=True)) | {
-            "origin": one.etag
-        }
-        body, new = BytesBody(data[one]), NewObject(system=system)
+        system = replica_origin_to_metadata(
+            ReplicaOrigin(one.sort_key, one.mtime_ns, exact=True)
+        ) | {"origin": one.etag}
+        body, new = BytesBody(data[one]), NewObjectMetadata(system=system)
         operator.do(migration.importer.put("earlier", "k", body, new, deadline=operator.by()))
     retention = {"Mode": "COMPLIANCE", "RetainUntilDate": datetime(2099, 1, 1, tzinfo=UTC)}
     for one in versions:
@@ -227,8 +227,10 @@ def test_a_bucket_without_versioning_keeps_the_newest_version(
     )
 
     def store(one: Any, data: bytes) -> None:
-        system = replica_annotations(ReplicaOrigin(one.sort_key, one.mtime_ns, exact=True))
-        described = NewObject(system=system | migration.importer.origin_metadata(one))
+        system = replica_origin_to_metadata(ReplicaOrigin(one.sort_key, one.mtime_ns, exact=True))
+        described = NewObjectMetadata(
+            system=system | migration.importer.build_copy_origin_metadata(one)
+        )
         body = BytesBody(data)
         operator.do(migration.importer.put("flat", "k", body, described, deadline=operator.by()))
 
@@ -247,7 +249,7 @@ def test_copies_use_ids_and_etags_that_older_nodes_understand(
     source_id = minio.s3.put_object(**name, Body=b"data", **SSE_KMS)["VersionId"]
     operator.begin("rolling")
     monkeypatch.setattr(
-        type(operator.engine.cluster), "supports_level", lambda _, level: level <= 3
+        type(operator.engine.cluster), "supports_feature_level", lambda _, level: level <= 3
     )
     got = operator.node.owner.get_object(**name, VersionId=source_id)
     assert len(got["VersionId"]) == 48

@@ -106,7 +106,7 @@ class Oracle:
             case drive_ops.CollectTombstones():
                 found = state.find_entry(op.epoch)
                 if found and rec.decode(found.payload[0]).kind == rec.RecordKind.TOMBSTONE:
-                    after, self.floor = reg.collect_tombstone(state, self.floor, op.epoch)
+                    after, self.floor = reg.purge_tombstone(state, self.floor, op.epoch)
                     if after is None:
                         self.keys.pop(key, None)
                         return None
@@ -121,7 +121,9 @@ class Oracle:
             )
             for e in state.entries
         )
-        return drive_ops.KeyState(reg.reported_epoch(state, self.floor), self.floor, entries)
+        return drive_ops.KeyState(
+            reg.effective_highest_epoch(state, self.floor), self.floor, entries
+        )
 
 
 @st.composite
@@ -166,9 +168,9 @@ class Drive:
             drive_ops.Commit: self.keys.commit,
             drive_ops.Fence: self.keys.fence,
             drive_ops.MarkCommitted: self.keys.mark_committed,
-            drive_ops.Discard: self.keys.discard,
+            drive_ops.Discard: self.keys.discard_aborted_write,
             drive_ops.Repair: self.keys.repair,
-            drive_ops.CollectTombstones: self.keys.collect_tombstones,
+            drive_ops.CollectTombstones: self.keys.purge_tombstones,
         }
         self.synced = self.log_sizes()
 
@@ -211,7 +213,7 @@ def states(one: Drive) -> dict[bytes, drive_ops.Reply]:
 
 def count_tombstones(one: Drive) -> int:
     """Returns the number of keys that have a tombstone."""
-    held = [one.catalog.load_register(key).entries for key in KEYS]
+    held = [one.catalog.load_key_state(key).entries for key in KEYS]
     return sum(any(rec.is_tombstone(e.payload.record) for e in entries) for entries in held)
 
 
@@ -353,7 +355,9 @@ def test_file_is_kept_while_a_record_references_it(steps: list[tuple[str, bytes]
         for what, of in steps:
             data_id = FILES[ep.epoch_number(of) // 3 % 2]
             base = epoch(ep.epoch_number(of) - 1, 1) if ep.epoch_number(of) > 1 else ep.ZERO
-            there = one.catalog.get_file_row(data_id) is not None or data_id in one.catalog.staged
+            there = (
+                one.catalog.get_shard_file_row(data_id) is not None or data_id in one.catalog.staged
+            )
             op: drive_ops.DriveOp
             match what:
                 case "stage":
@@ -367,17 +371,17 @@ def test_file_is_kept_while_a_record_references_it(steps: list[tuple[str, bytes]
                     op = drive_ops.MarkCommitted(key, of)
                 case _:
                     op = drive_ops.Discard(key, of)
-            held = {e.epoch for e in one.catalog.load_register(key).entries}
+            held = {e.epoch for e in one.catalog.load_key_state(key).entries}
             try:
                 one.handlers[type(op)](op)
             except DriveError:
                 assert what == "discard" or not there
-            named = [rec.decode(e.payload.record) for e in one.catalog.load_register(key).entries]
+            named = [rec.decode(e.payload.record) for e in one.catalog.load_key_state(key).entries]
             new = {record.epoch for record in named} - held
             assert there or not new, "a record came whose data is not here"
             for each in FILES:
                 count = sum(record.parts[0].data_id == each for record in named)
-                known = one.catalog.get_file_row(each)
+                known = one.catalog.get_shard_file_row(each)
                 assert (0 if known is None else known.references) == count
                 assert not count or each not in one.catalog.unlinks
             one.catalog.unlinks.clear()

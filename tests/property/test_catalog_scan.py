@@ -143,7 +143,7 @@ def test_concatenated_pages_match_the_model(
             assert rec.decode(entry.record).etag == entry.etag == entry.key.decode()
     page, _ = listing.scans.list_objects(op)
     assert isinstance(page, drive_ops.ListingPage)
-    same, _ = listing.scans.list_objects(rec.replace(op, known=drive_ops.listing_digest(page)))
+    same, _ = listing.scans.list_objects(rec.replace(op, known=drive_ops.listing_page_digest(page)))
     assert isinstance(same, drive_ops.DigestMatch)
 
 
@@ -158,7 +158,7 @@ def test_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
     more = drive_ops.ListingPage(pages[-1].entries, True)
     for other in (*pages[:-1], more):
         answer, _ = listing.scans.list_objects(
-            drive_ops.Scan(bucket, known=drive_ops.listing_digest(other))
+            drive_ops.Scan(bucket, known=drive_ops.listing_page_digest(other))
         )
         assert answer == pages[-1]
 
@@ -166,8 +166,8 @@ def test_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
 def test_raw_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
     keys = {"a": OBJECT, "b": UNDECIDED, "c": TOMBSTONE}
     older, start = (listing.bucket(keys).encode() for _ in range(2))
-    other, _ = listing.scans.list_entries(drive_ops.ListEntries(older))
-    page, _ = listing.scans.list_entries(drive_ops.ListEntries(start))
+    other, _ = listing.scans.list_catalog_entries(drive_ops.ListEntries(older))
+    page, _ = listing.scans.list_catalog_entries(drive_ops.ListEntries(start))
     assert isinstance(page, drive_ops.CatalogPage) and isinstance(other, drive_ops.CatalogPage)
     for known, same in (
         (page, True),
@@ -175,16 +175,16 @@ def test_raw_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
         (drive_ops.CatalogPage(page.entries[:-1], page.floor, False), False),
         (other, False),
     ):
-        answer, _ = listing.scans.list_entries(
-            drive_ops.ListEntries(start, known=drive_ops.entries_digest(known))
+        answer, _ = listing.scans.list_catalog_entries(
+            drive_ops.ListEntries(start, known=drive_ops.catalog_page_digest(known))
         )
         assert isinstance(answer, drive_ops.CatalogPage) and answer.same == same
         assert answer.entries == (() if same else page.entries)
         assert answer.floor == page.floor
-    first, _ = listing.scans.list_entries(drive_ops.ListEntries(start, 2))
+    first, _ = listing.scans.list_catalog_entries(drive_ops.ListEntries(start, 2))
     assert isinstance(first, drive_ops.CatalogPage) and first.more
-    again, _ = listing.scans.list_entries(
-        drive_ops.ListEntries(start, 2, known=drive_ops.entries_digest(first))
+    again, _ = listing.scans.list_catalog_entries(
+        drive_ops.ListEntries(start, 2, known=drive_ops.catalog_page_digest(first))
     )
     assert isinstance(again, drive_ops.CatalogPage) and again.same
 
@@ -194,8 +194,8 @@ def test_raw_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
     value = engine.get(row_format.REGISTER + key)
     assert value is not None
     engine.write({row_format.REGISTER + key: value[:-9] + bytes((value[-9] ^ 1,)) + value[-8:]}, {})
-    corrupt, _ = listing.scans.list_entries(
-        drive_ops.ListEntries(start, known=drive_ops.entries_digest(page))
+    corrupt, _ = listing.scans.list_catalog_entries(
+        drive_ops.ListEntries(start, known=drive_ops.catalog_page_digest(page))
     )
     assert isinstance(corrupt, drive_ops.CatalogPage) and not corrupt.same
     assert (corrupt.entries[0].key, corrupt.entries[0].newest) == (key, b"")
@@ -207,7 +207,7 @@ def test_raw_entries_and_pending_work_are_paginated(listing: Listing) -> None:
     walked: list[drive_ops.CatalogEntry] = []
     after = start
     while not walked or walked[-1].key < start + b"k9":
-        page, _ = listing.scans.list_entries(drive_ops.ListEntries(after, 7))
+        page, _ = listing.scans.list_catalog_entries(drive_ops.ListEntries(after, 7))
         assert isinstance(page, drive_ops.CatalogPage)
         walked.extend(page.entries)
         after = page.entries[-1].key
@@ -222,7 +222,7 @@ def test_raw_entries_and_pending_work_are_paginated(listing: Listing) -> None:
     pending: list[drive_ops.PendingEntry] = []
     after = start
     while True:
-        one, _ = listing.scans.list_pending(drive_ops.ListPending(after, 3))
+        one, _ = listing.scans.list_in_doubt_and_repairs(drive_ops.ListPending(after, 3))
         assert isinstance(one, drive_ops.PendingPage)
         pending.extend(one.entries)
         if not one.more:
@@ -236,6 +236,6 @@ def test_raw_entries_and_pending_work_are_paginated(listing: Listing) -> None:
     depth = one.depth_repair
     listing.keys.mark_repaired(drive_ops.MarkRepaired(queued, mine["k0"].newest))
     listing.keys.mark_repaired(drive_ops.MarkRepaired(queued, mine["k0"].newest))
-    after_repair, _ = listing.scans.list_pending(drive_ops.ListPending(start, 100))
+    after_repair, _ = listing.scans.list_in_doubt_and_repairs(drive_ops.ListPending(start, 100))
     assert isinstance(after_repair, drive_ops.PendingPage)
     assert after_repair.depth_repair == depth - 1

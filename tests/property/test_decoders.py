@@ -61,7 +61,7 @@ def _taken(error: type[Exception], read: Callable[[Any], object], options: Itera
 
 def read_xml(data: bytes) -> bool:
     def read(kept: BucketSubresource) -> None:
-        kept.check(xml_schema.parse_document(data, kept.root, kept.grammar))
+        kept.check(xml_schema.parse_and_validate(data, kept.root, kept.grammar))
 
     configured = _taken(CodedError, read, _CONFIGURATIONS)
     lists = (xml_bodies.parse_delete_entries, xml_bodies.parse_completed_parts)
@@ -82,7 +82,7 @@ def read_form(data: bytes) -> bool:
     async def read() -> None:
         sent = FormParser(BytesBody(data), "multipart/form-data; boundary=b")
         await sent.read_fields()
-        while await sent.read_file(10):
+        while await sent.read_file_chunk(10):
             pass
         await sent.finish()
 

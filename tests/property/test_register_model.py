@@ -9,7 +9,12 @@ from hypothesis import strategies as st
 
 from node.protocol import epoch as ep
 from node.protocol import register as reg
-from node.protocol.read_rules import DriveResponse, ReadOutcome, ReportedEntry, evaluate_responses
+from node.protocol.read_rules import (
+    DriveResponse,
+    ReadOutcome,
+    ReportedEntry,
+    determine_current_version,
+)
 from node.protocol.register import KeyRegister, RegisterEntry, RepairOutcome
 from tests.model.commit_model import INIT, YES, Model
 
@@ -81,7 +86,7 @@ class Pair:
             # The promise becomes the floor.
             self.floor = max(self.floor, self.highest)
             self.recs, self.highest = (), self.floor
-        after, self.our_floor = reg.collect_tombstone(self.register, self.our_floor, ours(epoch))
+        after, self.our_floor = reg.purge_tombstone(self.register, self.our_floor, ours(epoch))
         assert (after is None) == alone
         self.register = KeyRegister() if after is None else after
 
@@ -93,7 +98,7 @@ class Pair:
             self.highest = max(self.highest, self.floor)
 
     def check(self) -> None:
-        assert reg.reported_epoch(self.register, self.our_floor) == ours(self.highest)
+        assert reg.effective_highest_epoch(self.register, self.our_floor) == ours(self.highest)
         assert [(e.epoch, e.decided) for e in self.register.entries] == [
             (ours(x >> 1), bool(x & 1)) for x in self.recs
         ]
@@ -136,7 +141,7 @@ class Cluster:
             )
             for i, d in ((i, self.drives[i]) for i in chosen)
         }
-        got = evaluate_responses(
+        got = determine_current_version(
             answers, n=self.n, cleared={i: ours(e) for i, e in cleared.items()}
         )
         what, epoch, held, last = want

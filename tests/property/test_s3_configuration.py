@@ -130,7 +130,7 @@ def round_trip(name: str, kept: BucketSubresource, document: dict[str, Any]) -> 
     request = create_serializer("rest-xml", include_validation=False).serialize_to_request(
         {"Bucket": "bucket", member: document}, operation
     )
-    read = xml_schema.parse_document(request["body"], kept.root, kept.grammar)
+    read = xml_schema.parse_and_validate(request["body"], kept.root, kept.grammar)
     answer = {
         "body": xml_schema.serialize_document(read).encode(),
         "headers": {},

@@ -40,13 +40,13 @@ XML_TEXT = st.text(
 
 @given(KEYS)
 def test_list_tokens_read_back(key: str) -> None:
-    assert codec.parse_list_token(codec.encode_list_token(key)) == key
+    assert codec.parse_continuation_token(codec.encode_continuation_token(key)) == key
 
 
 @given(st.text())
 def test_foreign_tokens_are_refused_or_harmless(token: str) -> None:
     try:
-        assert isinstance(codec.parse_list_token(token), str)
+        assert isinstance(codec.parse_continuation_token(token), str)
     except CodedError as error:
         assert error.code == "InvalidArgument"
 
@@ -91,10 +91,10 @@ def test_odd_header_values_raise_only_client_errors(text: str) -> None:
         lambda: wire.parse_range(text),
         lambda: wire.parse_copy_range(text),
         lambda: wire.parse_copy_source(text),
-        lambda: wire.parse_tagging(text),
+        lambda: wire.parse_tagging_header(text),
         lambda: codec.parse_http_date(text),
         lambda: codec.parse_integer(text, "n", 0, 10),
-        lambda: wire.parse_conditions({"if-match": text, "if-modified-since": text}),
+        lambda: wire.parse_conditional_headers({"if-match": text, "if-modified-since": text}),
         lambda: wire.parse_checksums({"x-amz-checksum-crc32": text}),
         lambda: wire.parse_multipart_checksum({"x-amz-checksum-algorithm": text}),
     ):
@@ -190,7 +190,7 @@ def test_every_row_is_reached_by_its_own_keys(row: Operation) -> None:
 def test_an_unknown_query_parameter_does_not_change_the_operation(
     row: Operation, name: str
 ) -> None:
-    known = set().union(*(other.required_parameters | other.optional for other in OPERATIONS))
+    known = set().union(*(other.required_query_parameters | other.optional for other in OPERATIONS))
     known = {each.lower() for each in (*known, *FOREIGN_SUBRESOURCES, *sigv2.FIELDS)}
     if name.lower() in known or name.lower().startswith("x-"):
         return
@@ -217,7 +217,7 @@ def test_keys_come_through_routing_unchanged(key: str) -> None:
 
 @given(st.text(max_size=70))
 def test_valid_bucket_names_contain_only_safe_characters(name: str) -> None:
-    if names.is_bucket_name(name):
+    if names.is_valid_bucket_name(name):
         assert 3 <= len(name) <= 63
         assert set(name) <= set("abcdefghijklmnopqrstuvwxyz0123456789.-")
         assert name[0] not in ".-"
@@ -274,7 +274,7 @@ def test_body_is_the_same_for_every_split(
             body.update_digests(view[:count])
             found += view[:count]
             if count < view_size:
-                return found, await body.finish()
+                return found, await body.finish_and_verify()
 
     found, result = asyncio.run(read())
     assert found == data

@@ -106,11 +106,11 @@ class SimEngine:
             _here().os.close(descriptor)
             drive.disk.sync_directory(drive.disk.directory(path))
         self._log = log = drive.log
-        self.get, self.get_shard = log.get, log.get_shard
-        self.scan, self.open_cursor, self.keys_estimate = (
+        self.get, self.get_inline_shard = log.get, log.get_inline_shard
+        self.scan, self.open_cursor, self.estimate_key_count = (
             log.scan,
             log.open_cursor,
-            log.keys_estimate,
+            log.estimate_key_count,
         )
 
     @staticmethod
@@ -121,7 +121,7 @@ class SimEngine:
         self._touch("write")
         self._log.write(rows, shards)
 
-    def latest_sequence(self) -> int:
+    def latest_sequence_number(self) -> int:
         return self._log.written
 
     def sync_wal(self) -> None:
@@ -348,7 +348,7 @@ class SimDriveProcess(SimDriveService):
         self._next_call = 0
         self._pause_s = limits.DRIVE_RESPAWN_MIN_S
         self._stopped = False
-        self.running = False
+        self.is_running = False
         self.proc = SimProcess(drive.path)
         self.server: DriveServer | None = None
         self._inbox: list[Message] = []
@@ -373,7 +373,7 @@ class SimDriveProcess(SimDriveService):
         self.proc = SimProcess(self.drive.path)
         _here().adopt(self.proc, self.drive)
         self.drive.process = self
-        self.running = True
+        self.is_running = True
         self._inbox = []
         self.server = None
         self.proc.after(self.drive.rng.uniform(0.05, 0.5), self._open, self.proc)
@@ -384,7 +384,7 @@ class SimDriveProcess(SimDriveService):
         socket: Any = _Socket(lambda data: self._from_process(proc, data))
         arena: Any = self._arena.memory
         self.server = server = DriveServer(options, socket, arena, self._acks)
-        server.try_open()
+        server.try_open_drive()
         self._take()
 
     def stop(self) -> None:
@@ -400,9 +400,9 @@ class SimDriveProcess(SimDriveService):
         self._pause_s = min(self._pause_s * 2, limits.DRIVE_RESPAWN_MAX_S)
 
     def _end(self, why: str) -> None:
-        if not self.running:
+        if not self.is_running:
             return
-        self.running = False
+        self.is_running = False
         server, proc = self.server, self.proc
         if server is not None and proc.alive:
             proc.after(0.001, self._close, server, proc)
@@ -435,7 +435,7 @@ class SimDriveProcess(SimDriveService):
         _here().on_drive_op(self.drive, frame)
         if not self._owner.alive:
             return  # the power is off, but the caller is still running
-        if not self.running:
+        if not self.is_running:
             answered(TargetFailed(f"the process of drive {self.drive.path} is not running"))
             return
         if len(self._calls) >= limits.DRIVE_QUEUE_CALLS:
@@ -462,7 +462,7 @@ class SimDriveProcess(SimDriveService):
 
     def _answered(self, proc: SimProcess, data: bytes) -> None:
         """Dispatches the responses, in the node's process."""
-        if proc is not self.proc or not self.running:
+        if proc is not self.proc or not self.is_running:
             return
         self._pause_s = limits.DRIVE_RESPAWN_MIN_S
         at = 0

@@ -14,7 +14,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from locks.messages import ForceRelease, encode
-from node.drives.dispatcher import operation_name_from_tag
+from node.drives.dispatcher import peek_operation_name
 from node.protocol import drive_ops
 from tests.sim.filesystem import SimDisk
 from tests.sim.loop import SimProcess
@@ -167,11 +167,7 @@ async def freeze_lock_holder(faults: FaultInjector) -> None:
 
     def freeze(n: int, _drive: SimDrive, frame: bytes) -> None:
         nonlocal armed
-        if (
-            armed
-            and n == number
-            and operation_name_from_tag(frame[16:]) == drive_ops.Commit.__name__
-        ):
+        if armed and n == number and peek_operation_name(frame[16:]) == drive_ops.Commit.__name__:
             armed = False
             world.freeze(number)
             # Long enough for others to proceed, and sometimes short enough for its links to survive.
@@ -229,7 +225,7 @@ def release_locks(world: SimulatedCluster, number: int) -> None:
     locks = world.engine(number).locks
     for entry in locks.table.snapshot(world.now):
         if entry.resource.startswith("object:bucket/"):
-            locks.handle_one_way(encode(ForceRelease(entry.resource)))
+            locks.handle_one_way_request(encode(ForceRelease(entry.resource)))
 
 
 async def jump_clock(faults: FaultInjector) -> None:

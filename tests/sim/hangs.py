@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Any
 from unittest import mock
 
-from node.drives.dispatcher import NO_DRIVE, operation_name_from_tag
+from node.drives.dispatcher import NO_DRIVE, peek_operation_name
 from node.rpc.methods import RpcMethod
 from tests.sim import world as worlds
 from tests.sim.drive import SimDriveProcess
@@ -108,7 +108,7 @@ def intercept_calls() -> Iterator[CallInterceptor]:
     send, transmit, run = SimDriveProcess.send, Stream.transmit, SimCpu.run
 
     def drive_send(self: SimDriveProcess, frame: bytes, answered: Any) -> None:
-        call = Call("drive", operation_name_from_tag(frame[len(NO_DRIVE) :]) or "?")
+        call = Call("drive", peek_operation_name(frame[len(NO_DRIVE) :]) or "?")
         if not found.should_hang(call, self.drive.path):
             send(self, frame, answered)
             return

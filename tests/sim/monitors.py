@@ -99,7 +99,7 @@ async def collect_tombstones(world: SimulatedCluster) -> None:
                 number = int(by_id[drive_id].split("/")[1].removeprefix("node"))
                 box = world.boxes[number]
                 if box.serving and box.proc is not None and box.node is not None:
-                    ask = box.node.gate.request(
+                    ask = box.node.gate.request_decoded_reply(
                         drive_id, drive_ops.CollectTombstones(key, epoch), deadline=world.now + 2.0
                     )
                     box.proc.spawn(_quietly(ask))
@@ -129,7 +129,7 @@ def _collectable(world: SimulatedCluster) -> list[tuple[bytes, bytes]]:
         if catalog is None or drive.log.unsynced:
             return []
         for row, _ in catalog.engine.scan(b"r", b"s"):
-            register = catalog.load_register(row[1:])
+            register = catalog.load_key_state(row[1:])
             if len(register.entries) != 1 or not register.entries[0].decided:
                 continue
             entry = register.entries[0]

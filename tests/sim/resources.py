@@ -30,7 +30,7 @@ def _of(box: SimMachine) -> Counter[str]:
     for (path, name), row in running.guard.rows.items():
         if path not in _BACKGROUND:
             found[f"runs {path} {name}"] = row.bulkhead.running
-            found[f"waiting {path} {name}"] = row.bulkhead.waiting
+            found[f"waiting {path} {name}"] = row.bulkhead.waiter_count
     for (path, name), calls in running.guard.calls.items():
         if path not in _BACKGROUND:
             found[f"calls {path} {name}"] = calls.running

@@ -62,7 +62,7 @@ def _collect_without_floor(
     return after, floor
 
 
-_real_collect = registers.collect_tombstone
+_real_collect = registers.purge_tombstone
 
 
 def _answer_unsynced(self: SimSyncer, answers: Sequence[EncodedReply]) -> None:
@@ -73,7 +73,7 @@ def _answer_unsynced(self: SimSyncer, answers: Sequence[EncodedReply]) -> None:
 
 def _newest_is_the_version(answers: Mapping[int, DriveResponse], **options: Any) -> ReadResult:
     """Serves an in-doubt version."""
-    verdict = read_rules.evaluate_responses(answers, **options)
+    verdict = read_rules.determine_current_version(answers, **options)
     if verdict.outcome is ReadOutcome.UNKNOWN:
         return replace(verdict, outcome=ReadOutcome.VERSION)
     return verdict
@@ -83,7 +83,7 @@ def _older_will_do(answers: Mapping[int, DriveResponse], **options: Any) -> Read
     """Serves the predecessor of an in-doubt version."""
     left = dict(answers)
     while True:
-        verdict = read_rules.evaluate_responses(left, **options)
+        verdict = read_rules.determine_current_version(left, **options)
         if verdict.outcome is not ReadOutcome.UNKNOWN:
             return verdict
         left = {
@@ -110,12 +110,12 @@ _TARGETS: dict[str, tuple[Any, str, Any]] = {
     "base check": (registers, "apply_commit", _commit_unchecked),
     "fence": (DriveStore, "run_catalog_op", _fence_not_stored),
     "sync before ack": (SimSyncer, "reply_after_flush", _answer_unsynced),
-    "decided check": (lookup, "evaluate_responses", _newest_is_the_version),
-    "refusal": (lookup, "evaluate_responses", _older_will_do),
+    "decided check": (lookup, "determine_current_version", _newest_is_the_version),
+    "refusal": (lookup, "determine_current_version", _older_will_do),
     "predecessors": (registers, "apply_commit", _commit_alone),
-    "tombstone floor": (registers, "collect_tombstone", _collect_without_floor),
+    "tombstone floor": (registers, "purge_tombstone", _collect_without_floor),
     "taken once": (SupersededEpochs, "add", _forget_at_once),
-    "forgotten": (SupersededEpochs, "history_ms", _recalls_everything),
+    "forgotten": (SupersededEpochs, "complete_history_ms", _recalls_everything),
     "lease check": (HeldLock, "valid", _valid_for_ever),
 }
 SWITCHES = tuple(_TARGETS)

@@ -15,7 +15,7 @@ from fastapi.routing import APIRoute
 from pydantic import BaseModel
 
 from node import limits
-from node.console.middleware import select_guard_policy
+from node.console.middleware import select_request_limits_policy
 from node.guard.policy import ADMIN, S3_OPERATIONS
 from node.s3.operations.table import IMPLEMENTED
 from node.s3.types import BodyKind, Operation, ResourceLevel
@@ -127,9 +127,10 @@ def console_requests(app: Any) -> Iterator[SampleRequest]:
                 headers=headers,
                 body=b"" if document is None else json.dumps(document).encode(),
                 timeout_s=min(
-                    ADMIN[select_guard_policy(method, path)].total_s, limits.TRANSFER_BASE_S
+                    ADMIN[select_request_limits_policy(method, path)].total_s,
+                    limits.TRANSFER_BASE_S,
                 ),
-                streams=select_guard_policy(method, path) == "transfer",
+                streams=select_request_limits_policy(method, path) == "transfer",
             )
 
 

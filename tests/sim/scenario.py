@@ -445,7 +445,7 @@ async def check_redundancy(world: SimulatedCluster) -> None:
     taken = await world.on(1, engine.redundancy_scanner.scan_now(deadline=world.now + 60))
     if not taken.is_healthy:
         world.add_anomaly(
-            f"redundancy scan after recovery: {dict(taken.by_shards)} of {taken.objects} objects, "
+            f"redundancy scan after recovery: {dict(taken.objects_by_shard_count)} of {taken.object_count} objects, "
             f"every drive: {taken.all_drives_responded}, {taken.degraded_keys[:5]}"
         )
 

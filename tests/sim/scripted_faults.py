@@ -17,7 +17,7 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING
 
-from node.drives.dispatcher import operation_name_from_tag
+from node.drives.dispatcher import peek_operation_name
 from node.limits import DRIVE_LAZY_SYNC_S, DRIVE_RECALL_S
 from node.protocol import drive_ops
 from node.protocol import record as records
@@ -170,7 +170,7 @@ def _power_off_at_commit(
     """Powers off the nodes `numbers` while the writer's first commit is in flight."""
 
     def cut(number: int, _drive: SimDrive, frame: bytes) -> None:
-        if number == writer and operation_name_from_tag(frame[16:]) == drive_ops.Commit.__name__:
+        if number == writer and peek_operation_name(frame[16:]) == drive_ops.Commit.__name__:
             world.on_drive_op = lambda number, drive, frame: None
             for each in numbers:
                 world.power_off(each)

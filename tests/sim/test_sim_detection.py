@@ -158,7 +158,7 @@ def test_an_hour_of_cpu_starvation_declares_no_node_offline() -> None:
         for number, box in world.boxes.items():
             await world.on(number, world.engine(number).runner.stop())
             assert box.node is not None
-            box.node.membership.on_change(
+            box.node.membership.add_peer_status_listener(
                 lambda peer, _old, new, by=box.name: verdicts.append((by, peer, new))  # type: ignore[misc]
             )
         await asyncio.gather(*(starve(world, number) for number in world.boxes))

@@ -86,7 +86,7 @@ def is_ready(box: SimMachine) -> bool:
 
 
 def may_be_spared(box: SimMachine) -> bool:
-    return box.serving and box.node.health.check_cluster(True)[0]
+    return box.serving and box.node.health.check_cluster_write_quorum(True)[0]
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import pytest
 
-from node.status.cluster_view import ClusterView
+from node.status.cluster_view import ClusterAdminService
 from tests.sim.branch import run_in_fork
 from tests.sim.world import SimulatedCluster, simulate
 
@@ -97,7 +97,7 @@ def test_slow_node_or_drive_at_most_doubles_p99(
         assert (
             sum(
                 node.slow
-                for node in ClusterView(shown, shown.status_exchange).cluster_status().nodes
+                for node in ClusterAdminService(shown, shown.status_exchange).cluster_status().nodes
             )
             == 1
         )

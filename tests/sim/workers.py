@@ -117,12 +117,12 @@ class SimSharedDrive(SimDriveService):
         self._node, self._life, self._number, self._arena = node, proc, number, arena
 
     @property
-    def running(self) -> bool:
-        return self._node.running
+    def is_running(self) -> bool:
+        return self._node.is_running
 
     def start(self) -> None:
         self._node.shared[self._number] = self
-        if self.running:
+        if self.is_running:
             self.changed(True)
 
     def stop(self) -> None:
@@ -176,7 +176,7 @@ class SimWorkerEnvironment:
     async def listen(self, _host: str, _port: int, _places: int) -> None:
         pass
 
-    async def suspend_listener(self, _place: int) -> None:
+    async def suspend_worker_listener(self, _place: int) -> None:
         pass
 
     def close(self) -> None:
@@ -214,7 +214,11 @@ class SimWorkerEnvironment:
 
         worker = S3Worker(world.settings(box), machine, start, connect, 0)
         await worker.start()
-        ends = [worker.wait_for_main_exit(), worker.wait_for_failure(), worker.stopping.wait()]
+        ends = [
+            worker.wait_for_main_process_exit(),
+            worker.wait_for_failure(),
+            worker.stopping.wait(),
+        ]
         tasks = [asyncio.ensure_future(each) for each in ends]
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         if tasks[2].done():

@@ -33,7 +33,7 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 import iam.secrets
 import node.app.storage_node
 from node.app.machine import Machine
-from node.app.storage_node import IncarnationSuperseded, Node
+from node.app.storage_node import Node, StaleIncarnationError
 from node.config.options import Secret
 from node.config.settings import Settings
 from node.config.volumes import Volume
@@ -332,7 +332,7 @@ class SimulatedCluster:
             await made.start()
             try:
                 await made.wait_for_failure()
-            except IncarnationSuperseded as error:  # as node.app.process.run_until_shutdown does
+            except StaleIncarnationError as error:  # as node.app.process.run_until_shutdown does
                 above = error.current
                 self.note(box.name, "starts again under a later incarnation")
                 await made.stop()
@@ -486,7 +486,7 @@ def _cheap(console: bool) -> Iterator[None]:
             mock.patch.object(iam.secrets, "Scrypt", lambda **how: Scrypt(**how | {"n": 2}))
         )
         if not console:
-            none = mock.patch.object(node.app.storage_node.Node, "make_console", lambda _: None)
+            none = mock.patch.object(node.app.storage_node.Node, "build_console", lambda _: None)
             stack.enter_context(none)
         yield
 

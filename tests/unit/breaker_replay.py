@@ -39,7 +39,7 @@ class BreakerReplayer:
     def _happen(self, now: float, what: str, more: list[str]) -> str:
         breaker = self._breaker
         if what == "ask":
-            ticket = breaker.admit(now)
+            ticket = breaker.request_ticket(now)
             if ticket == REFUSED:
                 wait_s = breaker.seconds_until_probe(now)
                 return "refused" if wait_s == 0 else f"refused for {wait_s:.3f}"

@@ -31,7 +31,7 @@ class RecordingObserver:
         self.breakers: list[tuple[str, str, int]] = []
         self.peers: list[tuple[str, bool]] = []
 
-    def record_outcome(self, path: str, name: str, outcome: str, *seconds: float) -> None:
+    def record_call_durations(self, path: str, name: str, outcome: str, *seconds: float) -> None:
         assert min(seconds) >= 0
         self.outcomes += [outcome] * len(seconds)
 

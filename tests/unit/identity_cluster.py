@@ -15,7 +15,7 @@ from node.errors import HoldfastError, QuorumLost
 from node.guard.guard import Guard
 from node.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys
 from node.identity.key_usage import KeyUsageTracker
-from node.identity.replica import DirectoryReplica, confirms_version, encode_announcement
+from node.identity.replica import DirectoryReplica, confirms_version, encode_version_announcement
 from node.identity.service import IdentityService
 from node.runtime.interfaces import Clock
 from tests.fakes.virtual_time import LoopClock, SeededRng
@@ -34,7 +34,7 @@ async def change(
     **named: Any,
 ) -> None:
     """Commits an operation of the `iam` library to the default account, as the APIs do."""
-    await identity.changes.modify_account(
+    await identity.directory_writer.modify_account(
         ACCOUNT_ID, lambda directory: operation(directory, *args, **named), deadline=deadline
     )
 
@@ -172,7 +172,9 @@ class Node:
             if node is self or node.name in self.unreachable or node.name in self.world.unnotified:
                 continue
             try:
-                answer = await node.identity.handle_announcement(encode_announcement(version))
+                answer = await node.identity.handle_version_announcement(
+                    encode_version_announcement(version)
+                )
             except HoldfastError:
                 continue
             done += confirms_version(answer, version)
@@ -214,7 +216,7 @@ class IdentityCluster:
     async def new_key(self, user: str, number: int = 1) -> tuple[str, str]:
         """Creates a user with an access key, and returns the key id and secret."""
         identity = self.identity(number)
-        key = identity.changes.new_access_key()
+        key = identity.directory_writer.new_access_key()
         await change(identity, ops.add_user, user, now_s=self.clock.now(), deadline=self.by(5))
         await change(identity, ops.add_access_key, user, key, deadline=self.by(5))
         return key.id, key.secret

@@ -15,7 +15,7 @@ from node.config.feature_levels import NEWEST
 from node.config.volumes import volume_list_hash
 from node.drives.format_file import DriveFormat
 from node.errors import Unavailable
-from node.status.pools import pool_change_phase as change_of
+from node.status.pools import current_rebalance_phase as change_of
 from tests.fakes.virtual_time import SeededRng
 from tests.unit.bootstrap_cluster import BootstrapCluster, RecordingLog, SteppedClock
 
@@ -68,11 +68,11 @@ class PoolNode:
     def topology(self) -> Topology:
         return build_topology(self.settings, self.cluster)
 
-    def local_value(self, name: str) -> int:
+    def local_heartbeat_value(self, name: str) -> int:
         return {
             LEVEL: self.level,
             LISTED: volume_list_hash(self.settings.volumes),
-            REVISION: self.forming.stored_revision,
+            REVISION: self.forming.stored_format_revision,
             CAPACITY: 1000,
             FREE: self.world.free_gib,
             LOCKS_RECOVERING: int(self.forming.cluster is None),
@@ -90,13 +90,13 @@ class PoolNode:
             lag_s=0.0,
             since_s=0.0,
             suspicion=0.0,
-            versions={name: known.local_value(name) for name in names} if known else {},
+            versions={name: known.local_heartbeat_value(name) for name in names} if known else {},
         )
 
     def peer_states(self) -> tuple[PeerState, ...]:
         return tuple(self.peer_state(n) for n in self.settings.node_names if n != self.name)
 
-    def is_unlisted_online(self, node: str) -> bool:
+    def is_unconfigured_node_online(self, node: str) -> bool:
         return node in self.world.nodes and node not in self.world.drives.offline
 
     async def exchange_handshakes(self, peer: str, deadline: float) -> tuple[str, ...]:
@@ -147,7 +147,7 @@ class PoolCluster:
             for other in self.online():
                 if other is not node:
                     await node.exchange_handshakes(other.name, 1e9)
-            await node.forming.store_format()
+            await node.forming.write_format_to_local_drives()
         for _ in range(200):  # lets the waiting nodes poll
             await asyncio.sleep(0)
         for node in self.online():

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from node.observe.alerts import AlertMonitor, RuleEvaluator, load_rules
+from node.observe.alerts import AlertMonitor, RuleEvaluator, load_alert_rules
 from node.observe.metrics import Metrics
 from node.observe.promql import PromQuery
-from node.observe.samples import SampleWindow, quantile
+from node.observe.samples import SampleWindow, histogram_quantile
 from tests.fakes.retained_items import count_retained
 from tests.unit.alert_rules import metric_names, read_cases, read_rules
 
@@ -30,7 +30,7 @@ def test_a_node_loads_every_rule_of_the_file() -> None:
         for rule in read_rules()
         if rule.name != ONLY_PROMETHEUS
     ]
-    loaded = [(r.name, r.severity, r.hold_s, set(r.query.lookback_s)) for r in load_rules()]
+    loaded = [(r.name, r.severity, r.hold_s, set(r.query.lookback_s)) for r in load_alert_rules()]
     assert loaded == expected
 
 
@@ -116,7 +116,7 @@ def test_evaluator_agrees_with_the_promtool_cases(case: dict[str, Any]) -> None:
 
 def test_every_rule_has_its_cases() -> None:
     assert Counter(case["name"].split()[0] for case in CASES).keys() == {
-        r.name for r in load_rules()
+        r.name for r in load_alert_rules()
     }
 
 
@@ -136,10 +136,10 @@ def test_alert_fires_and_resolves_from_local_metrics() -> None:
     alerts = AlertMonitor("node1:9002", metrics, clock)  # type: ignore[arg-type]
     metrics.drives.set_drive_state("/data/disk1", 0)
     metrics.drives.set_drive_state("/data/disk2", 7)
-    alerts.run_once(clock.now)
+    alerts.evaluate_if_due(clock.now)
     assert not alerts.active and [alert.name for alert in alerts.pending] == ["DriveOffline"]
     for _ in range(6):
-        alerts.run_once(clock.now)
+        alerts.evaluate_if_due(clock.now)
         clock.now_s += 15
     assert not alerts.pending
     (found,) = alerts.active
@@ -149,7 +149,7 @@ def test_alert_fires_and_resolves_from_local_metrics() -> None:
     )
     assert found.since_s == 1_700_000_000.0
     metrics.drives.set_drive_state("/data/disk2", 0)
-    alerts.run_once(clock.now)
+    alerts.evaluate_if_due(clock.now)
     assert alerts.active == ()
 
 
@@ -157,16 +157,16 @@ def test_clock_skew_is_detected_from_peer_time() -> None:
     clock = Clock()
     alerts = AlertMonitor("node1:9002", Metrics(clock=clock), clock)  # type: ignore[arg-type]
     for _ in range(22):
-        alerts.run_once(lambda: clock.now_s + 60)
+        alerts.evaluate_if_due(lambda: clock.now_s + 60)
         clock.now_s += 15
     assert [alert.name for alert in alerts.active] == ["ClockSkew"]
 
 
 def test_quantile_interpolates_within_its_bucket() -> None:
     rows = [(1.0, 0.0), (2.0, 10.0), (float("inf"), 10.0)]
-    assert quantile(rows, 0.5) == 1.5
-    assert quantile([(1.0, 0.0), (float("inf"), 3.0)], 0.9) == 1.0
-    assert quantile([], 0.5) == quantile([(1.0, 0.0)], 0.5) == 0.0
+    assert histogram_quantile(rows, 0.5) == 1.5
+    assert histogram_quantile([(1.0, 0.0), (float("inf"), 3.0)], 0.9) == 1.0
+    assert histogram_quantile([], 0.5) == histogram_quantile([(1.0, 0.0)], 0.5) == 0.0
 
 
 def test_old_samples_are_dropped() -> None:

@@ -146,10 +146,10 @@ async def test_peers_can_allocate_when_the_client_share_is_exhausted() -> None:
 
 async def test_spare_memory_is_limited_and_blocks_no_allocation() -> None:
     arena = Arena(32 * PAGE_BYTES)
-    spare = list(iter(lambda: arena.try_alloc_spare(PAGE_BYTES), None))
+    spare = list(iter(lambda: arena.try_alloc_low_priority(PAGE_BYTES), None))
     assert len(spare) == 8
     assert arena.try_alloc(20 * PAGE_BYTES, SlabQuota.CLIENT), "clients have all of their share"
     assert arena.try_alloc(4 * PAGE_BYTES, SlabQuota.PEER), "and peers something"
     for slab in spare:
         slab.release()
-    assert arena.try_alloc_spare(PAGE_BYTES) is None, "too little is free"
+    assert arena.try_alloc_low_priority(PAGE_BYTES) is None, "too little is free"

@@ -103,8 +103,8 @@ def test_outbox_is_bounded_and_frees_space_after_delivery(tmp_path: Path) -> Non
     with pytest.raises(OSError, match="full"):
         outbox.append(b"1\n")
     assert AuditOutbox(tmp_path, max_bytes=1).waiting_bytes == 3 * AUDIT_BATCH_BYTES
-    assert outbox.read_oldest() == piece
-    outbox.delete_oldest()
+    assert outbox.read_oldest_segment() == piece
+    outbox.delete_oldest_segment()
     outbox.append(b"1\n")
 
 
@@ -182,8 +182,8 @@ async def test_disconnected_request_is_logged_and_full_log_rejects_requests() ->
         async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
             self.answered += 1
             if scope["path"] == "/":
-                present.set_caller("arn:aws:iam::1:user/alice", "ALICE")
-                present.set_action("iam:CreateUser", {"UserName": "bob", "Password": "hidden"})
+                present.record_caller("arn:aws:iam::1:user/alice", "ALICE")
+                present.record_action("iam:CreateUser", {"UserName": "bob", "Password": "hidden"})
                 raise ConnectionError
 
     async def ask(path: str) -> list[Any]:

@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 from chaos import injector, scenario
 from chaos.environments import LabEnvironment, LoopbackEnvironment
 from chaos.faults import FAULTS, Fault, FaultKind
-from chaos.injector import ACTIONS, FaultInjector, unsupported_faults
+from chaos.injector import ACTIONS, FaultInjector, find_unsupported_faults
 from chaos.lab import LabError
 from chaos.measurements import MEASUREMENTS, measure_operations
 from chaos.report import render_markdown, write_reports
@@ -44,10 +44,10 @@ def test_built_in_scenarios_are_valid_supported_and_documented() -> None:
     names = scenario.builtin_scenario_names()
     assert len(names) >= 12
     for name in names:
-        assert not unsupported_faults(LabEnvironment, scenario.read_scenario(name).fault), name
+        assert not find_unsupported_faults(LabEnvironment, scenario.read_scenario(name).fault), name
     assert (
         sum(
-            not unsupported_faults(LoopbackEnvironment, scenario.read_scenario(name).fault)
+            not find_unsupported_faults(LoopbackEnvironment, scenario.read_scenario(name).fault)
             for name in names
         )
         >= 6

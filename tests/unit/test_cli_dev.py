@@ -14,7 +14,13 @@ from pathlib import Path
 import pytest
 
 from node.cli import dev
-from node.cli.dev import Credentials, LocalCluster, LocalNode, plan_nodes, resolve_credentials
+from node.cli.dev import (
+    Credentials,
+    LocalCluster,
+    LocalNode,
+    build_local_nodes,
+    resolve_credentials,
+)
 from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve, parse_reserve
 from node.config.options import BY_NAME
 from node.config.settings import InvalidConfig, load_settings
@@ -50,7 +56,7 @@ def members_in(directory: Path, nodes: int, **changes: object) -> tuple[LocalNod
         "nodes": nodes, "drives": 2, "directory": directory, "base_port": free_base_port(nodes),
         "credentials": CREDENTIALS, "parity": None, "durability": None, "environ": {"PATH": "/bin"},
     }  # fmt: skip
-    members = plan_nodes(**(planned | changes))  # type: ignore[arg-type]
+    members = build_local_nodes(**(planned | changes))  # type: ignore[arg-type]
     for member in members:
         member.directory.mkdir(parents=True, exist_ok=True)
     return members
@@ -95,7 +101,7 @@ def test_each_node_gets_its_own_ports_and_drives(tmp_path: Path) -> None:
     assert [s.node for s in settings] == [f"127.0.0.1:{port}" for port in (9002, 9012, 9022, 9032)]
     assert [s.s3_listen[1] for s in settings] == [9000, 9010, 9020, 9030]
     assert [s.console_listen[1] for s in settings] == [9001, 9011, 9021, 9031]
-    assert settings[2].local_paths == (f"{tmp_path}/node3/disk1", f"{tmp_path}/node3/disk2")
+    assert settings[2].local_drive_paths == (f"{tmp_path}/node3/disk1", f"{tmp_path}/node3/disk2")
     assert {s.volumes for s in settings} == {settings[0].volumes}
     assert (settings[0].parity, settings[0].durability, settings[0].region) == (2, "relaxed", "eu")
     assert members[3].environment["PATH"] == "/bin"
@@ -139,14 +145,14 @@ def test_topology_mismatch_names_the_original_flags(tmp_path: Path) -> None:
     made = new_format(
         cluster_id=_drive(9), pool=pool, durability="strict", created="2026-01-01T00:00:00Z"
     )
-    dev.check_topology(tmp_path, 4, 4, 19000)  # no cluster exists yet
+    dev.check_matches_existing_cluster(tmp_path, 4, 4, 19000)  # no cluster exists yet
     drive = tmp_path / "node1" / "disk1"
     drive.mkdir(parents=True)
     (drive / "format.json").write_bytes(encode_format(made))
-    dev.check_topology(tmp_path, 2, 2, 9000)
+    dev.check_matches_existing_cluster(tmp_path, 2, 2, 9000)
     for asked in ((2, 2, 19000), (4, 2, 9000), (2, 4, 9000)):
         with pytest.raises(ConfigError, match="--nodes 2 --drives 2 --base-port 9000"):
-            dev.check_topology(tmp_path, *asked)
+            dev.check_matches_existing_cluster(tmp_path, *asked)
 
 
 def _drive(number: int) -> bytes:

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from node.cluster.topology import build_topology
-from node.drives.format_file import FormatError, PoolState
+from node.drives.format_file import BootstrapState, FormatError
 from node.drives.startup_classification import DriveStartupState, find_node_replacements
 from node.errors import ClientError, DriveFailed, HoldfastError
 from tests.unit.bootstrap_cluster import BootstrapCluster, PowerOff
@@ -21,7 +21,7 @@ async def test_four_nodes_bootstrap_one_cluster() -> None:
     formats = [world.format(*drive) for drive in DRIVES]
     assert {value.cluster_id for value in formats} == {cluster.cluster_id}
     assert len({value.drive_id for value in formats}) == 16
-    assert all(value.state is PoolState.FORMED for value in formats)
+    assert all(value.state is BootstrapState.FORMED for value in formats)
     assert [(value.node, value.drive) for value in formats] == DRIVES
     assert (cluster.first_pool.parity, cluster.durability) == (8, "strict")
 
@@ -77,8 +77,8 @@ async def test_bootstrap_resumes_after_a_power_off_at_every_write(writes: int) -
     after = {drive: world.format(*drive).drive_id for drive in DRIVES}
     assert before.items() <= after.items()
     assert all(world.format(*drive).cluster_id == cluster.cluster_id for drive in DRIVES)
-    assert all(world.format(*drive).state is PoolState.FORMED for drive in DRIVES)
-    assert all(cluster.generation_at(*drive) == 0 for drive in DRIVES)
+    assert all(world.format(*drive).state is BootstrapState.FORMED for drive in DRIVES)
+    assert all(cluster.replacement_count_at(*drive) == 0 for drive in DRIVES)
 
 
 async def test_partial_bootstrap_is_not_taken_as_complete() -> None:
@@ -141,7 +141,7 @@ async def test_empty_directory_is_not_used_until_accepted() -> None:
     assert world.content["node2:9002", 1] == b""
     assert "`holdfast drive accept node2:9002:/data/disk2`" in bootstrap.waiting_for[0]
     assert bootstrap.left_empty == {1}
-    await bootstrap.accept_drive(1)
+    await bootstrap.accept_empty_drive(1)
     assert not bootstrap.left_empty
 
 
@@ -171,14 +171,14 @@ async def test_an_empty_drive_that_is_a_mount_gets_a_new_id() -> None:
     cluster = await bootstrap.run()
     fresh = world.format("node2:9002", 1)
     assert fresh.drive_id != old.drive_id_at("node2:9002", 1)
-    assert cluster.generation_at("node2:9002", 1) == 1
+    assert cluster.replacement_count_at("node2:9002", 1) == 1
     assert bootstrap.local[1].kind is DriveStartupState.OURS
     # The node's other drives record the new id, and peers learn it.
     assert world.format("node2:9002", 0).drive_id_at("node2:9002", 1) == fresh.drive_id
     other, _, _ = world.node("node1:9002")
     await other.run()
     seen = []
-    other.on_change(lambda found, _: seen.append(found.drive_id_at("node2:9002", 1)))
+    other.add_format_listener(lambda found, _: seen.append(found.drive_id_at("node2:9002", 1)))
     other.merge_peer_format(cluster)
     assert seen[-1] == fresh.drive_id
     await other.recheck_drives()
@@ -194,7 +194,9 @@ async def test_drive_replacements_learned_during_a_write_are_kept() -> None:
     second = first.replace_drive("node3:9002", 2, "0b" * 16)
     bootstrap.merge_peer_format(first)
     seen = []
-    bootstrap.on_change(lambda found, _: seen.append(found.generation_at("node3:9002", 2)))
+    bootstrap.add_format_listener(
+        lambda found, _: seen.append(found.replacement_count_at("node3:9002", 2))
+    )
     world.on_write = lambda: bootstrap.merge_peer_format(second)
     await bootstrap.recheck_drives()
     assert seen == [0, 1]
@@ -209,10 +211,10 @@ async def test_a_drive_is_accepted_by_name() -> None:
     bootstrap, _, _ = world.node("node2:9002")
     await bootstrap.run()
     seen = []
-    bootstrap.on_change(lambda _, local: seen.append(local[3].kind))
-    finding = await bootstrap.accept_drive(3)
+    bootstrap.add_format_listener(lambda _, local: seen.append(local[3].kind))
+    finding = await bootstrap.accept_empty_drive(3)
     assert finding.kind is DriveStartupState.OURS
-    assert world.format("node2:9002", 3).state is PoolState.FORMED
+    assert world.format("node2:9002", 3).state is BootstrapState.FORMED
     assert seen == [DriveStartupState.EMPTY, DriveStartupState.OURS]
     assert bootstrap.waiting_for == ()
 
@@ -224,9 +226,9 @@ async def test_a_foreign_drive_cannot_be_accepted() -> None:
     bootstrap, _, _ = world.node("node2:9002")
     await bootstrap.run()
     with pytest.raises(ClientError, match="found photos"):
-        await bootstrap.accept_drive(3)
+        await bootstrap.accept_empty_drive(3)
     with pytest.raises(ClientError, match="drives 1 to 4"):
-        await bootstrap.accept_drive(4)
+        await bootstrap.accept_empty_drive(4)
 
 
 async def test_the_older_drive_of_a_slot_is_refused() -> None:

@@ -341,7 +341,7 @@ def test_a_version_does_not_expire_before_it_is_replicated() -> None:
     async def scenario(world: ColdCluster) -> None:
         async def versions(bucket: str) -> list[bool]:
             page = await world.on(1, lambda o, d: o.list_versions(bucket, deadline=d))
-            return [one.is_marker for one in page.versions]
+            return [one.is_delete_marker for one in page.versions]
 
         await world.make("copy", versioning="Enabled")
         await world.make(

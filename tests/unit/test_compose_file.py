@@ -101,7 +101,7 @@ def test_each_node_has_a_valid_configuration(tmp_path: Path) -> None:
         assert service["hostname"] == name
         assert loaded[-1].node == f"{name}:9002"
         mounted = tuple(volume.split(":")[1] for volume in service["volumes"])
-        assert loaded[-1].local_paths == mounted
+        assert loaded[-1].local_drive_paths == mounted
         assert f":{loaded[-1].s3_listen[1]}" in service["ports"][0]
         assert f":{loaded[-1].console_listen[1]}" in service["ports"][1]
         assert service["restart"] == "unless-stopped"

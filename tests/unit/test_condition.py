@@ -21,7 +21,7 @@ def play(group: FailurePredictor, windows: int, load: float = 1.0, **slower: flo
     for _ in range(windows):
         for name in DRIVES:
             group.record_latency(name, 0.004 * load * slower.get(name, 1.0), 0.0)
-        group.close_window()
+        group.end_sampling_window()
 
 
 def settled() -> FailurePredictor:
@@ -93,7 +93,7 @@ def test_drive_and_peer_condition_is_exported_and_reported() -> None:
     for window in range(WARMUP_WINDOWS + 12):
         for drive in ("/d1", "/d2", "/d3"):
             slow = 30 if drive == "/d2" and window > WARMUP_WINDOWS + 2 else 1
-            metrics.drives.record_sync(drive, 0.002 * slow)
+            metrics.drives.record_sync_duration(drive, 0.002 * slow)
         clock.at += WINDOW_S
     metrics.guard.set_peer_state("node2:9002", True, 0.0, 1)
     page = metrics.render().decode()
@@ -101,4 +101,4 @@ def test_drive_and_peer_condition_is_exported_and_reported() -> None:
     assert 'holdfast_condition_step{kind="peer",name="node2:9002"} 0.0' in page
     assert any(notice.startswith("/d2 is being avoided") for notice in metrics.list_warnings())
     metrics.guard.set_peer_state("node2:9002", False, 9.0, 1)
-    assert metrics.condition.peers_avoided_at(AvoidanceLevel.OUT) == ["node2:9002"]
+    assert metrics.condition.peers_with_avoidance_at_least(AvoidanceLevel.OUT) == ["node2:9002"]

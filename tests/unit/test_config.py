@@ -10,7 +10,7 @@ import pytest
 from node.config.drive_reserve import DEFAULT_RESERVE, parse_reserve
 from node.config.options import OPTIONS, Secret, parse_listen_address
 from node.config.settings import InvalidConfig, Settings, load_settings
-from node.config.sizes import parse_size
+from node.config.sizes import parse_binary_size
 from node.config.sources import resolve_settings
 from node.limits import GIB
 
@@ -43,7 +43,12 @@ def test_minimal_environment_gets_the_defaults() -> None:
     settings = load_with()
     assert settings.node == "node2:9002"
     assert settings.node_names == ("node1:9002", "node2:9002", "node3:9002", "node4:9002")
-    assert settings.local_paths == ("/data/disk1", "/data/disk2", "/data/disk3", "/data/disk4")
+    assert settings.local_drive_paths == (
+        "/data/disk1",
+        "/data/disk2",
+        "/data/disk3",
+        "/data/disk4",
+    )
     assert [(len(pool.nodes), pool.drives_per_node) for pool in settings.pools] == [(4, 4)]
     assert settings.s3_listen == ("0.0.0.0", 9000)
     assert settings.console_listen == ("0.0.0.0", 9001)
@@ -222,7 +227,7 @@ def test_node_must_match_one_entry() -> None:
 def test_single_node_needs_no_node_setting() -> None:
     settings = load_with(VOLUMES="/data/disk{1...4}", NODE=None)
     assert len(settings.node_names) == 1
-    assert settings.local_paths == tuple(f"/data/disk{number}" for number in range(1, 5))
+    assert settings.local_drive_paths == tuple(f"/data/disk{number}" for number in range(1, 5))
     assert settings.peer_listen == ("0.0.0.0", 9002)
 
 
@@ -295,7 +300,7 @@ def test_listen_addresses(text: str, address: tuple[str, int]) -> None:
     [("4GiB", 4 << 30), ("512m", 512 << 20), ("300000000", 300_000_000), ("1TB", 1 << 40)],
 )
 def test_sizes(text: str, size: int) -> None:
-    assert parse_size(text) == size
+    assert parse_binary_size(text) == size
 
 
 def test_trusted_proxies_take_spaces_and_commas() -> None:

@@ -17,7 +17,7 @@ from iam import directory as ops
 from iam import policies
 from node import limits
 from node.admin_api import models
-from node.console.middleware import select_guard_policy
+from node.console.middleware import select_request_limits_policy
 from node.errors import QuorumLost
 from node.guard.policy import ADMIN
 from tests.fakes.console_server import Console, degraded_status
@@ -711,7 +711,7 @@ async def test_objects_are_paged(console: Console, monkeypatch: pytest.MonkeyPat
 
 
 def test_requests_map_to_existing_guard_policies() -> None:
-    rows: Callable[[str, str], str] = select_guard_policy
+    rows: Callable[[str, str], str] = select_request_limits_policy
     assert (
         rows("PUT", "/api/buckets/b/object") == rows("GET", "/api/buckets/b/object") == "transfer"
     )
@@ -729,7 +729,9 @@ async def test_cluster_page_shows_redundancy_scan_and_rebuilds(
     fill = models.DriveRebuild(
         node="node2:9002", path="/d1", keys=5, expected=9, rate_per_s=2.0, eta_s=2.0
     )
-    repair = models.RepairStatus(fills=(fill,), census=console.view.scan_progress(), paused=True)
+    repair = models.RepairStatus(
+        fills=(fill,), census=console.view.get_redundancy_scan_progress(), paused=True
+    )
     console.view.facts = console.view.facts.model_copy(update={"repair": repair})
     text = " ".join((await client.get("/cluster/part")).text.split())
     for row in (

@@ -145,7 +145,7 @@ def test_console_ports_offer_no_way_to_bypass_authorization() -> None:
     """A handler that reads an object or a user without authorization fails the type check."""
     for port, members in (
         (interfaces.BucketAdmin, {"list_buckets", "get_usage", "configure_bucket", "resync"}),
-        (interfaces.ClusterDirectory, {"accounts", "master_keys"}),
+        (interfaces.AccountsAndMasterKeys, {"accounts", "master_keys"}),
         (
             interfaces.AccountAndKeyAdmin,
             {"create_account", "delete_account", "create_master_key", "rotate_master_key"},
@@ -237,7 +237,7 @@ async def test_policy_documents_require_read_permission(console: Console) -> Non
 
 
 async def test_account_owner_sees_only_users_of_their_account(console: Console) -> None:
-    changes, deadline = console.identities.identity().changes, console.identities.by(5)
+    changes, deadline = console.identities.identity().directory_writer, console.identities.by(5)
     key = (await changes.create_account("others", deadline=deadline)).access_keys[0]
     owner, root = await console.logged_in(key.id, key.secret), await console.logged_in()
     assert (await owner.post(ADMIN_V1 + "/users", json={"name": "sam"})).status_code == 201
@@ -337,13 +337,13 @@ async def test_each_route_authorizes_its_own_action(
     """Routes that are not in the table concern the cluster and require an `admin:` action."""
     client = await user(console, "boss", allow("*"))
     identity, decisions = console.identities.identity(), list[tuple[str, str]]()
-    decide = identity.decide
+    decide = identity.evaluate_policies
 
     def watched(caller: Any, action: str, resource: str, *rest: Any, **more: Any) -> Any:
         decisions.append((action, resource))
         return decide(caller, action, resource, *rest, **more)
 
-    monkeypatch.setattr(identity, "decide", watched)
+    monkeypatch.setattr(identity, "evaluate_policies", watched)
     found = {f"{method} {path}": (method, path) for method, path in routes(console.app)}
     assert ACTIONS.keys() <= found.keys()
     silent = {f"{method} {path}" for method, path in OPEN} | {"POST /api/logout"}

@@ -35,7 +35,7 @@ async def configure(console: Console, bucket: str = "photos", **settings: str) -
 
 async def account(console: Console, name: str) -> httpx.AsyncClient:
     """Returns a logged-in client of a new account's owner."""
-    changes, deadline = console.identities.identity().changes, console.identities.by(5)
+    changes, deadline = console.identities.identity().directory_writer, console.identities.by(5)
     made = await changes.create_account(name, deadline=deadline)
     return await console.logged_in(made.access_keys[0].id, made.access_keys[0].secret)
 

@@ -60,22 +60,22 @@ def test_malformed_token_is_rejected(junk: str) -> None:
 
 def test_throttle_blocks_after_a_burst_and_refills() -> None:
     brake = LoginThrottle()
-    assert all(brake.try_acquire("a", 0.0) == 0.0 for _ in range(limits.LOGIN_BURST))
-    wait_s = brake.try_acquire("a", 0.0)
+    assert all(brake.take_token_or_get_delay("a", 0.0) == 0.0 for _ in range(limits.LOGIN_BURST))
+    wait_s = brake.take_token_or_get_delay("a", 0.0)
     assert wait_s == pytest.approx(limits.LOGIN_REFILL_S)
-    assert brake.try_acquire("b", 0.0) == 0.0
-    assert brake.try_acquire("a", wait_s * 0.99) > 0.0
-    assert brake.try_acquire("a", wait_s) == 0.0
-    assert brake.try_acquire("a", wait_s) > 0.0
+    assert brake.take_token_or_get_delay("b", 0.0) == 0.0
+    assert brake.take_token_or_get_delay("a", wait_s * 0.99) > 0.0
+    assert brake.take_token_or_get_delay("a", wait_s) == 0.0
+    assert brake.take_token_or_get_delay("a", wait_s) > 0.0
 
 
 def test_successful_logins_are_not_throttled_and_memory_is_bounded() -> None:
     brake = LoginThrottle()
     for _ in range(10 * limits.LOGIN_BURST):
-        assert brake.try_acquire("a", 0.0) == 0.0
-        brake.refund("a", 0.0)
+        assert brake.take_token_or_get_delay("a", 0.0) == 0.0
+        brake.refund_token("a", 0.0)
     for number in range(limits.LOGIN_SOURCES + 10):
-        brake.try_acquire(f"source{number}", 1.0)
+        brake.take_token_or_get_delay(f"source{number}", 1.0)
     assert count_retained(brake) == limits.LOGIN_SOURCES
 
 

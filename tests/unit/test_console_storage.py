@@ -191,10 +191,10 @@ async def test_temporary_credentials_can_upload_and_presign(console: Console) ->
     await console.identities.new_key("ann")
     identity = console.identities.identity()
     root = await identity.get_credential("root-user", deadline=console.identities.by(5))
-    session, token = await identity.sessions.issue_for_caller(
+    session, token = await identity.token_service.issue_for_caller(
         root.caller, 900, deadline=console.identities.by(5)
     )
-    found = await identity.sessions.verify_token(
+    found = await identity.token_service.verify_token(
         session.access_key_id, token, deadline=console.identities.by(5)
     )
     cookie, csrf, _ = console.app.access.start_session(found.caller, session.secret, token)

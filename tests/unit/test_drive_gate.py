@@ -22,7 +22,7 @@ from tests.fakes.waiting import until
 
 DRIVE = b"d" * 16
 CHECK_S = 0.05
-USAGE = drive_ops.DriveUsage(100, 50, 1, 0, 0, 0.001)
+USAGE = drive_ops.DriveHealthReport(100, 50, 1, 0, 0, 0.001)
 
 
 class FakeDrive:
@@ -31,7 +31,7 @@ class FakeDrive:
     def __init__(self) -> None:
         self.on_change: Callable[[bool], None] | None = None
         self.on_failed: Callable[[bytes], None] | None = None
-        self.running = False
+        self.is_running = False
         self.restarts = 0
         self.frames: list[bytes] = []
         self.held: list[asyncio.Future[bytes]] = []
@@ -44,7 +44,7 @@ class FakeDrive:
     def submit(self, frame: bytes, /) -> asyncio.Future[bytes]:
         self.frames.append(frame)
         future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-        if not self.running:
+        if not self.is_running:
             future.set_exception(TargetFailed("not running"))
             return future
         reply = self.reply(drive_ops.decode_op(frame[16:]))
@@ -69,7 +69,7 @@ class FakeDrive:
         self.up(True)
 
     def stop(self) -> None:
-        self.running = False
+        self.is_running = False
 
     def restart(self) -> None:
         self.restarts += 1
@@ -79,7 +79,7 @@ class FakeDrive:
         self.up(True)
 
     def up(self, running: bool) -> None:
-        self.running = running
+        self.is_running = running
         if not running:
             held, self.held = self.held, []
             for future in held:
@@ -95,10 +95,10 @@ class Metrics:
         self.checks: list[float] = []
         self.states: list[int] = []
 
-    def record_check(self, seconds: float) -> None:
+    def record_state_check(self, seconds: float) -> None:
         self.checks.append(seconds)
 
-    def count_check_timeout(self, set_drive: str) -> None:
+    def count_state_check_timeout(self, set_drive: str) -> None:
         self.timeouts.append(set_drive)
 
     def set_drive_state(self, drive: str, state: int) -> None:
@@ -108,7 +108,7 @@ class Metrics:
 
     def set_drive_usage(self, drive: str, total: int, free: int, reserve: int) -> None: ...
 
-    def record_sync(self, drive: str, s: float) -> None: ...
+    def record_sync_duration(self, drive: str, s: float) -> None: ...
 
 
 class Slab:
@@ -133,7 +133,7 @@ class GateHarness:
 
     def call(self, op: drive_ops.DriveOp, **more: object) -> asyncio.Future[bytes]:
         deadline = asyncio.get_running_loop().time() + 20
-        return self.gate.call(DRIVE, op, deadline=deadline, **more)  # type: ignore[arg-type]
+        return self.gate.submit_op(DRIVE, op, deadline=deadline, **more)  # type: ignore[arg-type]
 
     async def until(self, state: DriveState) -> None:
         await until(lambda: self.gate.drive_state(DRIVE) is state)
@@ -162,11 +162,11 @@ async def test_operations_are_routed_by_drive_id(world: GateHarness) -> None:
     assert world.drive.frames[-1] == DRIVE + drive_ops.encode(drive_ops.Read(b"k"))
     deadline = asyncio.get_running_loop().time() + 20
     with pytest.raises(DriveFailed) as refused:
-        await world.gate.request(b"?" * 16, drive_ops.Read(b"k"), deadline=deadline)
+        await world.gate.request_decoded_reply(b"?" * 16, drive_ops.Read(b"k"), deadline=deadline)
     assert refused.value.fault == DriveFault.WRONG_DRIVE
-    reply = drive_ops.decode_reply(await world.gate.call(DRIVE, b"\x93", deadline=deadline))
+    reply = drive_ops.decode_reply(await world.gate.submit_op(DRIVE, b"\x93", deadline=deadline))
     assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.BAD_REQUEST
-    await world.gate.request_by_index(0, drive_ops.FormatRead(), deadline=deadline)
+    await world.gate.request_by_drive_index(0, drive_ops.FormatRead(), deadline=deadline)
     assert world.drive.frames[-1] == bytes(16) + drive_ops.encode(drive_ops.FormatRead())
     (drive,) = world.gate.local_drives()
     assert (drive.index, drive.label, drive.usage) == (0, "2-7", USAGE)
@@ -174,7 +174,7 @@ async def test_operations_are_routed_by_drive_id(world: GateHarness) -> None:
 
 async def test_every_operation_has_a_policy_and_a_tag() -> None:
     assert {
-        dispatcher.operation_name_from_tag(drive_ops.encode(v))
+        dispatcher.peek_operation_name(drive_ops.encode(v))
         for v in (drive_ops.HealthCheck(), drive_ops.Scan("b"))
     } == {
         "Check",
@@ -363,7 +363,7 @@ async def test_a_process_that_takes_long_to_start_is_not_hung(
 async def test_state_follows_the_health_check(world: GateHarness) -> None:
     await world.until(DriveState.ONLINE)
     seen: list[DriveState] = []
-    world.gate.on_state_change(lambda drive: seen.append(drive.state))
+    world.gate.add_state_listener(lambda drive: seen.append(drive.state))
     for fault, state in (
         (DriveFault.FOREIGN, DriveState.FOREIGN),
         (DriveFault.WRONG_DRIVE, DriveState.WRONG),

@@ -85,7 +85,9 @@ def again(name: str) -> bytes:
         case "scrub":
             return row_format.encode(row, row_format.decode_scrub(row, value))
         case "bucket" | "format" | "view":
-            return row_format.encode_generation(row, row_format.decode_generation(row, value))
+            return row_format.encode_bucket_generation(
+                row, row_format.decode_bucket_generation(row, value)
+            )
         case _:
             return row_format.append_checksum(row, row_format.verify_checksum(row, value))
 
@@ -106,9 +108,9 @@ def test_decoded_row_values() -> None:
     row, value = STORED["register"]
     register = row_format.decode_register(row, value)
     assert register.highest == NEW and [e.epoch for e in register.entries] == [OLD, NEW]
-    assert row_format.decode_shard_field(register.entries[0].shard) == b"shard"
+    assert row_format.decode_inline_shard_field(register.entries[0].shard) == b"shard"
     assert register.entries[1].record == RECORDS["tombstone"]
-    assert row_format.parse_in_doubt_row(STORED["undecided"][0]) == (b"bucket\0key", NEW)
+    assert row_format.parse_in_doubt_row_key(STORED["undecided"][0]) == (b"bucket\0key", NEW)
     assert row_format.decode_queue(*STORED["queue"]) == row_format.RepairQueueRow(
         NEW, 1_700_000_000.5, (3, 9)
     )
@@ -131,7 +133,7 @@ def test_a_catalog_of_format_1_opens_with_everything_in_it() -> None:
         catalog.generations == {b"bucket": 9} and not catalog.was_clean and not catalog.rebuilding
     )
     assert catalog.in_doubt == {b"bucket\0key": {NEW: 1_700_000_000.25}}
-    register = catalog.load_register(b"bucket\0key")
+    register = catalog.load_key_state(b"bucket\0key")
     assert register.highest == NEW
     assert {e.epoch: e.payload.base for e in register.entries} == {OLD: ep.ZERO, NEW: OLD}
     assert [e.decided for e in register.entries] == [True, False]
@@ -140,7 +142,7 @@ def test_a_catalog_of_format_1_opens_with_everything_in_it() -> None:
 def test_a_catalog_of_a_newer_format_is_refused_and_nothing_in_it_changes() -> None:
     engine = filled()
     engine.write(
-        {row_format.ROW_FORMAT: row_format.encode_generation(row_format.ROW_FORMAT, 2)}, {}
+        {row_format.ROW_FORMAT: row_format.encode_bucket_generation(row_format.ROW_FORMAT, 2)}, {}
     )
     engine.write({row_format.ROW_CLEAN: row_format.append_checksum(row_format.ROW_CLEAN, b"")}, {})
     before = dict(engine.rows)
@@ -160,7 +162,10 @@ def test_older_catalog_is_migrated_when_opened(
     engine = filled()
     assert Catalog(engine, DATA, lambda: 0.0).floor == NEW  # type: ignore[arg-type]
     assert (
-        row_format.decode_generation(row_format.ROW_FORMAT, engine.rows[row_format.ROW_FORMAT]) == 2
+        row_format.decode_bucket_generation(
+            row_format.ROW_FORMAT, engine.rows[row_format.ROW_FORMAT]
+        )
+        == 2
     )
     monkeypatch.delitem(catalogs.STEPS, 1)  # the migration must not run again
     assert Catalog(engine, DATA, lambda: 0.0).floor == NEW  # type: ignore[arg-type]

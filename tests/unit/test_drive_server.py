@@ -507,7 +507,7 @@ def test_file_is_removed_after_enospc(
     monkeypatch.setattr(os, "pwritev", full)
     assert isinstance(served.ask(drive_ops.StageWrite(data, 6, 0, 10)), drive_ops.Failed)
     assert not Path(store.files.file_path(data)).exists()
-    assert not store.files.open_count()
+    assert not store.files.count_open_files()
 
 
 def test_concurrently_repaired_file_is_complete_or_refused(served: ServerThread) -> None:
@@ -538,7 +538,7 @@ def test_clean_shutdown_unlinks_queued_files(
     assert store is not None
     busy = threading.Event()
     for _ in range(limits.DRIVE_FILE_THREADS):
-        store.files.submit(lambda: busy.wait(LONG_S), lambda _: None)
+        store.files.submit_io(lambda: busy.wait(LONG_S), lambda _: None)
     try:
         served.ask(drive_ops.StageDrop(data))
         finished = time.monotonic() + LONG_S
@@ -557,14 +557,14 @@ def test_relaxed_durability_does_not_leak_memory(tmp_path: Path) -> None:
     options = DriveOptions(path=str(tmp_path), reserve=NO_RESERVE, relaxed=True)
     ours, theirs = socket.socketpair()
     server = DriveServer(options, theirs, mmap.mmap(-1, 4096))
-    server.try_open()
+    server.try_open_drive()
     store = server.store
     assert store is not None
     sizes = set()
     for number in range(50):
         store.run_catalog_op(commit(b"bucket\0%d" % number, 1))
         store.run_catalog_op(drive_ops.MarkCommitted(b"bucket\0%d" % number, epoch(1)))
-        store.end_batch([], [])
+        store.write_batch_and_route_replies([], [])
         sizes.add(count_retained(store.catalog))
     assert len(sizes) == 1
     store.close(LONG_S)

@@ -60,8 +60,10 @@ def test_epochs_are_kept_while_votes_count_or_the_gap_is_reported() -> None:
     clock.now_s += DRIVE_RECALL_S + 1
     superseded.add(b"new")
     assert (
-        superseded.history_ms == 0 and b"new" in superseded.since and b"old" not in superseded.since
+        superseded.complete_history_ms == 0
+        and b"new" in superseded.since
+        and b"old" not in superseded.since
     )
     for number in range(DRIVE_SUPERSEDED_KEPT):
         superseded.add(b"%d" % number)
-    assert b"new" not in superseded.since and superseded.history_ms == 1
+    assert b"new" not in superseded.since and superseded.complete_history_ms == 1

@@ -62,7 +62,7 @@ class Drive:
         for row, _ in self.disk.engine.scan(
             row_format.REGISTER, row_format.prefix_upper_bound(row_format.REGISTER)
         ):
-            register = self.catalog.load_register(row[1:])
+            register = self.catalog.load_key_state(row[1:])
             bucket, key = rec.split_catalog_key(row[1:])
             older = bucket == SYSTEM_BUCKET
             if older:
@@ -84,7 +84,7 @@ def step(drive: Drive, rng: random.Random) -> None:
     name = rec.catalog_key(bucket, key)
     if rng.random() < 0.2:
         name = rec.catalog_key(SYSTEM_BUCKET, f"{VERSION_PREFIX}{bucket}/{key}\0{rng.randrange(2)}")
-    register = drive.catalog.load_register(name)
+    register = drive.catalog.load_key_state(name)
     kind = rng.choice(
         [
             rec.RecordKind.OBJECT,
@@ -106,8 +106,12 @@ def step(drive: Drive, rng: random.Random) -> None:
             record = drive.record(kind, size)
             drive.keys.repair(drive_ops.Repair(name, rec.encode(record)))
         case 5:
-            remove = rng.choice([drive.keys.discard, drive.keys.collect_tombstones])
-            op = drive_ops.Discard if remove == drive.keys.discard else drive_ops.CollectTombstones
+            remove = rng.choice([drive.keys.discard_aborted_write, drive.keys.purge_tombstones])
+            op = (
+                drive_ops.Discard
+                if remove == drive.keys.discard_aborted_write
+                else drive_ops.CollectTombstones
+            )
             try:
                 remove(op(name, rng.choice(known)))  # type: ignore[arg-type,operator]
             except DriveError as error:

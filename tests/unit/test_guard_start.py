@@ -268,7 +268,7 @@ def test_offline_peer_fails_only_its_own_pending_calls() -> None:
         await asyncio.sleep(30)
         with pytest.raises(TargetDown):  # time alone does not allow a probe
             await start(guard, answering(b"x"), lost[0])
-        guard.allow_probes("node2:9002")
+        guard.allow_breaker_probes("node2:9002")
         assert lost[0].breaker.state is BreakerState.HALF_OPEN
         assert await start(guard, answering(b"x"), lost[0]) == b"x"
         await asyncio.sleep(0)
@@ -289,7 +289,7 @@ def test_new_link_closes_the_breaker_unless_the_peer_is_offline() -> None:
         guard.mark_offline("node2:9002")
         guard.record_probe_success(target)
         assert target.breaker.state is BreakerState.OPEN
-        guard.allow_probes("node2:9002")
+        guard.allow_breaker_probes("node2:9002")
         guard.record_probe_success(target)
         assert target.breaker.state is BreakerState.CLOSED
 
@@ -305,7 +305,7 @@ def test_the_hook_keeps_a_breaker_closed() -> None:
             asked.append(target.name)
             return target.name != "node2:9002"
 
-        guard.set_open_veto(may_open)
+        guard.set_breaker_open_veto(may_open)
         kept = guard.get_target("peer", "node2:9002", "fast")
         opened = guard.get_target("peer", "node3:9002", "fast")
         for target in (kept, opened):

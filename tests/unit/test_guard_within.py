@@ -24,9 +24,9 @@ def test_a_request_is_counted_and_measured() -> None:
         until = guard.clock.monotonic() + 5.0
         request = asyncio.ensure_future(guard.run_request("s3", "Get", answer(1.0), deadline=until))
         await asyncio.sleep(0.5)
-        assert guard.requests.get_counts() == (1, 1)
+        assert guard.requests.get_running_and_started() == (1, 1)
         assert await request == "done"
-        assert guard.requests.get_counts() == (0, 1)
+        assert guard.requests.get_running_and_started() == (0, 1)
         assert took == [pytest.approx(1.0)] and notes.outcomes == ["ok"]
 
     run_virtual(scenario())

@@ -46,11 +46,11 @@ def test_four_nodes(
     layout: SetLayout, down: int, reads: bool, writes: bool, can_stop: bool
 ) -> None:
     seen = snap(down, layout)
-    assert checks(seen).check_ready()[0] is reads
-    assert checks(seen).check_cluster_read()[0] is reads
+    assert checks(seen).check_read_ready()[0] is reads
+    assert checks(seen).check_cluster_read_quorum()[0] is reads
     assert checks(seen).check_write_ready()[0] is writes
-    assert checks(seen).check_cluster(False)[0] is writes
-    assert checks(seen).check_cluster(True)[0] is can_stop
+    assert checks(seen).check_cluster_write_quorum(False)[0] is writes
+    assert checks(seen).check_cluster_write_quorum(True)[0] is can_stop
     assert checks(seen).check_live()[0] is True
 
 
@@ -65,7 +65,7 @@ def test_tolerances_are_counted_in_drives() -> None:
 def test_failed_drives_count_as_offline() -> None:
     seen = snap(1, offline={(NODES[0], 0): 2, (NODES[1], 0): 2})
     assert evaluate_sets(seen)[0].online == 8
-    assert checks(seen).check_ready()[0] and not checks(seen).check_write_ready()[0]
+    assert checks(seen).check_read_ready()[0] and not checks(seen).check_write_ready()[0]
     # Drives of an offline node are not subtracted twice, and a node cannot lose more drives than it has.
     assert evaluate_sets(snap(1, offline={(NODES[3], 0): 4}))[0].online == 12
     assert evaluate_sets(snap(0, offline={(NODES[3], 0): 9}))[0].online == 12
@@ -75,7 +75,7 @@ def test_one_set_without_quorum_fails_the_check_and_is_named() -> None:
     other = SetLayout(index=1, k=8, drives=dict.fromkeys(NODES, 4))
     offline = {(node, 1): 2 for node in NODES} | {(NODES[0], 1): 3}
     seen = snap(0, sets=(EIGHT, other), offline=offline)
-    fine, details = checks(seen).check_cluster(False)
+    fine, details = checks(seen).check_cluster_write_quorum(False)
     assert not fine
     assert details["reasons"] == ["set 1 needs 2 more drives for writes"]
     assert [s["online"] for s in details["sets"]] == [16, 7]
@@ -89,7 +89,7 @@ def test_lost_lock_quorum_blocks_writes_despite_drive_quorum() -> None:
     assert evaluate_sets(seen)[0].write_tolerance == 1
     fine, details = checks(seen).check_write_ready()
     assert not fine and details["reasons"] == ["1 lock servers are missing for a quorum"]
-    assert checks(seen).check_ready()[0]
+    assert checks(seen).check_read_ready()[0]
 
 
 @pytest.mark.parametrize(
@@ -106,23 +106,26 @@ def test_lost_lock_quorum_blocks_writes_despite_drive_quorum() -> None:
 )
 def test_not_ready_reason_is_reported(changes: dict[str, object], reason: str) -> None:
     seen = snap(0, **changes)  # type: ignore[arg-type]
-    for answer in (checks(seen).check_ready(), checks(seen).check_write_ready()):
+    for answer in (checks(seen).check_read_ready(), checks(seen).check_write_ready()):
         assert not answer[0]
         assert answer[1]["reasons"] == [reason]
     assert checks(seen).check_live()[0]
 
 
 def test_maintenance_check_fails_while_another_lock_server_recovers() -> None:
-    assert checks(snap(lock_servers=4)).check_cluster(True)[0]
-    assert checks(snap(lock_servers=3)).check_cluster(False)[0]
-    fine, details = checks(snap(lock_servers=3)).check_cluster(True)
+    assert checks(snap(lock_servers=4)).check_cluster_write_quorum(True)[0]
+    assert checks(snap(lock_servers=3)).check_cluster_write_quorum(False)[0]
+    fine, details = checks(snap(lock_servers=3)).check_cluster_write_quorum(True)
     assert not fine and "1 lock servers are missing for a quorum" in details["reasons"]
 
 
 def test_unready_node_can_report_a_healthy_cluster() -> None:
     seen = snap(0, not_ready_reason="stopping")
-    assert checks(seen).check_cluster(False)[0] and checks(seen).check_cluster_read()[0]
-    assert not checks(seen).check_ready()[0]
+    assert (
+        checks(seen).check_cluster_write_quorum(False)[0]
+        and checks(seen).check_cluster_read_quorum()[0]
+    )
+    assert not checks(seen).check_read_ready()[0]
 
 
 def test_single_node() -> None:
@@ -140,11 +143,11 @@ def test_single_node() -> None:
             sets=(layout,),
             offline={("n", 0): offline},
         )
-        assert (checks(seen).check_ready()[0], checks(seen).check_write_ready()[0]) == (
+        assert (checks(seen).check_read_ready()[0], checks(seen).check_write_ready()[0]) == (
             reads,
             writes,
         ), offline
-        assert not checks(seen).check_cluster(True)[0]
+        assert not checks(seen).check_cluster_write_quorum(True)[0]
 
 
 def test_more_failures_never_improve_health() -> None:
@@ -152,13 +155,13 @@ def test_more_failures_never_improve_health() -> None:
         layout = SetLayout(index=0, k=k, drives=dict.fromkeys(NODES, 4))
         now, later = snap(down, layout), snap(min(down + 1, 3), layout)
         for check in (
-            HealthChecks.check_ready,
+            HealthChecks.check_read_ready,
             HealthChecks.check_write_ready,
-            HealthChecks.check_cluster_read,
+            HealthChecks.check_cluster_read_quorum,
         ):
             assert check(checks(now))[0] >= check(checks(later))[0]
         # Write readiness implies read readiness.
-        assert checks(now).check_ready()[0] >= checks(now).check_write_ready()[0]
+        assert checks(now).check_read_ready()[0] >= checks(now).check_write_ready()[0]
 
 
 def test_a_snapshot_without_its_own_node_is_refused() -> None:
@@ -169,12 +172,12 @@ def test_a_snapshot_without_its_own_node_is_refused() -> None:
 def test_each_health_request_takes_a_new_snapshot() -> None:
     down = [0]
     found = HealthChecks(lambda: snap(down[0]))
-    assert found.check_write_ready()[0] and found.check_cluster(True)[0]
+    assert found.check_write_ready()[0] and found.check_cluster_write_quorum(True)[0]
     down[0] = 2
     assert (
         not found.check_write_ready()[0]
-        and found.check_ready()[0]
-        and found.check_cluster_read()[0]
+        and found.check_read_ready()[0]
+        and found.check_cluster_read_quorum()[0]
     )
     assert found.check_live()[0]
 
@@ -194,7 +197,7 @@ def test_peer_with_heartbeats_but_no_link_does_not_count_for_reads() -> None:
         settings=SimpleNamespace(node="a", node_names=names),
         membership=SimpleNamespace(online_peers=lambda: ("b", "c", "d")),
         peers=SimpleNamespace(is_connected=linked.__getitem__),
-        handshake=SimpleNamespace(peer_mismatches=dict),
+        handshake=SimpleNamespace(incompatible_peers=dict),
         engine=SimpleNamespace(
             cluster=SimpleNamespace(
                 nodes=names,
@@ -208,8 +211,8 @@ def test_peer_with_heartbeats_but_no_link_does_not_count_for_reads() -> None:
         ),
     )
     answers = HealthChecks(lambda: build_health_snapshot(node))
-    assert not answers.check_ready()[0] and not answers.check_write_ready()[0]
+    assert not answers.check_read_ready()[0] and not answers.check_write_ready()[0]
     linked["b"] = True
-    assert answers.check_ready()[0] and not answers.check_write_ready()[0]
+    assert answers.check_read_ready()[0] and not answers.check_write_ready()[0]
     linked["c"] = True
     assert answers.check_write_ready()[0]

@@ -38,14 +38,14 @@ def clock() -> Clock:
 def test_step_counts_the_events_of_its_interval(clock: Clock) -> None:
     metrics = Metrics()
     past = MetricsHistory(metrics, clock)  # type: ignore[arg-type]
-    past.run_once()
+    past.close_finished_intervals()
     metrics.requests.record_request("GetObject", 200, 0.2, 0.004)
     metrics.requests.record_request("PutObject", 503, 0.02)
-    metrics.requests.count_received(70)
-    metrics.requests.count_sent(30)
-    metrics.drives.record_sync("/d", 0.002)
+    metrics.requests.count_received_bytes(70)
+    metrics.requests.count_sent_bytes(30)
+    metrics.drives.record_sync_duration("/d", 0.002)
     clock.at = HISTORY_FINE_S
-    past.run_once()
+    past.close_finished_intervals()
     metrics.requests.record_request("GetObject", 200, 0.2)
     (step,) = past.get_page(coarse=False).steps
     assert (step.at_s, step.seconds) == (BEGAN_S, HISTORY_FINE_S)
@@ -57,18 +57,18 @@ def test_step_counts_the_events_of_its_interval(clock: Clock) -> None:
 def test_history_is_bounded_and_survives_pauses_and_clock_changes(clock: Clock) -> None:
     past = MetricsHistory(Metrics(), clock)  # type: ignore[arg-type]
     for _ in range(HISTORY_HOURS * 3600 // 5 + 1000):
-        past.run_once()
+        past.close_finished_intervals()
         clock.at += 5
     assert len(past.get_page(coarse=False).steps) == HISTORY_MINUTES * 60 // HISTORY_FINE_S
     assert len(past.get_page(coarse=True).steps) == HISTORY_HOURS * 3600 // HISTORY_COARSE_S
     clock.at += 10 * HISTORY_FINE_S  # the node was paused
-    past.run_once()
+    past.close_finished_intervals()
     last, newest = past.get_page(coarse=False).steps[-2:]
     assert newest.at_s - last.at_s == HISTORY_FINE_S and newest.seconds > 10 * HISTORY_FINE_S
     clock.ahead_s = -60.0  # and its clock was set back
     for _ in range(4):
         clock.at += HISTORY_FINE_S
-        past.run_once()
+        past.close_finished_intervals()
     times = [step.at_s for step in past.get_page(coarse=False).steps]
     assert times == sorted(set(times))
 
@@ -99,10 +99,12 @@ def node_with(pages: dict[str, Any], alive: tuple[str, ...]) -> tuple[Any, Any]:
     node = SimpleNamespace(
         settings=SimpleNamespace(node="a:1", node_names=("a:1", "b:1", "c:1", "d:1")),
         clock=SimpleNamespace(monotonic=lambda: 0.0, now=lambda: BEGAN_S + 100.0),
-        membership=SimpleNamespace(online_peers=lambda: alive, is_quiet=lambda peer: peer == "d:1"),
+        membership=SimpleNamespace(
+            online_peers=lambda: alive, has_no_recent_traffic=lambda peer: peer == "d:1"
+        ),
         peers=SimpleNamespace(call=call),
     )
-    return node, SimpleNamespace(read_history=lambda order: pages["a:1"])
+    return node, SimpleNamespace(read_metrics_history=lambda order: pages["a:1"])
 
 
 async def test_missing_nodes_are_named_and_gaps_stay_empty() -> None:

@@ -40,7 +40,7 @@ from iam.model import (
     Role,
     User,
 )
-from iam.session import Session, compute_parent_mac, open_session, seal_session
+from iam.session import Session, compute_parent_key_mac, open_session, seal_session
 
 GOLDEN = Path(__file__).parent.parent / "golden" / "identity"
 ANN = f"arn:aws:iam::{ACCOUNT_ID}:user/ann"
@@ -294,9 +294,9 @@ def test_session_token_opens_only_with_its_key() -> None:
     for wrong in ("", "x", "é", token[:-4], token + "AAAA", "A" * 20_000, token.swapcase()):
         assert open_session(wrong, [b"k" * 32]) is None
     assert (
-        compute_parent_mac("secret", "HT1")
-        != compute_parent_mac("other", "HT1")
-        != compute_parent_mac("other", "HT2")
+        compute_parent_key_mac("secret", "HT1")
+        != compute_parent_key_mac("other", "HT1")
+        != compute_parent_key_mac("other", "HT2")
     )
 
 

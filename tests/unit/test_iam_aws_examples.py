@@ -102,7 +102,7 @@ def test_principal_in_a_resource_policy_determines_whether_a_boundary_applies() 
     limit = document({"Action": "s3:ListBucket"})
     directory = user(Directory(), "ann", boundary=limit)
     role = Role(name="app", trust=document({"Principal": "*"}), created_s=1.0, boundary="limit-ann")
-    directory = ops.next_version(directory, roles=(role,))
+    directory = ops.build_next_version(directory, roles=(role,))
     session = Session(
         access_key_id="HT1", secret="s" * 40, issued_s=1.0, expires_s=9e9,
         account=ACCOUNT_ID, role="app", role_created_s=1.0, name="web",
@@ -189,7 +189,7 @@ def test_an_administrator_of_users_within_a_boundary() -> None:
 def test_not_principal_exempts_one_user_or_session() -> None:
     directory = user(user(Directory(), "bob"), "eve")
     role = Role(name="audit", trust=document({"Principal": "*"}), created_s=1.0)
-    directory = ops.next_version(directory, roles=(role,))
+    directory = ops.build_next_version(directory, roles=(role,))
     get = asked("s3:GetObject", "arn:aws:s3:::b/k")
 
     def session(name: str) -> Principal:
@@ -253,7 +253,7 @@ def test_deny_without_mfa(
 
     assert authorize(directory, ann, get) is by_key
     assert authorize(directory, person(0.0), get) is by_session
-    directory.principal_cache.clear()
+    directory.principal_policies_cache.clear()
     assert authorize(directory, person(9.0), get) is with_code
 
 

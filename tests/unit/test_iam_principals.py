@@ -93,7 +93,7 @@ def test_not_principal_of_a_session_exempts_no_other_session_of_its_role() -> No
 
 
 def with_role(role: Role) -> Directory:
-    return ops.next_version(with_users("ann", "bob"), roles=(role,))
+    return ops.build_next_version(with_users("ann", "bob"), roles=(role,))
 
 
 # ---- ids --------------------------------------------------------------------------------------------

@@ -32,7 +32,7 @@ async def test_opens_by_any_of_its_secrets() -> None:
         (_vault(NEW, OLD), True),
         (_vault(NEW, first=OLD), True),
     ):
-        await vault.derive_key_for(sealed)
+        await vault.derive_kek_for_document(sealed)
         opened = vault.decrypt(sealed, None)
         assert (opened.directory, opened.data_key, opened.rewrap) == (DIRECTORY, DATA_KEY, rewrap)
     for reader in (_vault(OLD), _vault(NEW)):

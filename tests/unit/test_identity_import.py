@@ -287,7 +287,7 @@ def test_key_policy_limits_the_access_key() -> None:
 def test_restricted_keys_use_a_format_that_older_nodes_refuse() -> None:
     plain = ops.add_user(Directory(), "ann", now_s=1.0)
     old = AccessKey(id="OLD", secret="long-enough", created_s=1.0)
-    assert stored.required_format(ops.add_access_key(plain, "ann", old)) == 1
+    assert stored.oldest_sufficient_format(ops.add_access_key(plain, "ann", old)) == 1
     for change in (
         {"policy": json.dumps(allow_policy("s3:*"))},
         {"expires_s": 5.0},
@@ -295,7 +295,7 @@ def test_restricted_keys_use_a_format_that_older_nodes_refuse() -> None:
     ):
         new = AccessKey(id="NEW", secret="long-enough", created_s=1.0, **change)  # type: ignore[arg-type]
         directory = ops.add_access_key(plain, "ann", new)
-        assert stored.required_format(directory) == 3
+        assert stored.oldest_sufficient_format(directory) == 3
         assert stored.decode(stored.encode(directory)) == directory
     with pytest.raises(MalformedPolicy):
         ops.add_access_key(
@@ -345,7 +345,7 @@ def test_the_dialect_is_stored_so_that_older_nodes_refuse_it() -> None:
         policies.put_inline_policy(plain, plain.users[0], "p", text),
         ops.add_access_key(plain, "ann", own),
     ):
-        assert stored.required_format(directory) == 4
+        assert stored.oldest_sufficient_format(directory) == 4
         assert stored.decode(stored.encode(directory)) == directory
 
 

@@ -160,7 +160,7 @@ def test_attach_and_detach_take_effect_on_every_node() -> None:
 def test_inactive_or_deleted_key_is_rejected_on_every_node() -> None:
     async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
-        other = world.identity(1).changes.new_access_key()
+        other = world.identity(1).directory_writer.new_access_key()
         await change(world.identity(1), ops.add_access_key, "ann", other, deadline=world.by(5))
         await change(
             world.identity(1),
@@ -193,7 +193,7 @@ def test_directory_errors_are_propagated() -> None:
         with pytest.raises(UserExists):
             await create_user(identity, "ann", deadline=world.by(5))
         with pytest.raises(AccessKeyExists):
-            identity.changes.new_access_key(ROOT_USER, "12345678")
+            identity.directory_writer.new_access_key(ROOT_USER, "12345678")
         with pytest.raises(NoSuchAccessKey):
             await change(identity, ops.remove_access_key, "HFUNKNOWN", deadline=world.by(5))
 
@@ -297,13 +297,13 @@ def test_a_lagging_node_that_cannot_read_is_unavailable_and_never_denies() -> No
         world.store.reachable = False
         with pytest.raises(QuorumLost):
             await _caller(world, key, 4)
-        assert world.identity(4).lag_s >= 0
+        assert world.identity(4).directory_lag_s >= 0
         await asyncio.sleep(2)
-        assert world.identity(4).lag_s >= 2
+        assert world.identity(4).directory_lag_s >= 2
         assert (await _caller(world, (ROOT_USER, ROOT_PASSWORD), 4)).is_root
         world.store.reachable = True
         assert (await _caller(world, key, 4)).name == "ann"
-        assert world.identity(4).lag_s == 0
+        assert world.identity(4).directory_lag_s == 0
 
     run_scenario(scenario)
 
@@ -482,7 +482,7 @@ def test_wrong_cluster_secret_is_503_with_a_remedy() -> None:
             await wrong.identity.authenticate(world.request(*key), deadline=world.by(5))
         with pytest.raises(IdentityUnreadable):
             await create_user(wrong.identity, "bob", deadline=world.by(5))
-        assert "HOLDFAST_CLUSTER_SECRET" in wrong.identity.problem
+        assert "HOLDFAST_CLUSTER_SECRET" in wrong.identity.directory_error_message
         parts = world.request(ROOT_USER, ROOT_PASSWORD)
         assert (await wrong.identity.authenticate(parts, deadline=world.by(5))).caller.is_root
 

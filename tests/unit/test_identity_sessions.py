@@ -66,7 +66,7 @@ async def session_of(
     identity = world.identity(number)
     parts = world.request(*key)
     caller = (await identity.authenticate(parts, deadline=world.by(5))).caller
-    return await identity.sessions.issue_for_caller(caller, 3600, deadline=world.by(5))
+    return await identity.token_service.issue_for_caller(caller, 3600, deadline=world.by(5))
 
 
 def test_a_session_works_on_every_node_after_restarts_and_without_a_quorum() -> None:
@@ -114,12 +114,16 @@ def test_session_of_a_new_role_works_on_a_lagging_node() -> None:
         world.unnotified = {world.names[3]}
         await world.identity(4).get_directory(deadline=world.by(5))
         role = Role(name="writer", trust=TRUST, created_s=world.clock.now())
-        await world.identity(1).changes.modify_account(
+        await world.identity(1).directory_writer.modify_account(
             ACCOUNT_ID, lambda directory: ops.add_role(directory, role), deadline=world.by(5)
         )
-        given = world.identity(1).sessions.issue_for_role(ACCOUNT_ID, role, "job", 900)
+        given = world.identity(1).token_service.issue_for_role(ACCOUNT_ID, role, "job", 900)
         caller = await caller_of(world, given, 4)
-        assert (caller.name, caller.owner, caller.is_owner) == ("writer/job", "root", False)
+        assert (caller.name, caller.owner, caller.owns_created_objects) == (
+            "writer/job",
+            "root",
+            False,
+        )
 
     run_scenario(scenario)
 
@@ -141,11 +145,11 @@ def test_nothing_is_stored_that_a_node_could_not_read() -> None:
         world.old = [world.names[2]]
         await world.new_key("ann")  # the older format can store this
         with pytest.raises(NodesTooOld, match="node3:9002"):
-            await world.identity().changes.create_account("research", deadline=world.by(5))
+            await world.identity().directory_writer.create_account("research", deadline=world.by(5))
         world.old = []
-        await world.identity().changes.create_account("research", deadline=world.by(5))
+        await world.identity().directory_writer.create_account("research", deadline=world.by(5))
         world.old = [world.names[2]]  # the newer format is already in use
-        await world.identity().changes.create_account("sales", deadline=world.by(5))
+        await world.identity().directory_writer.create_account("sales", deadline=world.by(5))
 
     run_scenario(scenario)
 
@@ -165,7 +169,9 @@ def test_mfa_code_is_accepted_once_per_cluster() -> None:
             directory = mfa.add_device(directory, device)
             return mfa.enable(directory, "phone", "ann", (code(-1), code(0)), now_s=at_s)
 
-        await world.identity().changes.modify_account(ACCOUNT_ID, give, deadline=world.by(5))
+        await world.identity().directory_writer.modify_account(
+            ACCOUNT_ID, give, deadline=world.by(5)
+        )
 
         async def prove(number: int, given: str) -> object:
             factors = world.identity(number).mfa_verifier

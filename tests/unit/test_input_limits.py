@@ -80,7 +80,7 @@ def test_cli_rejects_oversized_or_truncated_response(
     def read(length: int, sent: int) -> bytes:
         url = serve(lambda _: (length, b"x" * sent))
         access = client.load_client_config(ROOT, endpoint=url, console=url)
-        return client.send_signed(access, url, "GET", "/")[1]
+        return client.send_signed_request(access, url, "GET", "/")[1]
 
     assert read(100, 100) == b"x" * 100
     with pytest.raises(client.RequestFailed, match="limit of 100 bytes"):

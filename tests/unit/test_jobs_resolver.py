@@ -28,7 +28,7 @@ class Counts:
             self.listen(node)
 
     def listen(self, node: Any) -> None:
-        node.metrics.count_resolved_write = lambda direction: self.settled.update([direction])
+        node.metrics.count_in_doubt_resolution = lambda direction: self.settled.update([direction])
         node.metrics.set_in_doubt_writes = self._undecided
 
     def _undecided(self, n: int, oldest_s: float) -> None:
@@ -64,7 +64,7 @@ def test_old_in_doubt_write_is_resolved_and_counted(reached: int) -> None:
             disk.refuse = lambda op: None
         assert undecided(world) == reached
         for node in world.up():
-            node.engine.pause.set_paused(True)  # a pause must not stop the resolver
+            node.engine.pause.set_cached_value(True)  # a pause must not stop the resolver
         await asyncio.sleep(RESOLVE_AFTER_S + 60)
         await run_resolver(world)
         assert counts.ages[0] >= RESOLVE_AFTER_S
@@ -210,9 +210,9 @@ def test_key_below_floor_is_repaired_despite_bucket_fence(
         with pytest.raises(BucketNotEmpty):
             await world.on(3, lambda o, d: o.delete_bucket("bucket", deadline=d))
         lister.has_keys = any_key  # type: ignore[method-assign]
-        assert (await world.census()).by_shards[14] == 1
+        assert (await world.census()).objects_by_shard_count[14] == 1
         for node in world.up():
-            node.engine.pause.set_paused(False)
+            node.engine.pause.set_cached_value(False)
         await world.repair()
         census = await world.census()
         assert not census.degraded_keys, census

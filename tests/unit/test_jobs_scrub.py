@@ -210,10 +210,10 @@ def test_file_of_overwritten_version_is_no_fault() -> None:
                 disk.files.clear()
                 drive = next(d for n in world.up() for d in n.drives if d.disk is disk)
                 key = b"bucket\0k"
-                register = drive.catalog.load_register(key)
+                register = drive.catalog.load_key_state(key)
                 for entry in register.entries:
-                    drive.catalog.drop_in_doubt(key, entry.epoch)
-                drive.catalog.store_register(key, type(register)(register.highest))
+                    drive.catalog.clear_in_doubt_marker(key, entry.epoch)
+                drive.catalog.store_key_state(key, type(register)(register.highest))
 
         disk.seen = overwrite
         await scrub(world)

@@ -217,7 +217,7 @@ def test_tombstone_below_floor_of_stale_drive_is_rewritten() -> None:
         late = world.disk(5)
         late.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
         for node in world.up():
-            node.engine.pause.set_paused(True)
+            node.engine.pause.set_cached_value(True)
         await world.delete("k")
         late.refuse = lambda op: None
         # Collecting another key raises the floors above k's tombstone, which that drive is missing.
@@ -228,7 +228,7 @@ def test_tombstone_below_floor_of_stale_drive_is_rewritten() -> None:
             node.engine.repairs.status.queue = 0
         await collect(world)
         for node in world.up():
-            node.engine.pause.set_paused(False)
+            node.engine.pause.set_cached_value(False)
         await repaired(world)
         await absent(world, "k", "other")
         await collect_all(world)
@@ -263,7 +263,7 @@ def test_concurrent_collectors_are_safe(monkeypatch: pytest.MonkeyPatch) -> None
         await world.bucket()
         await deleted(world, *KEYS)
         # Make every node responsible for every tombstone.
-        monkeypatch.setattr("node.repair.tombstone_collector.node_rank", lambda *_: 0)
+        monkeypatch.setattr("node.repair.tombstone_collector.rendezvous_rank", lambda *_: 0)
         await collect(world)
         await collect(world)
         assert sum(tombstones(world)) == 0
@@ -285,14 +285,14 @@ def test_reported_tombstone_state_survives_cluster_power_off() -> None:
         view = node.engine.cluster.views[0]
         key = b"bucket\0k"
         (epoch,) = {
-            drive.catalog.load_register(key).entries[-1].epoch
+            drive.catalog.load_key_state(key).entries[-1].epoch
             for n in world.up()
             for drive in n.drives
         }
         ask = drive_ops.CheckTombstones(((key, epoch),))
         answers = await world.spawn(
             node.process,
-            node.engine.data_path.repairer.request_slots(
+            node.engine.data_path.repairer.run_one_op_per_slot(
                 view, dict.fromkeys(range(16), ask), world.clock.monotonic() + 5
             ),
         )
@@ -317,7 +317,7 @@ async def _tombstone_state(
     view = node.engine.cluster.views[0]
     answers = await world.spawn(
         node.process,
-        node.engine.data_path.repairer.request_slots(
+        node.engine.data_path.repairer.run_one_op_per_slot(
             view, {slot: ask}, world.clock.monotonic() + 5
         ),
     )

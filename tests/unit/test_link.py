@@ -110,8 +110,8 @@ def test_call_fails_fast_during_backoff_and_a_kick_reconnects() -> None:
         attempts = len(wire.dialled)
         began = CLOCK.monotonic()
         with pytest.raises(TargetFailed):
-            await link.submit(RpcMethod.DRIVE_OPS, b"", began + 5, "")
-        link.retry_now()
+            await link.submit_call(RpcMethod.DRIVE_OPS, b"", began + 5, "")
+        link.end_reconnect_backoff()
         await asyncio.sleep(0)
         await asyncio.sleep(0)
         assert len(wire.dialled) == attempts + 1 and CLOCK.monotonic() == began
@@ -127,7 +127,7 @@ def test_handshake_timeout_fails_waiting_calls() -> None:
         link = make_link(wire, lost)
         link.start()
         began = CLOCK.monotonic()
-        call = link.submit(RpcMethod.DRIVE_OPS, b"", began + 60, "")
+        call = link.submit_call(RpcMethod.DRIVE_OPS, b"", began + 60, "")
         ready = link.wait_for_session()
         with pytest.raises(TargetFailed, match="handshake timed out"):
             await call
@@ -147,7 +147,7 @@ def test_redial_replaces_a_pending_attempt() -> None:
         link.start()
         await asyncio.sleep(0.5)
         assert wire.dialled == [0.0]
-        link.restart_connecting()
+        link.restart_connection_attempt()
         await asyncio.sleep(0.001)
         assert wire.dialled == [0.0, 0.5]
         assert link.state is LinkState.DIALLING
@@ -164,9 +164,9 @@ def test_waiting_calls_survive_a_redial() -> None:
         link = make_link(wire)
         link.start()
         await asyncio.sleep(0.5)
-        call = link.submit(RpcMethod.DRIVE_OPS, b"", CLOCK.monotonic() + 60, "")
+        call = link.submit_call(RpcMethod.DRIVE_OPS, b"", CLOCK.monotonic() + 60, "")
         session = link.wait_for_session()
-        link.restart_connecting()
+        link.restart_connection_attempt()
         await asyncio.sleep(0.001)
         assert wire.dialled == [0.0, 0.5]
         assert not call.done()
@@ -187,16 +187,16 @@ def test_full_queue_sheds_calls_and_cancelled_calls_free_slots() -> None:
         link.start()
         deadline = CLOCK.monotonic() + 60
         calls = [
-            link.submit(RpcMethod.DRIVE_OPS, b"", deadline, "")
+            link.submit_call(RpcMethod.DRIVE_OPS, b"", deadline, "")
             for _ in range(limits.PEER_QUEUE_FRAMES)
         ]
         with pytest.raises(Shed):
-            await link.submit(RpcMethod.DRIVE_OPS, b"", deadline, "")
+            await link.submit_call(RpcMethod.DRIVE_OPS, b"", deadline, "")
         for call in calls[:10]:
             call.cancel()
-        kept = link.submit(RpcMethod.DRIVE_OPS, b"", deadline, "")
+        kept = link.submit_call(RpcMethod.DRIVE_OPS, b"", deadline, "")
         assert not kept.done()
-        link.notify(RpcMethod.FINISH, b"", deadline, "")  # kept for the next session
+        link.send_one_way(RpcMethod.FINISH, b"", deadline, "")  # kept for the next session
         await link.stop()
         results = await asyncio.gather(*calls, kept, return_exceptions=True)
         assert all(isinstance(each, TargetFailed | asyncio.CancelledError) for each in results)

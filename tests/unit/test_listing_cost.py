@@ -68,7 +68,7 @@ def fill(
         disk.engine.write(found, {})
     for disk in in_doubt_on:
         open_writes = (
-            row_format.in_doubt_row(row[1:], ep.make_epoch(n, bytes(ep.ATTEMPT_BYTES)))
+            row_format.make_in_doubt_row_key(row[1:], ep.make_epoch(n, bytes(ep.ATTEMPT_BYTES)))
             for n, row in enumerate(found, 1)
         )
         disk.engine.write({row: row_format.encode_timestamp(row, 0.0) for row in open_writes}, {})

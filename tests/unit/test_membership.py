@@ -82,7 +82,7 @@ def test_overloaded_peer_is_not_declared_offline(seed: int) -> None:
 def test_local_pause_is_not_blamed_on_the_peer() -> None:
     detector, last = beating(10.0)
     back = last + 30.0
-    detector.discount_stall(30.0, back)
+    detector.compensate_for_local_stall(30.0, back)
     assert detector.update_status(back) is PeerStatus.UP
     assert detector.update_status(back + 2.6) is PeerStatus.DEAD, "missed heartbeats count again"
 
@@ -108,7 +108,7 @@ def test_new_contact_has_a_grace_period() -> None:
     fresh = FailureDetector(RULES, 100.0)
     assert fresh.record_heartbeat(100.2, 0.0, 3600.0) is PeerStatus.UP
     thawed, now = beating(10.0)
-    thawed.discount_stall(60.0, now + 60.0)
+    thawed.compensate_for_local_stall(60.0, now + 60.0)
     thawed.record_heartbeat(now + 60.1, 0.0, 60.0)
     assert thawed.update_status(now + 60.1) is PeerStatus.UP
 
@@ -173,10 +173,10 @@ class Links:
     def on_peer_online(self, peer: str) -> None:
         self.log.append(f"returned {peer}")
 
-    def retry_now(self, peer: str) -> None:
+    def reconnect_and_probe(self, peer: str) -> None:
         self.kicks += 1
 
-    def on_peer_activity(self, on_traffic: Callable[[str], None]) -> None:
+    def set_peer_activity_callback(self, on_traffic: Callable[[str], None]) -> None:
         self.on_traffic = on_traffic
 
 
@@ -207,7 +207,7 @@ class Node:
             observer=self.notes,
             roster=IncarnationTable(),
         )
-        self.membership.on_change(lambda *change: self.changes.append(change))
+        self.membership.add_peer_status_listener(lambda *change: self.changes.append(change))
 
     def status(self, peer: str) -> PeerStatus:
         return self.membership.peer_state(peer).status
@@ -218,7 +218,7 @@ def talk(clock: ManualClock, seconds: float, *nodes: Node) -> None:
     for tick in range(round(seconds / TICK_S)):
         clock.now_s += TICK_S
         for node in nodes:
-            node.membership.check_peers()
+            node.membership.update_peer_statuses()
         if tick % 5 == 0:
             for sender in nodes:
                 for receiver in nodes:
@@ -240,15 +240,15 @@ def test_second_node_sends_heartbeats_only_if_it_receives_none() -> None:
     clock = ManualClock()
     a, b = pair(clock)
     to_a, to_b = NAMES[0], NAMES[1]
-    assert b.membership.heartbeat_if_due(to_a)
+    assert b.membership.make_heartbeat_if_due(to_a)
     for _ in range(3):
         clock.now_s += 0.5
-        assert a.membership.heartbeat_if_due(to_b)
+        assert a.membership.make_heartbeat_if_due(to_b)
         beat(a, b)
         clock.now_s += 0.1
-        assert b.membership.heartbeat_if_due(to_a) == b""
+        assert b.membership.make_heartbeat_if_due(to_a) == b""
     clock.now_s += 0.6  # no heartbeat arrived in time
-    assert b.membership.heartbeat_if_due(to_a)
+    assert b.membership.make_heartbeat_if_due(to_a)
 
 
 def test_peer_is_online_after_heartbeats_and_unknown_before() -> None:
@@ -258,7 +258,7 @@ def test_peer_is_online_after_heartbeats_and_unknown_before() -> None:
     talk(clock, 10.0, a, b)
     assert a.membership.online_peers() == ("n2:9002",)
     assert a.status("n3:9002") is PeerStatus.UNKNOWN
-    assert not a.membership.is_dead("n3:9002")
+    assert not a.membership.is_offline("n3:9002")
     assert a.changes == [("n2:9002", PeerStatus.UNKNOWN, PeerStatus.UP)]
     assert a.links.log == ["returned n2:9002"] and a.links.kicks > 10
     assert ("n2:9002", True) in a.notes.peers
@@ -276,7 +276,7 @@ def test_node_is_offline_within_three_seconds_and_online_with_its_first_heartbea
         ("n2:9002", PeerStatus.SUSPECT, PeerStatus.DEAD),
     ]
     assert a.membership.peer_state("n2:9002").since_s <= clock.now_s - cut
-    assert a.membership.is_dead("n2:9002") and a.membership.online_peers() == ()
+    assert a.membership.is_offline("n2:9002") and a.membership.online_peers() == ()
     assert a.links.log == ["returned n2:9002", "lost n2:9002"]
     again = Node(NAMES[1], clock, incarnation=2)
     beat(again, a)
@@ -303,11 +303,11 @@ def test_fast_restart_is_reported_as_offline_then_online() -> None:
 def test_versions_travel_with_heartbeats() -> None:
     clock = ManualClock()
     a, b = pair(clock)
-    b.membership.publish("identity", 7)
-    b.membership.publish("config", 2)
+    b.membership.set_heartbeat_value("identity", 7)
+    b.membership.set_heartbeat_value("config", 2)
     talk(clock, 1.0, a, b)
     assert a.membership.peer_state("n2:9002").versions == {"identity": 7, "config": 2}
-    b.membership.publish("identity", 8)
+    b.membership.set_heartbeat_value("identity", 8)
     talk(clock, 1.0, a, b)
     assert a.membership.peer_state("n2:9002").versions == {"identity": 8, "config": 2}
 
@@ -318,12 +318,12 @@ def test_blocked_loop_reports_its_lag_and_blames_no_peer() -> None:
     talk(clock, 10.0, a, b)
     clock.now_s += 20.0  # a's loop is blocked, but not its heartbeat thread
     sealed = a.membership.make_heartbeat("n2:9002")
-    assert a.membership.lag_s == pytest.approx(20.0, abs=0.2)
-    b.membership.check_peers()
+    assert a.membership.event_loop_lag_s == pytest.approx(20.0, abs=0.2)
+    b.membership.update_peer_statuses()
     b.membership.handle_heartbeat(sealed)
-    b.membership.check_peers()
-    assert b.membership.is_dead("n1:9002")
-    a.membership.check_peers()
+    b.membership.update_peer_statuses()
+    assert b.membership.is_offline("n1:9002")
+    a.membership.update_peer_statuses()
     assert a.status("n2:9002") is PeerStatus.UP
     talk(clock, 1.0, a, b)
     assert b.status("n1:9002") is PeerStatus.UP and a.status("n2:9002") is PeerStatus.UP
@@ -335,12 +335,12 @@ def test_one_way_partition_is_offline_on_both_sides() -> None:
     talk(clock, 10.0, a, b)
     for tick in range(35):  # messages from a are lost; those from b arrive
         clock.now_s += TICK_S
-        a.membership.check_peers()
-        b.membership.check_peers()
+        a.membership.update_peer_statuses()
+        b.membership.update_peer_statuses()
         if tick % 5 == 0:
             a.membership.handle_heartbeat(b.membership.make_heartbeat("n1:9002"))
-    assert b.membership.is_dead("n1:9002")
-    assert a.membership.is_dead("n2:9002")
+    assert b.membership.is_offline("n1:9002")
+    assert a.membership.is_offline("n2:9002")
     talk(clock, 1.5, a, b)
     assert a.status("n2:9002") is PeerStatus.UP and b.status("n1:9002") is PeerStatus.UP
 
@@ -365,7 +365,7 @@ def test_replayed_heartbeats_are_ignored() -> None:
     for _ in range(10):
         talk(clock, 0.5, a)
         a.membership.handle_heartbeat(recorded)
-    assert a.membership.is_dead("n2:9002")
+    assert a.membership.is_offline("n2:9002")
 
 
 @pytest.mark.parametrize(
@@ -432,7 +432,7 @@ def test_errors_open_breakers_only_as_far_as_a_quorum_can_spare() -> None:
     talk(clock, 2.0, *nodes)
     a = nodes[0]
     guard = Guard(clock, NoJitterRng())
-    guard.set_open_veto(lambda target: a.membership.may_open_breaker(target, guard))
+    guard.set_breaker_open_veto(lambda target: a.membership.may_open_circuit_breaker(target, guard))
     targets = [guard.get_target("peer", name, "fast") for name in NAMES[1:]]
     for target in targets:
         for _ in range(5):
@@ -447,7 +447,7 @@ def test_errors_open_breakers_only_as_far_as_a_quorum_can_spare() -> None:
         drive.breaker.record_failure(0, clock.now_s, 0.0)
     assert drive.breaker.state is BreakerState.OPEN
     talk(clock, 4.0, *[n for n in nodes if n is not nodes[2]])
-    assert a.membership.is_dead(NAMES[2])
+    assert a.membership.is_offline(NAMES[2])
     targets[1].breaker.record_failure(0, clock.now_s, 0.0)
     assert targets[1].breaker.state is BreakerState.OPEN, "a dead peer's breaker is not held closed"
     assert math.isfinite(targets[1].breaker.seconds_until_probe(clock.now_s))

@@ -6,19 +6,19 @@ import subprocess
 import sys
 
 from node.limits import MIB
-from node.runtime.memory_usage import process_tree_bytes
+from node.runtime.memory_usage import process_tree_memory_bytes
 
 HOLD = "held = b'x' * (60 << 20); print(len(held), flush=True); input()"
 
 
 def test_memory_usage_includes_child_processes() -> None:
-    before = process_tree_bytes()
+    before = process_tree_memory_bytes()
     assert before > 10 * MIB
     with subprocess.Popen(
         [sys.executable, "-c", HOLD], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as child:
         assert child.stdout is not None
         child.stdout.readline()
-        assert 60 * MIB < process_tree_bytes() - before < 100 * MIB
+        assert 60 * MIB < process_tree_memory_bytes() - before < 100 * MIB
         child.communicate("\n", timeout=20)
-    assert process_tree_bytes() - before < 20 * MIB
+    assert process_tree_memory_bytes() - before < 20 * MIB

@@ -74,7 +74,7 @@ def test_fake_clock_implements_clock() -> None:
 
 def test_specified_metrics_have_their_exact_names_types_and_labels() -> None:
     metrics = Metrics()
-    metrics.drives.count_check_timeout("0-3")
+    metrics.drives.count_state_check_timeout("0-3")
     families = {f.name: f for f in text_string_to_metric_families(metrics.render().decode())}
     rustfs = {name for name in families if name.startswith("rustfs_")}
     assert rustfs == set(SPECIFIED)
@@ -109,7 +109,7 @@ def test_counters_of_rare_events_exist_before_the_first() -> None:
     # Prometheus sees no increase in a counter that first appears with its first event.
     metrics = Metrics(clock=ManualClock())
     metrics.drives.set_drive_state("/data/disk1", DriveState.ONLINE)
-    metrics.quorum.set_required_spares({0: 4})
+    metrics.quorum.set_required_spare_shards({0: 4})
     metrics.guard.set_breaker_state("n2:9002", "bulk", 0)
     found = samples(metrics)
     for name in (
@@ -132,7 +132,7 @@ def test_counters_of_rare_events_exist_before_the_first() -> None:
 def test_histogram_counts_are_cumulative_and_inclusive() -> None:
     metrics = Metrics()
     for seconds in (0.001, 2.0, 2.0001, 3.0, 99.0):
-        metrics.drives.record_check(seconds)
+        metrics.drives.record_state_check(seconds)
     found = samples(metrics)
     name = "rustfs_disk_state_check_duration_seconds"
     assert found[f'{name}_bucket{{le="0.005"}}'] == 1
@@ -146,7 +146,7 @@ def test_histogram_counts_are_cumulative_and_inclusive() -> None:
 def test_guard_outcomes_are_counted_and_only_real_calls_are_timed() -> None:
     metrics = Metrics()
     for outcome, seconds in (("ok", 0.01), ("ok", 0.02), ("timeout", 3.0), ("refused", 0.0)):
-        metrics.guard.record_outcome("peer", "COMMIT", outcome, seconds)
+        metrics.guard.record_call_durations("peer", "COMMIT", outcome, seconds)
     found = samples(metrics)
     counted = 'holdfast_guard_outcomes_total{{name="COMMIT",outcome="{}",path="peer"}}'
     assert [found[counted.format(o)] for o in ("ok", "timeout", "refused")] == [2, 1, 1]
@@ -160,7 +160,7 @@ def test_requests() -> None:
     metrics.requests.adjust_in_flight("GetObject", -1)
     metrics.requests.record_request("GetObject", 200, 8.0, 0.02)
     metrics.requests.record_request("HeadObject", 404, 0.3)
-    metrics.requests.count_shed("s3")
+    metrics.requests.count_load_shedding("s3")
     found = samples(metrics)
     assert found['holdfast_requests_in_flight{operation="GetObject"}'] == 1
     assert found['holdfast_requests_total{operation="GetObject",status="200"}'] == 1
@@ -222,7 +222,7 @@ REPORTS: list[tuple[Callable[[Metrics], None], str, float]] = [
         1,
     ),
     (
-        lambda m: m.drives.record_sync("d", 0.5),
+        lambda m: m.drives.record_sync_duration("d", 0.5),
         'holdfast_drive_sync_duration_seconds_sum{drive="d"}',
         0.5,
     ),
@@ -258,16 +258,20 @@ REPORTS: list[tuple[Callable[[Metrics], None], str, float]] = [
     (lambda m: m.repair.set_in_doubt_writes(2, 5.0), "holdfast_undecided_writes", 2),
     (lambda m: m.repair.set_in_doubt_writes(2, 5.0), "holdfast_undecided_oldest_seconds", 5),
     (
-        lambda m: m.repair.count_resolved_write("forward"),
+        lambda m: m.repair.count_in_doubt_resolution("forward"),
         'holdfast_settled_writes_total{direction="forward"}',
         1,
     ),
     (lambda m: m.repair.count_repaired_shards(4), "holdfast_repaired_shards_total", 4),
     (lambda m: m.repair.count_incomplete_repairs(2), "holdfast_census_failures_total", 2),
     (lambda m: m.quorum.count_hedged_request("fast"), 'holdfast_hedges_total{class="fast"}', 1),
-    (lambda m: m.quorum.count_straggler("bulk"), 'holdfast_stragglers_total{class="bulk"}', 1),
     (
-        lambda m: m.integrity.count_replaced_shard("late"),
+        lambda m: m.quorum.count_straggler_request("bulk"),
+        'holdfast_stragglers_total{class="bulk"}',
+        1,
+    ),
+    (
+        lambda m: m.integrity.count_shard_read_fallback("late"),
         'holdfast_replaced_shards_total{reason="late"}',
         1,
     ),
@@ -276,7 +280,7 @@ REPORTS: list[tuple[Callable[[Metrics], None], str, float]] = [
     (lambda m: m.identity.set_identity_version(12), "holdfast_identity_version", 12),
     (lambda m: m.identity.set_identity_lag(1.5), "holdfast_identity_lag_seconds", 1.5),
     (
-        lambda m: m.integrity.set_last_scrub("d", 1e9),
+        lambda m: m.integrity.set_last_scrub_time("d", 1e9),
         'holdfast_scrub_last_pass_timestamp_seconds{drive="d"}',
         1e9,
     ),
@@ -300,7 +304,7 @@ def test_each_report_is_exported(
 
 def test_margins_and_thin_writes() -> None:
     metrics = Metrics()
-    metrics.quorum.set_required_spares({0: 4, 1: 2})
+    metrics.quorum.set_required_spare_shards({0: 4, 1: 2})
     for set_index, margin in ((0, 4), (0, 3), (0, 8), (1, 2), (1, 1), (2, 1), (2, 0)):
         metrics.quorum.record_spare_shards(set_index, margin)
     found = samples(metrics)
@@ -367,7 +371,7 @@ def test_a_family_is_bounded_whatever_its_labels() -> None:
         family.cell(str(n)).value += 1
     assert len(family) == METRIC_CHILDREN + 1
     assert family.cell("other").value == 50
-    assert sum(cell.value for _, cell in family.cells()) == METRIC_CHILDREN + 50
+    assert sum(cell.value for _, cell in family.cells_by_labels()) == METRIC_CHILDREN + 50
 
 
 def test_a_name_is_registered_once() -> None:
@@ -394,7 +398,7 @@ def test_hot_reports_stay_cheap() -> None:
 def _timed(metrics: Metrics, rounds: int) -> float:
     began = time.thread_time()
     for _ in range(rounds):
-        metrics.guard.record_outcome("peer", "PREPARE", "ok", 0.003)
+        metrics.guard.record_call_durations("peer", "PREPARE", "ok", 0.003)
     return time.thread_time() - began
 
 

@@ -11,10 +11,10 @@ import pytest
 
 from node import limits
 from node.errors import PreconditionFailed, Unavailable
-from node.migration.job import TaskKind, queue_task, unverified_reason
+from node.migration.job import TaskKind, queue_task_if_absent, reason_not_verified
 from node.migration.source_versions import SourceVersion, assign_sort_keys
 from node.model.listings import CompletedPart
-from node.model.objects import Conditions, NewObject
+from node.model.objects import Conditions, NewObjectMetadata
 from node.runtime.http_client import HttpResponse
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import make_data, simulate_with
@@ -41,7 +41,7 @@ def test_versions_keep_their_order_and_ids() -> None:
         assert (tally.versions, tally.copied, tally.failed, tally.etags) == (5, 5, 0, 0)
         assert await world.get("b", bucket=HERE) == make_data(3_000_000)
         job = await world.task(TaskKind.CONTENT)
-        assert unverified_reason(job) == "", job.reports
+        assert reason_not_verified(job) == "", job.reports
 
     run(scenario)
 
@@ -54,12 +54,14 @@ def test_unversioned_bucket_keeps_timestamps_and_client_changes() -> None:
         await world.begin()
         await world.write("old", b"new", to=HERE)
         importer = world.node(1).engine.migration.importer
-        await importer.delete_with_marker(HERE, "deleted", deadline=world.clock.monotonic() + 10)
+        await importer.delete_and_block_recopy(
+            HERE, "deleted", deadline=world.clock.monotonic() + 10
+        )
         await world.work(is_copied)
         assert await world.keys(bucket=HERE) == ["old", "same"]
         assert await world.get("old", bucket=HERE) == b"new"
         assert (await world.versions(HERE))[-1] == (await world.versions(SOURCE))[-1]
-        assert unverified_reason(await world.task(TaskKind.VERIFY)) == ""
+        assert reason_not_verified(await world.task(TaskKind.VERIFY)) == ""
 
     run(scenario)
 
@@ -79,7 +81,7 @@ def test_power_off_neither_loses_nor_duplicates_versions() -> None:
         job = await world.work(is_copied)
         assert await world.versions(HERE) == await world.versions(SOURCE)
         assert job.reports[TaskKind.COPY].tally.versions == 13
-        assert unverified_reason(await world.task(TaskKind.VERIFY)) == ""
+        assert reason_not_verified(await world.task(TaskKind.VERIFY)) == ""
 
     run(scenario)
 
@@ -161,7 +163,7 @@ def test_final_round_applies_source_deletes_and_overwrites() -> None:
         assert await world.keys(bucket=HERE) == ["changed", "mine"]
         assert await world.get("changed", bucket=HERE) == b"later"
         assert await world.get("mine", bucket=HERE) == b"here"
-        assert unverified_reason(await world.task(TaskKind.VERIFY)) == ""
+        assert reason_not_verified(await world.task(TaskKind.VERIFY)) == ""
 
     run(scenario)
 
@@ -213,7 +215,7 @@ def test_source_changes_apply_again_after_rollback(settings: dict[str, str]) -> 
         for key in ("mine", "removed"):
             assert await world.get(key, bucket=HERE) == b"there again", key
         job = await world.task(TaskKind.CONTENT)
-        assert unverified_reason(job) == "", job.reports[TaskKind.CONTENT].named
+        assert reason_not_verified(job) == "", job.reports[TaskKind.CONTENT].named
 
     run(scenario)
 
@@ -227,7 +229,9 @@ def test_interrupted_rollback_resumes() -> None:
         for number in range(6):
             await world.write(f"k{number}", make_data(40 + number), to=HERE)
         job_store = world.node(2).engine.migration.job_store
-        await job_store.update(HERE, lambda job: queue_task(job, TaskKind.BACK), deadline=1e9)
+        await job_store.update(
+            HERE, lambda job: queue_task_if_absent(job, TaskKind.BACK), deadline=1e9
+        )
         for moment in (30, 90):
             await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
             await world.crash_during(1, moment, world.node(1).engine.migration.worker.run_once())
@@ -281,7 +285,9 @@ def test_empty_source_listing_deletes_nothing() -> None:
         await world.work(is_copied)
         await world.remove("a", of=SOURCE)
         job_store = world.node(2).engine.migration.job_store
-        await job_store.update(HERE, lambda job: queue_task(job, TaskKind.SWITCH), deadline=1e9)
+        await job_store.update(
+            HERE, lambda job: queue_task_if_absent(job, TaskKind.SWITCH), deadline=1e9
+        )
         job = await world.work(lambda job: bool(job.waits))
         assert "is now empty" in job.waits
         assert await world.keys(bucket=HERE) == ["a"]
@@ -309,7 +315,7 @@ def test_interrupted_start_leaks_and_hides_nothing() -> None:
         # A job without its bucket is dropped.
         await job_store.create(msgspec.structs.replace(job, bucket="never-made"), deadline=1e9)
         end = world.clock.monotonic() + limits.MIGRATION_BEGIN_S + 60
-        while "never-made" in await job_store.list_buckets(deadline=1e9):
+        while "never-made" in await job_store.list_migrating_buckets(deadline=1e9):
             assert world.clock.monotonic() < end
             for node in world.up():
                 await asyncio.wait(
@@ -368,11 +374,11 @@ def test_conditions_and_copies_see_objects_that_are_only_at_the_source() -> None
     async def requests(store: Any, deadline: float) -> None:
         with pytest.raises(PreconditionFailed):
             await store.put(
-                HERE, "a", BytesBody(b""), NewObject(), conditions=absent, deadline=deadline
+                HERE, "a", BytesBody(b""), NewObjectMetadata(), conditions=absent, deadline=deadline
             )
         with pytest.raises(PreconditionFailed):
             await store.copy(HERE, "b", HERE, "c", conditions=absent, deadline=deadline)
-        upload = await store.create_upload(HERE, "d", NewObject(), deadline=deadline)
+        upload = await store.create_upload(HERE, "d", NewObjectMetadata(), deadline=deadline)
         name = (HERE, "d", upload.upload_id)
         part = await store.copy_part(HERE, "e", None, *name, 1, deadline=deadline)
         parts = (CompletedPart(number=1, etag=part.etag, checksums={}),)

@@ -9,12 +9,12 @@ import pytest
 from node.limits import MAX_MIGRATION_REPORT_LINES
 from node.migration import job as jobs
 from node.migration.job import (
-    Counters,
     Job,
     ListingCheckResult,
     ListingTotals,
+    TaskCounters,
     TaskKind,
-    unverified_reason,
+    reason_not_verified,
 )
 from node.model.objects import Conditions
 from node.runtime.http_client import HttpResponse
@@ -64,7 +64,7 @@ def test_a_version_that_failed_once_is_copied_before_it_is_compared():
         )
         await world.task(TaskKind.COPY)
         world.fault = lambda method, url: None
-        assert unverified_reason(await world.task(TaskKind.VERIFY)) == ""
+        assert reason_not_verified(await world.task(TaskKind.VERIFY)) == ""
 
     simulate_with(MigratingCluster, scenario)
 
@@ -79,43 +79,49 @@ def after(*rounds, named=(), checked=NO_FINDINGS):
     )
     for second, (task, tally) in enumerate(rounds):
         job, last = jobs.claim_range(
-            jobs.start_next_task(jobs.queue_task(job, task), second), "node", None
+            jobs.start_next_task_if_due(jobs.queue_task_if_absent(job, task), second), "node", None
         )
         for one in job.ranges:
             result = (
-                (tally, named, second + 0.5) if one == last else (Counters(), (), second, checked)
+                (tally, named, second + 0.5)
+                if one == last
+                else (TaskCounters(), (), second, checked)
             )
             job = jobs.complete_range(job, one, *result)
     return job
 
 
-CLEAN = (TaskKind.VERIFY, Counters())
+CLEAN = (TaskKind.VERIFY, TaskCounters())
 
 
 @pytest.mark.parametrize(
     "rounds",
     [
-        [CLEAN, (TaskKind.COPY, Counters(copied=1)), (TaskKind.COPY, Counters())],
-        [CLEAN, (TaskKind.SWITCH, Counters(failed=1))],
-        [CLEAN, (TaskKind.BACK, Counters())],
-        [(TaskKind.CONTENT, Counters(different=1)), CLEAN],
+        [CLEAN, (TaskKind.COPY, TaskCounters(copied=1)), (TaskKind.COPY, TaskCounters())],
+        [CLEAN, (TaskKind.SWITCH, TaskCounters(failed=1))],
+        [CLEAN, (TaskKind.BACK, TaskCounters())],
+        [(TaskKind.CONTENT, TaskCounters(different=1)), CLEAN],
     ],
 )
 def test_outdated_or_weaker_comparison_does_not_verify(rounds):
-    assert unverified_reason(after(*rounds))
-    assert not unverified_reason(after(*rounds, (TaskKind.CONTENT, Counters())), complete=True)
+    assert reason_not_verified(after(*rounds))
+    assert not reason_not_verified(
+        after(*rounds, (TaskKind.CONTENT, TaskCounters())), complete=True
+    )
 
 
 def test_comparison_without_cross_check_counts_only_with_older_nodes():
     job = after(CLEAN, checked=None)
-    assert not unverified_reason(job) and "earlier version" in unverified_reason(job, complete=True)
+    assert not reason_not_verified(job) and "earlier version" in reason_not_verified(
+        job, complete=True
+    )
 
 
 def test_report_counts_unlisted_differences():
     named = [
         f"k{number}: is missing in this cluster" for number in range(MAX_MIGRATION_REPORT_LINES + 7)
     ]
-    report = after((TaskKind.VERIFY, Counters(different=len(named))), named=named).reports[
+    report = after((TaskKind.VERIFY, TaskCounters(different=len(named))), named=named).reports[
         TaskKind.VERIFY
     ]
     assert (len(report.named), report.unnamed) == (MAX_MIGRATION_REPORT_LINES, 7)
@@ -124,7 +130,7 @@ def test_report_counts_unlisted_differences():
 def test_key_found_by_both_checks_is_reported_once():
     checked = ListingCheckResult(ListingTotals(), {"a": "unseen", "b": "unseen"})
     job = after(
-        (TaskKind.VERIFY, Counters(different=1)),
+        (TaskKind.VERIFY, TaskCounters(different=1)),
         named=["a: is missing in this cluster"],
         checked=checked,
     )

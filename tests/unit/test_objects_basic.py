@@ -22,7 +22,7 @@ from node.errors import (
 )
 from node.limits import MIB, MIN_PART_BYTES
 from node.model.listings import CompletedPart
-from node.model.objects import ByteRange, Conditions, NewObject
+from node.model.objects import ByteRange, Conditions, NewObjectMetadata
 from node.protocol.record import Record
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
@@ -42,7 +42,7 @@ def test_objects_of_every_size_round_trip_on_every_node(parity: int | None) -> N
                 assert await world.get(f"size/{size}", at=node) == data
         await world.repair()
         census = await world.census()
-        assert not census.degraded_keys and census.by_shards == {16: len(SIZES) + 1}
+        assert not census.degraded_keys and census.objects_by_shard_count == {16: len(SIZES) + 1}
 
     simulate(scenario, parity=parity)
 
@@ -175,7 +175,12 @@ def test_conditional_writes_and_reads() -> None:
             record = await world.on(
                 at,
                 lambda o, d: o.put(
-                    "bucket", "k", BytesBody(data), NewObject(), conditions=conditions, deadline=d
+                    "bucket",
+                    "k",
+                    BytesBody(data),
+                    NewObjectMetadata(),
+                    conditions=conditions,
+                    deadline=d,
                 ),
             )
             return record.etag
@@ -229,7 +234,7 @@ def test_a_refused_conditional_write_leaves_nothing_behind() -> None:
                     "bucket",
                     "k",
                     BytesBody(make_data(2 * MIB)),
-                    NewObject(),
+                    NewObjectMetadata(),
                     conditions=Conditions(if_none_match=("*",)),
                     deadline=d,
                 ),
@@ -245,7 +250,9 @@ def test_copy_keeps_or_replaces_metadata() -> None:
         await world.bucket()
         await world.bucket("other")
         for size in (100, 2 * MIB + 3):
-            new = NewObject(headers={"content-type": "a/b"}, metadata={"m": "1"}, tags={"t": "2"})
+            new = NewObjectMetadata(
+                headers={"content-type": "a/b"}, metadata={"m": "1"}, tags={"t": "2"}
+            )
             await world.on(
                 1,
                 lambda o, d, n=new, s=size: o.put(
@@ -256,8 +263,8 @@ def test_copy_keeps_or_replaces_metadata() -> None:
             assert (same.headers, same.metadata, same.tags) == (new.headers, new.metadata, new.tags)
             assert await world.get("c", bucket="other", at=4) == make_data(size)
 
-            async def fresh(source: Record) -> NewObject:
-                return NewObject(metadata={"m": source.metadata["m"] + "9"})
+            async def fresh(source: Record) -> NewObjectMetadata:
+                return NewObjectMetadata(metadata={"m": source.metadata["m"] + "9"})
 
             await world.on(
                 3, lambda o, d, f=fresh: o.copy("bucket", "k", "bucket", "k", f, deadline=d)
@@ -294,7 +301,7 @@ class Upload:
         self.etags: dict[int, str] = {}
 
     async def start(self, at: int = 1) -> Upload:
-        new = NewObject(headers={"content-type": "x/y"}, metadata={"a": "b"})
+        new = NewObjectMetadata(headers={"content-type": "x/y"}, metadata={"a": "b"})
         info = await self.world.on(
             at, lambda o, d: o.create_upload("bucket", self.key, new, deadline=d)
         )

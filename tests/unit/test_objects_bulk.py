@@ -12,7 +12,7 @@ import pytest
 from locks.messages import Acquire, LockMode, Owner
 from node.cluster.pools import LEVEL
 from node.config import feature_levels
-from node.drives.dispatcher import operation_name_from_tag
+from node.drives.dispatcher import peek_operation_name
 from node.errors import HoldfastError, NoSuchKey, PreconditionFailed
 from node.limits import GROUP_DELETE_KEYS, MIB
 from node.model.object_lock_rules import ObjectLocked
@@ -59,11 +59,11 @@ def record_ops(world: InProcessCluster) -> set[str | None]:
     for node in world.up():
         member = node.engine.cluster.member
 
-        def recording(items, made, *, deadline, run_ops=member.run_ops):
-            ops.update(operation_name_from_tag(op) for _, op in items)
+        def recording(items, made, *, deadline, run_ops=member.run_drive_ops):
+            ops.update(peek_operation_name(op) for _, op in items)
             return run_ops(items, made, deadline=deadline)
 
-        member.run_ops = recording
+        member.run_drive_ops = recording
     return ops
 
 
@@ -99,7 +99,7 @@ def test_markers_hide_versions_and_ids_delete_them(size: int) -> None:
         await assert_listings_empty(world)
         there = await versions(world)
         assert len(there) == 12 + 6 + 13
-        data = {v.key: v.version_id for v in reversed(there) if not v.is_marker}
+        data = {v.key: v.version_id for v in reversed(there) if not v.is_delete_marker}
         for number, key in enumerate(keys):
             if number % 2:  # written once
                 reading = await world.on(
@@ -109,7 +109,9 @@ def test_markers_hide_versions_and_ids_delete_them(size: int) -> None:
                 await reading.close()
                 assert got == make_data(size, number)
         # Deleting the markers makes the hidden versions current again.
-        markers = [DeleteRequest(key=v.key, version=v.version_id) for v in there if v.is_marker]
+        markers = [
+            DeleteRequest(key=v.key, version=v.version_id) for v in there if v.is_delete_marker
+        ]
         assert kinds(await delete_all(world, markers, at=3)) == {RecordKind.MARKER: 13}
         assert await world.keys(at=1) == keys
         left = await versions(world)
@@ -176,7 +178,7 @@ def test_markers_replace_null_versions_when_suspended() -> None:
         keys = ["a", "b", "c", "null below", "new"]
         for _twice in range(2):
             assert kinds(await delete_all(world, by_name(keys))) == {RecordKind.MARKER: 5}
-            there = [(v.key, v.version_id, v.is_marker) for v in await versions(world)]
+            there = [(v.key, v.version_id, v.is_delete_marker) for v in await versions(world)]
             assert there == [
                 ("a", "null", True),
                 ("a", kept[0], False),
@@ -348,7 +350,7 @@ async def assert_hidden_and_intact(
     await world.repair()
     assert not (await world.census()).degraded_keys
     there = await versions(world)
-    assert [v.is_marker for v in there] == [True, False] * len(keys)
+    assert [v.is_delete_marker for v in there] == [True, False] * len(keys)
     world.power_off(1)
     world.power_off(2)
     await world.detect_failures()
@@ -363,7 +365,7 @@ def test_drives_copy_shards_locally_if_feature_level_allows(level: int, size: in
         await world.bucket()
         await versioned(world)
         await fill(world, names(4), size)
-        world.node(2).membership.publish(LEVEL, level)
+        world.node(2).membership.set_heartbeat_value(LEVEL, level)
         ops = record_ops(world)
         assert kinds(await delete_all(world, by_name(names(4)))) == {RecordKind.MARKER: 4}
         assert ("CommitCopy" in ops) == (level == feature_levels.COPIES)

@@ -1,4 +1,4 @@
-"""Tests that `call_slots` does not match an incomplete response with the wrong operations."""
+"""Tests that `run_ops_on_slots` does not match an incomplete response with the wrong operations."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 from node.protocol import drive_ops
 from node.quorum.erasure_sets import SetMember
-from node.quorum.slot_requests import call_slots
+from node.quorum.slot_requests import run_ops_on_slots
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 
@@ -23,11 +23,11 @@ def test_slot_with_incomplete_response_is_left_out() -> None:
     async def scenario() -> None:
         members = [SetMember("n1", (0, 1), (b"a", b"b"))]
         cluster: Any = SimpleNamespace(
-            clock=LoopClock(), preferred_members=lambda view: members, run_ops=run_ops
+            clock=LoopClock(), members_by_preference=lambda view: members, run_drive_ops=run_ops
         )
         view: Any = SimpleNamespace(drive_of=(b"a", b"b"))
         two = [drive_ops.Read(b"b\0k"), drive_ops.Read(b"b\0l")]
-        replies = await call_slots(
+        replies = await run_ops_on_slots(
             cluster, view, {0: two, 1: two}, deadline=LoopClock().monotonic() + 9
         )
         assert replies == {0: [drive_ops.Done()] * 2}

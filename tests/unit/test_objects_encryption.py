@@ -11,7 +11,7 @@ from node.errors import DataCorrupt
 from node.limits import MIB
 from node.model.encryption import SEALS, EncryptionSettings, SseMethod
 from node.model.listings import CompletedPart
-from node.model.objects import NewObject
+from node.model.objects import NewObjectMetadata
 from node.protocol import record as records
 from node.shards.object_reader import InMemoryReader
 from node.shards.upload_bodies import BytesBody
@@ -20,7 +20,7 @@ from tests.fakes.key_ring import PlaintextKeyRing
 from tests.fakes.virtual_time import SeededRng
 from tests.unit.test_objects_rebalance import TWO_POOLS, move
 
-S3 = NewObject(encryption=EncryptionSettings(method=SseMethod.S3))
+S3 = NewObjectMetadata(encryption=EncryptionSettings(method=SseMethod.S3))
 
 
 @pytest.fixture(autouse=True)

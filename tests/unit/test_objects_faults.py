@@ -18,7 +18,7 @@ from node.errors import (
 )
 from node.limits import LATE_DRIVE_S, MIB, QUIET_AFTER_S
 from node.model.listings import CompletedPart
-from node.model.objects import NewObject
+from node.model.objects import NewObjectMetadata
 from node.observe.failure_prediction import AvoidanceLevel
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
@@ -70,7 +70,7 @@ def test_requests_succeed_with_one_node_offline_and_it_is_repaired() -> None:
         await world.power_on(4)
         await world.repair()
         census = await world.census(4)
-        assert not census.degraded_keys and set(census.by_shards) == {16}, census
+        assert not census.degraded_keys and set(census.objects_by_shard_count) == {16}, census
         world.power_off(3)
         world.power_off(1)
         await world.detect_failures()
@@ -105,7 +105,7 @@ def test_put_survives_node_loss_mid_upload() -> None:
         await world.power_on(4)
         await world.repair()
         census = await world.census()
-        assert not census.degraded_keys and set(census.by_shards) == {16}
+        assert not census.degraded_keys and set(census.objects_by_shard_count) == {16}
 
     simulate(scenario)
 
@@ -176,7 +176,7 @@ def test_hung_drives_delay_requests_briefly_and_are_repaired() -> None:
         await asyncio.sleep(10)  # three successful health checks
         await world.repair()
         census = await world.census()
-        assert not census.degraded_keys and set(census.by_shards) == {16}
+        assert not census.degraded_keys and set(census.objects_by_shard_count) == {16}
 
     simulate(scenario)
 
@@ -200,7 +200,7 @@ def test_full_drives(size: int) -> None:
             world.disk(slot).full = False
         await world.repair()
         census = await world.census()
-        assert not census.degraded_keys and set(census.by_shards) == {16}
+        assert not census.degraded_keys and set(census.objects_by_shard_count) == {16}
 
     simulate(scenario)
 
@@ -502,7 +502,7 @@ def test_upload_cancelled_before_encoding_leaks_no_buffer() -> None:
 
         async def put() -> None:
             body.request = asyncio.current_task()
-            await node.objects.put("bucket", "k", body, NewObject(), deadline=1e9)
+            await node.objects.put("bucket", "k", body, NewObjectMetadata(), deadline=1e9)
 
         request = world.spawn(node.process, put())
         await asyncio.wait((request,))
@@ -551,7 +551,9 @@ async def upload_parts_that_were_missed(
     world: InProcessCluster, offline_nodes: Sequence[int]
 ) -> tuple[str, tuple[CompletedPart, ...]]:
     """Uploads one part while each of these nodes is offline. Returns the upload id and the parts."""
-    info = await world.on(1, lambda o, d: o.create_upload("bucket", "big", NewObject(), deadline=d))
+    info = await world.on(
+        1, lambda o, d: o.create_upload("bucket", "big", NewObjectMetadata(), deadline=d)
+    )
     chosen = []
     for number, offline in enumerate(offline_nodes, start=1):
         world.power_off(offline)
@@ -651,7 +653,7 @@ def test_reads_skip_an_avoided_drive() -> None:
         sick = world.names[1]
         world.disks[sick][2].delay_s = 0.2
         world.nodes[sick].metrics.avoided[f"/{sick}/disk3"] = AvoidanceLevel.AVOIDED_FOR_READS
-        world.nodes[sick].engine.publish_status()  # normally runs twice a second
+        world.nodes[sick].engine.publish_heartbeat_values()  # normally runs twice a second
         await asyncio.sleep(2.0)
         for number in (1, 2):
             began = world.clock.monotonic()

@@ -14,9 +14,9 @@ from urllib.parse import unquote
 import pytest
 
 from node import limits
-from node.model.inventory_rules import parse_stored_inventory, store_configurations
+from node.model.inventory_rules import parse_stored_inventory, write_inventory_documents
 from node.model.notifications import NOTIFICATION
-from node.model.objects import NewObject, Subresource
+from node.model.objects import NewObjectMetadata, Subresource
 from node.object_jobs import inventory
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, simulate_with
@@ -56,7 +56,7 @@ async def configure(world: InProcessCluster, text: str, **settings: str) -> None
 
     def change(there: dict[str, str]) -> None:
         there.update(settings)
-        store_configurations(there, {"daily": text} if text else {})
+        write_inventory_documents(there, {"daily": text} if text else {})
 
     await world.on(1, lambda o, d: o.configure_bucket("bucket", change, deadline=d))
 
@@ -172,13 +172,15 @@ def test_every_version_with_every_column() -> None:
             lifecycle=f"<LifecycleConfiguration>{rule}</LifecycleConfiguration>",
         )
         second = await put(world, "k", b"second")
-        new = NewObject(system={"acl": "READ http://acs.amazonaws.com/groups/global/AllUsers"})
+        new = NewObjectMetadata(
+            system={"acl": "READ http://acs.amazonaws.com/groups/global/AllUsers"}
+        )
         last = await world.on(
             1, lambda o, d: o.put("bucket", "k", BytesBody(b"last"), new, deadline=d)
         )
         await world.on(
             2,
-            lambda o, d: o.update_protection(
+            lambda o, d: o.update_object_lock_state(
                 "bucket",
                 "k",
                 lambda p: type(p)(legal_hold=True),
@@ -279,7 +281,7 @@ def test_long_report_is_interleaved_with_others(
             1,
             lambda o, d: o.configure_bucket(
                 "reports",
-                lambda s: store_configurations(s, {"daily": document(prefix="none")}),
+                lambda s: write_inventory_documents(s, {"daily": document(prefix="none")}),
                 deadline=d,
             ),
         )
@@ -335,13 +337,13 @@ def test_two_leaders_write_one_report() -> None:
         for node in world.up():
             node.engine.cluster.is_leader = lambda: True  # type: ignore[method-assign]
         slow = world.node(1)
-        deliver = slow.objects.put_generated_object
+        deliver = slow.objects.put_log_or_inventory_file
 
         async def late(*what: Any) -> Any:
             await asyncio.sleep(5)
             return await deliver(*what)
 
-        slow.objects.put_generated_object = late  # type: ignore[method-assign]
+        slow.objects.put_log_or_inventory_file = late  # type: ignore[method-assign]
         first = world.spawn(slow.process, slow.engine.inventories.run_once())
         await asyncio.sleep(1)
         await world.spawn(world.node(2).process, world.node(2).engine.inventories.run_once())
@@ -362,7 +364,7 @@ def test_failing_destination_blocks_no_other_report() -> None:
         await world.on(
             1,
             lambda o, d: o.configure_bucket(
-                "elsewhere", lambda s: store_configurations(s, {"daily": other}), deadline=d
+                "elsewhere", lambda s: write_inventory_documents(s, {"daily": other}), deadline=d
             ),
         )
         await world.put("k", b"1")

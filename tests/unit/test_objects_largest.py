@@ -19,9 +19,9 @@ from node.limits import (
     MIB,
     SCAN_PAGE_BYTES,
 )
-from node.model.checksums import ALGORITHMS, combine_checksums
+from node.model.checksums import ALGORITHMS, combine_part_checksums
 from node.model.listings import CompletedPart
-from node.model.objects import ByteRange, NewObject
+from node.model.objects import ByteRange, NewObjectMetadata
 from node.objects.upload_records import UploadRecords
 from node.objects.version_reader import resolve_range
 from node.protocol import record as records
@@ -62,7 +62,7 @@ def test_record_fits_into_a_scan_page() -> None:
     data = records.encode(largest())
     assert len(data) < SCAN_PAGE_BYTES
     assert (
-        records.decode(data).size == records.encoded_usage_contribution(data)[1] == MAX_OBJECT_BYTES
+        records.decode(data).size == records.decode_usage_contribution(data)[1] == MAX_OBJECT_BYTES
     )
 
 
@@ -85,7 +85,7 @@ def test_checksum_is_combined_from_the_parts(algorithm: str) -> None:
     half = MAX_PARTS // 2
 
     def joined(pieces: tuple[Part, ...]) -> dict[str, str]:
-        return combine_checksums(algorithm, "FULL_OBJECT", pieces, {})
+        return combine_part_checksums(algorithm, "FULL_OBJECT", pieces, {})
 
     size = MAX_PART_BYTES * half
     halves = [
@@ -127,7 +127,7 @@ def test_object_is_completed_listed_and_counted(monkeypatch: pytest.MonkeyPatch)
         async with InProcessCluster() as world:
             await world.on(1, lambda o, d: o.create_bucket("bucket", "me", deadline=d))
             begun = await world.on(
-                1, lambda o, d: o.create_upload("bucket", "k", NewObject(), deadline=d)
+                1, lambda o, d: o.create_upload("bucket", "k", NewObjectMetadata(), deadline=d)
             )
             name, done = ("bucket", "k", begun.upload_id), []
             for number in range(1, 11):

@@ -10,7 +10,7 @@ import pytest
 from node.errors import NoSuchKey, Undecided
 from node.model.lifecycle_rules import action_due_ns, parse_stored_rules
 from node.model.object_lock_rules import OBJECT_LOCK
-from node.model.objects import NewObject, Subresource
+from node.model.objects import NewObjectMetadata, Subresource
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, simulate_with
 from tests.unit.test_objects_versions import delete, put, versions
@@ -65,11 +65,11 @@ def test_objects_expire_by_age_size_and_tags() -> None:
             "<ObjectSizeGreaterThan>2</ObjectSizeGreaterThan></And></Filter>"
         )
         await bucket(world, rule("<Expiration><Days>1</Days></Expiration>", where))
-        tagged = NewObject(tags={"a": "b", "c": "d"})
+        tagged = NewObjectMetadata(tags={"a": "b", "c": "d"})
         for key, size, new in (
             ("tmp/due", 3, tagged),
             ("tmp/small", 2, tagged),
-            ("tmp/untagged", 3, NewObject()),
+            ("tmp/untagged", 3, NewObjectMetadata()),
             ("other", 3, tagged),
         ):
             await world.on(
@@ -103,7 +103,9 @@ def test_noncurrent_versions_markers_and_uploads_expire() -> None:
         ids = [await put(world, "k", b"%d" % n) for n in range(5)]
         await put(world, "gone", b"")
         await delete(world, "gone")
-        await world.on(2, lambda o, d: o.create_upload("bucket", "u", NewObject(), deadline=d))
+        await world.on(
+            2, lambda o, d: o.create_upload("bucket", "u", NewObjectMetadata(), deadline=d)
+        )
         await midnight(world)
         await midnight(world)
         young = await put(world, "k", b"young")
@@ -132,7 +134,7 @@ def test_protected_version_does_not_expire() -> None:
         await put(world, "k", b"current")
         await world.on(
             2,
-            lambda o, d: o.update_protection(
+            lambda o, d: o.update_object_lock_state(
                 "bucket",
                 "k",
                 lambda p: replace(p, legal_hold=True),
@@ -222,7 +224,10 @@ def test_failing_abort_blocks_no_other_expiration(
         await world.put("k", b"due")
         for key in ("a", "b"):
             await world.on(
-                1, lambda o, d, key=key: o.create_upload("bucket", key, NewObject(), deadline=d)
+                1,
+                lambda o, d, key=key: o.create_upload(
+                    "bucket", key, NewObjectMetadata(), deadline=d
+                ),
             )
         for node in world.up():
             abort = node.objects.abort_upload

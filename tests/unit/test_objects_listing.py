@@ -8,7 +8,7 @@ import random
 import pytest
 
 from node.errors import OutcomeUnknown
-from node.model.objects import Conditions, NewObject
+from node.model.objects import Conditions, NewObjectMetadata
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.shards.upload_bodies import BytesBody
@@ -85,7 +85,9 @@ async def put_conditionally(world: InProcessCluster, key: str, there: bool) -> N
     body = BytesBody(b"unknown")
     await world.on(
         1,
-        lambda o, d: o.put("bucket", key, body, NewObject(), conditions=conditions, deadline=d),
+        lambda o, d: o.put(
+            "bucket", key, body, NewObjectMetadata(), conditions=conditions, deadline=d
+        ),
     )
 
 

@@ -14,9 +14,9 @@ from node.model.object_lock_rules import (
     ObjectLockState,
     RetentionMode,
     default_retention,
-    protection_annotations,
+    lock_state_to_metadata,
 )
-from node.model.objects import NewObject, Subresource
+from node.model.objects import NewObjectMetadata, Subresource
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
 from tests.unit.test_objects_versions import delete, get, put, versions
@@ -36,7 +36,7 @@ async def hold(world: InProcessCluster, version: str, *, on: bool = True, at: in
 
     await world.on(
         at,
-        lambda o, d: o.update_protection(
+        lambda o, d: o.update_object_lock_state(
             "bucket", "k", change, aspect=Subresource.LEGAL_HOLD, version=version, deadline=d
         ),
     )
@@ -45,7 +45,7 @@ async def hold(world: InProcessCluster, version: str, *, on: bool = True, at: in
 async def protection(world: InProcessCluster, version: str = "") -> ObjectLockState:
     async def read(objects, deadline):
         record = await objects.head("bucket", "k", version=version, deadline=deadline)
-        return await objects.get_protection("bucket", "k", record, deadline=deadline)
+        return await objects.get_object_lock_state("bucket", "k", record, deadline=deadline)
 
     return await world.on(4, read)
 
@@ -82,7 +82,7 @@ def test_explicit_and_default_retention() -> None:
         assert found.mode is RetentionMode.GOVERNANCE
         assert 2 * DAY_NS <= found.until_ns - now_ns < 2 * DAY_NS + 10**10
         own = ObjectLockState(mode=RetentionMode.COMPLIANCE, until_ns=now_ns + 30 * 10**9)
-        new = NewObject(system=protection_annotations(own))
+        new = NewObjectMetadata(system=lock_state_to_metadata(own))
         record = await world.on(
             1, lambda o, d: o.put("bucket", "k", BytesBody(b"2"), new, deadline=d)
         )
@@ -129,7 +129,7 @@ def test_allowed_retention_changes() -> None:
         assert governed.with_retention(mode, until_ns, now, bypass=True).mode is mode
     leap_day = 951_782_400 * 10**9  # 2000-02-29
     a_year = default_retention({OBJECT_LOCK: "COMPLIANCE 1 Years"})
-    assert a_year is not None and a_year.until_ns(leap_day) == leap_day + 365 * DAY_NS
+    assert a_year is not None and a_year.retain_until_ns(leap_day) == leap_day + 365 * DAY_NS
 
 
 @pytest.mark.parametrize("where", ["current", "older", "becoming older", "becoming current"])

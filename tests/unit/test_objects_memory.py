@@ -47,7 +47,7 @@ async def list_keys(world: InProcessCluster, _key: str) -> None:
 
 
 async def take_census(world: InProcessCluster, _key: str) -> None:
-    assert (await world.census()).objects >= 2
+    assert (await world.census()).object_count >= 2
 
 
 @pytest.mark.parametrize(

@@ -92,7 +92,9 @@ def test_wrong_guess_loses_no_write() -> None:
         await world.bucket()
         traffic = Traffic(world)
         for node in world.nodes.values():  # no node learns of the others' writes
-            node.engine.data_path.writer.epochs.observe_commit = lambda *_, **_named: None
+            node.engine.data_path.writer.epochs.record_commit_notification = lambda *_, **_named: (
+                None
+            )
         for turn in range(40):
             at, value = 1 + turn % 4, f"{turn}".encode()
             traffic.clear()
@@ -228,17 +230,21 @@ def test_concurrent_creates_succeed_with_a_node_offline(offline: int) -> None:
 def test_epoch_cache_is_bounded_and_starts_optimistic() -> None:
     epochs = EpochCache()
     for number in range(EPOCH_CACHE_KEYS + 10):
-        epochs.record_write(0, b"b\0%d" % number, ep.make_epoch(1, bytes(16)), is_object=True)
-    assert epochs.predict_base(0, "b", b"b\0%d" % 5).base == ep.ZERO, "the oldest was evicted"
-    guess = epochs.predict_base(0, "b", b"b\0%d" % 15)
+        epochs.record_own_write(0, b"b\0%d" % number, ep.make_epoch(1, bytes(16)), is_object=True)
+    assert epochs.predict_latest_epoch(0, "b", b"b\0%d" % 5).base == ep.ZERO, (
+        "the oldest was evicted"
+    )
+    guess = epochs.predict_latest_epoch(0, "b", b"b\0%d" % 15)
     assert guess.likely and guess.base == ep.make_epoch(1, bytes(16))
     for _ in range(5):
-        epochs.record_outcome(guess, right=False)
-    assert not epochs.predict_base(0, "b", b"b\0%d" % 15).likely
-    assert epochs.predict_base(0, "b", b"b\0new").likely, "new keys have their own statistics"
-    epochs.record_floor(0, ep.make_epoch(2, b"\x07" * 16))
-    assert epochs.predict_base(0, "b", b"b\0new").base > ep.make_epoch(2, b"\xff" * 16)
-    assert epochs.predict_base(1, "b", b"b\0new").base == ep.ZERO
+        epochs.record_prediction_outcome(guess, right=False)
+    assert not epochs.predict_latest_epoch(0, "b", b"b\0%d" % 15).likely
+    assert epochs.predict_latest_epoch(0, "b", b"b\0new").likely, (
+        "new keys have their own statistics"
+    )
+    epochs.record_epoch_floor(0, ep.make_epoch(2, b"\x07" * 16))
+    assert epochs.predict_latest_epoch(0, "b", b"b\0new").base > ep.make_epoch(2, b"\xff" * 16)
+    assert epochs.predict_latest_epoch(1, "b", b"b\0new").base == ep.ZERO
 
 
 def test_an_attempt_keeps_the_view_that_it_began_with() -> None:

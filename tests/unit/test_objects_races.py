@@ -23,7 +23,7 @@ from node.errors import (
 )
 from node.limits import BUCKET_CACHE_S, MIB, OFFLINE_AFTER_S
 from node.model.listings import CompletedPart
-from node.model.objects import Conditions, NewObject
+from node.model.objects import Conditions, NewObjectMetadata
 from node.protocol import drive_ops
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, make_data, simulate
@@ -46,7 +46,7 @@ async def put(
             "bucket",
             "k",
             BytesBody(data),
-            NewObject(),
+            NewObjectMetadata(),
             conditions=conditions or Conditions(),
             deadline=d,
         ),
@@ -359,7 +359,7 @@ def test_abort_against_complete(delay_ms: int, monkeypatch: pytest.MonkeyPatch) 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         info = await world.on(
-            1, lambda o, d: o.create_upload("bucket", "k", NewObject(), deadline=d)
+            1, lambda o, d: o.create_upload("bucket", "k", NewObjectMetadata(), deadline=d)
         )
         parts = []
         for number in (1, 2, 3):
@@ -415,7 +415,7 @@ def test_concurrent_completes_return_the_same_object() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         info = await world.on(
-            1, lambda o, d: o.create_upload("bucket", "k", NewObject(), deadline=d)
+            1, lambda o, d: o.create_upload("bucket", "k", NewObjectMetadata(), deadline=d)
         )
         part = await world.on(
             1,

@@ -10,7 +10,7 @@ from node.errors import NoSuchKey, PlacementChanged, PreconditionFailed, Unavail
 from node.limits import MIB, MOVE_GRACE_S
 from node.model.buckets import BucketUsage
 from node.model.listings import CompletedPart
-from node.model.objects import Conditions, NewObject
+from node.model.objects import Conditions, NewObjectMetadata
 from node.object_jobs import rebalance
 from node.protocol import record as records
 from node.protocol.record import RecordKind
@@ -51,7 +51,7 @@ async def move(world: InProcessCluster, timeout_s: float = 900.0) -> None:
             for node in world.up():
                 await world.spawn(node.process, node.engine.resolver.run_once())
                 await world.spawn(node.process, node.engine.rebalancer.run_once())
-                world.run_in(node.process, node.engine.publish_status)
+                world.run_in(node.process, node.engine.publish_heartbeat_values)
             await asyncio.sleep(MOVE_GRACE_S / 4)
 
 
@@ -161,7 +161,12 @@ def test_node_with_stale_placement_refuses_relocated_keys() -> None:
             await world.on(
                 2,
                 lambda o, d: o.put(
-                    "bucket", "k3", BytesBody(b"x"), NewObject(), conditions=only_new, deadline=d
+                    "bucket",
+                    "k3",
+                    BytesBody(b"x"),
+                    NewObjectMetadata(),
+                    conditions=only_new,
+                    deadline=d,
                 ),
             )
 
@@ -173,7 +178,7 @@ def test_an_upload_that_began_before_the_change_completes_after_it() -> None:
         await world.bucket()
         parts = [make_data(5 * MIB, 1), make_data(5 * MIB, 2), make_data(SMALL, 3)]
         upload = await world.on(
-            1, lambda o, d: o.create_upload("bucket", "big", NewObject(), deadline=d)
+            1, lambda o, d: o.create_upload("bucket", "big", NewObjectMetadata(), deadline=d)
         )
         done = []
 
@@ -210,7 +215,7 @@ def test_an_upload_whose_small_part_is_moved_can_be_completed(moved_first: bool)
         await world.bucket()
         data = make_data(SMALL)
         upload = await world.on(
-            1, lambda o, d: o.create_upload("bucket", "k", NewObject(), deadline=d)
+            1, lambda o, d: o.create_upload("bucket", "k", NewObjectMetadata(), deadline=d)
         )
         names = ("bucket", "k", upload.upload_id)
         part = await world.on(2, lambda o, d: o.upload_part(*names, 1, BytesBody(data), deadline=d))
@@ -297,14 +302,14 @@ def test_stuck_key_blocks_no_other_relocation(
         await fill(world)
         monkeypatch.setattr(rebalance, "MAX_PENDING_MOVE_DELETES", 3)
         monkeypatch.setattr(rebalance, "REDUNDANCY_SCAN_PAGE", 2)
-        is_relocated, stuck = rebalance.Rebalancer.is_relocated, b"bucket\0k3"
+        is_relocated, stuck = rebalance.Rebalancer.can_delete_old_copy, b"bucket\0k3"
 
         async def asked(self: rebalance.Rebalancer, key: bytes) -> bool:
             if key == stuck:
                 raise Undecided("in doubt")
             return await is_relocated(self, key)
 
-        monkeypatch.setattr(rebalance.Rebalancer, "is_relocated", asked)
+        monkeypatch.setattr(rebalance.Rebalancer, "can_delete_old_copy", asked)
         world.set_weights(0, 1)
         with pytest.raises(TimeoutError):
             await move(world, 40 * MOVE_GRACE_S)

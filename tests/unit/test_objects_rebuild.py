@@ -88,7 +88,7 @@ def test_commit_from_before_the_replacement_is_refused() -> None:
         view = world.node(1).engine.cluster.views[0]
         held = await world.spawn(
             world.node(1).process,
-            world.node(1).engine.data_path.repairer.find_resolved(
+            world.node(1).engine.data_path.repairer.find_current_version(
                 view, key, deadline=world.clock.monotonic() + 9
             ),
         )
@@ -120,7 +120,7 @@ async def refused(gate: DriveDispatcher, drive_id: bytes, key: bytes, record: by
     """Returns a drive's fault for a commit that was sent before the replacement."""
     deadline = asyncio.get_running_loop().time() + 9
     reply = drive_ops.decode_reply(
-        await gate.call(drive_id, drive_ops.Commit(key, record, b"s", 0), deadline=deadline)
+        await gate.submit_op(drive_id, drive_ops.Commit(key, record, b"s", 0), deadline=deadline)
     )
     assert isinstance(reply, drive_ops.Failed), reply
     return reply.fault
@@ -135,13 +135,13 @@ def test_fences_without_objects_are_rebuilt() -> None:
         fence = drive_ops.Fence(b"bucket\0never", highest)
         await world.spawn(
             node.process,
-            node.engine.data_path.repairer.request_slots(
+            node.engine.data_path.repairer.run_one_op_per_slot(
                 view, dict.fromkeys(range(view.n), fence), world.clock.monotonic() + 9
             ),
         )
         await world.spawn(
             node.process,
-            node.engine.data_path.repairer.request_slots(
+            node.engine.data_path.repairer.run_one_op_per_slot(
                 view,
                 dict.fromkeys(range(view.n), drive_ops.BucketFence("dropped", 3)),
                 world.clock.monotonic() + 9,
@@ -180,7 +180,7 @@ def test_rebuild_waits_for_write_quorum_and_for_the_new_view() -> None:
             world.run_in(
                 each.process, lambda e=each: e.engine.apply_topology(world.topology(e.name), ())
             )
-            world.run_in(each.process, each.engine.publish_status)
+            world.run_in(each.process, each.engine.publish_heartbeat_values)
         await asyncio.sleep(1.0)
         await rebuild(world, 2)
         assert not is_rebuilding(world)

@@ -36,7 +36,7 @@ async def rebuild(world: InProcessCluster, turns: int = 2) -> None:
             await world.spawn(node.process, node.engine.rebuilder.run_once())
         await asyncio.sleep(3.5)  # until the next drive check
         for node in world.up():
-            world.run_in(node.process, node.engine.publish_status)
+            world.run_in(node.process, node.engine.publish_heartbeat_values)
 
 
 def count_rebuilding(world: InProcessCluster) -> int:
@@ -92,7 +92,8 @@ async def half_written(world: InProcessCluster, name: str, holders: int) -> None
     view, key = node.engine.cluster.views[0], f"bucket\0{name}".encode()
     deadline = world.clock.monotonic() + 9
     found = await world.spawn(
-        node.process, node.engine.data_path.repairer.find_resolved(view, key, deadline=deadline)
+        node.process,
+        node.engine.data_path.repairer.find_current_version(view, key, deadline=deadline),
     )
     assert found.record is not None
     base = found.record.epoch
@@ -107,7 +108,7 @@ async def half_written(world: InProcessCluster, name: str, holders: int) -> None
     fence = drive_ops.Fence(key, ep.make_epoch(ep.epoch_number(base) + 2, bytes(16)))
     asked |= dict.fromkeys(range(holders, view.n), fence)
     await world.spawn(
-        node.process, node.engine.data_path.repairer.request_slots(view, asked, deadline)
+        node.process, node.engine.data_path.repairer.run_one_op_per_slot(view, asked, deadline)
     )
 
 

@@ -157,7 +157,7 @@ def test_leader_runs_redundancy_scan_after_repair() -> None:
         assert await repair_and_check(world, 3) is None, "postponed while a node is offline"
         await world.power_on(4)
         census = await repair_and_check(world, 8)
-        assert census is not None and census.is_healthy and census.objects >= 1
+        assert census is not None and census.is_healthy and census.object_count >= 1
         assert all(world.node(other).engine.redundancy_scanner.last is None for other in (2, 3, 4))
 
     simulate(scenario)
@@ -225,13 +225,13 @@ def test_small_objects_are_repaired_in_batches(monkeypatch: pytest.MonkeyPatch) 
         await world.power_on(4)
         await asyncio.sleep(60.0)  # every node's grace period has passed
         engine = world.node(1).engine
-        sent, before = [], engine.cluster.run_ops
+        sent, before = [], engine.cluster.run_drive_ops
 
         def counted(member: Any, items: Any, *, deadline: float) -> Any:
             sent.append(member)
             return before(member, items, deadline=deadline)
 
-        monkeypatch.setattr(engine.cluster, "run_ops", counted)
+        monkeypatch.setattr(engine.cluster, "run_drive_ops", counted)
         await at(world, 1, engine.repairs.run_once())
         assert engine.repairs.status.repaired == len(keys) + 3
         assert len(sent) < 3 * len(keys)
@@ -252,10 +252,10 @@ async def enqueue(world: InProcessCluster, key: str, missed: tuple[int, ...]) ->
     engine, name = world.node(1).engine, b"bucket\0" + key.encode()
     view, deadline = engine.cluster.views[0], world.clock.monotonic() + 9
     found = await at(
-        world, 1, engine.data_path.repairer.find_resolved(view, name, deadline=deadline)
+        world, 1, engine.data_path.repairer.find_current_version(view, name, deadline=deadline)
     )
     entry = drive_ops.EnqueueRepair(name, found.record.epoch, missed)
-    engine.cluster.notify_slots(view, range(8), entry, deadline=deadline)
+    engine.cluster.send_one_way_ops(view, range(8), entry, deadline=deadline)
 
 
 def test_unrepairable_objects_block_no_other_repair(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -322,13 +322,13 @@ def test_pause_stops_a_running_round() -> None:
         async def first_ones(*args: Any, **named: Any) -> RepairResult:
             brought.append(args)
             if len(brought) == 2:
-                repairs.pause.set_paused(True)
+                repairs.pause.set_cached_value(True)
             return await before(*args, **named)
 
         world.node(1).engine.data_path.repairer.repair = first_ones
         await at(world, 1, repairs.run_once())
         assert 0 < repairs.status.repaired < 12
-        repairs.pause.set_paused(False)
+        repairs.pause.set_cached_value(False)
         await world.repair()
         assert (await world.census()).is_healthy
 

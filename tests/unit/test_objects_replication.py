@@ -18,8 +18,8 @@ from node.config.options import RemoteTargetConfig, Secret
 from node.errors import LatestIsDeleteMarker, Unavailable, Undecided
 from node.model.listings import CompletedPart
 from node.model.notifications import RequestOrigin
-from node.model.objects import NewObject
-from node.model.replication import REPLICATION, ResyncScan, replication_status
+from node.model.objects import NewObjectMetadata
+from node.model.replication import REPLICATION, ResyncProgress, replication_status
 from node.protocol.record import Record
 from node.runtime.http_client import HttpResponse
 from node.s3.app import create_app
@@ -188,7 +188,7 @@ def test_multipart_replica_keeps_its_etag(known: bool) -> None:
         parts = [make_data(limits.MIN_PART_BYTES, 1), make_data(100, 2)]
 
         async def upload(objects: Any, deadline: float) -> Record:
-            new = NewObject(metadata={"a": "b"}, checksum_algorithm="CRC32C")
+            new = NewObjectMetadata(metadata={"a": "b"}, checksum_algorithm="CRC32C")
             begun = await objects.create_upload("here", "k", new, deadline=deadline)
             done = []
             for number, data in enumerate(parts, start=3):
@@ -316,7 +316,7 @@ def test_target_catches_up_after_outage() -> None:
     run(scenario)
 
 
-async def run_resync(world: ReplicatingCluster, name: str = "here") -> ResyncScan:
+async def run_resync(world: ReplicatingCluster, name: str = "here") -> ResyncProgress:
     for _ in range(6):
         for node in world.up():
             await world.spawn(node.process, node.engine.resync.run_once())
@@ -341,21 +341,23 @@ def test_resync_replicates_existing_versions() -> None:
             await put(world, "k", b"%d" % n)
         await world.remove("gone", of="here")
         await put(world, "expired")
-        await world.on(2, lambda o, d: o.expire("here", "expired", "", lambda *_: True, deadline=d))
+        await world.on(
+            2, lambda o, d: o.expire_version("here", "expired", "", lambda *_: True, deadline=d)
+        )
         await rules(world, to="there")
         await put(world, "k", b"new")
         await world.run_delivery()
         walk = await run_resync(world)
         assert walk.finished_s and not walk.lined_up
         assert len(await versions(world, "there")) == 1
-        await world.on(3, lambda o, d: o.resync("here", deadline=d))
+        await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
         walk = await run_resync(world)
         assert (walk.seen, walk.lined_up, walk.is_running) == (7, 5, False)
         there, here = await versions(world, "there"), await versions(world, "here")
         # The lifecycle rule's delete marker.
         assert [one for one in here if one not in there] == here[:1]
         asked = len(world.requests)
-        await world.on(3, lambda o, d: o.resync("here", deadline=d))
+        await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
         assert (await run_resync(world)).lined_up == 0 and len(world.requests) == asked
 
     run(scenario)
@@ -368,7 +370,7 @@ def test_unreadable_key_does_not_stop_resync(monkeypatch: pytest.MonkeyPatch) ->
         for key in "abc":
             await put(world, key)
         await rules(world, "there")
-        await world.on(3, lambda o, d: o.resync("here", deadline=d))
+        await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
         for node in world.up():
             read = node.objects.find_version
 
@@ -399,7 +401,7 @@ def test_null_version_is_replicated() -> None:
 
         await world.on(1, lambda o, d: o.configure_bucket("here", change, at_once=True, deadline=d))
         await put(world, "k", b"after")
-        await world.on(3, lambda o, d: o.resync("here", deadline=d))
+        await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
         await run_resync(world)
         here, there = await versions(world, "here"), await versions(world, "there")
         assert [(etag, time) for _, _, etag, time in there] == [(e, t) for _, _, e, t in here]
@@ -419,7 +421,7 @@ def test_third_party_target_never_gets_versions_out_of_order() -> None:
         world.fault = third_party_target
         await put(world, "k", b"new")
         await world.run_delivery()
-        await world.on(3, lambda o, d: o.resync("here", deadline=d))
+        await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
         await run_resync(world)
         assert await state(world, "k", old.version_id) == "FAILED"
         assert await state(world, "k") == "COMPLETED"
@@ -447,7 +449,7 @@ def test_a_holdfast_behind_a_proxy_gets_older_versions_as_well() -> None:
             return busy.pop() if "holdfast" in url and busy else None
 
         world.fault = proxy
-        await world.on(3, lambda o, d: o.resync("here", deadline=d))
+        await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
         await run_resync(world)
         await world.run_delivery()
         assert await state(world, "k", old.version_id) == "COMPLETED"
@@ -553,7 +555,7 @@ def test_a_resync_reaches_buckets_beyond_the_first_page(monkeypatch: pytest.Monk
         await bucket(world, "here")
         await put(world, "k")
         await rules(world, to="there")
-        await world.on(3, lambda o, d: o.resync("here", deadline=d))
+        await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
         assert (await run_resync(world)).finished_s
         assert await state(world, "k") == "COMPLETED"
 

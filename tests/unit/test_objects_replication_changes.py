@@ -49,7 +49,7 @@ async def protect(
         return replace(there, **protection)
 
     await world.on(
-        2, lambda o, d: o.update_protection("here", key, change, aspect=aspect, deadline=d)
+        2, lambda o, d: o.update_object_lock_state("here", key, change, aspect=aspect, deadline=d)
     )
 
 
@@ -58,7 +58,7 @@ async def there(
 ) -> tuple[Record, ObjectLockState]:
     async def read(objects: Any, deadline: float) -> tuple[Record, ObjectLockState]:
         record = await objects.head("there", key, version=version, deadline=deadline)
-        return record, await objects.get_protection("there", key, record, deadline=deadline)
+        return record, await objects.get_object_lock_state("there", key, record, deadline=deadline)
 
     return await world.on(3, read)
 
@@ -151,7 +151,7 @@ def test_change_before_completion_is_recorded_is_replicated(
             raise Unavailable("power is gone")
 
         with monkeypatch.context() as patched:
-            patched.setattr(world.node(1).objects, "update_sync_status", lost)
+            patched.setattr(world.node(1).objects, "update_replication_metadata", lost)
             await world.run_delivery()
         assert (await there(world, "k"))[0].tags == {"n": "0"}
         assert await state(world, "k") == "PENDING"

@@ -8,7 +8,7 @@ import pytest
 
 from node.errors import CodedError, NoSuchKey
 from node.limits import MIB
-from node.model.objects import NewObject
+from node.model.objects import NewObjectMetadata
 from node.protocol.record import Record, replace
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
@@ -39,7 +39,7 @@ def test_revise_changes_metadata_and_keeps_data() -> None:
             before = await world.on(
                 1,
                 lambda o, d, key=key, data=data: o.put(
-                    "bucket", key, BytesBody(data), NewObject(tags={"a": "0"}), deadline=d
+                    "bucket", key, BytesBody(data), NewObjectMetadata(tags={"a": "0"}), deadline=d
                 ),
             )
             after = await tag(world, key, "b", at=2)

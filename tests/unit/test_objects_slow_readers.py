@@ -51,7 +51,7 @@ class Downloads:
             opened = await objects.get("bucket", "key", deadline=deadline)
             moved = 0
             try:
-                await self.admission.reclassify(
+                await self.admission.change_traffic_class(
                     client, TrafficClass.DOWNLOAD, opened.min_memory_bytes, len(DATA)
                 )
                 async for chunk in opened.chunks(client):
@@ -150,7 +150,7 @@ def test_new_client_reclaims_read_ahead_memory() -> None:
         downloads = Downloads(world, 4 * MIB)  # enough for one client to read ahead
         first = asyncio.ensure_future(downloads.download(0.2, 1))
         await asyncio.sleep(1.0)
-        assert downloads.permits.free < 128 * 1024 * 8
+        assert downloads.permits.free_permits < 128 * 1024 * 8
         others = [asyncio.ensure_future(downloads.download(0.2, n)) for n in range(2, 12)]
         await asyncio.sleep(0.5)
         assert len(downloads.moved) == 11
@@ -197,12 +197,12 @@ def test_slow_download_keeps_its_version(change: str) -> None:
         active_reads = node.engine.data_path.sources.active_reads
         while not slow.done():  # as the job does
             await asyncio.sleep(SHARD_KEEP_INTERVAL_S)
-            if active_reads.needs_renewal():
+            if active_reads.needs_pin_renewal():
                 await world.spawn(
                     node.process, active_reads.renew_shard_pins(world.clock.monotonic() + 5.0)
                 )
         await slow
-        assert not active_reads.needs_renewal()
+        assert not active_reads.needs_pin_renewal()
         assert shard_files(world) == stored, "kept until the download ended"
         await asyncio.sleep(2 * DRIVE_UNLINK_AFTER_S)
         assert not shard_files(world), "unlinked after the last read"

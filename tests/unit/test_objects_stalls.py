@@ -213,7 +213,7 @@ def test_lock_server_order_changes_only_when_a_node_is_suspect() -> None:
         first = world.names[0]
         world.power_off(1)
         await asyncio.sleep(QUIET_AFTER_S + 0.1)
-        assert world.node(2).membership.is_quiet(first)
+        assert world.node(2).membership.has_no_recent_traffic(first)
         assert world.node(2).engine.lock_service.in_order_of_health()[0] == first
         await asyncio.sleep(SUSPECT_AFTER_S - QUIET_AFTER_S)
         assert world.node(2).engine.lock_service.in_order_of_health()[-1] == first

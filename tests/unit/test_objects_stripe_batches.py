@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from erasure.stripe import StripeLayout
-from node.drives.dispatcher import operation_name_from_tag
+from node.drives.dispatcher import peek_operation_name
 from node.errors import TargetFailed
 from node.limits import MIB
 from node.quorum.messages import ShardWriteHeader
@@ -26,7 +26,7 @@ def asked(monkeypatch):
     counts, answer = Counter(), MemoryDrive.answer
 
     def counted(drive, frame):
-        counts[operation_name_from_tag(frame[16:])] += 1
+        counts[peek_operation_name(frame[16:])] += 1
         return answer(drive, frame)
 
     monkeypatch.setattr(MemoryDrive, "answer", counted)

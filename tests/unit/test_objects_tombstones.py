@@ -20,7 +20,7 @@ async def collect(world: InProcessCluster, key: str, slots: range = range(16)) -
     node = world.node(1)
     states = await world.spawn(
         node.process,
-        node.engine.data_path.repairer.request_slots(
+        node.engine.data_path.repairer.run_one_op_per_slot(
             view, {slot: drive_ops.Read(name) for slot in range(16)}, world.clock.monotonic() + 5
         ),
     )
@@ -29,7 +29,7 @@ async def collect(world: InProcessCluster, key: str, slots: range = range(16)) -
     ask = {slot: drive_ops.CollectTombstones(name, epoch) for slot in slots}
     await world.spawn(
         node.process,
-        node.engine.data_path.repairer.request_slots(view, ask, world.clock.monotonic() + 5),
+        node.engine.data_path.repairer.run_one_op_per_slot(view, ask, world.clock.monotonic() + 5),
     )
 
 
@@ -50,7 +50,7 @@ async def raise_floor_above_missed_write(world: InProcessCluster, data: bytes) -
     for disk in world.disks[world.names[3]]:
         disk.refuse = lambda op: None
     for node in world.up():
-        node.engine.pause.set_paused(True)
+        node.engine.pause.set_cached_value(True)
     for number in range(5):
         await world.put("other", b"%d" % number)
     await world.delete("other")
@@ -105,9 +105,9 @@ def test_repair_rewrites_live_key_below_floor(size: int) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await raise_floor_above_missed_write(world, make_data(size))
-        assert (await world.census()).by_shards[14] == 1
+        assert (await world.census()).objects_by_shard_count[14] == 1
         for node in world.up():
-            node.engine.pause.set_paused(False)
+            node.engine.pause.set_cached_value(False)
         await world.repair()
         census = await world.census()
         assert not census.degraded_keys, census

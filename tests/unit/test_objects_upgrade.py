@@ -8,7 +8,7 @@ from node.cluster.pools import LEVEL
 from node.config.feature_levels import CHECKSUMS
 from node.errors import CodedError
 from node.model.checksums import ALGORITHMS
-from node.model.objects import NewObject
+from node.model.objects import NewObjectMetadata
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.checksums import checksum
 from tests.fakes.in_process_cluster import InProcessCluster
@@ -30,22 +30,24 @@ def test_new_checksums_are_stored_once_every_node_supports_them() -> None:
     """An older node would fail to copy such an object and to store a part of such an upload."""
 
     async def kept(world: InProcessCluster, algorithm: str) -> dict[str, str]:
-        new = NewObject()
+        new = NewObjectMetadata()
         record = await world.on(
             1, lambda o, d: o.put("bucket", "k", Summed(algorithm), new, deadline=d)
         )
         return record.checksums
 
     async def begin(world: InProcessCluster, algorithm: str) -> str:
-        new = NewObject(checksum_algorithm=algorithm, checksum_type="COMPOSITE")
+        new = NewObjectMetadata(checksum_algorithm=algorithm, checksum_type="COMPOSITE")
         upload = await world.on(1, lambda o, d: o.create_upload("bucket", "k", new, deadline=d))
         return upload.checksum_algorithm
 
     async def scenario() -> None:
         async with InProcessCluster() as world:
             await world.on(1, lambda o, d: o.create_bucket("bucket", "me", deadline=d))
-            world.node(3).membership.publish(LEVEL, CHECKSUMS - 1)
-            await world.until(lambda: not world.node(1).engine.cluster.supports_level(CHECKSUMS))
+            world.node(3).membership.set_heartbeat_value(LEVEL, CHECKSUMS - 1)
+            await world.until(
+                lambda: not world.node(1).engine.cluster.supports_feature_level(CHECKSUMS)
+            )
             for algorithm in NEW:
                 default = {"CRC64NVME": checksum("CRC64NVME", DATA)}
                 assert await kept(world, algorithm) == default
@@ -55,8 +57,10 @@ def test_new_checksums_are_stored_once_every_node_supports_them() -> None:
             assert await kept(world, "SHA1") == {"SHA1": checksum("SHA1", DATA)}
             assert await begin(world, "SHA1") == "SHA1"
 
-            world.node(3).membership.publish(LEVEL, CHECKSUMS)
-            await world.until(lambda: world.node(1).engine.cluster.supports_level(CHECKSUMS))
+            world.node(3).membership.set_heartbeat_value(LEVEL, CHECKSUMS)
+            await world.until(
+                lambda: world.node(1).engine.cluster.supports_feature_level(CHECKSUMS)
+            )
             for algorithm in NEW:
                 assert await kept(world, algorithm) == {algorithm: checksum(algorithm, DATA)}
                 assert await begin(world, algorithm) == algorithm

@@ -12,7 +12,7 @@ from node.errors import CodedError, QuorumLost
 from node.limits import DRIVE_STATE_CHECK_S, RECOUNT_EVERY_S
 from node.model.buckets import BucketUsage, Quota
 from node.model.listings import CompletedPart
-from node.model.objects import NewObject
+from node.model.objects import NewObjectMetadata
 from node.model.versions import ENABLED, VERSIONING
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
@@ -31,8 +31,8 @@ async def usage(world: InProcessCluster, bucket: str = "bucket", at: int = 1) ->
 async def listed(world: InProcessCluster, bucket: str) -> BucketUsage:
     """Computes the usage from a listing."""
     page = await world.on(1, lambda o, d: o.list_versions(bucket, deadline=d))
-    objects = [v.size for v in page.versions if v.is_latest and not v.is_marker]
-    older = [v.size for v in page.versions if not v.is_latest and not v.is_marker]
+    objects = [v.size for v in page.versions if v.is_latest and not v.is_delete_marker]
+    older = [v.size for v in page.versions if not v.is_latest and not v.is_delete_marker]
     return BucketUsage(
         objects=len(objects),
         size_bytes=sum(objects),
@@ -87,7 +87,7 @@ def test_usage_matches_listings(seed: int) -> None:
             for drive in node.drives:
                 assert not drive.catalog.usage.recount(_ALL)[0].corrected
         total = await world.spawn(
-            world.node(1).process, world.node(1).engine.usages.refresh_total(deadline=1e9)
+            world.node(1).process, world.node(1).engine.usages.refresh_cluster_total(deadline=1e9)
         )
         shown = [await listed(world, bucket) for bucket in ("plain", "kept")]
         assert total is not None
@@ -101,7 +101,7 @@ def test_an_upload_counts_once_it_is_completed() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload = await world.on(
-            1, lambda o, d: o.create_upload("bucket", "k", NewObject(), deadline=d)
+            1, lambda o, d: o.create_upload("bucket", "k", NewObjectMetadata(), deadline=d)
         )
         part = await world.on(
             1,
@@ -190,7 +190,9 @@ def test_a_write_beyond_the_quota_is_refused_before_its_body_is_read() -> None:
         await limited(world, Quota(size_bytes=1000))
         body = BytesBody(bytes(600))
         with pytest.raises(CodedError, match="1000 bytes and 600") as refused:
-            await world.on(1, lambda o, d: o.put("bucket", "b", body, NewObject(), deadline=d))
+            await world.on(
+                1, lambda o, d: o.put("bucket", "b", body, NewObjectMetadata(), deadline=d)
+            )
         assert refused.value.code == "QuotaExceeded"
         assert await body.readinto(memoryview(bytearray(600))) == 600  # the body is unread
         await world.put("b", bytes(400))  # reaches the quota exactly

@@ -18,7 +18,7 @@ from node.errors import (
 )
 from node.limits import MIB
 from node.model.listings import ListedVersion
-from node.model.objects import Conditions, NewObject
+from node.model.objects import Conditions, NewObjectMetadata
 from node.protocol import record as records
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
@@ -35,7 +35,7 @@ async def versioned(world: InProcessCluster, state: str = "Enabled", at: int = 1
 
 async def put(world: InProcessCluster, key: str, data: bytes, at: int = 1) -> str:
     record = await world.on(
-        at, lambda o, d: o.put("bucket", key, BytesBody(data), NewObject(), deadline=d)
+        at, lambda o, d: o.put("bucket", key, BytesBody(data), NewObjectMetadata(), deadline=d)
     )
     return record.version_id or "null"
 
@@ -115,7 +115,7 @@ def test_a_delete_hides_and_its_marker_can_be_deleted() -> None:
         assert await get(world, "k", one) == b"one"
         assert await world.keys() == []
         listed = await versions(world)
-        assert [(v.version_id, v.is_marker, v.is_latest) for v in listed] == [
+        assert [(v.version_id, v.is_delete_marker, v.is_latest) for v in listed] == [
             (marker, True, True),
             (one, False, False),
         ]
@@ -141,7 +141,7 @@ def test_suspended_versioning_has_one_null_version() -> None:
         assert [v.version_id for v in await versions(world)] == ["null", kept]
         assert await get(world, "k", "null") == b"null 2"
         assert await delete(world, "k") == "null"
-        assert [(v.version_id, v.is_marker) for v in await versions(world)] == [
+        assert [(v.version_id, v.is_delete_marker) for v in await versions(world)] == [
             ("null", True),
             (kept, False),
         ]
@@ -206,7 +206,12 @@ def test_concurrent_writers_lose_no_version() -> None:
             await world.on(
                 1,
                 lambda o, d: o.put(
-                    "bucket", "k", BytesBody(b""), NewObject(), conditions=only_new, deadline=d
+                    "bucket",
+                    "k",
+                    BytesBody(b""),
+                    NewObjectMetadata(),
+                    conditions=only_new,
+                    deadline=d,
                 ),
             )
 

@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl, urlsplit
 import httpx
 import pytest
 
-from node.config.options import BY_NAME, OpenIdLogin
+from node.config.options import BY_NAME, OpenIdProviderConfig
 from node.console.app import create_console
 from node.iam_api.local_client import LocalIamClient
 from node.identity.openid import IdTokenVerifier
@@ -134,7 +134,7 @@ def test_the_setting_names_issuer_client_and_roles() -> None:
     )
     assert json.dumps(list(found)) == '["work", "home"]'
     work, home = found.values()
-    assert isinstance(work, OpenIdLogin) and work.secret is not None
+    assert isinstance(work, OpenIdProviderConfig) and work.secret is not None
     assert (work.issuer, work.client, work.secret.value) == (
         "https://id.example.com/realm", "a@b", "s:/e@c",
     )  # fmt: skip

@@ -11,7 +11,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from iam import aliases, policies
-from iam.actions import KNOWN, new_policy_warnings, text_warnings
+from iam.actions import KNOWN, changed_policy_warnings, policy_text_warnings
 from iam.model import Directory
 from iam.policies import put_policy
 from node.iam_api.actions import ACTIONS
@@ -44,15 +44,15 @@ def policy(*actions: str) -> str:
     ],
 )
 def test_a_misspelt_action_names_the_nearest(action: str, meant: str) -> None:
-    (warning,) = text_warnings(policy("s3:PutObject", action))
+    (warning,) = policy_text_warnings(policy("s3:PutObject", action))
     assert warning == f"unknown action {action}: did you mean {meant}?"
 
 
 def test_known_actions_cause_no_warning() -> None:
     fine = ("*", "s3:*", "s3:Get*", "S3:GETOBJECT", "s3:?etObject", "ec2:RunInstances", "*:*")
-    assert text_warnings(policy(*fine)) == ()
-    assert text_warnings("no policy") == ()
-    assert text_warnings(policy("s3:Frobnicate")) == ("unknown action s3:Frobnicate",)
+    assert policy_text_warnings(policy(*fine)) == ()
+    assert policy_text_warnings("no policy") == ()
+    assert policy_text_warnings(policy("s3:Frobnicate")) == ("unknown action s3:Frobnicate",)
 
 
 def test_every_action_in_use_is_known() -> None:
@@ -70,8 +70,8 @@ def test_every_action_in_use_is_known() -> None:
 def test_only_new_policies_cause_warnings() -> None:
     before = put_policy(Directory(), "old", policy("s3:GetObjekt"))
     after = put_policy(before, "new", policy("s3:PutObjekt"))
-    assert new_policy_warnings(before, after).keys() == {"new"}
-    assert new_policy_warnings(after, after) == {}
+    assert changed_policy_warnings(before, after).keys() == {"new"}
+    assert changed_policy_warnings(after, after) == {}
 
 
 def test_identity_policy_warning_is_logged() -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
-from node.drives.format_file import FormatError, PoolState
+from node.drives.format_file import BootstrapState, FormatError
 from node.drives.startup_classification import check_settings_match_format
 from node.errors import ClientError, Unavailable
 from node.status import pools as pool_facts
@@ -53,19 +53,19 @@ async def test_a_pool_joins_and_gets_its_share_when_it_serves(world: PoolCluster
         moving.previous_set_for_key("b", f"k{n}") in (None, moving.sets[0]) for n in range(50)
     )
     assert moving.lock_servers == joined.lock_servers == world.node(1).cluster.first_pool.nodes
-    assert world.drives.format("node8:9002", 1).state is PoolState.FORMED
+    assert world.drives.format("node8:9002", 1).state is BootstrapState.FORMED
 
 
 async def test_rebalance_ends_once_and_only_for_its_revision(world: PoolCluster) -> None:
     await world.node(1).pools.add(None, deadline=SOON)
     with pytest.raises(ClientError, match="not at 1"):
-        await world.node(1).forming.finish_relocation(1)
+        await world.node(1).forming.finish_rebalance(1)
     await world.until("moving")
     with pytest.raises(ClientError, match="at revision 1"):
-        await world.node(1).forming.finish_relocation(0)
+        await world.node(1).forming.finish_rebalance(0)
     for number in (1, 1, 7):  # repeated, and on another node, with the same result
-        await world.node(number).forming.finish_relocation(1)
-    assert world.node(1).cluster.cluster_fields == world.node(7).cluster.cluster_fields
+        await world.node(number).forming.finish_rebalance(1)
+    assert world.node(1).cluster.cluster_wide_fields == world.node(7).cluster.cluster_wide_fields
     await world.until("")
     topology = world.node(4).topology
     assert (topology.former_weights, topology.revision) == (None, 2)
@@ -81,7 +81,7 @@ async def test_one_change_at_a_time(world: PoolCluster) -> None:
 async def _with_two_pools(world: PoolCluster) -> None:
     await world.node(1).pools.add(None, deadline=SOON)
     await world.until("moving")
-    await world.node(1).forming.finish_relocation(1)
+    await world.node(1).forming.finish_rebalance(1)
     await world.until("")
 
 
@@ -93,7 +93,7 @@ async def test_drained_pool_is_removed_and_set_numbers_stay(world: PoolCluster) 
     await world.until("moving")
     with pytest.raises(ClientError, match="one change"):
         await world.node(5).pools.remove(0, deadline=SOON)
-    await world.node(6).forming.finish_relocation(3)
+    await world.node(6).forming.finish_rebalance(3)
     await world.until("")
     with pytest.raises(ClientError, match="only pool"):
         await world.node(5).pools.drain(1, force=False, deadline=SOON)
@@ -173,7 +173,7 @@ async def test_power_off_during_pool_add_is_atomic(world: PoolCluster, writes: i
         assert world.node(1).cluster.revision == 0
         await world.node(4).pools.add(None, deadline=SOON)
     await world.until("moving")
-    assert len({node.cluster.cluster_fields for node in world.online()}) == 1
+    assert len({node.cluster.cluster_wide_fields for node in world.online()}) == 1
 
 
 async def test_offline_node_is_replaced_under_another_name(world: PoolCluster) -> None:
@@ -227,17 +227,19 @@ async def test_pool_status(world: PoolCluster) -> None:
     assert states() == [(1, "active", 1), (2, "joining", 0)]
     await world.until("moving")
     assert states() == [(1, "active", 0.5), (2, "joining", 0.5)]
-    await node.forming.finish_relocation(1)
+    await node.forming.finish_rebalance(1)
     await node.pools.drain(0, force=False, deadline=SOON)
     assert states() == [(1, "draining", 0), (2, "active", 1)]
-    await node.forming.finish_relocation(3)
+    await node.forming.finish_rebalance(3)
     assert states() == [(1, "empty", 0), (2, "active", 1)]
 
 
 async def test_single_node_publishes_that_its_lock_server_is_ready() -> None:
     published: dict[str, int] = {}
     membership: Any = SimpleNamespace(
-        on_change=lambda _: None, peer_states=lambda: (), publish=published.__setitem__
+        add_peer_status_listener=lambda _: None,
+        peer_states=lambda: (),
+        set_heartbeat_value=published.__setitem__,
     )
     peers: Any = None
     server = LockServer("node1:9002", ("node1:9002",), 1, LoopClock(), membership, peers)

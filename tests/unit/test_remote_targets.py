@@ -74,9 +74,9 @@ def test_only_a_valid_file_with_the_same_address_renews_credentials(tmp_path, mo
 
 def test_only_an_error_document_after_a_write_fails_a_status_of_200():
     there = answering(HttpResponse(200, {}, ERROR))
-    assert asyncio.run(there.request_or_raise("GET", "key")).body == ERROR
+    assert asyncio.run(there.send_or_raise("GET", "key")).body == ERROR
     with pytest.raises(TargetFailed, match="answered 200 InternalError"):
-        asyncio.run(there.request_or_raise("POST", "key", (("uploadId", "1"),)))
+        asyncio.run(there.send_or_raise("POST", "key", (("uploadId", "1"),)))
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ def test_only_an_error_document_after_a_write_fails_a_status_of_200():
 def test_an_error_is_reported_without_the_token_that_it_quotes(status, code, kind):
     body = f"<Error><Code>{code}</Code><Message>Bad: {TOKEN}</Message></Error>".encode()
     with pytest.raises(kind, match=f"answered {status} {code}") as error:
-        asyncio.run(answering(HttpResponse(status, {}, body)).request_or_raise("PUT", "key"))
+        asyncio.run(answering(HttpResponse(status, {}, body)).send_or_raise("PUT", "key"))
     assert "Bad:" in str(error.value) and TOKEN not in str(error.value)
 
 
@@ -102,9 +102,7 @@ def test_local_data_that_cannot_be_read_is_not_blamed_on_the_target():
 
     with pytest.raises(QuorumLost):
         asyncio.run(
-            answering(HttpResponse(200, {}, b"")).request_or_raise(
-                "PUT", "key", body=data(), size=2
-            )
+            answering(HttpResponse(200, {}, b"")).send_or_raise("PUT", "key", body=data(), size=2)
         )
 
 

@@ -28,10 +28,10 @@ class AdmissionRecorder:
         self.now: Counter[tuple[str, str]] = Counter()
         self.refusals: Counter[str] = Counter()
 
-    def adjust_admitted(self, traffic: str, state: str, delta: int) -> None:
+    def adjust_admission_gauge(self, traffic: str, state: str, delta: int) -> None:
         self.now[traffic, state] += delta
 
-    def count_rejected(self, traffic: str) -> None:
+    def count_admission_rejection(self, traffic: str) -> None:
         self.refusals[traffic] += 1
 
 
@@ -181,13 +181,13 @@ def test_read_can_move_to_the_download_class() -> None:
     async def scenario() -> None:
         port = Port()
         client = await port.admission.admit(TrafficClass.READ, limits.REQUEST_BYTES, 0)
-        await port.admission.reclassify(client, TrafficClass.DOWNLOAD, MIB, MIB)
+        await port.admission.change_traffic_class(client, TrafficClass.DOWNLOAD, MIB, MIB)
         assert port.seen.now == {("read", "running"): 0, ("download", "running"): 1}
         port.begin(2000, TrafficClass.DOWNLOAD, holds_s=3600.0)
         await asyncio.sleep(1.0)
         other = await port.admission.admit(TrafficClass.READ, limits.REQUEST_BYTES, 0)
         with pytest.raises(Shed):
-            await port.admission.reclassify(other, TrafficClass.DOWNLOAD, MIB, MIB)
+            await port.admission.change_traffic_class(other, TrafficClass.DOWNLOAD, MIB, MIB)
         assert port.seen.now["read", "running"] == 1, "a rejected move keeps its permit"
         port.admission.release(other)
         port.admission.release(client)
@@ -243,7 +243,7 @@ def test_permit_released_during_cancellation_is_not_lost() -> None:
         bulkhead.release()
         with pytest.raises(asyncio.CancelledError):
             await late
-        assert bulkhead.try_acquire() and bulkhead.waiting == 0
+        assert bulkhead.try_acquire() and bulkhead.waiter_count == 0
 
     run_virtual(scenario())
 
@@ -256,7 +256,7 @@ def test_request_waiting_for_lent_memory_is_not_rejected() -> None:
         room = int(REQUEST_BYTES * S3_LANES["download"].share)
         client = await port.admission.admit(TrafficClass.DOWNLOAD, MIB, 1 << 30)
         loop = asyncio.get_running_loop()
-        assert client.borrow(room - 3 * MIB, lambda: loop.call_later(0.5, client.release_above, 0))
+        assert client.borrow(room - 3 * MIB, lambda: loop.call_later(0.5, client.shrink_loan_to, 0))
         waited = await asyncio.gather(*port.begin(8, TrafficClass.DOWNLOAD, cost=ROW_BYTES))
         assert max(waited) == pytest.approx(0.5)
         assert not client.borrow(MIB, lambda: None), "nothing is lent right after it was needed"

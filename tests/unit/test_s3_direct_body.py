@@ -34,7 +34,7 @@ class RowStore(LocalStore):
                 row = view[start : start + ROW]
                 await body.readinto(row)
                 body.update_digests(row)
-        await body.finish()
+        await body.finish_and_verify()
         return await self.real.put(bucket, key, BytesBody(bytes(data)), *more, **options)
 
 

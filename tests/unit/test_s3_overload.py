@@ -83,7 +83,9 @@ def test_requests_beyond_the_queue_limit_are_shed(
         held.until(2)
         waits = pool.submit(wire.ask, "HEAD", "/bucket/k")
         queues = world.app.pipeline.admission.queues.values()
-        wait_for("a queued request", lambda: sum(q.permits.waiting for q in queues) == 1, 10, 0.01)
+        wait_for(
+            "a queued request", lambda: sum(q.permits.waiter_count for q in queues) == 1, 10, 0.01
+        )
         answer = wire.ask("GET", "/bucket/k")
         assert (answer.status, answer.code) == (503, "SlowDown")
         assert answer.headers["retry-after"] == "1"

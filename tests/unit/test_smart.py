@@ -40,7 +40,7 @@ def smartctl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 )
 def test_smart_status_is_parsed(smartctl: Path, answer: str, fails: bool | None) -> None:
     smartctl.write_text(answer)
-    assert asyncio.run(smart_health.predicts_failure("/data/disk1")) is fails
+    assert asyncio.run(smart_health.smart_predicts_failure("/data/disk1")) is fails
 
 
 async def test_without_smartctl_nothing_is_known(
@@ -48,7 +48,7 @@ async def test_without_smartctl_nothing_is_known(
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(smart_health, "find_block_device", lambda _path: "/dev/sdx")
-    assert await smart_health.predicts_failure("/data/disk1") is None
+    assert await smart_health.smart_predicts_failure("/data/disk1") is None
 
 
 def test_partition_resolves_to_its_disk(tmp_path: Path) -> None:
@@ -68,6 +68,6 @@ def test_smart_warning_is_reported_and_can_be_cleared() -> None:
     group.set_out_of_service("d", False)
     group.set_smart_warning("d", True)
     assert group.list_warnings() == ["d is likely to fail soon: SMART predicts a failure"]
-    assert group.get_member("d").score == 0.0
+    assert group.get_or_create_stats("d").score == 0.0
     group.set_smart_warning("d", False)
-    assert group.list_warnings() == [] and group.get_member("d").score == 1.0
+    assert group.list_warnings() == [] and group.get_or_create_stats("d").score == 1.0

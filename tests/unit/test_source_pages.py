@@ -18,7 +18,7 @@ class Scripted:
     def __init__(self, *responses: str) -> None:
         self.responses, self.queries = list(responses), []
 
-    async def request_or_raise(
+    async def send_or_raise(
         self, method: str, key: str, query: Any, *_: Any, **__: Any
     ) -> HttpResponse:
         self.queries.append(dict(query))

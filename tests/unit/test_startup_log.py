@@ -10,12 +10,12 @@ from structlog.testing import capture_logs
 
 from node.app.storage_node import Node
 from node.cluster.membership import PeerStatus
-from node.drives.dispatcher import DriveState, LocalDrive
+from node.drives.dispatcher import DriveState, LocalDriveStatus
 from node.observe.log import get_logger
 
 
-def drive(state: DriveState) -> LocalDrive:
-    return LocalDrive(
+def drive(state: DriveState) -> LocalDriveStatus:
+    return LocalDriveStatus(
         index=0, path="/d", label="0-0", drive_id=b"", state=state, detail="", usage=None, checked_at=0.0
     )  # fmt: skip
 
@@ -29,15 +29,15 @@ def node(**parts: Any) -> Node:
 
 def test_unformatted_drives_are_not_logged_before_bootstrap() -> None:
     with capture_logs() as logs:
-        Node.on_drive_state(node(engine=None), drive(DriveState.UNFORMATTED))
+        Node.on_drive_state_change(node(engine=None), drive(DriveState.UNFORMATTED))
         assert not logs
-        Node.on_drive_state(node(engine=object()), drive(DriveState.UNFORMATTED))
-        Node.on_drive_state(node(engine=None), drive(DriveState.CORRUPT))
+        Node.on_drive_state_change(node(engine=object()), drive(DriveState.UNFORMATTED))
+        Node.on_drive_state_change(node(engine=None), drive(DriveState.CORRUPT))
     assert [line["now"] for line in logs] == ["unformatted", "corrupt"]
 
 
 @pytest.mark.parametrize(("new", "level"), [(PeerStatus.UP, "info"), (PeerStatus.DEAD, "warning")])
 def test_peer_coming_online_is_not_a_warning(new: PeerStatus, level: str) -> None:
     with capture_logs() as logs:
-        Node.on_peer_status(node(), "n2:9002", PeerStatus.UNKNOWN, new)
+        Node.on_peer_status_change(node(), "n2:9002", PeerStatus.UNKNOWN, new)
     assert [line["log_level"] for line in logs] == [level]

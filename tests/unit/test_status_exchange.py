@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.drives.dispatcher import DriveState, LocalDrive
+from node.drives.dispatcher import DriveState, LocalDriveStatus
 from node.limits import STATUS_REPORT_IDLE_INTERVAL_S, STATUS_REPORT_INTERVAL_S
 from node.status.reports import NodeReport, StatusExchange
 
@@ -62,9 +62,9 @@ async def test_idle_cluster_is_polled_rarely(node: Node) -> None:
 async def test_viewing_the_status_increases_the_poll_rate(node: Node) -> None:
     facts = StatusExchange(node)  # type: ignore[arg-type]
     await rounds(facts, node, 20)
-    facts.mark_viewed()
+    facts.record_status_viewed()
     assert await rounds(facts, node, STATUS_REPORT_IDLE_INTERVAL_S - STATUS_REPORT_INTERVAL_S) == 4
-    facts.mark_viewed()
+    facts.record_status_viewed()
     assert await rounds(facts, node, STATUS_REPORT_IDLE_INTERVAL_S - STATUS_REPORT_INTERVAL_S) == 4
 
 
@@ -92,7 +92,7 @@ async def test_online_peer_without_a_report_is_polled_immediately(node: Node) ->
 def test_empty_drive_is_reported_unformatted_only_if_bootstrap_skipped_it(
     node: Node, left_out: bool, state: str
 ) -> None:
-    drive = LocalDrive(
+    drive = LocalDriveStatus(
         index=1,
         path="/b",
         label="0-1",

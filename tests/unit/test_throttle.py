@@ -8,7 +8,7 @@ import random
 
 import pytest
 
-from node.buckets.throttle import ClientLoad, Throttle
+from node.buckets.throttle import BackgroundThrottle, ClientLoad
 from node.limits import MAX_THROTTLE_DELAY_S, THROTTLE_DELAY_FACTOR
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
@@ -33,9 +33,9 @@ class Work:
 def test_work_runs_concurrently_without_delay_when_idle() -> None:
     async def scenario() -> None:
         clock, work = LoopClock(), Work()
-        throttle = Throttle(clock, lambda: 0)
+        throttle = BackgroundThrottle(clock, lambda: 0)
         began = clock.monotonic()
-        done = await throttle.run_each(range(20), work, concurrency=4, until=began + 60)
+        done = await throttle.run_throttled(range(20), work, concurrency=4, until=began + 60)
         assert sorted(done) == list(range(20)) and work.most == 4
         assert clock.monotonic() - began < 20 / 4 * 0.1 + 0.01
 
@@ -45,9 +45,9 @@ def test_work_runs_concurrently_without_delay_when_idle() -> None:
 def test_work_runs_serially_with_delays_under_client_load() -> None:
     async def scenario() -> None:
         clock, work = LoopClock(), Work()
-        throttle = Throttle(clock, lambda: 1)
+        throttle = BackgroundThrottle(clock, lambda: 1)
         began = clock.monotonic()
-        done = await throttle.run_each(range(10), work, concurrency=4, until=began + 60)
+        done = await throttle.run_throttled(range(10), work, concurrency=4, until=began + 60)
         took = clock.monotonic() - began
         assert done == list(range(10)) and work.most == 1
         assert took >= 10 * 0.1 * (1 + THROTTLE_DELAY_FACTOR) - 0.01
@@ -59,7 +59,7 @@ def test_delay_is_capped() -> None:
     async def scenario() -> None:
         clock = LoopClock()
         began = clock.monotonic()
-        await Throttle(clock, lambda: 7).sleep_after_work(1000.0)
+        await BackgroundThrottle(clock, lambda: 7).sleep_after_work(1000.0)
         assert clock.monotonic() - began <= MAX_THROTTLE_DELAY_S + 0.01
 
     run_virtual(scenario())
@@ -69,7 +69,7 @@ def test_work_beyond_the_deadline_is_left_for_the_next_run() -> None:
     async def scenario() -> None:
         clock, work = LoopClock(), Work(took_s=1.0)
         until = clock.monotonic() + 2.5
-        done = await Throttle(clock, lambda: 0).run_each(
+        done = await BackgroundThrottle(clock, lambda: 0).run_throttled(
             range(100), work, concurrency=2, until=until
         )
         assert work.order == [0, 1, 2, 3, 4, 5] and sorted(done) == work.order
@@ -87,7 +87,7 @@ def test_failing_item_cancels_the_others() -> None:
             return await work(item)
 
         with pytest.raises(ValueError, match="2"):
-            await Throttle(LoopClock(), lambda: 0).run_each(
+            await BackgroundThrottle(LoopClock(), lambda: 0).run_throttled(
                 range(100), fails_at_two, concurrency=3, until=math.inf
             )
         await asyncio.sleep(1)
@@ -101,7 +101,7 @@ def paced(slowed: float, minutes: float = 2.0) -> tuple[float, int]:
 
     async def scenario() -> tuple[float, int]:
         clock, rng, work = LoopClock(), random.Random(7), Work(took_s=0.03)
-        throttle = Throttle(clock, lambda: 1)
+        throttle = BackgroundThrottle(clock, lambda: 1)
         until = clock.monotonic() + minutes * 60
 
         async def client() -> None:
@@ -111,7 +111,7 @@ def paced(slowed: float, minutes: float = 2.0) -> tuple[float, int]:
                 throttle.client_impact.record_request(took_s)
 
         clients = asyncio.gather(*(client() for _ in range(4)))
-        done = await throttle.run_each(range(1_000_000), work, concurrency=4, until=until)
+        done = await throttle.run_throttled(range(1_000_000), work, concurrency=4, until=until)
         await clients
         return throttle.delay_factor, len(done)
 
@@ -128,11 +128,11 @@ def test_delay_adapts_to_client_latency() -> None:
 def test_requests_that_end_between_two_samples_are_counted() -> None:
     begun, running, others = 0, 0, [0]
     clients = ClientLoad(lambda: (running, begun), lambda: others)
-    assert clients.peak_request_count() == 0
+    assert clients.busiest_node_request_count() == 0
     begun = 5
-    assert clients.sample() == 5 and clients.peak_request_count() == 5
-    assert clients.sample() == 0 and clients.peak_request_count() == 0
+    assert clients.sample_request_count() == 5 and clients.busiest_node_request_count() == 5
+    assert clients.sample_request_count() == 0 and clients.busiest_node_request_count() == 0
     others = [0, 3]
-    assert clients.peak_request_count() == 3
+    assert clients.busiest_node_request_count() == 3
     running = 9
-    assert clients.peak_request_count() == 9
+    assert clients.busiest_node_request_count() == 9

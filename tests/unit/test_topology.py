@@ -7,14 +7,14 @@ import asyncio
 import msgspec
 import pytest
 
-from node.cluster.bootstrap_rpc import ClusterHandshake, RpcFormatAccess, WriteFormatRequest
+from node.cluster.bootstrap_rpc import ClusterHandshake, RpcFormatFileClient, WriteFormatRequest
 from node.cluster.topology import (
     build_fingerprint,
     build_topology,
-    fingerprint_mismatches,
+    describe_fingerprint_mismatches,
     topology_hash,
 )
-from node.drives.format_file import DriveFormat, PoolState, decode_format, encode_format
+from node.drives.format_file import BootstrapState, DriveFormat, decode_format, encode_format
 from node.errors import ClientError, DriveFailed, HoldfastError, TargetFailed
 from node.protocol import drive_ops
 from node.rpc.methods import RpcMethod
@@ -69,7 +69,7 @@ async def test_equal_fingerprints_have_no_difference() -> None:
     cluster = await BootstrapCluster().form()
     replaced = cluster.replace_drive("node1:9002", 0, "ab" * 16)
     assert (
-        fingerprint_mismatches(
+        describe_fingerprint_mismatches(
             build_fingerprint(cluster, "node1:9002"), build_fingerprint(replaced, "node2:9002")
         )
         == []
@@ -93,7 +93,7 @@ async def test_each_difference_is_named(change: dict[str, object], message: str)
     cluster = await BootstrapCluster().form()
     mine = build_fingerprint(cluster, "node1:9002")
     theirs = msgspec.structs.replace(build_fingerprint(cluster, "node2:9002"), **change)
-    (difference,) = fingerprint_mismatches(mine, theirs)
+    (difference,) = describe_fingerprint_mismatches(mine, theirs)
     assert message in difference
 
 
@@ -112,7 +112,7 @@ class OneGate:
     def __init__(self, world: BootstrapCluster, node: str) -> None:
         self.world, self.node = world, node
 
-    async def request_by_index(
+    async def request_by_drive_index(
         self, index: int, op: drive_ops.FormatRead | drive_ops.FormatWrite, *, deadline: float
     ) -> drive_ops.Reply:
         if isinstance(op, drive_ops.FormatWrite):
@@ -129,7 +129,7 @@ class Mesh:
         self.handshakes: dict[str, ClusterHandshake] = {}
         self.bootstraps = {}
         for name in world.nodes:
-            access = RpcFormatAccess(name, OneGate(world, name), _Calls(self, name))
+            access = RpcFormatFileClient(name, OneGate(world, name), _Calls(self, name))
             bootstrap, _, _ = world.node(name, access)
             self.bootstraps[name] = bootstrap
             self.handshakes[name] = ClusterHandshake(name, OneGate(world, name), bootstrap)
@@ -151,7 +151,7 @@ async def test_cluster_bootstraps_through_the_rpc_handlers() -> None:
     mesh = Mesh(BootstrapCluster())
     clusters = await asyncio.gather(*(bootstrap.run() for bootstrap in mesh.bootstraps.values()))
     assert len({cluster.cluster_id for cluster in clusters}) == 1
-    assert all(decode_format(d).state is PoolState.FORMED for d in mesh.world.content.values())
+    assert all(decode_format(d).state is BootstrapState.FORMED for d in mesh.world.content.values())
 
 
 async def test_handshake_propagates_replaced_drives() -> None:
@@ -159,7 +159,7 @@ async def test_handshake_propagates_replaced_drives() -> None:
     await asyncio.gather(*(bootstrap.run() for bootstrap in mesh.bootstraps.values()))
     mesh.world.content["node2:9002", 0] = b""
     await mesh.bootstraps["node2:9002"].recheck_drives()
-    await mesh.bootstraps["node2:9002"].accept_drive(0)
+    await mesh.bootstraps["node2:9002"].accept_empty_drive(0)
     calls = _Calls(mesh, "node1:9002")
     found = await mesh.handshakes["node1:9002"].exchange_handshakes(
         "node2:9002", calls, deadline=1e9
@@ -167,7 +167,7 @@ async def test_handshake_propagates_replaced_drives() -> None:
     assert found == ()
     learnt = mesh.bootstraps["node1:9002"].cluster
     assert learnt is not None
-    assert learnt.generation_at("node2:9002", 0) == 1
+    assert learnt.replacement_count_at("node2:9002", 0) == 1
 
 
 async def test_handshake_with_another_cluster_is_reported_on_both_sides() -> None:
@@ -185,15 +185,15 @@ async def test_handshake_with_another_cluster_is_reported_on_both_sides() -> Non
         "node2:9002", calls, deadline=1e9
     )
     assert "node2:9002 belongs to cluster" in found[0]
-    assert mesh.handshakes["node1:9002"].peer_mismatches() == {"node2:9002": found}
+    assert mesh.handshakes["node1:9002"].incompatible_peers() == {"node2:9002": found}
     assert (
         "node1:9002 belongs to cluster"
-        in mesh.handshakes["node2:9002"].peer_mismatches()["node1:9002"][0]
+        in mesh.handshakes["node2:9002"].incompatible_peers()["node1:9002"][0]
     )
 
 
 async def _write(mesh: Mesh, drive: int, value: DriveFormat) -> None:
-    access = RpcFormatAccess(
+    access = RpcFormatFileClient(
         "node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
     )
     await access.write("node2:9002", drive, encode_format(value), deadline=1e9)
@@ -208,17 +208,17 @@ async def test_harmful_format_writes_from_a_peer_are_refused() -> None:
     assert cluster is not None
     before = dict(mesh.world.content)
     with pytest.raises(DriveFailed, match="belongs to cluster"):
-        await _write(mesh, 0, alien.for_drive("node2:9002", 0))
+        await _write(mesh, 0, alien.copy_for_drive("node2:9002", 0))
     with pytest.raises(DriveFailed, match="for drive 2 of node2"):
-        await _write(mesh, 0, cluster.for_drive("node2:9002", 1))
+        await _write(mesh, 0, cluster.copy_for_drive("node2:9002", 1))
     replaced = cluster.replace_drive("node2:9002", 0, "ab" * 16)
     with pytest.raises(DriveFailed, match="different id"):
-        await _write(mesh, 0, replaced.for_drive("node2:9002", 0))
+        await _write(mesh, 0, replaced.copy_for_drive("node2:9002", 0))
     assert mesh.world.content == before
     mesh.world.content["node2:9002", 0] = b""
     await mesh.bootstraps["node2:9002"].recheck_drives()
     with pytest.raises(DriveFailed, match="already formed"):
-        await _write(mesh, 0, cluster.for_drive("node2:9002", 0))
+        await _write(mesh, 0, cluster.copy_for_drive("node2:9002", 0))
     assert mesh.world.content["node2:9002", 0] == b""
 
 
@@ -232,7 +232,7 @@ async def test_invalid_requests_are_refused() -> None:
         await handshake.handle_request("node1:9002", payload, deadline=1e9)
     )
     assert isinstance(reply, drive_ops.Failed)
-    access = RpcFormatAccess(
+    access = RpcFormatFileClient(
         "node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
     )
     with pytest.raises(DriveFailed, match="fewer drives"):
@@ -242,7 +242,7 @@ async def test_invalid_requests_are_refused() -> None:
 async def test_drive_faults_are_preserved_over_rpc() -> None:
     mesh = Mesh(BootstrapCluster())
     mesh.world.broken["node2:9002", 1] = DriveFailed("foreign", "found photos")
-    access = RpcFormatAccess(
+    access = RpcFormatFileClient(
         "node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
     )
     with pytest.raises(DriveFailed) as caught:

@@ -10,7 +10,7 @@ import pytest
 
 from node.errors import NoSuchUpload, QuorumLost, Unavailable
 from node.model.listings import CompletedPart
-from node.model.objects import NewObject
+from node.model.objects import NewObjectMetadata
 from node.objects.upload_records import UploadRecords
 from node.quorum.lookup import QuorumLookup
 from node.shards.upload_bodies import BytesBody
@@ -28,7 +28,9 @@ DATA = make_data(40_000, 7)
 
 async def begin(world: InProcessCluster, key: str, bucket: str = "bucket") -> tuple[str, str]:
     """Starts an upload with one part. Returns the upload id and the part's ETag."""
-    info = await world.on(1, lambda o, d: o.create_upload(bucket, key, NewObject(), deadline=d))
+    info = await world.on(
+        1, lambda o, d: o.create_upload(bucket, key, NewObjectMetadata(), deadline=d)
+    )
     part = await world.on(
         3,
         lambda o, d: o.upload_part(bucket, key, info.upload_id, 1, BytesBody(DATA), deadline=d),
@@ -69,7 +71,7 @@ def test_completed_upload_is_swept_after_power_off(
         await world.bucket()
         upload, etag = await begin(world, "k")
         with monkeypatch.context() as patched:
-            patched.setattr(UploadRecords, "delete_upload", _die)
+            patched.setattr(UploadRecords, "delete_upload_deferring_parts", _die)
             await complete(world, "k", upload, etag, at=2)
         world.power_off(2)
         assert await uploads(world) == ["k"], "what the power-off left"
@@ -157,7 +159,7 @@ async def leftovers(world: InProcessCluster, monkeypatch: pytest.MonkeyPatch, *k
     """Completes uploads without their cleanup."""
     begun = [(key, *await begin(world, key)) for key in keys]
     with monkeypatch.context() as patched:
-        patched.setattr(UploadRecords, "delete_upload", _die)
+        patched.setattr(UploadRecords, "delete_upload_deferring_parts", _die)
         for key, upload, etag in begun:
             await complete(world, key, upload, etag, at=1)
 
@@ -166,14 +168,14 @@ def test_unreadable_key_blocks_no_other_upload(monkeypatch: pytest.MonkeyPatch) 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await leftovers(world, monkeypatch, "a", "b", "c")
-        locate = QuorumLookup.find_in_either_set
+        locate = QuorumLookup.find_in_current_or_previous_set
 
         async def asked(self: QuorumLookup, view: Any, key: bytes, *rest: Any, **how: Any) -> Any:
             if key == b"bucket\0a":
                 raise QuorumLost("its outcome is unknown")
             return await locate(self, view, key, *rest, **how)
 
-        monkeypatch.setattr(QuorumLookup, "find_in_either_set", asked)
+        monkeypatch.setattr(QuorumLookup, "find_in_current_or_previous_set", asked)
         with pytest.raises(QuorumLost):
             await sweep(world)
         assert await uploads(world) == ["a"]
@@ -185,14 +187,14 @@ def test_sweep_resumes_across_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await leftovers(world, monkeypatch, *"abcdefgh")
-        locate = QuorumLookup.find_in_either_set
+        locate = QuorumLookup.find_in_current_or_previous_set
 
         async def slowly(self: QuorumLookup, view: Any, key: bytes, *rest: Any, **how: Any) -> Any:
             if key.startswith(b"bucket\0"):
                 await asyncio.sleep(1)
             return await locate(self, view, key, *rest, **how)
 
-        monkeypatch.setattr(QuorumLookup, "find_in_either_set", slowly)
+        monkeypatch.setattr(QuorumLookup, "find_in_current_or_previous_set", slowly)
         node = world.node(1)
         for _ in range(4):
             with contextlib.suppress(Unavailable):

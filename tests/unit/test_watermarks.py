@@ -101,7 +101,7 @@ class Nodes:
             )
 
         gate: Any = SimpleNamespace(
-            local_drives=local_drives, request=ask, check_now=lambda _: None
+            local_drives=local_drives, request_decoded_reply=ask, check_health_now=lambda _: None
         )
         members: Any = SimpleNamespace(
             online_peers=lambda: tuple(
@@ -135,7 +135,7 @@ class Nodes:
             raise ClientError("unknown request")
         assert asked.marks is not None
         exchange = msgspec.msgpack.decode(payload, type=WatermarkMessage)
-        return msgspec.msgpack.encode(asked.marks.handle_watermarks(asking.name, exchange))
+        return msgspec.msgpack.encode(asked.marks.handle_peer_watermarks(asking.name, exchange))
 
     def power_off(self, *names: str) -> None:
         for name in names:

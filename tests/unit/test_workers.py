@@ -12,7 +12,7 @@ import pytest
 from node.app.workers import messages
 from node.app.workers.fork_server import ForkServer
 from node.app.workers.ipc_channel import Response, SocketChannel
-from node.app.workers.lock_owners import first_lock_owner_id, process_for_lock_owner
+from node.app.workers.lock_owners import first_lock_owner_id, process_number_of_lock_owner
 from node.app.workers.messages import MessageType
 from node.app.workers.request_relay import RequestRelay, handle_relayed_request
 from node.app.workers.shared_epoch_cache import SharedEpochCache
@@ -84,7 +84,7 @@ def test_workers_are_forked_and_exit_with_the_fork_server() -> None:
     reader, writer = os.pipe()
     hold, _held = os.pipe()
     for name in (b"one", b"two"):
-        fork_server.spawn(name, [writer, hold])
+        fork_server.fork_worker(name, [writer, hold])
         assert os.read(reader, 100) == name + b" 1"
     os.close(writer)
     fork_server.close()
@@ -100,7 +100,7 @@ def test_worker_counters_are_summed_and_survive_worker_exit() -> None:
         for _ in range(n):
             each.requests.record_request("PutObject", 200, 0.02)
             each.requests.adjust_in_flight("PutObject", 1)
-            each.drives.record_check(0.1)
+            each.drives.record_state_check(0.1)
     for _ in range(2):  # the second report is empty
         for reporter, merger in pairs:
             merger.merge_report(reporter.build_report())
@@ -160,12 +160,12 @@ async def test_relay_preserves_request_and_response() -> None:
 
 def test_written_epochs_are_forwarded_once() -> None:
     own, worker = SharedEpochCache(forward_observed=True), SharedEpochCache(forward_observed=False)
-    worker.record_write(0, b"k", b"e" * 24, is_object=True)
-    worker.observe_commit(0, b"other", b"e" * 24, is_object=True)
-    written = messages.decode_written(messages.encode(worker.pop_unsent()))
-    assert written == ((0, b"k", b"e" * 24, True),) and worker.pop_unsent() == ()
-    own.observe_commit(0, b"k", b"e" * 24, is_object=True)
-    assert own.pop_unsent() == written
+    worker.record_own_write(0, b"k", b"e" * 24, is_object=True)
+    worker.record_commit_notification(0, b"other", b"e" * 24, is_object=True)
+    written = messages.decode_written(messages.encode(worker.pop_epoch_updates()))
+    assert written == ((0, b"k", b"e" * 24, True),) and worker.pop_epoch_updates() == ()
+    own.record_commit_notification(0, b"k", b"e" * 24, is_object=True)
+    assert own.pop_epoch_updates() == written
 
 
 def test_lock_owner_ids_identify_their_process() -> None:
@@ -175,7 +175,7 @@ def test_lock_owner_ids_identify_their_process() -> None:
             first_lock_owner_id(number) + 1,
             service + first_lock_owner_id(number) + 12345,
         ):
-            assert process_for_lock_owner(attempt) == number
+            assert process_number_of_lock_owner(attempt) == number
 
 
 # ---- worker count ----------------------------------------------------------------------------------
@@ -187,8 +187,8 @@ def test_default_worker_count_is_limited_by_cores_and_memory(
     monkeypatch: pytest.MonkeyPatch, cores: int, memory_mib: int, expected: int
 ) -> None:
     monkeypatch.setattr(cgroup_limits, "available_cores", lambda: cores)
-    count = workers.default_workers(memory_mib * MIB)
-    assert count == expected and not workers.memory_limit_error(count, memory_mib * MIB)
+    count = workers.default_worker_count(memory_mib * MIB)
+    assert count == expected and not workers.describe_insufficient_memory(count, memory_mib * MIB)
 
 
 @pytest.mark.parametrize(
@@ -261,9 +261,9 @@ def test_cgroup_limits_are_detected(monkeypatch, tmp_path, groups, files) -> Non
 def test_the_memory_of_a_node_is_divided_among_its_workers(count: int) -> None:
     limit = MIN_MEMORY_BYTES + count * 128 * MIB
     assert (
-        workers.memory_limit_error(count, limit)
+        workers.describe_insufficient_memory(count, limit)
         == ""
-        != workers.memory_limit_error(count + 1, limit)
+        != workers.describe_insufficient_memory(count + 1, limit)
     )
     plan = split_memory_limit(limit, count)
     whole = (count + 1) * plan.arena_bytes + count * (plan.request_bytes + WORKER_BYTES)

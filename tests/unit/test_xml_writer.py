@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from node.xml_writer import (
     EMPTY,
     element,
+    elements,
     encode_document,
-    fields,
     render_rows,
     replace_illegal_characters,
 )
@@ -21,7 +21,7 @@ from node.xml_writer import (
 @given(st.text().map(replace_illegal_characters))
 @example('</a><b c="d">&amp;%s\r\n')
 def test_text_never_becomes_markup(text: str) -> None:
-    content = (element("a", text), fields(a=text), render_rows("<a>%s</a>", [text]))
+    content = (element("a", text), elements(a=text), render_rows("<a>%s</a>", [text]))
     root = ElementTree.fromstring(element("root", *content, attributes={"b": text}).encode())
     assert root.attrib == {"b": text}
     assert [(child.tag, child.text or "", len(child)) for child in root] == [("a", text, 0)] * 3
@@ -38,13 +38,13 @@ def test_rows_escape_like_elements(texts: list[str]) -> None:
 
 @given(st.text())
 def test_a_document_equals_its_root_element(text: str) -> None:
-    content = (text, fields(a=text), [fields(b=1)], None)
+    content = (text, elements(a=text), [elements(b=1)], None)
     root = element("root", *content, attributes={"xmlns": text})
     assert encode_document("root", text, content) == root.encode()
 
 
 def test_fields_keep_their_order_and_omit_only_none() -> None:
-    found = fields(Z=0, Y=False, X=None, W="", V=[fields(U=True)], T=EMPTY)
+    found = elements(Z=0, Y=False, X=None, W="", V=[elements(U=True)], T=EMPTY)
     assert found.markup == "<Z>0</Z><Y>false</Y><W></W><V><U>true</U></V><T></T>"
 
 

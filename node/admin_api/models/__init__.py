@@ -11,7 +11,7 @@ from node.admin_api.models.buckets import (
     ListedObject,
     NewBucket,
     ObjectListing,
-    ObjectRewrite,
+    RewriteObjectRequest,
     UploadResult,
 )
 from node.admin_api.models.cluster import (
@@ -54,7 +54,6 @@ from node.admin_api.models.identities import (
     Accounts,
     ConsoleSession,
     CreatedAccount,
-    EnableRequest,
     Group,
     Groups,
     ImportResult,
@@ -73,6 +72,7 @@ from node.admin_api.models.identities import (
     PolicyWarnings,
     Role,
     Roles,
+    SetEnabledRequest,
     SimulationRequest,
     SimulationResult,
     SimulationResults,
@@ -87,7 +87,7 @@ from node.admin_api.models.logs import (
     TracedRequest,
 )
 from node.admin_api.models.migrations import (
-    FinishMigration,
+    FinishMigrationRequest,
     Migration,
     MigrationPlan,
     MigrationReport,
@@ -99,16 +99,16 @@ from node.admin_api.models.migrations import (
     SourceBuckets,
     UnmigratedSetting,
 )
-from node.admin_api.models.monitoring import Alert, Alerts, MetricsHistory, MissingNode, Severity
+from node.admin_api.models.monitoring import Alert, Alerts, MetricsHistory, Severity, UnreportedNode
 from node.admin_api.models.repair import (
     ClusterUsage,
     DriveRebuild,
     DriveScrubProgress,
+    ErasureSetRedundancy,
     LifecycleStatus,
-    PauseRequest,
+    PauseRepairRequest,
     RedundancyScan,
     RepairStatus,
     ScrubStatus,
-    SetRedundancy,
 )
 from node.admin_api.models.replication import DestinationBacklog, ReplicationStatus, ResyncProgress

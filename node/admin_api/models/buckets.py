@@ -55,7 +55,7 @@ class ObjectListing(ApiModel):
     next_after: str | None
 
 
-class ObjectRewrite(ApiModel):
+class RewriteObjectRequest(ApiModel):
     """The changes to make when an object is written again. Everything else is kept.
 
     `version`: the version to restore. `accept_standard_class`: a transitioned object may return to STANDARD.

@@ -73,7 +73,7 @@ class NewUser(ApiModel):
     name: str
 
 
-class EnableRequest(ApiModel):
+class SetEnabledRequest(ApiModel):
     enabled: bool
 
 

@@ -131,7 +131,7 @@ class SourceBuckets(ApiModel):
     buckets: tuple[str, ...] = ()
 
 
-class FinishMigration(ApiModel):
+class FinishMigrationRequest(ApiModel):
     """Finishes a migration. `force` proceeds even if verification has not passed."""
 
     force: bool = False

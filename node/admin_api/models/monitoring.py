@@ -9,7 +9,7 @@ from node.admin_api.models.base import ApiModel
 Severity = Literal["critical", "warning", "info"]
 
 
-class MissingNode(ApiModel):
+class UnreportedNode(ApiModel):
     """A node whose data is missing from a response, with the reason."""
 
     node: str
@@ -25,7 +25,7 @@ class MetricsHistory(ApiModel):
 
     step_s: int
     nodes: tuple[str, ...]
-    silent: tuple[MissingNode, ...] = ()
+    silent: tuple[UnreportedNode, ...] = ()
     at_s: tuple[int, ...] = ()
     heard: tuple[int, ...] = ()
     requests_per_s: tuple[float | None, ...] = ()
@@ -54,4 +54,4 @@ class Alerts(ApiModel):
 
     alerts: tuple[Alert, ...] = ()
     pending: tuple[Alert, ...] = ()
-    silent: tuple[MissingNode, ...] = ()
+    silent: tuple[UnreportedNode, ...] = ()

@@ -7,7 +7,7 @@ from pydantic import Field
 from node.admin_api.models.base import ApiModel
 
 
-class SetRedundancy(ApiModel):
+class ErasureSetRedundancy(ApiModel):
     """The scan result of one erasure set. `by_shards` counts objects by their number of intact shards.
 
     `unreadable` counts objects with fewer than k shards. `silent` lists drives that failed to respond. `unasked`
@@ -41,7 +41,7 @@ class RedundancyScan(ApiModel):
     whole: bool = False
     tombstones: int = 0
     finished_s: float | None = None
-    sets: tuple[SetRedundancy, ...] = ()
+    sets: tuple[ErasureSetRedundancy, ...] = ()
     node: str = ""
     running: bool = False
     problem: str = ""
@@ -120,5 +120,5 @@ class ClusterUsage(ApiModel):
     size_bytes: int
 
 
-class PauseRequest(ApiModel):
+class PauseRepairRequest(ApiModel):
     paused: bool

@@ -9,8 +9,8 @@ from fastapi import APIRouter, Request
 from iam.model import owner_display_name
 from node.admin_api import models
 from node.admin_api.access_control import AccessControl, Requester
-from node.admin_api.routes.identities import paginate
-from node.admin_api.services import RouteServices, request_deadline
+from node.admin_api.routes.identities import select_page_after
+from node.admin_api.services import RouteServices, get_request_deadline
 from node.buckets.quota import get_quota, set_quota
 from node.errors import HoldfastError
 from node.model.bucket_import import ImportOptions
@@ -19,7 +19,7 @@ from node.model.names import check_bucket_name
 from node.s3.bucket_imports import import_bucket_settings
 
 
-async def describe_buckets(
+async def describe_buckets_with_usage(
     services: RouteServices, found: Sequence[BucketInfo], deadline: float
 ) -> tuple[models.Bucket, ...]:
     """Returns the buckets with their usage. Buckets are still returned if the usage is unavailable."""
@@ -38,13 +38,13 @@ async def list_visible_buckets(
     request: Request, services: RouteServices, requester: Requester
 ) -> models.BucketList:
     """Returns the buckets visible to the requester, with details for those that they may list."""
-    deadline = request_deadline(request)
-    found = await services.data.list_buckets(request.scope, requester.caller, deadline=deadline)
-    detailed = await describe_buckets(
-        services, [info for info, may_read in found if may_read], deadline
+    deadline = get_request_deadline(request)
+    buckets = await services.data.list_buckets(request.scope, requester.caller, deadline=deadline)
+    detailed = await describe_buckets_with_usage(
+        services, [info for info, may_read in buckets if may_read], deadline
     )
     known = {bucket.name: bucket for bucket in detailed}
-    names = (models.Bucket(name=b.name, created_s=b.created_s, owner="") for b, _ in found)
+    names = (models.Bucket(name=b.name, created_s=b.created_s, owner="") for b, _ in buckets)
     return models.BucketList(buckets=tuple(known.get(each.name, each) for each in names))
 
 
@@ -53,7 +53,7 @@ async def describe_bucket(
 ) -> models.Bucket:
     quota = get_quota(info.settings)
     try:
-        public = await services.data.is_public(info, deadline=deadline)
+        public = await services.data.is_bucket_public(info, deadline=deadline)
     except HoldfastError:  # one unreadable policy must not hide the list of buckets
         public = None
     return models.Bucket(
@@ -75,20 +75,22 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
     @router.get("/buckets", dependencies=access.require_action("ListBuckets"))
     async def list_buckets(request: Request, after: str = "") -> models.BucketList:
         """Lists the buckets of all owners by name. To get the next page, pass the last name as `after`."""
-        deadline = request_deadline(request)
-        page = paginate(await services.store.list_buckets(deadline=deadline), after)
-        return models.BucketList(buckets=await describe_buckets(services, page, deadline))
+        deadline = get_request_deadline(request)
+        page = select_page_after(await services.store.list_buckets(deadline=deadline), after)
+        return models.BucketList(
+            buckets=await describe_buckets_with_usage(services, page, deadline)
+        )
 
     @router.put("/buckets/{bucket}/quota", dependencies=access.require_action("SetBucketQuota"))
     async def put_quota(request: Request, bucket: str, wanted: models.BucketQuota) -> models.Bucket:
         """Sets a bucket's quota. Existing objects are kept even if they exceed it."""
         check_bucket_name(bucket)
         quota = Quota(size_bytes=wanted.size_bytes, objects=wanted.objects)
-        deadline = request_deadline(request)
+        deadline = get_request_deadline(request)
         changed = await services.store.configure_bucket(
             bucket, lambda settings: set_quota(settings, quota), deadline=deadline
         )
-        return (await describe_buckets(services, [changed], deadline))[0]
+        return (await describe_buckets_with_usage(services, [changed], deadline))[0]
 
     @router.post("/buckets/import", dependencies=access.require_action("ListBuckets"))
     async def import_buckets(
@@ -100,11 +102,11 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
         and locked.
         """
         requester = await access.authenticate(request)
-        archive, deadline = await request.body(), request_deadline(request)
+        archive, deadline = await request.body(), get_request_deadline(request)
         directory = await services.identity.get_directory(deadline=deadline)
 
         async def create_key(name: str) -> None:
-            await services.identity.changes.create_master_key(name, deadline=deadline)
+            await services.identity.directory_writer.create_master_key(name, deadline=deadline)
 
         options = ImportOptions(
             quotas=access.is_allowed(request, requester, "admin:SetBucketQuota"),
@@ -115,7 +117,7 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
             all_locked=all_locked,
             partial=partial,
         )
-        found = await import_bucket_settings(
+        buckets = await import_bucket_settings(
             services.data.services,
             request.scope,
             requester.caller,
@@ -124,4 +126,4 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
             dry_run=dry_run,
             deadline=deadline,
         )
-        return models.ImportResult(done=found.done, lost=found.lost)
+        return models.ImportResult(done=buckets.done, lost=buckets.lost)

@@ -12,9 +12,9 @@ from iam.model import Role as StoredRole
 from node.admin_api import models
 from node.admin_api.access_control import AccessControl
 from node.admin_api.routes.identities import (
-    add_attachment_routes,
-    list_inline_policies,
-    paginate,
+    add_policy_attachment_routes,
+    list_inline_policy_names,
+    select_page_after,
     serialize_policy,
 )
 from node.iam_api.local_client import AuthorizedDirectory
@@ -30,7 +30,7 @@ def describe_group(allowed: AuthorizedDirectory, group: StoredGroup) -> models.G
         created_s=group.created_s,
         members=group.members if sees_members else None,
         policies=group.policies if sees_policies else None,
-        inline_policies=list_inline_policies(allowed, "Group", group),
+        inline_policies=list_inline_policy_names(allowed, "Group", group),
     )
 
 
@@ -45,7 +45,7 @@ def describe_role(allowed: AuthorizedDirectory, role: StoredRole) -> models.Role
         max_session_s=role.max_session_s,
         trust=json.loads(role.trust) if reads else None,
         policies=role.policies if sees_policies else None,
-        inline_policies=list_inline_policies(allowed, "Role", role),
+        inline_policies=list_inline_policy_names(allowed, "Role", role),
     )
 
 
@@ -54,14 +54,14 @@ def add_group_routes(router: APIRouter, access: AccessControl) -> None:
     @router.get("/groups")
     async def list_groups(request: Request, after: str = "") -> models.Groups:
         """Lists groups by name. To get the next page, pass the last name as `after`."""
-        allowed = await access.authorize_iam(request, "iam:ListGroups")
-        found = paginate(allowed.directory.groups, after)
+        allowed = await access.authorize_iam_action(request, "iam:ListGroups")
+        found = select_page_after(allowed.directory.groups, after)
         return models.Groups(groups=tuple(describe_group(allowed, group) for group in found))
 
     @router.post("/groups", status_code=201)
     async def create_group(request: Request, new: models.NewGroup) -> models.Group:
         """Creates an empty group."""
-        allowed = await access.authorize_iam(request, "iam:CreateGroup", GroupName=new.name)
+        allowed = await access.authorize_iam_action(request, "iam:CreateGroup", GroupName=new.name)
         made = await allowed.update(
             lambda old: directories.add_group(old, new.name, now_s=allowed.now_s)
         )
@@ -70,24 +70,24 @@ def add_group_routes(router: APIRouter, access: AccessControl) -> None:
     @router.delete("/groups/{name}", status_code=204)
     async def delete_group(request: Request, name: str) -> None:
         """Deletes a group. It must have no members."""
-        allowed = await access.authorize_iam(request, "iam:DeleteGroup", GroupName=name)
+        allowed = await access.authorize_iam_action(request, "iam:DeleteGroup", GroupName=name)
         await allowed.update(lambda old: directories.remove_group(old, name))
 
     @router.put("/groups/{name}/members/{user}", status_code=204)
     async def add_member(request: Request, name: str, user: str) -> None:
-        allowed = await access.authorize_iam(
+        allowed = await access.authorize_iam_action(
             request, "iam:AddUserToGroup", GroupName=name, UserName=user
         )
         await allowed.update(lambda old: directories.add_member(old, name, user))
 
     @router.delete("/groups/{name}/members/{user}", status_code=204)
     async def remove_member(request: Request, name: str, user: str) -> None:
-        allowed = await access.authorize_iam(
+        allowed = await access.authorize_iam_action(
             request, "iam:RemoveUserFromGroup", GroupName=name, UserName=user
         )
         await allowed.update(lambda old: directories.remove_member(old, name, user))
 
-    add_attachment_routes(router, access, "group")
+    add_policy_attachment_routes(router, access, "group")
 
 
 # ---- roles ------------------------------------------------------------------------------------------
@@ -95,14 +95,14 @@ def add_role_routes(router: APIRouter, access: AccessControl) -> None:
     @router.get("/roles")
     async def list_roles(request: Request, after: str = "") -> models.Roles:
         """Lists roles by name. To get the next page, pass the last name as `after`."""
-        allowed = await access.authorize_iam(request, "iam:ListRoles")
-        found = paginate(allowed.directory.roles, after)
+        allowed = await access.authorize_iam_action(request, "iam:ListRoles")
+        found = select_page_after(allowed.directory.roles, after)
         return models.Roles(roles=tuple(describe_role(allowed, role) for role in found))
 
     @router.post("/roles", status_code=201)
     async def create_role(request: Request, new: models.NewRole) -> models.Role:
         """Creates a role with a trust policy and no permissions."""
-        allowed = await access.authorize_iam(request, "iam:CreateRole", RoleName=new.name)
+        allowed = await access.authorize_iam_action(request, "iam:CreateRole", RoleName=new.name)
         role = StoredRole(
             name=new.name,
             trust=serialize_policy(new.trust),
@@ -116,7 +116,7 @@ def add_role_routes(router: APIRouter, access: AccessControl) -> None:
     @router.delete("/roles/{name}", status_code=204)
     async def delete_role(request: Request, name: str) -> None:
         """Deletes a role, which ends all its sessions."""
-        allowed = await access.authorize_iam(request, "iam:DeleteRole", RoleName=name)
+        allowed = await access.authorize_iam_action(request, "iam:DeleteRole", RoleName=name)
         await allowed.update(lambda old: directories.remove_role(old, name))
 
-    add_attachment_routes(router, access, "role")
+    add_policy_attachment_routes(router, access, "role")

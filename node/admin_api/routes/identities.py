@@ -20,29 +20,29 @@ from iam.model import User as StoredUser
 from node import limits
 from node.admin_api import models
 from node.admin_api.access_control import AccessControl
-from node.admin_api.services import RouteServices, request_deadline
+from node.admin_api.services import RouteServices, get_request_deadline
 from node.iam_api.local_client import AuthorizedDirectory
 from node.identity import archive_import
 
 
-class _Named(Protocol):
+class _HasName(Protocol):
     @property
     def name(self) -> str: ...
 
 
-_Row = TypeVar("_Row", bound=_Named)
+_Row = TypeVar("_Row", bound=_HasName)
 
 
 def add_identity_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
     _add_user_routes(router, access)
-    add_attachment_routes(router, access, "user")
-    _add_key_routes(router, services, access)
+    add_policy_attachment_routes(router, access, "user")
+    _add_access_key_routes(router, services, access)
     _add_policy_routes(router, access)
-    _add_import_routes(router, access)
+    _add_identity_import_routes(router, access)
 
 
 # ---- conversion to JSON models ----------------------------------------------------------------------
-def list_inline_policies(
+def list_inline_policy_names(
     allowed: AuthorizedDirectory, kind: str, holder: Holder
 ) -> tuple[str, ...] | None:
     """Returns the names of the inline policies of a "User", "Group" or "Role", or None if listing them is denied."""
@@ -61,7 +61,7 @@ def describe_user(allowed: AuthorizedDirectory, user: StoredUser) -> models.User
         name=user.name,
         enabled=user.enabled,
         policies=user.policies if sees_policies else None,
-        inline_policies=list_inline_policies(allowed, "User", user),
+        inline_policies=list_inline_policy_names(allowed, "User", user),
         groups=groups if sees_groups else None,
         keys=tuple(key.id for key in user.access_keys) if sees_keys else None,
         created_s=user.created_s,
@@ -90,7 +90,7 @@ def serialize_policy(document: object) -> str:
     return document if isinstance(document, str) else json.dumps(document)
 
 
-def paginate(rows: Iterable[_Row], after: str) -> list[_Row]:
+def select_page_after(rows: Iterable[_Row], after: str) -> list[_Row]:
     later = sorted((row for row in rows if row.name > after), key=lambda row: row.name)
     return later[: limits.ADMIN_PAGE]
 
@@ -100,23 +100,25 @@ def _add_user_routes(router: APIRouter, access: AccessControl) -> None:
     @router.get("/users")
     async def list_users(request: Request, after: str = "") -> models.Users:
         """Lists users by name. To get the next page, pass the last name as `after`."""
-        allowed = await access.authorize_iam(request, "iam:ListUsers")
-        found = paginate(allowed.directory.users, after)
-        return models.Users(users=tuple(describe_user(allowed, user) for user in found))
+        allowed = await access.authorize_iam_action(request, "iam:ListUsers")
+        result = select_page_after(allowed.directory.users, after)
+        return models.Users(users=tuple(describe_user(allowed, user) for user in result))
 
     @router.post("/users", status_code=201)
     async def create_user(request: Request, new: models.NewUser) -> models.User:
         """Creates a user with no access keys or policies."""
-        allowed = await access.authorize_iam(request, "iam:CreateUser", UserName=new.name)
+        allowed = await access.authorize_iam_action(request, "iam:CreateUser", UserName=new.name)
         made = await allowed.update(
             lambda directory: directories.add_user(directory, new.name, now_s=allowed.now_s)
         )
         return describe_user(allowed, made.user_index[new.name])
 
     @router.patch("/users/{name}")
-    async def update_user(request: Request, name: str, change: models.EnableRequest) -> models.User:
+    async def update_user(
+        request: Request, name: str, change: models.SetEnabledRequest
+    ) -> models.User:
         """Enables or disables a user."""
-        allowed = await access.authorize_iam(request, "iam:SetUserEnabled", UserName=name)
+        allowed = await access.authorize_iam_action(request, "iam:SetUserEnabled", UserName=name)
         made = await allowed.update(
             lambda directory: directories.set_user_enabled(directory, name, change.enabled)
         )
@@ -125,23 +127,23 @@ def _add_user_routes(router: APIRouter, access: AccessControl) -> None:
     @router.delete("/users/{name}", status_code=204)
     async def delete_user(request: Request, name: str) -> None:
         """Deletes a user and their access keys."""
-        allowed = await access.authorize_iam(request, "iam:DeleteUser", UserName=name)
+        allowed = await access.authorize_iam_action(request, "iam:DeleteUser", UserName=name)
         await allowed.update(lambda directory: directories.remove_user(directory, name))
 
 
-def add_attachment_routes(router: APIRouter, access: AccessControl, kind: str) -> None:
+def add_policy_attachment_routes(router: APIRouter, access: AccessControl, kind: str) -> None:
     path, title = f"/{kind}s/{{name}}/policies/{{policy}}", kind.capitalize()
 
     @router.put(path, status_code=204)
     async def attach_policy(request: Request, name: str, policy: str) -> None:
         given = {f"{title}Name": name, "PolicyName": policy}
-        allowed = await access.authorize_iam(request, f"iam:Attach{title}Policy", **given)
+        allowed = await access.authorize_iam_action(request, f"iam:Attach{title}Policy", **given)
         await allowed.update(lambda old: policy_changes.attach(old, policy, **{kind: name}))
 
     @router.delete(path, status_code=204)
     async def detach_policy(request: Request, name: str, policy: str) -> None:
         given = {f"{title}Name": name, "PolicyName": policy}
-        allowed = await access.authorize_iam(request, f"iam:Detach{title}Policy", **given)
+        allowed = await access.authorize_iam_action(request, f"iam:Detach{title}Policy", **given)
         await allowed.update(lambda old: policy_changes.detach(old, policy, **{kind: name}))
 
 
@@ -172,13 +174,15 @@ async def describe_access_keys(
     )
 
 
-def _add_key_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
+def _add_access_key_routes(
+    router: APIRouter, services: RouteServices, access: AccessControl
+) -> None:
     @router.get("/users/{name}/keys")
     async def list_keys(request: Request, name: str) -> models.AccessKeyList:
         """Lists a user's access keys and when each was last used."""
-        allowed = await access.authorize_iam(request, "iam:ListAccessKeys", UserName=name)
+        allowed = await access.authorize_iam_action(request, "iam:ListAccessKeys", UserName=name)
         return await describe_access_keys(
-            allowed, services, name, deadline=request_deadline(request)
+            allowed, services, name, deadline=get_request_deadline(request)
         )
 
     @router.post("/users/{name}/keys", status_code=201)
@@ -186,7 +190,7 @@ def _add_key_routes(router: APIRouter, services: RouteServices, access: AccessCo
         request: Request, name: str, new: models.NewAccessKey | None = None
     ) -> models.AccessKeyPair:
         """Creates an access key. Its secret is returned only in this response."""
-        allowed = await access.authorize_iam(request, "iam:CreateAccessKey", UserName=name)
+        allowed = await access.authorize_iam_action(request, "iam:CreateAccessKey", UserName=name)
         wanted = new or models.NewAccessKey()
         key = allowed.new_access_key(wanted.access_key, wanted.secret_key)
         await allowed.update(lambda directory: directories.add_access_key(directory, name, key))
@@ -194,30 +198,30 @@ def _add_key_routes(router: APIRouter, services: RouteServices, access: AccessCo
 
     @router.patch("/users/{name}/keys/{access_key}", status_code=204)
     async def update_key(
-        request: Request, name: str, access_key: str, change: models.EnableRequest
+        request: Request, name: str, access_key: str, change: models.SetEnabledRequest
     ) -> None:
         """Activates or deactivates an access key."""
-        allowed = await access.authorize_iam(request, "iam:UpdateAccessKey", UserName=name)
+        allowed = await access.authorize_iam_action(request, "iam:UpdateAccessKey", UserName=name)
         status = KeyStatus.ACTIVE if change.enabled else KeyStatus.INACTIVE
         await allowed.update(
             lambda directory: directories.set_access_key_status(
-                directory, _require_own_key(directory, name, access_key), status
+                directory, _require_key_of_user(directory, name, access_key), status
             )
         )
 
     @router.delete("/users/{name}/keys/{access_key}", status_code=204)
     async def delete_key(request: Request, name: str, access_key: str) -> None:
-        allowed = await access.authorize_iam(request, "iam:DeleteAccessKey", UserName=name)
+        allowed = await access.authorize_iam_action(request, "iam:DeleteAccessKey", UserName=name)
         await allowed.update(
             lambda directory: directories.remove_access_key(
-                directory, _require_own_key(directory, name, access_key)
+                directory, _require_key_of_user(directory, name, access_key)
             )
         )
 
 
-def _require_own_key(directory: Directory, user: str, access_key: str) -> str:
-    found = directory.key_index.get(access_key)
-    if found is None or found[0].name != user:
+def _require_key_of_user(directory: Directory, user: str, access_key: str) -> str:
+    result = directory.key_index.get(access_key)
+    if result is None or result[0].name != user:
         raise NoSuchAccessKey(access_key)
     return access_key
 
@@ -226,9 +230,11 @@ def _require_own_key(directory: Directory, user: str, access_key: str) -> str:
 def _add_policy_routes(router: APIRouter, access: AccessControl) -> None:
     @router.get("/policies")
     async def list_policies(request: Request, after: str = "") -> models.Policies:
-        allowed = await access.authorize_iam(request, "iam:ListPolicies")
-        found = paginate(allowed.directory.policy_index.values(), after)
-        return models.Policies(policies=tuple(describe_policy(allowed, policy) for policy in found))
+        allowed = await access.authorize_iam_action(request, "iam:ListPolicies")
+        result = select_page_after(allowed.directory.policy_index.values(), after)
+        return models.Policies(
+            policies=tuple(describe_policy(allowed, policy) for policy in result)
+        )
 
     @router.post("/policies", status_code=201)
     async def put_policy(
@@ -244,7 +250,7 @@ def _add_policy_routes(router: APIRouter, access: AccessControl) -> None:
             replaces = replace and policy.name in directory.policy_index
             return "iam:CreatePolicyVersion" if replaces else "iam:CreatePolicy"
 
-        allowed = await access.authorize_iam(request, action, PolicyName=policy.name)
+        allowed = await access.authorize_iam_action(request, action, PolicyName=policy.name)
 
         def store(directory: Directory) -> Directory:
             taken = not replace and policy.name in directory.policy_index
@@ -257,12 +263,12 @@ def _add_policy_routes(router: APIRouter, access: AccessControl) -> None:
 
     @router.delete("/policies/{name}", status_code=204)
     async def delete_policy(request: Request, name: str) -> None:
-        allowed = await access.authorize_iam(request, "iam:DeletePolicy", PolicyName=name)
+        allowed = await access.authorize_iam_action(request, "iam:DeletePolicy", PolicyName=name)
         await allowed.update(lambda directory: policy_changes.remove_policy(directory, name))
 
 
 # ---- import from MinIO and RustFS -------------------------------------------------------------------
-def _add_import_routes(router: APIRouter, access: AccessControl) -> None:
+def _add_identity_import_routes(router: APIRouter, access: AccessControl) -> None:
     @router.post("/identities/import")
     async def import_identities(
         request: Request, root: str = "", dry_run: bool = False, partial: bool = False
@@ -271,30 +277,30 @@ def _add_import_routes(router: APIRouter, access: AccessControl) -> None:
 
         `root` is the name of the source's root user. `partial` skips unsupported items.
         """
-        allowed = await access.authorize_iam(request, "iam:ListUsers")
-        found = await archive_import.import_archive(
+        allowed = await access.authorize_iam_action(request, "iam:ListUsers")
+        result = await archive_import.import_archive(
             allowed, await request.body(), root=root, partial=partial, dry_run=dry_run
         )
-        return _describe_import(found)
+        return _describe_import_result(result)
 
     @router.post("/identities/correct")
     async def correct_policies(
         request: Request, root: str = "", dry_run: bool = False
     ) -> models.ImportResult:
         """Reimports the policies in an archive (the body) that an earlier version imported with wrong permissions."""
-        allowed = await access.authorize_iam(request, "iam:ListUsers")
+        allowed = await access.authorize_iam_action(request, "iam:ListUsers")
         archive = await request.body()
-        return _describe_import(
+        return _describe_import_result(
             await archive_import.correct_imported_policies(
                 allowed, archive, root=root, dry_run=dry_run
             )
         )
 
 
-def _describe_import(found: archive_import.ImportResult) -> models.ImportResult:
+def _describe_import_result(result: archive_import.ImportResult) -> models.ImportResult:
     return models.ImportResult(
-        done=tuple(step.said for step in found.steps),
-        lost=found.lost,
-        conflicts=found.conflicts,
-        differences=found.differences,
+        done=tuple(step.said for step in result.steps),
+        lost=result.lost,
+        conflicts=result.conflicts,
+        differences=result.differences,
     )

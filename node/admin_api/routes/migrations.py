@@ -7,7 +7,7 @@ from fastapi import APIRouter, Request
 from node.admin_api import models
 from node.admin_api.access_control import AccessControl
 from node.admin_api.models.migrations import MigrationTaskOptions
-from node.admin_api.services import RouteServices, request_deadline
+from node.admin_api.services import RouteServices, get_request_deadline
 
 
 def add_migration_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
@@ -20,7 +20,9 @@ def add_migration_routes(router: APIRouter, services: RouteServices, access: Acc
     async def list_migrations(request: Request) -> models.Migrations:
         """Lists all migrations with their progress."""
         return models.Migrations(
-            migrations=await services.migrations.list_migrations(deadline=request_deadline(request))
+            migrations=await services.migrations.list_migrations(
+                deadline=get_request_deadline(request)
+            )
         )
 
     @router.get("/migrations/sources/{target}", dependencies=may_start)
@@ -33,7 +35,7 @@ def add_migration_routes(router: APIRouter, services: RouteServices, access: Acc
         """Returns which settings a migration would copy or lose, without changing anything."""
         requester = await access.authenticate(request)
         return await services.migrations.plan(
-            request.scope, requester.caller, wanted, deadline=request_deadline(request)
+            request.scope, requester.caller, wanted, deadline=get_request_deadline(request)
         )
 
     @router.post("/migrations", status_code=201, dependencies=may_start)
@@ -41,21 +43,23 @@ def add_migration_routes(router: APIRouter, services: RouteServices, access: Acc
         """Creates the bucket and starts copying from the source. Clients can use the bucket immediately."""
         requester = await access.authenticate(request)
         return await services.migrations.start(
-            request.scope, requester.caller, wanted, deadline=request_deadline(request)
+            request.scope, requester.caller, wanted, deadline=get_request_deadline(request)
         )
 
     @router.get("/migrations/{bucket}", dependencies=may_read)
     async def get_migration(request: Request, bucket: str) -> models.Migration:
         """Returns a migration's progress and the results of its last tasks."""
-        return await services.migrations.get_migration(bucket, deadline=request_deadline(request))
+        return await services.migrations.get_migration(
+            bucket, deadline=get_request_deadline(request)
+        )
 
     @router.post("/migrations/{bucket}/pause", dependencies=may_start)
     async def pause_migration(
-        request: Request, bucket: str, wanted: models.PauseRequest
+        request: Request, bucket: str, wanted: models.PauseRepairRequest
     ) -> models.Migration:
         """Pauses or resumes a migration on all nodes. The setting survives restarts."""
         return await services.migrations.set_paused(
-            bucket, wanted.paused, deadline=request_deadline(request)
+            bucket, wanted.paused, deadline=get_request_deadline(request)
         )
 
     @router.post("/migrations/{bucket}/tasks/{task}", dependencies=may_start)
@@ -70,16 +74,16 @@ def add_migration_routes(router: APIRouter, services: RouteServices, access: Acc
             bucket,
             task,
             wanted or MigrationTaskOptions(),
-            deadline=request_deadline(request),
+            deadline=get_request_deadline(request),
         )
 
     @router.post(
         "/migrations/{bucket}/finish", dependencies=access.require_action("FinishMigration")
     )
     async def finish_migration(
-        request: Request, bucket: str, wanted: models.FinishMigration
+        request: Request, bucket: str, wanted: models.FinishMigrationRequest
     ) -> models.Migration:
         """Finishes a migration. The bucket becomes an ordinary one and no longer reads from the source."""
         return await services.migrations.finish(
-            bucket, wanted.force, deadline=request_deadline(request)
+            bucket, wanted.force, deadline=get_request_deadline(request)
         )

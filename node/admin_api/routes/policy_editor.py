@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from fastapi import APIRouter, Request
 
-from iam.actions import KNOWN, text_warnings
+from iam.actions import KNOWN, policy_text_warnings
 from iam.condition_keys import WRITTEN
 from iam.model import iam_arn
 from iam.strict_validation import parse_submitted_policy
 from node.admin_api import models
 from node.admin_api.access_control import AccessControl
 from node.admin_api.routes.identities import serialize_policy
-from node.admin_api.services import RouteServices, request_deadline
+from node.admin_api.services import RouteServices, get_request_deadline
 
 _BUCKETS = "arn:aws:s3:::"
 
@@ -22,10 +22,10 @@ def add_policy_editor_routes(
     @router.get("/policies/words")
     async def list_completions(request: Request) -> models.PolicyCompletions:
         """Lists the supported actions and condition keys, and the resources visible to the caller."""
-        allowed = await access.authorize_iam(request, "iam:ListPolicies")
+        allowed = await access.authorize_iam_action(request, "iam:ListPolicies")
         requester = await access.authenticate(request)
         buckets = await services.data.list_buckets(
-            request.scope, requester.caller, deadline=request_deadline(request)
+            request.scope, requester.caller, deadline=get_request_deadline(request)
         )
         names = [_BUCKETS + info.name for info, _ in buckets]
         directory = allowed.directory
@@ -45,10 +45,10 @@ def add_policy_editor_routes(
     @router.post("/policies/check")
     async def check_policy(request: Request, body: models.PolicyText) -> models.PolicyWarnings:
         """Validates a policy without saving it, and warns about unknown actions."""
-        await access.authorize_iam(request, "iam:ListPolicies")
+        await access.authorize_iam_action(request, "iam:ListPolicies")
         text = serialize_policy(body.document)
         parse_submitted_policy(text)
-        return models.PolicyWarnings(doubts=text_warnings(text))
+        return models.PolicyWarnings(doubts=policy_text_warnings(text))
 
     @router.post("/policies/simulate")
     async def simulate_policy(

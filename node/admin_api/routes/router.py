@@ -17,11 +17,11 @@ from node.admin_api import models
 from node.admin_api.access_control import AccessControl
 from node.admin_api.routes.buckets import add_bucket_routes
 from node.admin_api.routes.groups import add_group_routes, add_role_routes
-from node.admin_api.routes.identities import add_identity_routes, paginate
+from node.admin_api.routes.identities import add_identity_routes, select_page_after
 from node.admin_api.routes.migrations import add_migration_routes
 from node.admin_api.routes.policy_editor import add_policy_editor_routes
 from node.admin_api.runbooks import find_runbook
-from node.admin_api.services import RouteServices, request_deadline
+from node.admin_api.services import RouteServices, get_request_deadline
 from node.errors import CodedError
 
 PREFIX = "/admin/v1"
@@ -55,11 +55,11 @@ def get_cluster_status(services: RouteServices) -> models.ClusterStatus:
     cluster = services.view.cluster_status()
     notices = list(cluster.notices)
     if cluster.ready:  # the identity service has started
-        if services.identity.problem:
-            notices.append(services.identity.problem)
-        if services.identity.lag_s > limits.IDENTITY_CATCH_UP_TIMEOUT_S:
+        if services.identity.directory_error_message:
+            notices.append(services.identity.directory_error_message)
+        if (lag_s := services.identity.directory_lag_s) > limits.IDENTITY_CATCH_UP_TIMEOUT_S:
             notices.append(
-                f"identities are {services.identity.lag_s:.0f} s out of date: only the root user can authenticate"
+                f"identities are {lag_s:.0f} s out of date: only the root user can authenticate"
             )
     return cluster.model_copy(update={"notices": tuple(notices)})
 
@@ -101,14 +101,16 @@ def _add_monitoring_routes(
         request: Request, node: str = "", hours: bool = False
     ) -> models.MetricsHistory:
         """Returns requests, errors, latency and throughput for the last 30 minutes, or 12 hours with `hours`."""
-        return await view.fetch_history(node, coarse=hours, deadline=request_deadline(request))
+        return await view.fetch_metrics_history(
+            node, coarse=hours, deadline=get_request_deadline(request)
+        )
 
     @router.get("/logs", dependencies=access.require_action("GetLogs"))
     async def get_logs(
         request: Request, node: str = "", after: int | None = None, level: models.LogLevel = "debug"
     ) -> models.RecentLogLines:
         """Returns recent log lines of a node (default: this one) at `level` or above."""
-        return await view.fetch_log(node, after, level, deadline=request_deadline(request))
+        return await view.fetch_log(node, after, level, deadline=get_request_deadline(request))
 
     @router.get("/trace", dependencies=access.require_action("GetTrace"))
     async def get_trace(
@@ -119,8 +121,8 @@ def _add_monitoring_routes(
         slow: bool = False,
     ) -> models.RecentRequests:
         """Returns recent S3 requests of a node. `failed` and `slow` select requests that match either filter."""
-        return await view.fetch_trace(
-            node, after, failed=failed, slow=slow, deadline=request_deadline(request)
+        return await view.fetch_recent_requests(
+            node, after, failed=failed, slow=slow, deadline=get_request_deadline(request)
         )
 
 
@@ -133,29 +135,31 @@ def _add_repair_routes(router: APIRouter, services: RouteServices, access: Acces
         return view.repair_status()
 
     @router.post("/heal", dependencies=access.require_action("PauseRepair"))
-    async def pause_repair(request: Request, wanted: models.PauseRequest) -> models.RepairStatus:
+    async def pause_repair(
+        request: Request, wanted: models.PauseRepairRequest
+    ) -> models.RepairStatus:
         """Pauses or resumes repair on all nodes."""
-        return await view.pause_repair(wanted.paused, deadline=request_deadline(request))
+        return await view.set_repair_paused(wanted.paused, deadline=get_request_deadline(request))
 
     @router.get("/heal/census", dependencies=access.require_action("GetCensus"))
     async def run_scan(request: Request) -> models.RedundancyScan:
         """Runs a redundancy scan and waits for it. It reads every catalog, so use POST on large clusters."""
-        return await view.run_redundancy_scan(deadline=request_deadline(request))
+        return await view.run_redundancy_scan_and_wait(deadline=get_request_deadline(request))
 
     @router.post("/heal/census", dependencies=access.require_action("StartCensus"))
     async def start_scan() -> models.RedundancyScan:
         """Starts a redundancy scan in the background on this node and returns the previous result."""
-        return view.start_scan()
+        return view.start_redundancy_scan()
 
     @router.get("/heal/census/progress", dependencies=access.require_action("GetCensus"))
     async def get_scan_progress() -> models.RedundancyScan:
         """Returns the progress of this node's redundancy scan and its last result."""
-        return view.scan_progress()
+        return view.get_redundancy_scan_progress()
 
     @router.post("/heal/scrub", dependencies=access.require_action("StartScrub"))
     async def start_scrub(request: Request) -> models.ScrubStatus:
         """Starts a background scrub, which reads all data on all drives and repairs any corruption."""
-        return await view.start_scrub(deadline=request_deadline(request))
+        return await view.start_scrub(deadline=get_request_deadline(request))
 
     @router.get("/heal/scrub", dependencies=access.require_action("GetScrub"))
     async def get_scrub() -> models.ScrubStatus:
@@ -171,16 +175,18 @@ def _add_replication_routes(
     @router.get("/replication/{bucket}", dependencies=access.require_action("GetReplication"))
     async def get_replication(request: Request, bucket: str) -> models.ReplicationStatus:
         """Returns a bucket's replication backlog and resync progress."""
-        return await view.replication_status(bucket, deadline=request_deadline(request))
+        return await view.replication_status(bucket, deadline=get_request_deadline(request))
 
     @router.post("/replication/{bucket}/resync", dependencies=access.require_action("StartResync"))
     async def start_resync(request: Request, bucket: str) -> models.ReplicationStatus:
         """Starts replicating all matching versions that the destinations are missing. Does not wait for it."""
         await view.replication_status(
-            bucket, deadline=request_deadline(request)
+            bucket, deadline=get_request_deadline(request)
         )  # fails without rules
-        await services.store.resync(bucket, deadline=request_deadline(request))
-        return await view.replication_status(bucket, deadline=request_deadline(request))
+        await services.store.start_replication_resync(
+            bucket, deadline=get_request_deadline(request)
+        )
+        return await view.replication_status(bucket, deadline=get_request_deadline(request))
 
 
 def _add_lock_and_drive_routes(
@@ -196,7 +202,7 @@ def _add_lock_and_drive_routes(
     @router.delete("/locks", status_code=204, dependencies=access.require_action("ReleaseLock"))
     async def delete_lock(request: Request, resource: str) -> None:
         """Force-releases a lock. This cannot corrupt data, because commits do not rely on locks."""
-        if not await view.release_lock(resource, deadline=request_deadline(request)):
+        if not await view.force_release_lock(resource, deadline=get_request_deadline(request)):
             raise CodedError("NoSuchLock", f"no lock is held on {resource}")
 
     @router.post(
@@ -211,15 +217,17 @@ def _add_lock_and_drive_routes(
     )
     async def accept_drive(request: Request, wanted: models.AcceptDriveRequest) -> None:
         """Accepts an empty directory as a drive and starts rebuilding it."""
-        await view.accept_drive(wanted.node, wanted.path, deadline=request_deadline(request))
+        await view.put_drive_into_service(
+            wanted.node, wanted.path, deadline=get_request_deadline(request)
+        )
 
     @router.post(
         "/drives/rebuild", status_code=204, dependencies=access.require_action("RebuildDrive")
     )
     async def rebuild_drive(request: Request, wanted: models.AcceptDriveRequest) -> None:
         """Rebuilds a drive whose catalog is corrupt or missing. Its old contents are moved aside."""
-        await view.accept_drive(
-            wanted.node, wanted.path, rebuild=True, deadline=request_deadline(request)
+        await view.put_drive_into_service(
+            wanted.node, wanted.path, rebuild=True, deadline=get_request_deadline(request)
         )
 
 
@@ -234,7 +242,7 @@ def _add_pool_routes(router: APIRouter, services: RouteServices, access: AccessC
     @router.post("/pools", dependencies=access.require_action("AddPool"))
     async def add_pool(request: Request, wanted: models.NewPool) -> models.Pools:
         """Adds the first configured pool that is not yet in the cluster. Objects are rebalanced in the background."""
-        return await view.add_pool(wanted.parity, deadline=request_deadline(request))
+        return await view.add_pool(wanted.parity, deadline=get_request_deadline(request))
 
     @router.post("/pools/{number}/drain", dependencies=access.require_action("DrainPool"))
     async def drain_pool(
@@ -242,12 +250,12 @@ def _add_pool_routes(router: APIRouter, services: RouteServices, access: AccessC
     ) -> models.Pools:
         """Moves all objects of a pool to the other pools."""
         force = wanted is not None and wanted.force
-        return await view.drain_pool(number, force=force, deadline=request_deadline(request))
+        return await view.drain_pool(number, force=force, deadline=get_request_deadline(request))
 
     @router.delete("/pools/{number}", dependencies=access.require_action("RemovePool"))
     async def remove_pool(request: Request, number: int) -> models.Pools:
         """Removes a drained, empty pool."""
-        return await view.remove_pool(number, deadline=request_deadline(request))
+        return await view.remove_pool(number, deadline=get_request_deadline(request))
 
 
 def _add_node_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
@@ -256,12 +264,12 @@ def _add_node_routes(router: APIRouter, services: RouteServices, access: AccessC
     @router.get("/nodes/standing", dependencies=access.require_action("GetStanding"))
     async def get_readiness(request: Request, node: str) -> models.NodeReadiness:
         """Returns a node's incarnation and whether it accepts writes, as reported by that node."""
-        return await view.fetch_readiness(node, deadline=request_deadline(request))
+        return await view.fetch_readiness(node, deadline=get_request_deadline(request))
 
     @router.get("/nodes/diagnosis", dependencies=access.require_action("GetDiagnosis"))
     async def get_support_bundle(request: Request, node: str) -> models.SupportBundle:
         """Returns a node's support bundle, with secrets redacted."""
-        return await view.fetch_support_bundle(node, deadline=request_deadline(request))
+        return await view.fetch_support_bundle(node, deadline=get_request_deadline(request))
 
     @router.post(
         "/nodes/restart", status_code=202, dependencies=access.require_action("RestartNode")
@@ -271,20 +279,22 @@ def _add_node_routes(router: APIRouter, services: RouteServices, access: AccessC
     ) -> models.NodeReadiness:
         """Restarts a node gracefully. It has restarted when its incarnation differs from the one returned."""
         return await view.stop_node(
-            wanted.node, restart=True, force=wanted.force, deadline=request_deadline(request)
+            wanted.node, restart=True, force=wanted.force, deadline=get_request_deadline(request)
         )
 
     @router.post("/nodes/stop", status_code=202, dependencies=access.require_action("StopNode"))
     async def stop_node(request: Request, wanted: models.StopNodeRequest) -> models.NodeReadiness:
         """Stops a node gracefully, as SIGTERM does, with exit code 0."""
         return await view.stop_node(
-            wanted.node, restart=False, force=wanted.force, deadline=request_deadline(request)
+            wanted.node, restart=False, force=wanted.force, deadline=get_request_deadline(request)
         )
 
     @router.post("/nodes/replace", dependencies=access.require_action("ReplaceNode"))
     async def replace_node(request: Request, wanted: models.ReplaceNodeRequest) -> models.Pools:
         """Assigns the slots of an offline node to a new node and starts rebuilding its drives."""
-        return await view.replace_node(wanted.old, wanted.new, deadline=request_deadline(request))
+        return await view.replace_node(
+            wanted.old, wanted.new, deadline=get_request_deadline(request)
+        )
 
 
 # ---- master keys and accounts ---------------------------------------------------------------------
@@ -297,7 +307,7 @@ def _add_master_key_routes(
 
     @router.get("/master-keys", dependencies=access.require_action("kms:ListKeys"))
     async def list_master_keys(request: Request) -> models.MasterKeys:
-        directory = await services.identity.get_directory(deadline=request_deadline(request))
+        directory = await services.identity.get_directory(deadline=get_request_deadline(request))
         return models.MasterKeys(master_keys=tuple(map(to_model, directory.master_keys)))
 
     @router.post(
@@ -305,13 +315,13 @@ def _add_master_key_routes(
     )
     async def create_master_key(request: Request, new: models.MasterKey) -> models.MasterKey:
         """Creates a master key. An existing key of the same name is left unchanged."""
-        changes, deadline = services.identity.changes, request_deadline(request)
+        changes, deadline = services.identity.directory_writer, get_request_deadline(request)
         return to_model(await changes.create_master_key(new.name, deadline=deadline))
 
     @router.post("/master-keys/rotate", dependencies=access.require_action("kms:RotateKeyOnDemand"))
     async def rotate_master_key(request: Request, wanted: models.MasterKey) -> models.MasterKey:
         """Adds a key version for new objects. Existing objects remain readable."""
-        changes, deadline = services.identity.changes, request_deadline(request)
+        changes, deadline = services.identity.directory_writer, get_request_deadline(request)
         return to_model(await changes.rotate_master_key(wanted.name, deadline=deadline))
 
     @router.get("/master-keys/vault", dependencies=access.require_action("kms:ListKeys"))
@@ -324,8 +334,8 @@ def _add_master_key_routes(
         request: Request, wanted: models.KeyScanRequest
     ) -> models.KeyScanResult:
         """Counts the next objects under a Vault key by key version. Repeat it until `next` is null."""
-        return await services.view.scan_master_key_batch(
-            wanted, rewrap=False, deadline=request_deadline(request)
+        return await services.view.scan_master_key_usage(
+            wanted, rewrap=False, deadline=get_request_deadline(request)
         )
 
     @router.post("/master-keys/rewrap", dependencies=access.require_action("kms:ReEncryptFrom"))
@@ -333,8 +343,8 @@ def _add_master_key_routes(
         request: Request, wanted: models.KeyScanRequest
     ) -> models.KeyScanResult:
         """Rewraps the next objects with the newest version of a Vault key. Repeat it until `next` is null."""
-        return await services.view.scan_master_key_batch(
-            wanted, rewrap=True, deadline=request_deadline(request)
+        return await services.view.scan_master_key_usage(
+            wanted, rewrap=True, deadline=get_request_deadline(request)
         )
 
 
@@ -343,7 +353,7 @@ def _add_account_routes(router: APIRouter, services: RouteServices, access: Acce
     @router.get("/accounts", dependencies=access.require_action("organizations:ListAccounts"))
     async def list_accounts(request: Request, after: str = "") -> models.Accounts:
         """Lists accounts by name, except the default account."""
-        directory = await services.identity.get_directory(deadline=request_deadline(request))
+        directory = await services.identity.get_directory(deadline=get_request_deadline(request))
         return models.Accounts(
             accounts=tuple(
                 models.Account(
@@ -353,7 +363,7 @@ def _add_account_routes(router: APIRouter, services: RouteServices, access: Acce
                     access_keys=tuple(key.id for key in each.access_keys),
                     created_s=each.created_s,
                 )
-                for each in paginate(directory.accounts, after)
+                for each in select_page_after(directory.accounts, after)
             )
         )
 
@@ -364,8 +374,8 @@ def _add_account_routes(router: APIRouter, services: RouteServices, access: Acce
     )
     async def create_account(request: Request, new: models.NewAccount) -> models.CreatedAccount:
         """Creates an account with an access key that has full access to it. The secret is returned only once."""
-        made = await services.identity.changes.create_account(
-            new.name, deadline=request_deadline(request)
+        made = await services.identity.directory_writer.create_account(
+            new.name, deadline=get_request_deadline(request)
         )
         key = made.access_keys[0]
         return models.CreatedAccount(
@@ -383,4 +393,6 @@ def _add_account_routes(router: APIRouter, services: RouteServices, access: Acce
     )
     async def delete_account(request: Request, name: str) -> None:
         """Deletes an account and its keys. Its buckets remain accessible to root, and to the account if recreated."""
-        await services.identity.changes.delete_account(name, deadline=request_deadline(request))
+        await services.identity.directory_writer.delete_account(
+            name, deadline=get_request_deadline(request)
+        )

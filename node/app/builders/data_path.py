@@ -63,27 +63,29 @@ def build_lock_service(node: NodeComponents, topology: Topology, locks: LockServ
             attempt_s=LOCK_ATTEMPT_S,
             late_s=LOCK_LATE_S,
         ),
-        # Not is_quiet: all nodes must agree on the order of servers, and a busy node looks quiet to only some.
-        doubtful=lambda server: server != topology.me and node.membership.is_suspect(server),
+        # Traffic does not count: all nodes must agree on the server order, and a busy node looks quiet to only some.
+        doubtful=lambda server: (
+            server != topology.me and node.membership.is_suspect_or_offline(server)
+        ),
     )
 
 
-def build_cluster(node: NodeComponents, topology: Topology, locks: LockServer) -> Cluster:
+def build_quorum_cluster(node: NodeComponents, topology: Topology, locks: LockServer) -> Cluster:
     def avoided_drives() -> int:
-        step, drives = node.metrics.condition.drive_avoidance, node.gate.local_drives()
+        step, drives = node.metrics.condition.drive_avoidance_level, node.gate.local_drives()
         return sum(1 << d.index for d in drives if step(d.path) >= AvoidanceLevel.AVOIDED_FOR_READS)
 
     local = LocalState(
-        online_drives=node.gate.online_mask,
-        rebuilding_drives=node.gate.rebuilding_mask,
+        online_drives=node.gate.online_drives_bitmask,
+        rebuilding_drives=node.gate.rebuilding_drives_bitmask,
         avoided_drives=avoided_drives,
         avoided_for_reads=partial(
-            node.metrics.condition.peers_avoided_at, AvoidanceLevel.AVOIDED_FOR_READS
+            node.metrics.condition.peers_with_avoidance_at_least, AvoidanceLevel.AVOIDED_FOR_READS
         ),
         avoided_for_writes=partial(
-            node.metrics.condition.peers_avoided_at, AvoidanceLevel.AVOIDED_FOR_WRITES
+            node.metrics.condition.peers_with_avoidance_at_least, AvoidanceLevel.AVOIDED_FOR_WRITES
         ),
-        worker_revisions=node.oldest_worker_revisions,
+        worker_revisions=node.oldest_worker_topology_revisions,
     )
     member = LocalSetMember(node.gate, locks, node.epochs)
     return Cluster(topology, member, node.peers, node.membership, node.clock, local)

@@ -11,7 +11,7 @@ from locks.messages import LockMode
 from node.app.builders.data_path import DataPath
 from node.app.node_components import NodeComponents
 from node.buckets.repair_pause import RepairPauseFlag
-from node.buckets.throttle import Throttle
+from node.buckets.throttle import BackgroundThrottle
 from node.cluster.pools import PoolManager
 from node.errors import ClientError
 from node.object_jobs.rebalance import Rebalancer
@@ -27,7 +27,7 @@ _TOPOLOGY_LOCK = "cluster/shape"
 
 
 def build_repair_jobs(
-    node: NodeComponents, path: DataPath, pause: RepairPauseFlag, throttle: Throttle
+    node: NodeComponents, path: DataPath, pause: RepairPauseFlag, throttle: BackgroundThrottle
 ) -> tuple[RepairQueue, RedundancyScanner, RepairCompletionCheck]:
     log = get_logger("holdfast.repair")
     repairs = RepairQueue(
@@ -57,21 +57,21 @@ def build_repair_jobs(
 
 
 def build_drive_rebuilder(
-    node: NodeComponents, path: DataPath, pause: RepairPauseFlag, throttle: Throttle
+    node: NodeComponents, path: DataPath, pause: RepairPauseFlag, throttle: BackgroundThrottle
 ) -> tuple[DriveRebuilder, RollbackRecovery]:
     log = get_logger("holdfast.fill")
     rebuilder = DriveRebuilder(path.cluster, node.gate, path.repairer, log, pause, throttle)
     return rebuilder, RollbackRecovery(
         path.cluster,
         node.gate,
-        lambda drive: node.status_exchange.accept_drive(drive, rebuild=True),
+        lambda drive: node.status_exchange.put_drive_into_service(drive, rebuild=True),
         node.clock,
         log,
     )
 
 
 def build_rebalancer(
-    node: NodeComponents, path: DataPath, pause: RepairPauseFlag, throttle: Throttle
+    node: NodeComponents, path: DataPath, pause: RepairPauseFlag, throttle: BackgroundThrottle
 ) -> Rebalancer:
     def expected_keys(view: SetView) -> int:
         drives = (d for d in node.gate.local_drives() if d.drive_id in view.drive_of)
@@ -88,7 +88,7 @@ def build_rebalancer(
         throttle,
         get_logger("holdfast.rebalance"),
         expected_keys,
-        lambda revision: node.bootstrap.finish_relocation(revision),
+        lambda revision: node.bootstrap.finish_rebalance(revision),
         lambda: node.bootstrap.is_format_stored,
     )
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from node.app.builders.data_path import DataPath
 from node.app.node_components import NodeComponents
 from node.buckets import event_outbox
-from node.buckets.throttle import Throttle
+from node.buckets.throttle import BackgroundThrottle
 from node.object_jobs.cold_storage import ColdStorageJob
 from node.object_jobs.event_delivery import DeliveryJob
 from node.object_jobs.inventory import InventoryJob
@@ -23,7 +23,7 @@ def build_lifecycle_jobs(
     path: DataPath,
     objects: ObjectStore,
     endpoints: RemoteTargets,
-    throttle: Throttle,
+    throttle: BackgroundThrottle,
 ) -> tuple[ColdStorageJob, LifecycleJob]:
     cold = ColdStorageJob(
         path.cluster,
@@ -50,7 +50,7 @@ def build_lifecycle_jobs(
 
 
 def build_inventory_job(
-    node: NodeComponents, path: DataPath, objects: ObjectStore, throttle: Throttle
+    node: NodeComponents, path: DataPath, objects: ObjectStore, throttle: BackgroundThrottle
 ) -> InventoryJob:
     return InventoryJob(
         path.cluster,
@@ -87,7 +87,7 @@ def build_replication_jobs(
     path: DataPath,
     objects: ObjectStore,
     replicator: Replicator,
-    throttle: Throttle,
+    throttle: BackgroundThrottle,
 ) -> tuple[DeliveryJob, ResyncJob]:
     log, scans = get_logger("holdfast.replication"), objects.deps.resync_scans
     replication = DeliveryJob(

@@ -21,7 +21,7 @@ from node.objects.batch_delete_versions import VersionBatchDeleter
 from node.objects.metadata_committer import MetadataCommitter
 from node.objects.multipart import MultipartUploader
 from node.objects.object_committer import ObjectCommitter
-from node.objects.object_lock import ObjectLock
+from node.objects.object_lock import ObjectLockManager
 from node.objects.store import ObjectStore
 from node.objects.upload_records import UploadRecords
 from node.objects.use_cases.base import StoreDependencies
@@ -47,7 +47,7 @@ def build_remote_targets(node: NodeComponents) -> RemoteTargets:
     )
 
 
-def build_vault_keys(
+def build_vault_key_ring(
     node: NodeComponents, cluster: Cluster, own_keys: KeyRing
 ) -> tuple[VaultKeyRing, TokenRenewer] | tuple[None, None]:
     """Returns a key ring that adds Vault's keys to the cluster's own, and its token renewer, if Vault is configured."""
@@ -59,7 +59,7 @@ def build_vault_keys(
         settings.vault, settings.vault_token_file, request, node.cpu, clock, metrics.vault
     )
     token = TokenRenewer(client, clock, metrics.vault, get_logger("holdfast.vault"))
-    return VaultKeyRing(own_keys, client, cluster.supports_level, clock, node.rng), token
+    return VaultKeyRing(own_keys, client, cluster.supports_feature_level, clock, node.rng), token
 
 
 def build_object_store(
@@ -101,7 +101,7 @@ def build_object_store(
         ColdRangeReader(endpoints),
         node.metrics.integrity,
     )
-    object_lock = ObjectLock(node.clock, path.documents)
+    object_lock = ObjectLockManager(node.clock, path.documents)
     usages = UsageReader(cluster)
     deps = StoreDependencies(
         cluster=cluster,
@@ -129,5 +129,8 @@ def build_object_store(
         ),
         resync_scans=ResyncScanStore(path.documents, node.clock),
     )
-    deliver, log = WriteOperations(deps).put_generated_object, get_logger("holdfast.access_log")
+    deliver, log = (
+        WriteOperations(deps).put_log_or_inventory_file,
+        get_logger("holdfast.access_log"),
+    )
     return ObjectStore(deps, AccessLog(deliver, node.clock, node.rng, node.metrics.buckets, log))

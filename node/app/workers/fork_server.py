@@ -27,16 +27,16 @@ Work = Callable[[bytes, list[int]], None]
 class ForkServer:
     """Starts and controls the fork server. Create it before any thread exists."""
 
-    def __init__(self, work: Work) -> None:
+    def __init__(self, worker_main: Work) -> None:
         self._socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         node = os.getpid()
         if os.fork() == 0:
             self._socket.close()
-            _serve_fork_requests(theirs, node, work)
+            _serve_fork_requests(theirs, node, worker_main)
         theirs.close()
         self._socket.setblocking(False)
 
-    def spawn(self, message: bytes, descriptors: Sequence[int]) -> None:
+    def fork_worker(self, message: bytes, descriptors: Sequence[int]) -> None:
         """Starts a worker. Raises ConnectionError if the fork server has exited, which is permanent."""
         socket.send_fds(self._socket, [message], list(descriptors))
 
@@ -45,9 +45,9 @@ class ForkServer:
         self._socket.close()
 
 
-def _serve_fork_requests(connection: socket.socket, node: int, work: Work) -> None:
+def _serve_fork_requests(connection: socket.socket, node: int, worker_main: Work) -> None:
     try:
-        _exit_with_parent(node, "holdfast-crew")
+        _set_name_and_parent_death_signal(node, "holdfast-crew")
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # avoids zombie processes
         for number in (signal.SIGINT, signal.SIGTERM):  # the main process controls shutdown
             signal.signal(number, signal.SIG_IGN)
@@ -59,9 +59,9 @@ def _serve_fork_requests(connection: socket.socket, node: int, work: Work) -> No
                 break
             if _try_fork() == 0:
                 connection.close()
-                _exit_with_parent(me, "holdfast-worker")
+                _set_name_and_parent_death_signal(me, "holdfast-worker")
                 signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-                work(message, descriptors)
+                worker_main(message, descriptors)
                 break
             for descriptor in descriptors:
                 os.close(descriptor)
@@ -80,7 +80,7 @@ def _try_fork() -> int:
         return -1
 
 
-def _exit_with_parent(parent: int, name: str) -> None:
+def _set_name_and_parent_death_signal(parent: int, name: str) -> None:
     with contextlib.suppress(OSError, AttributeError):
         prctl = ctypes.CDLL(None).prctl
         prctl(_DEATH_SIGNAL, signal.SIGKILL)

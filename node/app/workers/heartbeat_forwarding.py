@@ -20,14 +20,14 @@ class ForwardingHeartbeatSender:
         self,
         peers: Sequence[str],
         interval_s: float,
-        make: Callable[[str], bytes],
-        answered: Callable[[str, bytes, float], None],
+        make_heartbeat: Callable[[str], bytes],
+        on_response: Callable[[str, bytes, float], None],
     ) -> None:
         def both(peer: str, beat: bytes, rtt_s: float) -> None:
-            answered(peer, beat, rtt_s)
+            on_response(peer, beat, rtt_s)
             self._forward(peer, beat, rtt_s)
 
-        self._sender.start(peers, interval_s, make, both)
+        self._sender.start(peers, interval_s, make_heartbeat, both)
 
     def stop(self) -> None:
         self._sender.stop()

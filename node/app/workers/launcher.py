@@ -47,7 +47,7 @@ class WorkerLauncher(Protocol):
         """Starts a worker. Raises ConnectionError for a permanent failure, and another OSError otherwise."""
         ...
 
-    async def suspend_listener(self, index: int) -> None:
+    async def suspend_worker_listener(self, index: int) -> None:
         """Sends new connections to the other workers until this one's replacement listens."""
         ...
 
@@ -67,8 +67,10 @@ class WorkerProcess:
         self.drive_socket.setblocking(False)
         self.arena = create_shared_memory(start.arena_bytes)
 
-    def connect_drive(self, index: int, drive: DriveProcess) -> None:
-        connection = drive.connect_worker(self.start.number, self.arena, self.start.arena_bytes)
+    def send_drive_connection(self, index: int, drive: DriveProcess) -> None:
+        connection = drive.create_worker_connection(
+            self.start.number, self.arena, self.start.arena_bytes
+        )
         if connection is not None:
             with connection, contextlib.suppress(OSError):  # the worker may have exited
                 socket.send_fds(
@@ -101,7 +103,7 @@ class ForkingLauncher:
         self._listeners: dict[int, socket.socket] = {}  # by worker index
         self._processes: list[WorkerProcess] = []
         for index, drive in enumerate(drives):
-            drive.on_start = partial(self._on_drive_started, index)
+            drive.on_start = partial(self._on_drive_process_started, index)
 
     async def listen(self, host: str, port: int, count: int) -> None:
         self._address = host, port
@@ -110,7 +112,7 @@ class ForkingLauncher:
         for index in range(1, count + 1):
             self._listeners[index] = await open_listener(host, port, shared=True)
 
-    async def suspend_listener(self, index: int) -> None:
+    async def suspend_worker_listener(self, index: int) -> None:
         self._listeners[index].close()
         with contextlib.suppress(CannotListen):  # retried at the next restart
             self._listeners[index] = await open_listener(*self._address, shared=True, backlog=None)
@@ -128,15 +130,15 @@ class ForkingLauncher:
             on_error.callback(process.close)
             given = (theirs, process.theirs, self._listeners[start.index])
             descriptors = (*(each.fileno() for each in given), process.arena)
-            self._fork_server.spawn(messages.encode(start), descriptors)
+            self._fork_server.fork_worker(messages.encode(start), descriptors)
             process.theirs.close()
             for index, drive in enumerate(self._drives):
-                process.connect_drive(index, drive)
+                process.send_drive_connection(index, drive)
             on_error.pop_all()
         self._processes = [*(each for each in self._processes if not each.is_closed), process]
         return process
 
-    def _on_drive_started(self, index: int) -> None:
+    def _on_drive_process_started(self, index: int) -> None:
         for process in self._processes:
             if not process.is_closed:
-                process.connect_drive(index, self._drives[index])
+                process.send_drive_connection(index, self._drives[index])

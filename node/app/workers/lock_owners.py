@@ -6,9 +6,9 @@ _BITS = 40
 LOCK_SERVICE_OWNERS = 1 << 62  # keeps the lock service's numbers apart from the coordinator's
 
 
-def first_lock_owner_id(number: int) -> int:
-    return number << _BITS
+def first_lock_owner_id(process_number: int) -> int:
+    return process_number << _BITS
 
 
-def process_for_lock_owner(attempt: int) -> int:
-    return (attempt & (LOCK_SERVICE_OWNERS - 1)) >> _BITS
+def process_number_of_lock_owner(owner_id: int) -> int:
+    return (owner_id & (LOCK_SERVICE_OWNERS - 1)) >> _BITS

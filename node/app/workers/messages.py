@@ -43,7 +43,7 @@ EpochUpdates = tuple[
 ]  # set, key, epoch, whether it is an object
 
 
-class StateUpdate(msgspec.Struct, array_like=True, frozen=True):
+class NodeStateUpdate(msgspec.Struct, array_like=True, frozen=True):
     """The node's state, which the main process sends to each worker ten times a second."""
 
     heartbeats: tuple[tuple[str, bytes, float], ...]  # (peer if a response, else "", data, rtt_s)
@@ -52,7 +52,7 @@ class StateUpdate(msgspec.Struct, array_like=True, frozen=True):
     audit_full: bool
 
 
-class FormatUpdate(msgspec.Struct, array_like=True, frozen=True):
+class ClusterFormatUpdate(msgspec.Struct, array_like=True, frozen=True):
     """Tells a worker the cluster's format.json, and which local drives do not belong to the cluster."""
 
     format: bytes
@@ -102,8 +102,8 @@ class RelayedResponse(msgspec.Struct, array_like=True, frozen=True):
 
 encode = msgspec.msgpack.Encoder().encode
 decode_start = msgspec.msgpack.Decoder(WorkerStartMessage).decode
-decode_state_update = msgspec.msgpack.Decoder(StateUpdate).decode
-decode_format_update = msgspec.msgpack.Decoder(FormatUpdate).decode
+decode_state_update = msgspec.msgpack.Decoder(NodeStateUpdate).decode
+decode_format_update = msgspec.msgpack.Decoder(ClusterFormatUpdate).decode
 decode_report = msgspec.msgpack.Decoder(WorkerReport).decode
 decode_relayed = msgspec.msgpack.Decoder(RelayedRequest).decode
 decode_response = msgspec.msgpack.Decoder(RelayedResponse).decode

@@ -14,19 +14,25 @@ class SharedEpochCache(EpochCache):
         self._forward_observed = forward_observed
         self._unsent: dict[tuple[int, bytes], tuple[bytes, bool]] = {}
 
-    def record_write(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
-        super().record_write(set_index, key, epoch, is_object=is_object)
-        self._queue_unsent(set_index, key, epoch, is_object)
+    def record_own_write(
+        self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool
+    ) -> None:
+        super().record_own_write(set_index, key, epoch, is_object=is_object)
+        self._queue_epoch_update(set_index, key, epoch, is_object)
 
-    def observe_commit(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
-        super().observe_commit(set_index, key, epoch, is_object=is_object)
+    def record_commit_notification(
+        self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool
+    ) -> None:
+        super().record_commit_notification(set_index, key, epoch, is_object=is_object)
         if self._forward_observed:
-            self._queue_unsent(set_index, key, epoch, is_object)
+            self._queue_epoch_update(set_index, key, epoch, is_object)
 
-    def _queue_unsent(self, set_index: int, key: bytes, epoch: bytes, is_object: bool) -> None:
+    def _queue_epoch_update(
+        self, set_index: int, key: bytes, epoch: bytes, is_object: bool
+    ) -> None:
         if len(self._unsent) < EPOCH_CACHE_KEYS:  # receivers cache no more than this
             self._unsent[set_index, key] = epoch, is_object
 
-    def pop_unsent(self) -> tuple[tuple[int, bytes, bytes, bool], ...]:
+    def pop_epoch_updates(self) -> tuple[tuple[int, bytes, bytes, bool], ...]:
         unsent, self._unsent = self._unsent, {}
         return tuple((at, key, epoch, of) for (at, key), (epoch, of) in unsent.items())

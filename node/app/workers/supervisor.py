@@ -21,12 +21,12 @@ from node.app.machine import App
 from node.app.workers import messages as ipc
 from node.app.workers.ipc_channel import MessageChannel, Response
 from node.app.workers.launcher import WorkerHandle, WorkerLauncher
-from node.app.workers.lock_owners import process_for_lock_owner
+from node.app.workers.lock_owners import process_number_of_lock_owner
 from node.app.workers.messages import MessageType
 from node.app.workers.request_relay import handle_relayed_request
 from node.app.workers.shared_epoch_cache import SharedEpochCache
 from node.buckets.registry import BucketRegistry
-from node.buckets.throttle import Throttle
+from node.buckets.throttle import BackgroundThrottle
 from node.drives.format_file import DriveFormat, encode_format
 from node.drives.startup_classification import DriveClassification
 from node.errors import HoldfastError
@@ -42,8 +42,8 @@ from node.observe.worker_metrics import MetricsMerger
 from node.quorum import messages
 from node.quorum.erasure_sets import SetMember
 from node.rpc.wire.holdfast import peer_pb2 as pb
-from node.runtime.memory_usage import proportional_bytes
-from node.runtime.scheduling import aligned_delay
+from node.runtime.memory_usage import proportional_set_size_bytes
+from node.runtime.scheduling import align_delay_to_tick
 from node.s3.app import S3App
 from node.status import interfaces
 from node.storage_engine.worker_handoff import MAX_CALLERS
@@ -57,14 +57,14 @@ _LONG_BACKOFF_S = 1.0  # longer than clients should wait for a replacement
 _NOTIFY_TIMEOUT_S = BUCKET_NOTIFY_TIMEOUT_S - 1.0
 
 
-class SupervisorEngine(interfaces.StatusEngine, Protocol):
+class EngineForSupervisor(interfaces.EngineStatusSource, Protocol):
     """The parts of node.app.engine.NodeEngine that the supervisor uses."""
 
     buckets: BucketRegistry
-    throttle: Throttle
+    throttle: BackgroundThrottle
 
 
-class SupervisorNode(interfaces.StatusNode, Protocol):
+class NodeForSupervisor(interfaces.NodeStatusSource, Protocol):
     """The parts of node.app.storage_node.Node that the supervisor uses."""
 
     s3: S3App
@@ -73,7 +73,7 @@ class SupervisorNode(interfaces.StatusNode, Protocol):
     def wrap_with_audit(self, app: App) -> App: ...
 
     @property
-    def engine(self) -> SupervisorEngine | None: ...
+    def engine(self) -> EngineForSupervisor | None: ...
 
 
 class WorkerSlot:
@@ -89,7 +89,7 @@ class WorkerSlot:
         # The format, view and placement revisions that the worker uses until its first report.
         self.initial_revisions = (NO_REVISION, NO_REVISION, NO_REVISION)
 
-    def reset(self, number: int, *, is_early: bool) -> None:
+    def reset_for_new_worker(self, number: int, *, is_early: bool) -> None:
         self.number, self.is_early, self.report = number, is_early, None
 
     @property
@@ -106,7 +106,9 @@ class WorkerSlot:
 class WorkerSupervisor:
     """Manages the workers from the main process. `arena_bytes` is the size of each worker's shared I/O memory."""
 
-    def __init__(self, node: SupervisorNode, environment: WorkerLauncher, arena_bytes: int) -> None:
+    def __init__(
+        self, node: NodeForSupervisor, environment: WorkerLauncher, arena_bytes: int
+    ) -> None:
         self._node = node
         self.epochs = SharedEpochCache(forward_observed=True)
         self._environment = environment
@@ -173,18 +175,18 @@ class WorkerSupervisor:
             await self._clock.sleep(pause_s)
             pause_s = min(2 * pause_s, MAX_RESTART_BACKOFF_S)
             if pause_s > _LONG_BACKOFF_S:
-                await self._environment.suspend_listener(slot.index)
+                await self._environment.suspend_worker_listener(slot.index)
 
     async def _run_worker(self, slot: WorkerSlot) -> None:
         self._number += 1
         assert self._number < MAX_CALLERS, "worker numbers are exhausted"
-        slot.reset(self._number, is_early=not self._format)
+        slot.reset_for_new_worker(self._number, is_early=not self._format)
         metric_receiver = MetricsMerger(self._node.metrics)
         try:
             handlers = self._build_message_handlers(slot, metric_receiver)
             slot.process = await self._environment.spawn(self._build_start_message(slot), handlers)
             slot.last_seen_at = self._clock.monotonic()
-            slot.initial_revisions = self._main_process_revisions()
+            slot.initial_revisions = self._main_process_topology_revisions()
             self._send_initial_state(slot.process.channel)
             await slot.process.channel.lost
         finally:
@@ -194,7 +196,7 @@ class WorkerSupervisor:
             metric_receiver.reset_gauges()
             if slot.report is not None:
                 self._begun += slot.report.begun
-            self._update_worker_gauge()
+            self._update_worker_count_metric()
             self._release_worker_locks(slot.number)
             # A request that was still queued may be granted a lock later.
             loop = asyncio.get_running_loop()
@@ -216,7 +218,9 @@ class WorkerSupervisor:
         line.notify(
             MessageType.STATE,
             ipc.encode(
-                ipc.StateUpdate(heartbeats, self._identity_version(), (), self._is_audit_full())
+                ipc.NodeStateUpdate(
+                    heartbeats, self._identity_version(), (), self._is_audit_log_full()
+                )
             ),
         )
         if self._format:
@@ -230,13 +234,18 @@ class WorkerSupervisor:
         held: dict[Owner, list[str]] = {}
         for entry in engine.locks.table.snapshot(now, limit=LOCK_TABLE_ENTRIES):
             owner = entry.owner
-            if owner.node == engine.topology.me and process_for_lock_owner(owner.attempt) == number:
+            if (
+                owner.node == engine.topology.me
+                and process_number_of_lock_owner(owner.attempt) == number
+            ):
                 held.setdefault(owner, []).append(entry.resource)
         members = [SetMember(node, (), ()) for node in engine.cluster.non_offline_nodes()]
         for owner, resources in held.items():
             release = encode_lock(Release(tuple(sorted(resources)), owner))
             message = messages.CommitNotification(release=release)
-            engine.cluster.send_notification(members, message, deadline=now + WORKER_TIMEOUT_S)
+            engine.cluster.send_commit_notification(
+                members, message, deadline=now + WORKER_TIMEOUT_S
+            )
 
     # ---- messages to workers --------------------------------------------------------------------
     def forward_heartbeat(self, peer: str, beat: bytes, rtt_s: float) -> None:
@@ -244,10 +253,12 @@ class WorkerSupervisor:
         self._heartbeats.append((peer, beat, rtt_s))
         self._newest[peer or _parse_heartbeat_sender(beat)] = self._heartbeats[-1]
 
-    def forward_format(self, cluster: DriveFormat, drives: Sequence[DriveClassification]) -> None:
+    def forward_cluster_format(
+        self, cluster: DriveFormat, drives: Sequence[DriveClassification]
+    ) -> None:
         left_out = tuple(each.drive for each in drives if each.is_wrong_drive)
         keks = self._require_engine().identity.keks
-        self._format = ipc.encode(ipc.FormatUpdate(encode_format(cluster), left_out, keks))
+        self._format = ipc.encode(ipc.ClusterFormatUpdate(encode_format(cluster), left_out, keks))
         for line in self._worker_channels():
             line.notify(MessageType.FORMAT, self._format)
 
@@ -255,23 +266,23 @@ class WorkerSupervisor:
         return [slot.process.channel for slot in self._slots if slot.process is not None]
 
     def _identity_version(self) -> int:
-        return self._node.membership.local_value(VERSION_NAME)
+        return self._node.membership.local_heartbeat_value(VERSION_NAME)
 
-    def _is_audit_full(self) -> bool:
+    def _is_audit_log_full(self) -> bool:
         return self._node.audit is not None and self._node.audit.is_full
 
     async def _monitor_workers(self) -> None:
         """Sends state updates and kills unresponsive workers."""
         while True:
-            pause_s = aligned_delay(self._clock.monotonic(), WORKER_TICK_S)
+            pause_s = align_delay_to_tick(self._clock.monotonic(), WORKER_TICK_S)
             due = self._clock.monotonic() + pause_s
             await self._clock.sleep(pause_s)
             heartbeats, self._heartbeats = tuple(self._heartbeats), []
-            update = ipc.StateUpdate(
+            update = ipc.NodeStateUpdate(
                 heartbeats,
                 self._identity_version(),
-                self.epochs.pop_unsent(),
-                self._is_audit_full(),
+                self.epochs.pop_epoch_updates(),
+                self._is_audit_log_full(),
             )
             encoded = ipc.encode(update)
             for line in self._worker_channels():
@@ -287,14 +298,14 @@ class WorkerSupervisor:
 
     async def notify_bucket_change(self, notice: bytes, deadline: float) -> bool:
         """Returns whether all workers dropped the cached bucket by the deadline. A worker that is late is killed."""
-        requests = self._request_all(MessageType.BUCKET, notice)
+        requests = self._call_all_workers(MessageType.BUCKET, notice)
         for response, slot in requests.items():
             asyncio.get_running_loop().call_later(
-                _NOTIFY_TIMEOUT_S, self._kill_if_unconfirmed, slot, slot.number, response
+                _NOTIFY_TIMEOUT_S, self._kill_worker_if_no_response, slot, slot.number, response
             )
         return await self._await_confirmations(requests, deadline)
 
-    def _kill_if_unconfirmed(
+    def _kill_worker_if_no_response(
         self, slot: WorkerSlot, number: int, response: asyncio.Future[bytes]
     ) -> None:
         if not response.done() and slot.number == number:
@@ -306,10 +317,10 @@ class WorkerSupervisor:
     async def notify_identity_change(self, announcement: bytes, deadline: float) -> None:
         """Announces new identities. A worker that misses this learns of them from the next state update."""
         await self._await_confirmations(
-            self._request_all(MessageType.IDENTITY, announcement), deadline
+            self._call_all_workers(MessageType.IDENTITY, announcement), deadline
         )
 
-    def _request_all(
+    def _call_all_workers(
         self, subject: MessageType, payload: bytes
     ) -> dict[asyncio.Future[bytes], WorkerSlot]:
         return {
@@ -348,7 +359,7 @@ class WorkerSupervisor:
             MessageType.AUDIT: self._on_audit_record,
         }
 
-    def _require_engine(self) -> SupervisorEngine:
+    def _require_engine(self) -> EngineForSupervisor:
         engine = self._node.engine
         if engine is None:
             raise HoldfastError("the node is waiting for its cluster")
@@ -356,7 +367,7 @@ class WorkerSupervisor:
 
     def _on_lock_request(self, payload: bytes) -> Response:
         locks = self._require_engine().locks
-        response = locks.handle_encoded(payload)
+        response = locks.handle_encoded_request(payload)
         if not isinstance(response, asyncio.Future):
             return encode_lock(response)
 
@@ -367,7 +378,7 @@ class WorkerSupervisor:
 
     def _on_epoch_updates(self, payload: bytes) -> bytes:
         for set_index, key, epoch, is_object in ipc.decode_written(payload):
-            self.epochs.observe_commit(set_index, key, epoch, is_object=is_object)
+            self.epochs.record_commit_notification(set_index, key, epoch, is_object=is_object)
         return b""
 
     def _on_audit_record(self, line: bytes) -> bytes:
@@ -396,33 +407,37 @@ class WorkerSupervisor:
         if (engine := self._node.engine) is not None:
             for began, seconds in report.took:
                 engine.throttle.client_impact.record_request(seconds, began)
-        self._update_worker_gauge()
+        self._update_worker_count_metric()
         return b""
 
-    def _update_worker_gauge(self) -> None:
+    def _update_worker_count_metric(self) -> None:
         self._node.metrics.process.set_worker_count(sum(slot.is_serving for slot in self._slots))
 
     # ---- totals over all workers ----------------------------------------------------------------
     @property
-    def is_starting(self) -> bool:
+    def are_workers_starting(self) -> bool:
         """Whether no worker is ready, or a client could reach one that is not."""
         slots = self._slots
         return any(h.is_early for h in slots) or not any(h.is_serving for h in slots)
 
-    def request_counts(self) -> tuple[int, int]:
-        reports = self._live_reports()
+    def active_and_total_requests(self) -> tuple[int, int]:
+        reports = self._reports_of_running_workers()
         return sum(r.running for r in reports), self._begun + sum(r.begun for r in reports)
 
-    def _live_reports(self) -> list[ipc.WorkerReport]:
+    def _reports_of_running_workers(self) -> list[ipc.WorkerReport]:
         return [slot.report for slot in self._slots if slot.process is not None and slot.report]
 
-    def _main_process_revisions(self) -> tuple[int, int, int]:
+    def _main_process_topology_revisions(self) -> tuple[int, int, int]:
         engine, cluster = self._node.engine, self._node.bootstrap.cluster
         if engine is None or cluster is None:
             return NO_REVISION, NO_REVISION, NO_REVISION
-        return cluster.revision, engine.cluster.view_number, engine.topology.revision
+        return (
+            cluster.revision,
+            engine.cluster.replacements_known_to_process,
+            engine.topology.revision,
+        )
 
-    def oldest_revisions(self) -> tuple[int, int, int]:
+    def oldest_topology_revisions(self) -> tuple[int, int, int]:
         """Returns the oldest format, view and placement revisions that any worker uses."""
         found = [(NO_REVISION, NO_REVISION, NO_REVISION)]
         for slot in self._slots:
@@ -435,7 +450,9 @@ class WorkerSupervisor:
 
     def memory_used_bytes(self) -> int:
         """Returns the memory that the workers use in addition to the main and drive processes."""
-        return sum(proportional_bytes(each.pid) for each in self._live_reports())
+        return sum(
+            proportional_set_size_bytes(each.pid) for each in self._reports_of_running_workers()
+        )
 
 
 def _parse_heartbeat_sender(beat: bytes) -> str:

@@ -10,8 +10,8 @@ from xml.etree.ElementTree import Element, SubElement, tostring
 
 from defusedxml.ElementTree import ParseError, fromstring
 
-from node.cli.admin_requests import Query, quote_segment
-from node.cli.client import ClientConfig, RequestFailed, send_signed
+from node.cli.admin_requests import Query, quote_path_segment
+from node.cli.client import ClientConfig, RequestFailed, send_signed_request
 
 Table = dict[str, Any]
 
@@ -78,7 +78,7 @@ class BucketClient:
                 return {}
             raise
         found: Table = json.loads(response) if not root else xml_to_table(fromstring(response))
-        return {} if is_equivalent(found, _DEFAULTS.get(setting, {})) else found
+        return {} if produce_same_xml(found, _DEFAULTS.get(setting, {})) else found
 
     def put_setting(self, bucket: str, setting: str, table: Table) -> None:
         """Saves a setting. An empty table removes it."""
@@ -96,7 +96,7 @@ class BucketClient:
 
     def _request(self, method: str, path: str, query: Query = (), data: bytes = b"") -> bytes:
         endpoint = self._config.s3
-        status, response = send_signed(self._config, endpoint, method, path, query, data)
+        status, response = send_signed_request(self._config, endpoint, method, path, query, data)
         if status < 300:
             return response
         try:
@@ -108,21 +108,21 @@ class BucketClient:
 
 
 def _bucket_path(bucket: str) -> str:
-    return f"/{quote_segment(bucket)}"
+    return f"/{quote_path_segment(bucket)}"
 
 
 # ---- XML and tables ------------------------------------------------------------------------------------
 def table_to_xml(name: str, table: Table) -> Element:
     root = Element(name, {"xmlns": _NAMESPACE})
-    _add_children(root, table)
+    _add_xml_children(root, table)
     return root
 
 
-def _add_children(parent: Element, value: Any) -> None:
+def _add_xml_children(parent: Element, value: Any) -> None:
     if isinstance(value, dict):
         for name, inside in value.items():
             for each in inside if isinstance(inside, list) else [inside]:
-                _add_children(SubElement(parent, name), each)
+                _add_xml_children(SubElement(parent, name), each)
     else:
         parent.text = _format_scalar(value)
 
@@ -150,14 +150,18 @@ def _parse_scalar(text: str) -> Any:
     return int(text) if re.fullmatch(r"0|[1-9]\d{0,8}", text) else text
 
 
-def is_equivalent(one: Any, other: Any) -> bool:
+def produce_same_xml(one: Any, other: Any) -> bool:
     """Returns whether two values produce the same XML, such as 1 and "1", [x] and x, or {} and ""."""
-    return bool(_normalize(one) == _normalize(other))
+    return bool(_normalize_for_comparison(one) == _normalize_for_comparison(other))
 
 
-def _normalize(value: Any) -> Any:
+def _normalize_for_comparison(value: Any) -> Any:
     if isinstance(value, dict):
-        return {name: _normalize(inside) for name, inside in value.items()} or ""
+        return {name: _normalize_for_comparison(inside) for name, inside in value.items()} or ""
     if isinstance(value, list):
-        return _normalize(value[0]) if len(value) == 1 else [_normalize(each) for each in value]
+        return (
+            _normalize_for_comparison(value[0])
+            if len(value) == 1
+            else [_normalize_for_comparison(each) for each in value]
+        )
     return _format_scalar(value)

@@ -18,10 +18,10 @@ import msgspec
 import tomli_w
 import typer
 
-from node.cli.admin_requests import AdminApi, quote_segment
+from node.cli.admin_requests import AdminApi, quote_path_segment
 from node.cli.archive_import import DryRun
-from node.cli.client import ClientConfig, RequestFailed, send_signed
-from node.cli.declare.bucket_settings import SETTINGS, BucketClient, Table, is_equivalent
+from node.cli.client import ClientConfig, RequestFailed, send_signed_request
+from node.cli.declare.bucket_settings import SETTINGS, BucketClient, Table, produce_same_xml
 from node.cli.declare.config_file import (
     DeclaredBucket,
     DeclaredKey,
@@ -45,17 +45,17 @@ class CurrentState:
     def __init__(self, api: AdminApi) -> None:
         self.api = api
         self.buckets = BucketClient(api.load_config())
-        self.policies = {each["name"]: each for each in api.list_all("policies")}
-        self.users = {each["name"]: each for each in api.list_all("users")}
-        self.quotas = {each["name"]: each for each in api.list_all("buckets")}
+        self.policies = {each["name"]: each for each in api.fetch_all_pages("policies")}
+        self.users = {each["name"]: each for each in api.fetch_all_pages("users")}
+        self.quotas = {each["name"]: each for each in api.fetch_all_pages("buckets")}
 
-    def plan_request(
+    def make_planned_change(
         self, description: str, method: str, path: str, body: object = None
     ) -> PlannedChange:
         return PlannedChange(description, partial(self.api.request, method, path, body))
 
-    def list_keys(self, user: str) -> dict[str, bool]:
-        rows = self.api.request("GET", f"/users/{quote_segment(user)}/keys")["keys"]
+    def fetch_access_key_states(self, user: str) -> dict[str, bool]:
+        rows = self.api.request("GET", f"/users/{quote_path_segment(user)}/keys")["keys"]
         return {each["access_key"]: each["enabled"] for each in rows}
 
 
@@ -66,9 +66,9 @@ def apply_config(
     dry_run: DryRun = False,
 ) -> None:
     """Create or update the users, keys, policies and buckets in a file. Everything else is left unchanged."""
-    wanted = read_config_file(file)
+    desired = read_config_file(file)
     cluster = CurrentState(api)
-    steps = list(plan_changes(wanted, cluster, file))
+    steps = list(plan_changes(desired, cluster, file))
     for number, step in enumerate(steps):
         if not dry_run:
             try:
@@ -92,7 +92,7 @@ def plan_changes(
         if existing is None or existing["document"] != document:
             body = {"name": name, "document": document}
             action = "update" if existing else "create"
-            yield cluster.plan_request(f"{action} policy {name}", "POST", "/policies", body)
+            yield cluster.make_planned_change(f"{action} policy {name}", "POST", "/policies", body)
     for name, user in wanted.users.items():
         yield from _plan_user_changes(name, user, cluster, file)
     names = set(cluster.buckets.list_buckets())
@@ -103,10 +103,10 @@ def plan_changes(
 def _plan_user_changes(
     name: str, user: DeclaredUser, cluster: CurrentState, file: Path
 ) -> Iterator[PlannedChange]:
-    existing, path = cluster.users.get(name), f"/users/{quote_segment(name)}"
+    existing, path = cluster.users.get(name), f"/users/{quote_path_segment(name)}"
     if existing is None:
-        yield cluster.plan_request(f"create user {name}", "POST", "/users", {"name": name})
-    keys = cluster.list_keys(name) if existing else {}
+        yield cluster.make_planned_change(f"create user {name}", "POST", "/users", {"name": name})
+    keys = cluster.fetch_access_key_states(name) if existing else {}
     for key in user.keys:
         if key.id not in keys:
             secret = resolve_secret(key, file)
@@ -117,27 +117,27 @@ def _plan_user_changes(
                     "secrets with `holdfast config export --with-keys`"
                 )
             body = {"access_key": key.id, "secret_key": secret}
-            yield cluster.plan_request(
+            yield cluster.make_planned_change(
                 f"create access key {key.id} of {name}", "POST", f"{path}/keys", body
             )
         if keys.get(key.id, True) is not key.enabled:
-            yield cluster.plan_request(
+            yield cluster.make_planned_change(
                 f"{'enable' if key.enabled else 'disable'} access key {key.id} of {name}",
                 "PATCH",
-                f"{path}/keys/{quote_segment(key.id)}",
+                f"{path}/keys/{quote_path_segment(key.id)}",
                 {"enabled": key.enabled},
             )
     attached = set((existing or {}).get("policies") or ())
     for policy in user.policies or ():
         if policy not in attached:
-            target = f"{path}/policies/{quote_segment(policy)}"
-            yield cluster.plan_request(f"attach policy {policy} to {name}", "PUT", target)
+            target = f"{path}/policies/{quote_path_segment(policy)}"
+            yield cluster.make_planned_change(f"attach policy {policy} to {name}", "PUT", target)
     for policy in sorted(attached - set(user.policies)) if user.policies is not None else ():
-        target = f"{path}/policies/{quote_segment(policy)}"
-        yield cluster.plan_request(f"detach policy {policy} from {name}", "DELETE", target)
+        target = f"{path}/policies/{quote_path_segment(policy)}"
+        yield cluster.make_planned_change(f"detach policy {policy} from {name}", "DELETE", target)
     if (existing or {"enabled": True})["enabled"] is not user.enabled:
         action = "enable" if user.enabled else "disable"
-        yield cluster.plan_request(
+        yield cluster.make_planned_change(
             f"{action} user {name}", "PATCH", path, {"enabled": user.enabled}
         )
 
@@ -148,7 +148,9 @@ def _plan_bucket_changes(
     if not exists:
         yield PlannedChange(f"create bucket {name}", partial(cluster.buckets.create_bucket, name))
     for setting, table in bucket.settings.items():
-        if not is_equivalent(table, cluster.buckets.get_setting(name, setting) if exists else {}):
+        if not produce_same_xml(
+            table, cluster.buckets.get_setting(name, setting) if exists else {}
+        ):
             yield PlannedChange(
                 f"{'set' if table else 'remove'} {setting} of bucket {name}",
                 partial(cluster.buckets.put_setting, name, setting, table),
@@ -159,8 +161,8 @@ def _plan_bucket_changes(
     after = (before[0] if size is None else size, before[1] if objects is None else objects)
     if after != before:
         body = {"size_bytes": after[0], "objects": after[1]}
-        yield cluster.plan_request(
-            f"set quota of bucket {name}", "PUT", f"/buckets/{quote_segment(name)}/quota", body
+        yield cluster.make_planned_change(
+            f"set quota of bucket {name}", "PUT", f"/buckets/{quote_path_segment(name)}/quota", body
         )
 
 
@@ -193,7 +195,7 @@ def _export_user(cluster: CurrentState, name: str, secrets: dict[str, str]) -> T
         policies=existing["policies"],
         keys=[
             DeclaredKey(id=key, secret=secrets.get(key, ""), enabled=enabled)
-            for key, enabled in cluster.list_keys(name).items()
+            for key, enabled in cluster.fetch_access_key_states(name).items()
         ],
     )
     found: Table = msgspec.to_builtins(user)
@@ -211,7 +213,9 @@ def _fetch_secret_keys(config: ClientConfig) -> dict[str, str]:
     """Returns the secret of every access key, using the API and permissions of `mc admin cluster iam export`."""
     # Clients of the MinIO admin API sign without a region.
     without_region = replace(config, region="")
-    status, response = send_signed(without_region, config.s3, "GET", "/minio/admin/v3/export-iam")
+    status, response = send_signed_request(
+        without_region, config.s3, "GET", "/minio/admin/v3/export-iam"
+    )
     if status >= 300:
         raise RequestFailed(f"{config.s3} returned {status}: {response.decode(errors='replace')}")
     with zipfile.ZipFile(BytesIO(response)) as archive:

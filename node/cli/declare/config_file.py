@@ -16,7 +16,7 @@ import msgspec
 
 from node.cli.declare.bucket_settings import SETTINGS
 from node.config import text_files
-from node.config.sizes import parse_size
+from node.config.sizes import parse_binary_size
 from node.errors import ConfigError
 
 Table = dict[str, Any]
@@ -56,7 +56,7 @@ class DeclaredQuota(msgspec.Struct, omit_defaults=True):
 
     @property
     def size_bytes(self) -> int | None:
-        return None if self.quota is None else parse_size(str(self.quota))
+        return None if self.quota is None else parse_binary_size(str(self.quota))
 
 
 class DeclaredBucket(msgspec.Struct):
@@ -79,23 +79,24 @@ def read_config_file(path: Path) -> DesiredState:
         tables = tomllib.loads(text)
         if not tables:
             raise ValueError("the file is empty; the export that wrote it may have failed")
-        return parse_tables(tables)
+        return parse_desired_state(tables)
     except OSError as error:
         raise ConfigError(f"cannot read {path}: {error.strerror}") from error
     except ValueError as error:
         raise ConfigError(f"{path}: {error}") from error
 
 
-def parse_tables(tables: Table) -> DesiredState:
+def parse_desired_state(tables: Table) -> DesiredState:
     """Validates the parsed TOML. Raises ValueError with the name of the invalid table."""
     _reject_unknown_keys("the file", tables, DesiredState.__struct_fields__)
     given = {
-        name: _require_tables(name, tables.get(name, {})) for name in DesiredState.__struct_fields__
+        name: _require_table_of_tables(name, tables.get(name, {}))
+        for name in DesiredState.__struct_fields__
     }
     return DesiredState(
         policies=given["policies"],
         users={
-            name: _convert_table(f"users.{name}", each, DeclaredUser)
+            name: _convert_table_to_struct(f"users.{name}", each, DeclaredUser)
             for name, each in given["users"].items()
         },
         buckets={
@@ -106,23 +107,23 @@ def parse_tables(tables: Table) -> DesiredState:
 
 def _parse_bucket(where: str, table: Table) -> DeclaredBucket:
     _reject_unknown_keys(where, table, (*DeclaredQuota.__struct_fields__, *SETTINGS))
-    limits = _convert_table(where, table, DeclaredQuota)
+    limits = _convert_table_to_struct(where, table, DeclaredQuota)
     try:
         _ = limits.size_bytes
     except ValueError as error:
         raise ValueError(f"{where}.quota: {error}") from None
     settings = {name: table[name] for name in SETTINGS if name in table}
-    return DeclaredBucket(limits, _require_tables(where, settings))
+    return DeclaredBucket(limits, _require_table_of_tables(where, settings))
 
 
-def _convert_table(where: str, table: Table, kind: type[T]) -> T:
+def _convert_table_to_struct(where: str, table: Table, kind: type[T]) -> T:
     try:
         return msgspec.convert(table, kind)
     except msgspec.ValidationError as error:
-        raise ValueError(_reword_error(where, str(error))) from None
+        raise ValueError(_reword_msgspec_error(where, str(error))) from None
 
 
-def _reword_error(where: str, message: str) -> str:
+def _reword_msgspec_error(where: str, message: str) -> str:
     """Rewrites a message of msgspec, which names Python's types, for the author of a TOML file."""
     message, _, path = message.partition(" - at `$")
     key = where + path.rstrip("`")
@@ -136,7 +137,7 @@ def _reword_error(where: str, message: str) -> str:
     return f"{key}: {message}"
 
 
-def _require_tables(where: str, value: Any) -> dict[str, Table]:
+def _require_table_of_tables(where: str, value: Any) -> dict[str, Table]:
     if not isinstance(value, dict):
         raise ValueError(f"{where} must be a table")
     for name, each in value.items():

@@ -9,7 +9,7 @@ from fastapi.responses import RedirectResponse, Response
 
 from iam.errors import AuthError
 from node.admin_api.routes.buckets import list_visible_buckets
-from node.admin_api.services import request_deadline
+from node.admin_api.services import get_request_deadline
 from node.console.object_routes import list_objects_page
 from node.console.pages.rendering import MenuEntry, PageRenderer, PageRouter
 
@@ -19,7 +19,7 @@ NAVIGATION = (MenuEntry(group="Storage", title="Buckets", path="/buckets", icon=
 def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     access, services = pages.access, pages.services
 
-    @router.page("/buckets")
+    @router.page_route("/buckets")
     async def buckets(request: Request, name: str = "") -> Response:
         """Lists buckets, or redirects to `name`. A user limited to a prefix may not find their bucket in the list."""
         requester = await access.authenticate(request)
@@ -31,7 +31,7 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             request, "buckets.html", requester, buckets=found.buckets, may_limit=may_limit
         )
 
-    @router.page("/buckets/{bucket}")
+    @router.page_route("/buckets/{bucket}")
     async def objects(request: Request, bucket: str, prefix: str = "") -> Response:
         requester = await access.authenticate(request)
         try:
@@ -47,7 +47,7 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             request, "objects.html", requester, bucket=bucket, first=first.model_dump_json()
         )
 
-    @router.page("/buckets/{bucket}/settings")
+    @router.page_route("/buckets/{bucket}/settings")
     async def settings(request: Request, bucket: str) -> Response:
         """Renders the settings page. Its script reads each setting with a separately authorized S3 operation."""
         requester = await access.authenticate(request)
@@ -56,7 +56,7 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             requester.caller,
             "HeadBucket",
             bucket,
-            deadline=request_deadline(request),
+            deadline=get_request_deadline(request),
         )
         may_limit = access.is_allowed(request, requester, "admin:SetBucketQuota")
         return pages.render(request, "settings.html", requester, bucket=bucket, may_limit=may_limit)

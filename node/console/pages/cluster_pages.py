@@ -10,7 +10,7 @@ from fastapi.responses import Response
 
 from node.admin_api import models, runbooks
 from node.admin_api.routes.router import get_cluster_status, list_active_alerts
-from node.admin_api.services import RouteServices, request_deadline
+from node.admin_api.services import RouteServices, get_request_deadline
 from node.console import health_summary
 from node.console.pages.rendering import MenuEntry, PageRenderer, PageRouter, format_utc_time
 from node.errors import CodedError, HoldfastError
@@ -32,38 +32,40 @@ LoadValues = Callable[[RouteServices, Request, May], Awaitable[Values]]
 
 
 def add_pages(router: PageRouter, pages: PageRenderer) -> None:
-    _add_live_page(router, pages, "cluster", "GetCluster", _load_health_page)
-    _add_live_page(router, pages, "alerts", "GetCluster", _load_alerts_page)
-    _add_live_page(router, pages, "migrations", "GetMigration", _load_migrations_page)
-    _add_live_page(router, pages, "locks", "ListLocks", _load_locks_page)
+    _add_auto_refresh_page(router, pages, "cluster", "GetCluster", _load_health_page)
+    _add_auto_refresh_page(router, pages, "alerts", "GetCluster", _load_alerts_page)
+    _add_auto_refresh_page(router, pages, "migrations", "GetMigration", _load_migrations_page)
+    _add_auto_refresh_page(router, pages, "locks", "ListLocks", _load_locks_page)
     access, services = pages.access, pages.services
 
-    @router.page("/manual/{page}")
+    @router.page_route("/manual/{page}")
     async def manual(request: Request, page: str) -> Response:
         """Renders a page of the bundled manual."""
-        requester = await access.permission_check("GetCluster")(request)
+        requester = await access.make_permission_dependency("GetCluster")(request)
         text = runbooks.render_manual_page(page)
         if text is None:
             raise CodedError("NoSuchPage", "Manual page not found.")
         return pages.render(request, "manual.html", requester, text=text, title=page.capitalize())
 
-    @router.page("/load")
+    @router.page_route("/load")
     async def metrics(request: Request, node: str = "", hours: bool = False) -> Response:
         """Renders the metrics page. Its script draws the charts from /admin/v1/history."""
-        requester = await access.permission_check("GetCluster")(request)
+        requester = await access.make_permission_dependency("GetCluster")(request)
         nodes = services.view.cluster_status().nodes
         return pages.render(request, "load.html", requester, nodes=nodes, chosen=node, hours=hours)
 
-    @router.page("/logs")
+    @router.page_route("/logs")
     async def logs(request: Request, view: str = "log") -> Response:
         """Renders the log viewer. Its script polls every node for new log lines or requests."""
         requests = view == "requests"
-        requester = await access.permission_check("GetTrace" if requests else "GetLogs")(request)
+        requester = await access.make_permission_dependency("GetTrace" if requests else "GetLogs")(
+            request
+        )
         nodes = services.view.cluster_status().nodes
         return pages.render(request, "logs.html", requester, nodes=nodes, requests=requests)
 
 
-def _add_live_page(
+def _add_auto_refresh_page(
     router: PageRouter, pages: PageRenderer, name: str, action: str, load_values: LoadValues
 ) -> None:
     """Adds the page /NAME, and the fragment /NAME/part that it reloads every two seconds.
@@ -72,7 +74,7 @@ def _add_live_page(
     """
 
     async def render(request: Request, template: str) -> Response:
-        requester = await pages.access.permission_check(action)(request)
+        requester = await pages.access.make_permission_dependency(action)(request)
 
         def may(other: str) -> bool:
             return pages.access.is_allowed(request, requester, f"admin:{other}")
@@ -80,11 +82,11 @@ def _add_live_page(
         values = await load_values(pages.services, request, may)
         return pages.render(request, template, requester, may=may, **values)
 
-    @router.page(f"/{name}")
+    @router.page_route(f"/{name}")
     async def page(request: Request) -> Response:
         return await render(request, f"{name}.html")
 
-    @router.page(f"/{name}/part")
+    @router.page_route(f"/{name}/part")
     async def fragment(request: Request) -> Response:
         return await render(request, f"_{name}.html")
 
@@ -113,7 +115,7 @@ async def _load_locks_page(services: RouteServices, request: Request, may: May) 
 
 
 async def _load_migrations_page(services: RouteServices, request: Request, may: May) -> Values:
-    deadline = request_deadline(request)
+    deadline = get_request_deadline(request)
     replicated, more = (
         await _fetch_replication_statuses(services, deadline) if may("GetReplication") else ([], 0)
     )

@@ -17,7 +17,7 @@ from node.admin_api.routes.identities import (
     describe_user,
     describe_users,
 )
-from node.admin_api.services import request_deadline
+from node.admin_api.services import get_request_deadline
 from node.console.pages.openid import add_openid_pages
 from node.console.pages.rendering import MenuEntry, PageRenderer, PageRouter
 from node.iam_api.local_client import AuthorizedDirectory
@@ -48,7 +48,7 @@ def _read_inline_policies(
     return {policy.name: json.loads(policy.document) for policy in holder.inline}
 
 
-def _build_trust_templates(allowed: AuthorizedDirectory) -> list[tuple[str, str]]:
+def _build_trust_policy_templates(allowed: AuthorizedDirectory) -> list[tuple[str, str]]:
     """Returns trust policy templates as (title, JSON): one for this account and one per identity provider."""
     account = allowed.directory.account
 
@@ -75,22 +75,22 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     add_openid_pages(router, pages)
 
     # ---- users ----
-    @router.page("/users")
+    @router.page_route("/users")
     async def users(request: Request) -> Response:
         requester = await access.authenticate(request)
-        allowed = await access.authorize_iam(request, "iam:ListUsers")
+        allowed = await access.authorize_iam_action(request, "iam:ListUsers")
         return pages.render(request, "users.html", requester, users=describe_users(allowed))
 
-    @router.page("/users/{name}")
+    @router.page_route("/users/{name}")
     async def user(request: Request, name: str) -> Response:
         requester = await access.authenticate(request)
-        allowed = await access.authorize_iam(request, "iam:GetUser", UserName=name)
+        allowed = await access.authorize_iam_action(request, "iam:GetUser", UserName=name)
         directory = allowed.directory
         if name not in directory.user_index:
             raise NoSuchUser(name)
         keys = None
         if allowed.is_allowed("iam:ListAccessKeys", UserName=name):
-            deadline = request_deadline(request)
+            deadline = get_request_deadline(request)
             keys = (await describe_access_keys(allowed, services, name, deadline=deadline)).keys
         groups = sorted(directory.group_index) if allowed.is_allowed("iam:ListGroups") else []
         return pages.render(
@@ -105,10 +105,10 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         )
 
     # ---- groups ----
-    @router.page("/groups")
+    @router.page_route("/groups")
     async def groups(request: Request) -> Response:
         requester = await access.authenticate(request)
-        allowed = await access.authorize_iam(request, "iam:ListGroups")
+        allowed = await access.authorize_iam_action(request, "iam:ListGroups")
         found = sorted(allowed.directory.groups, key=lambda each: each.name)
         return pages.render(
             request,
@@ -117,10 +117,10 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             groups=[describe_group(allowed, each) for each in found],
         )
 
-    @router.page("/groups/{name}")
+    @router.page_route("/groups/{name}")
     async def group(request: Request, name: str) -> Response:
         requester = await access.authenticate(request)
-        allowed = await access.authorize_iam(request, "iam:GetGroup", GroupName=name)
+        allowed = await access.authorize_iam_action(request, "iam:GetGroup", GroupName=name)
         found = allowed.directory.group_index.get(name)
         if found is None:
             raise NoSuchGroup(name)
@@ -136,23 +136,23 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         )
 
     # ---- roles ----
-    @router.page("/roles")
+    @router.page_route("/roles")
     async def roles(request: Request) -> Response:
         requester = await access.authenticate(request)
-        allowed = await access.authorize_iam(request, "iam:ListRoles")
+        allowed = await access.authorize_iam_action(request, "iam:ListRoles")
         found = sorted(allowed.directory.roles, key=lambda each: each.name)
         return pages.render(
             request,
             "roles.html",
             requester,
             roles=[describe_role(allowed, each) for each in found],
-            trusts=_build_trust_templates(allowed),
+            trusts=_build_trust_policy_templates(allowed),
         )
 
-    @router.page("/roles/{name}")
+    @router.page_route("/roles/{name}")
     async def role(request: Request, name: str) -> Response:
         requester = await access.authenticate(request)
-        allowed = await access.authorize_iam(request, "iam:GetRole", RoleName=name)
+        allowed = await access.authorize_iam_action(request, "iam:GetRole", RoleName=name)
         found = allowed.directory.role_index.get(name)
         if found is None:
             raise NoSuchRole(name)
@@ -166,10 +166,10 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         )
 
     # ---- policies ----
-    @router.page("/policies")
+    @router.page_route("/policies")
     async def policies(request: Request) -> Response:
         requester = await access.authenticate(request)
-        allowed = await access.authorize_iam(request, "iam:ListPolicies")
+        allowed = await access.authorize_iam_action(request, "iam:ListPolicies")
         directory = allowed.directory
         holders = {
             name: sum(name in holder.policies for holder in directory.policy_holders)
@@ -183,11 +183,11 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             holders=holders,
         )
 
-    @router.page("/policies/edit")
+    @router.page_route("/policies/edit")
     async def edit(request: Request, name: str = "") -> Response:
         """Renders the editor for the policy `name`, or for a new policy."""
         requester = await access.authenticate(request)
-        allowed = await access.authorize_iam(request, "iam:ListPolicies")
+        allowed = await access.authorize_iam_action(request, "iam:ListPolicies")
         policy = allowed.directory.policy_index.get(name)
         if name and policy is None:
             raise NoSuchPolicy(name)
@@ -203,10 +203,10 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         )
 
     # ---- accounts ----
-    @router.page("/accounts")
+    @router.page_route("/accounts")
     async def accounts(request: Request) -> Response:
-        requester = await access.permission_check("organizations:ListAccounts")(request)
-        directory = await services.identity.get_directory(deadline=request_deadline(request))
+        requester = await access.make_permission_dependency("organizations:ListAccounts")(request)
+        directory = await services.identity.get_directory(deadline=get_request_deadline(request))
         found = [
             (each, canonical_id(each.name))
             for each in sorted(directory.accounts, key=lambda each: each.name)

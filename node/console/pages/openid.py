@@ -16,7 +16,7 @@ from iam.errors import AuthError
 from node import limits
 from node.admin_api.access_control import AccessControl
 from node.admin_api.errors import TooManyAttempts
-from node.admin_api.services import RouteServices, request_deadline
+from node.admin_api.services import RouteServices, get_request_deadline
 from node.console.pages.rendering import PageRenderer, PageRouter, is_local_path
 from node.errors import ClientError, CodedError, Unavailable
 from node.identity.callers import Credential
@@ -31,11 +31,13 @@ _NEXT_BYTES = 2560  # a longer address would not fit into the ticket's cookie
 def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
     access, services = pages.access, pages.services
     flow = services.authorizer.logins
-    if flow is None or not flow.names:
+    if flow is None or not flow.login_provider_names:
         return
-    pages.login_options += [(f"Log in with {name}", f"{_PATH}/{name}") for name in flow.names]
+    pages.login_options += [
+        (f"Log in with {name}", f"{_PATH}/{name}") for name in flow.login_provider_names
+    ]
 
-    @router.page(f"{_PATH}/{{name}}")
+    @router.page_route(f"{_PATH}/{{name}}")
     async def start_login(request: Request, name: str, next: str = "/") -> Response:
         """Redirects to the provider. `next` is the console page to open after login."""
         begun = await flow.start_login(
@@ -43,13 +45,13 @@ def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
             _build_redirect_uri(request, access, name),
             next if is_local_path(next) and len(next.encode()) <= _NEXT_BYTES else "/",
             services.identity.derive_session_keys(PURPOSE),
-            deadline=request_deadline(request),
+            deadline=get_request_deadline(request),
         )
         response = RedirectResponse(begun.address, status_code=303)
-        _set_ticket_cookie(request, response, access, begun.ticket)
+        _set_login_state_cookie(request, response, access, begun.ticket)
         return response
 
-    @router.page(f"{_PATH}/{{name}}/back")
+    @router.page_route(f"{_PATH}/{{name}}/back")
     async def finish_login(request: Request, name: str) -> Response:
         """Handles the provider's callback and starts the session."""
         login = await _complete_login(request, services, access, flow, name)
@@ -57,8 +59,8 @@ def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
         cookie, _, _ = access.start_session(credential.caller, credential.secret, token)
         services.log.info("console login succeeded", user=credential.caller.name, issuer=name)
         response = pages.render(request, "openid.html", None, then=login.then)
-        access.set_cookie(request, response, cookie)
-        _set_ticket_cookie(request, response, access, "")
+        access.set_session_cookies(request, response, cookie)
+        _set_login_state_cookie(request, response, access, "")
         return response
 
 
@@ -71,22 +73,22 @@ async def _complete_login(
 ) -> LoginResult:
     """Completes the code flow. Attempts are throttled like other logins, because each one calls the provider."""
     now = services.clock.monotonic()
-    source = access.throttle_address(request)
-    if wait_s := services.throttle.try_acquire(source, now):
+    source = access.get_client_address(request)
+    if wait_s := services.throttle.take_token_or_get_delay(source, now):
         raise TooManyAttempts(wait_s)
     try:
         login = await flow.finish_login(
             name,
-            request.cookies.get(_ticket_cookie_name(request, access), ""),
+            request.cookies.get(_login_state_cookie_name(request, access), ""),
             _build_redirect_uri(request, access, name),
             request.query_params,
             services.identity.derive_session_keys(PURPOSE),
-            deadline=request_deadline(request),
+            deadline=get_request_deadline(request),
         )
     except Unavailable:
-        services.throttle.refund(source, now)
+        services.throttle.refund_token(source, now)
         raise
-    services.throttle.refund(source, now)
+    services.throttle.refund_token(source, now)
     return login
 
 
@@ -98,7 +100,7 @@ async def _assume_login_role(
     for role in login.roles:
         try:
             return await services.authorizer.assume_role(
-                request.scope, login.token, role, name, deadline=request_deadline(request)
+                request.scope, login.token, role, name, deadline=get_request_deadline(request)
             )
         except (AuthError, ClientError) as error:
             if error.code != "AccessDenied":
@@ -121,22 +123,22 @@ def _make_role_session_name(person: str) -> str:
 
 def _build_redirect_uri(request: Request, access: AccessControl, name: str) -> str:
     """Returns the redirect URI, built from the Host header. The provider rejects unregistered URIs."""
-    return f"{access.client_scheme(request)}://{request.headers.get('host', '')}{_PATH}/{name}/back"
+    return f"{access.get_client_url_scheme(request)}://{request.headers.get('host', '')}{_PATH}/{name}/back"
 
 
-def _ticket_cookie_name(request: Request, access: AccessControl) -> str:
-    return f"__Host-{_COOKIE}" if access.client_scheme(request) == "https" else _COOKIE
+def _login_state_cookie_name(request: Request, access: AccessControl) -> str:
+    return f"__Host-{_COOKIE}" if access.get_client_url_scheme(request) == "https" else _COOKIE
 
 
-def _set_ticket_cookie(
+def _set_login_state_cookie(
     request: Request, response: Response, access: AccessControl, ticket: str
 ) -> None:
     """Sets the cookie that holds the login's state. It is SameSite=Lax, so that the provider's redirect includes it."""
     response.set_cookie(
-        _ticket_cookie_name(request, access),
+        _login_state_cookie_name(request, access),
         ticket,
         max_age=int(limits.OPENID_LOGIN_TIMEOUT_S) if ticket else 0,
         httponly=True,
         samesite="lax",
-        secure=access.client_scheme(request) == "https",
+        secure=access.get_client_url_scheme(request) == "https",
     )

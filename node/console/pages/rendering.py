@@ -19,10 +19,10 @@ import jinja2
 from fastapi import APIRouter, Request
 from fastapi.responses import HTMLResponse, RedirectResponse, Response
 
-from iam.actions import text_warnings
+from iam.actions import policy_text_warnings
 from node import limits
 from node.admin_api.access_control import AccessControl, Requester
-from node.admin_api.errors import ErrorInfo
+from node.admin_api.errors import HttpErrorDetails
 from node.admin_api.services import RouteServices
 from node.console import health_summary
 from node.console.middleware import REQUEST_ID, build_csp_header
@@ -52,7 +52,7 @@ class MenuEntry:
 
 
 class PageRouter(APIRouter):
-    def page(self, path: str) -> Callable[[Endpoint], Endpoint]:
+    def page_route(self, path: str) -> Callable[[Endpoint], Endpoint]:
         return self.api_route(path, methods=["GET", "HEAD"], response_model=None)
 
 
@@ -92,7 +92,7 @@ def _compile_templates() -> jinja2.Environment:
         "time": format_utc_time,
         "iso": lambda seconds: format_utc_time(seconds).replace(" ", "T") + "Z",
         "segment": lambda text: quote(text, safe=""),
-        "warnings": lambda document: text_warnings(json.dumps(document)),
+        "warnings": lambda document: policy_text_warnings(json.dumps(document)),
         "pretty": lambda document: json.dumps(document, indent=2, ensure_ascii=False),
     }
     templates.globals |= {"query": url_with_query, "admin_page": limits.ADMIN_PAGE}
@@ -126,7 +126,7 @@ class PageRenderer:
             "menu": self._build_menu(request, requester) if requester else (),
         }
         html = self._templates.get_template(name).render(shown | values)
-        policy = build_csp_header(self.access.s3_url(request))
+        policy = build_csp_header(self.access.get_browser_s3_url(request))
         return HTMLResponse(html, headers={"content-security-policy": policy})
 
     def _build_menu(
@@ -138,7 +138,7 @@ class PageRenderer:
                 groups.setdefault(link.group, []).append(link)
         return list(groups.items())
 
-    def render_error(self, request: Request, fault: ErrorInfo) -> HTMLResponse:
+    def render_error(self, request: Request, fault: HttpErrorDetails) -> HTMLResponse:
         request_id = request.scope.get(REQUEST_ID, "")
         response = self.render(request, "fault.html", None, fault=fault, request_id=request_id)
         response.status_code = fault.status
@@ -177,8 +177,8 @@ def redirect_to_login(request: Request) -> Response:
 
 def build_page_router(pages: PageRenderer, modules: Sequence[PageModule]) -> PageRouter:
     router = PageRouter(include_in_schema=False, default_response_class=HTMLResponse)
-    router.page("/")(pages.redirect_home)
-    router.page("/login")(pages.render_login)
+    router.page_route("/")(pages.redirect_home)
+    router.page_route("/login")(pages.render_login)
     for module in modules:
         module.add_pages(router, pages)
     static = _CONSOLE / "static"
@@ -204,5 +204,5 @@ def build_page_router(pages: PageRenderer, modules: Sequence[PageModule]) -> Pag
     return router
 
 
-def is_html_path(path: str) -> bool:
+def is_html_page_path(path: str) -> bool:
     return not path.startswith(("/api/", "/admin/", "/static/", "/cluster/part"))

@@ -14,41 +14,41 @@ from node.iam_api.responses import Element
 from node.iam_api.types import IamRequest
 
 
-def _targets_owner_keys(call: IamRequest) -> bool:
+def _targets_account_keys(call: IamRequest) -> bool:
     return "UserName" not in call.params and call.caller.principal.kind is PrincipalKind.OWNER
 
 
 async def create_key(call: IamRequest) -> Element:
     """Creates an access key. This is the only response that contains its secret."""
-    key = call.identity.changes.new_access_key()
-    if _targets_owner_keys(call):
+    key = call.identity.directory_writer.new_access_key()
+    if _targets_account_keys(call):
         name = call.caller.name
-        await call.identity.changes.change_account_keys(
-            call.account, lambda keys: (*keys, key), deadline=call.deadline
+        await call.identity.directory_writer.change_account_keys(
+            call.account_id, lambda keys: (*keys, key), deadline=call.deadline
         )
     else:
-        name = call.user_name
+        name = call.target_user_name
         await call.update_directory(lambda directory: ops.add_access_key(directory, name, key))
     return {"AccessKey": {**_render_key(name, key), "SecretAccessKey": key.secret}}
 
 
 async def list_keys(call: IamRequest) -> Element:
-    if _targets_owner_keys(call):
+    if _targets_account_keys(call):
         name = call.caller.name
         keys = call.directory.account_index[name].access_keys
     else:
-        name = call.user_name
-        keys = ops.get_user(call.identities, name).access_keys
+        name = call.target_user_name
+        keys = ops.get_user(call.account_directory, name).access_keys
     found, rest = call.paginate(keys, lambda key: key.id)
     return {"AccessKeyMetadata": [_render_key(name, key) for key in found], **rest}
 
 
-async def get_last_used(call: IamRequest) -> Element:
+async def get_key_last_used(call: IamRequest) -> Element:
     """Returns the last use of any key in the caller's account, including the owner's keys."""
     wanted = call["AccessKeyId"]
-    names = {key: user.name for key, (user, _) in call.identities.key_index.items()}
+    names = {key: user.name for key, (user, _) in call.account_directory.key_index.items()}
     for account in call.directory.accounts:
-        if account.id == call.account:
+        if account.id == call.account_id:
             names |= {key.id: account.name for key in account.access_keys}
     if wanted not in names:
         raise NoSuchAccessKey(wanted)
@@ -67,7 +67,7 @@ async def get_last_used(call: IamRequest) -> Element:
 
 async def update_key(call: IamRequest) -> None:
     status = KeyStatus(call["Status"])
-    await _change_key(
+    await _change_user_or_account_key(
         call,
         lambda directory, key: ops.set_access_key_status(directory, key, status),
         lambda key: (msgspec.structs.replace(key, status=status),),
@@ -75,28 +75,34 @@ async def update_key(call: IamRequest) -> None:
 
 
 async def delete_key(call: IamRequest) -> None:
-    await _change_key(call, ops.remove_access_key, lambda key: ())
+    await _change_user_or_account_key(call, ops.remove_access_key, lambda key: ())
 
 
-async def _change_key(
+async def _change_user_or_account_key(
     call: IamRequest,
-    of_user: Callable[[Directory, str], Directory],
-    of_owner: Callable[[AccessKey], tuple[AccessKey, ...]],
+    change_user_key: Callable[[Directory, str], Directory],
+    change_account_key: Callable[[AccessKey], tuple[AccessKey, ...]],
 ) -> None:
     wanted = call["AccessKeyId"]
-    if not _targets_owner_keys(call):
-        name = call.user_name
+    if not _targets_account_keys(call):
+        name = call.target_user_name
         await call.update_directory(
-            lambda directory: of_user(directory, _require_key_of_user(directory, name, wanted))
+            lambda directory: change_user_key(
+                directory, _require_key_belongs_to_user(directory, name, wanted)
+            )
         )
         return
 
     def change(keys: tuple[AccessKey, ...]) -> tuple[AccessKey, ...]:
         if all(key.id != wanted for key in keys):
             raise NoSuchAccessKey(wanted)
-        return tuple(new for key in keys for new in (of_owner(key) if key.id == wanted else (key,)))
+        return tuple(
+            new for key in keys for new in (change_account_key(key) if key.id == wanted else (key,))
+        )
 
-    await call.identity.changes.change_account_keys(call.account, change, deadline=call.deadline)
+    await call.identity.directory_writer.change_account_keys(
+        call.account_id, change, deadline=call.deadline
+    )
 
 
 def _render_key(user: str, key: AccessKey) -> Element:
@@ -108,7 +114,7 @@ def _render_key(user: str, key: AccessKey) -> Element:
     }
 
 
-def _require_key_of_user(directory: Directory, user: str, key: str) -> str:
+def _require_key_belongs_to_user(directory: Directory, user: str, key: str) -> str:
     """Returns the key's id. Raises NoSuchAccessKey unless it belongs to the user."""
     if all(each.id != key for each in ops.get_user(directory, user).access_keys):
         raise NoSuchAccessKey(key)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from iam import policies
 from iam.model import Directory, Group, Role, User
-from node.iam_api.handlers.inline_policies import get_target_holder
+from node.iam_api.handlers.inline_policies import get_target_identity
 from node.iam_api.handlers.policies import policy_by_arn
 from node.iam_api.types import IamRequest
 
 
-def requested_boundary(call: IamRequest, directory: Directory) -> str:
+def get_requested_boundary_name(call: IamRequest, directory: Directory) -> str:
     arn = call.get("PermissionsBoundary")
     return policy_by_arn(directory, arn).name if arn else ""
 
@@ -18,12 +18,14 @@ async def set_boundary(call: IamRequest) -> None:
     """Sets the boundary, or removes it for the Delete actions, which have no PermissionsBoundary parameter."""
     await call.update_directory(
         lambda directory: policies.set_boundary(
-            directory, get_user_or_role(call, directory), requested_boundary(call, directory)
+            directory,
+            get_user_or_role(call, directory),
+            get_requested_boundary_name(call, directory),
         )
     )
 
 
 def get_user_or_role(call: IamRequest, directory: Directory) -> User | Role:
-    found = get_target_holder(call, directory)
+    found = get_target_identity(call, directory)
     assert not isinstance(found, Group)
     return found

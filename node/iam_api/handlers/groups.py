@@ -21,7 +21,7 @@ async def create_group(call: IamRequest) -> Element:
 
 
 async def get_group(call: IamRequest) -> Element:
-    directory = call.identities
+    directory = call.account_directory
     group = ops.get_group(directory, call["GroupName"])
     found, rest = call.paginate(group.members, str)
     users = [responses.render_user(directory, directory.user_index[name]) for name in found]
@@ -29,17 +29,20 @@ async def get_group(call: IamRequest) -> Element:
 
 
 async def list_groups(call: IamRequest) -> Element:
-    return _render_group_page(call, call.identities.groups)
+    return _render_group_page(call, call.account_directory.groups)
 
 
 async def list_groups_for_user(call: IamRequest) -> Element:
-    ops.get_user(call.identities, call["UserName"])
-    return _render_group_page(call, call.identities.groups_by_user.get(call["UserName"], ()))
+    ops.get_user(call.account_directory, call["UserName"])
+    return _render_group_page(call, call.account_directory.groups_by_user.get(call["UserName"], ()))
 
 
 def _render_group_page(call: IamRequest, groups: tuple[Group, ...]) -> Element:
     found, rest = call.paginate_by_path(groups)
-    return {"Groups": [responses.render_group(call.identities, group) for group in found], **rest}
+    return {
+        "Groups": [responses.render_group(call.account_directory, group) for group in found],
+        **rest,
+    }
 
 
 async def add_user_to_group(call: IamRequest) -> None:

@@ -13,20 +13,20 @@ from node.iam_api.responses import Element
 from node.iam_api.types import IamRequest
 
 
-def holder_lookup_kwargs(call: IamRequest) -> dict[str, Any]:
+def target_identity_kwargs(call: IamRequest) -> dict[str, Any]:
     kinds = (("UserName", "user"), ("GroupName", "group"), ("RoleName", "role"))
     return {kind: call[name] for name, kind in kinds if name in call.params}
 
 
-def get_target_holder(call: IamRequest, directory: Directory) -> Holder:
-    return ops.get_holder(directory, **holder_lookup_kwargs(call))
+def get_target_identity(call: IamRequest, directory: Directory) -> Holder:
+    return ops.get_holder(directory, **target_identity_kwargs(call))
 
 
 async def put_inline_policy(call: IamRequest) -> None:
     await call.update_directory(
         lambda directory: policies.put_inline_policy(
             directory,
-            get_target_holder(call, directory),
+            get_target_identity(call, directory),
             call["PolicyName"],
             call["PolicyDocument"],
         )
@@ -34,11 +34,11 @@ async def put_inline_policy(call: IamRequest) -> None:
 
 
 async def get_inline_policy(call: IamRequest) -> Element:
-    found, name = get_target_holder(call, call.identities), call["PolicyName"]
+    found, name = get_target_identity(call, call.account_directory), call["PolicyName"]
     for policy in found.inline:
         if policy.name == name:
             given = {key: value for key, value in call.params.items() if key != "PolicyName"}
-            document = responses.encode_policy(policy.document)
+            document = responses.percent_encode_policy(policy.document)
             return {**given, "PolicyName": name, "PolicyDocument": document}
     raise NoSuchInlinePolicy(name, found.name)
 
@@ -46,13 +46,13 @@ async def get_inline_policy(call: IamRequest) -> Element:
 async def delete_inline_policy(call: IamRequest) -> None:
     await call.update_directory(
         lambda directory: policies.remove_inline_policy(
-            directory, get_target_holder(call, directory), call["PolicyName"]
+            directory, get_target_identity(call, directory), call["PolicyName"]
         )
     )
 
 
 async def list_policy_names(call: IamRequest) -> Element:
     found, rest = call.paginate(
-        (policy.name for policy in get_target_holder(call, call.identities).inline), str
+        (policy.name for policy in get_target_identity(call, call.account_directory).inline), str
     )
     return {"PolicyNames": found, **rest}

@@ -17,13 +17,13 @@ from node.iam_api.types import IamRequest
 def get_device_name(call: IamRequest) -> str:
     serial: str = call["SerialNumber"]
     name = serial.rpartition("/")[2]
-    for device in call.identities.mfa_devices:
-        if device.name == name and serial_number(call.identities, device) == serial:
+    for device in call.account_directory.mfa_devices:
+        if device.name == name and device_serial_number(call.account_directory, device) == serial:
             return name
     raise IamApiError("NoSuchEntity", f"There is no MFA device with the serial number {serial}.")
 
 
-def serial_number(directory: Directory, device: MfaDevice) -> str:
+def device_serial_number(directory: Directory, device: MfaDevice) -> str:
     return iam_arn(directory.account, "mfa", device.name, device.path)
 
 
@@ -32,7 +32,7 @@ async def create_device(call: IamRequest) -> Element:
     device = MfaDevice(
         name=call["VirtualMFADeviceName"],
         path=call.get("Path", "/"),
-        secret=call.identity.changes.new_mfa_secret(),
+        secret=call.identity.directory_writer.new_mfa_secret(),
         created_s=call.now_s,
         tags=call.tags,
     )
@@ -46,7 +46,7 @@ async def delete_device(call: IamRequest) -> None:
     await call.update_directory(lambda directory: mfa.remove_device(directory, name))
 
 
-async def _submit_codes(call: IamRequest, operation: Callable[..., Directory]) -> None:
+async def _update_device_with_codes(call: IamRequest, operation: Callable[..., Directory]) -> None:
     name, user = get_device_name(call), call["UserName"]
     codes = call["AuthenticationCode1"], call["AuthenticationCode2"]
     await call.update_directory(
@@ -55,33 +55,42 @@ async def _submit_codes(call: IamRequest, operation: Callable[..., Directory]) -
 
 
 async def enable_device(call: IamRequest) -> None:
-    await _submit_codes(call, mfa.enable)
+    await _update_device_with_codes(call, mfa.enable)
 
 
 async def resync_device(call: IamRequest) -> None:
-    await _submit_codes(call, mfa.resync)
+    await _update_device_with_codes(call, mfa.resync)
 
 
 async def deactivate_device(call: IamRequest) -> None:
     name = get_device_name(call)
-    await call.update_directory(lambda directory: mfa.disable(directory, name, call.user_name))
+    await call.update_directory(
+        lambda directory: mfa.disable(directory, name, call.target_user_name)
+    )
 
 
 async def list_user_devices(call: IamRequest) -> Element:
     """Lists the devices of a user, by default the caller. Root and account owners have none."""
     above = call.caller.principal.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER)
-    name = None if above and "UserName" not in call.params else call.user_name
+    name = None if above and "UserName" not in call.params else call.target_user_name
     found, rest = call.paginate(
-        (device for device in call.identities.mfa_devices if device.user and device.user == name),
+        (
+            device
+            for device in call.account_directory.mfa_devices
+            if device.user and device.user == name
+        ),
         lambda device: device.name,
     )
-    return {"MFADevices": [_render_assignment(call.identities, device) for device in found], **rest}
+    return {
+        "MFADevices": [_render_assigned_device(call.account_directory, device) for device in found],
+        **rest,
+    }
 
 
-def _render_assignment(directory: Directory, device: MfaDevice) -> Element:
+def _render_assigned_device(directory: Directory, device: MfaDevice) -> Element:
     return {
         "UserName": device.user,
-        "SerialNumber": serial_number(directory, device),
+        "SerialNumber": device_serial_number(directory, device),
         "EnableDate": responses.format_timestamp(device.enabled_s),
     }
 
@@ -91,13 +100,13 @@ async def list_devices(call: IamRequest) -> Element:
     found, rest = call.paginate(
         (
             device
-            for device in call.identities.mfa_devices
+            for device in call.account_directory.mfa_devices
             if status in ("Any", "Assigned" if device.user else "Unassigned")
         ),
         lambda device: device.name,
     )
     return {
-        "VirtualMFADevices": [_render_device(call.identities, device) for device in found],
+        "VirtualMFADevices": [_render_device(call.account_directory, device) for device in found],
         **rest,
     }
 
@@ -105,7 +114,7 @@ async def list_devices(call: IamRequest) -> Element:
 def _render_device(directory: Directory, device: MfaDevice) -> Element:
     user = directory.user_index.get(device.user)
     return {
-        "SerialNumber": serial_number(directory, device),
+        "SerialNumber": device_serial_number(directory, device),
         "User": None if user is None else responses.render_user(directory, user),
         "EnableDate": responses.format_timestamp(device.enabled_s) if user is not None else None,
         "Tags": responses.render_tags(device.tags) or None,
@@ -125,7 +134,7 @@ async def verify_code(call: IamRequest) -> float:
         )
     try:
         return await call.identity.mfa_verifier.verify(
-            call.account,
+            call.account_id,
             principal.name,
             get_device_name(call),
             call["TokenCode"],

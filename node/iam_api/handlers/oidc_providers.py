@@ -34,11 +34,11 @@ async def create_provider(call: IamRequest) -> Element:
         created_s=call.now_s,
     )
     await call.update_directory(lambda directory: accounts.add_provider(directory, provider))
-    return {"OpenIDConnectProviderArn": provider_arn(call.account, provider)}
+    return {"OpenIDConnectProviderArn": provider_arn(call.account_id, provider)}
 
 
 async def get_provider(call: IamRequest) -> Element:
-    provider = provider_by_arn(call.identities, call["OpenIDConnectProviderArn"])
+    provider = provider_by_arn(call.account_directory, call["OpenIDConnectProviderArn"])
     return {
         "Url": provider.name,
         "ClientIDList": provider.clients,
@@ -48,23 +48,25 @@ async def get_provider(call: IamRequest) -> Element:
 
 
 async def list_providers(call: IamRequest) -> Element:
-    arns = [{"Arn": provider_arn(call.account, each)} for each in call.identities.providers]
+    arns = [
+        {"Arn": provider_arn(call.account_id, each)} for each in call.account_directory.providers
+    ]
     return {"OpenIDConnectProviderList": arns}
 
 
 async def add_client_id(call: IamRequest) -> None:
-    await _change_clients(call, add=(call["ClientID"],))
+    await _add_or_remove_client_id(call, add=(call["ClientID"],))
 
 
 async def remove_client_id(call: IamRequest) -> None:
-    await _change_clients(call, add=())
+    await _add_or_remove_client_id(call, add=())
 
 
 async def set_thumbprints(call: IamRequest) -> None:
     await _update_provider(call, lambda old: replace(old, thumbprints=call["ThumbprintList"]))
 
 
-async def _change_clients(call: IamRequest, *, add: tuple[str, ...]) -> None:
+async def _add_or_remove_client_id(call: IamRequest, *, add: tuple[str, ...]) -> None:
     def change(provider: Provider) -> Provider:
         others = tuple(client for client in provider.clients if client != call["ClientID"])
         return replace(provider, clients=(*others, *add))

@@ -11,7 +11,7 @@ from iam.errors import NoSuchPolicy
 from iam.model import Directory, Group, Holder, Policy, PolicyVersion, principal_id
 from node.iam_api import responses
 from node.iam_api.errors import IamApiError
-from node.iam_api.handlers.inline_policies import get_target_holder, holder_lookup_kwargs
+from node.iam_api.handlers.inline_policies import get_target_identity, target_identity_kwargs
 from node.iam_api.responses import Element
 from node.iam_api.types import IamRequest
 
@@ -38,12 +38,12 @@ async def create_policy(call: IamRequest) -> Element:
 
 
 async def get_policy(call: IamRequest) -> Element:
-    found = policy_by_arn(call.identities, call["PolicyArn"])
-    return {"Policy": responses.render_policy(call.identities, found)}
+    found = policy_by_arn(call.account_directory, call["PolicyArn"])
+    return {"Policy": responses.render_policy(call.account_directory, found)}
 
 
 async def list_policies(call: IamRequest) -> Element:
-    directory, scope = call.identities, call.get("Scope", "All")
+    directory, scope = call.account_directory, call.get("Scope", "All")
     listed = [
         policy
         for policy in directory.policy_index.values()
@@ -51,7 +51,11 @@ async def list_policies(call: IamRequest) -> Element:
     ]
     usage = call.get("PolicyUsageFilter")
     if usage or call.get("OnlyAttached", False):
-        used = {name for each in directory.policy_holders for name in _filter_by_usage(each, usage)}
+        used = {
+            name
+            for each in directory.policy_holders
+            for name in _policy_names_for_usage(each, usage)
+        }
         listed = [policy for policy in listed if policy.name in used]
     found, rest = call.paginate_by_path(listed)
     return {"Policies": [responses.render_policy(directory, policy) for policy in found], **rest}
@@ -72,7 +76,7 @@ async def delete_policy(call: IamRequest) -> None:
 # ---- versions ---------------------------------------------------------------------------------------
 
 
-def _index_versions(policy: Policy) -> dict[int, PolicyVersion]:
+def _versions_by_number(policy: Policy) -> dict[int, PolicyVersion]:
     now = PolicyVersion(
         number=policy.number,
         document=policy.document,
@@ -82,7 +86,7 @@ def _index_versions(policy: Policy) -> dict[int, PolicyVersion]:
 
 
 def _require_version(policy: Policy, text: str) -> PolicyVersion:
-    found = _index_versions(policy).get(int(text[1:]))
+    found = _versions_by_number(policy).get(int(text[1:]))
     if found is None:
         raise IamApiError("NoSuchEntity", f"Policy {policy.name} version {text} does not exist.")
     return found
@@ -90,7 +94,7 @@ def _require_version(policy: Policy, text: str) -> PolicyVersion:
 
 def _render_version(policy: Policy, version: PolicyVersion, *, with_document: bool) -> Element:
     return {
-        "Document": responses.encode_policy(version.document) if with_document else None,
+        "Document": responses.percent_encode_policy(version.document) if with_document else None,
         "VersionId": f"v{version.number}",
         "IsDefaultVersion": version.number == policy.number,
         "CreateDate": responses.format_timestamp(version.created_s),
@@ -117,15 +121,15 @@ async def create_version(call: IamRequest) -> Element:
             number=policy.newest + 1, document=call["PolicyDocument"], created_s=call.now_s
         )
         policy = msgspec.structs.replace(policy, newest=new.number, others=(*policy.others, new))
-        return _make_default(policy, new) if call.get("SetAsDefault", False) else policy
+        return _with_default_version(policy, new) if call.get("SetAsDefault", False) else policy
 
     policy = await _update_policy(call, add)
-    newest = _index_versions(policy)[policy.newest]
+    newest = _versions_by_number(policy)[policy.newest]
     return {"PolicyVersion": _render_version(policy, newest, with_document=False)}
 
 
-def _make_default(policy: Policy, version: PolicyVersion) -> Policy:
-    others = {**_index_versions(policy)}
+def _with_default_version(policy: Policy, version: PolicyVersion) -> Policy:
+    others = {**_versions_by_number(policy)}
     del others[version.number]
     return msgspec.structs.replace(
         policy,
@@ -138,7 +142,8 @@ def _make_default(policy: Policy, version: PolicyVersion) -> Policy:
 
 async def set_default_version(call: IamRequest) -> None:
     await _update_policy(
-        call, lambda policy: _make_default(policy, _require_version(policy, call["VersionId"]))
+        call,
+        lambda policy: _with_default_version(policy, _require_version(policy, call["VersionId"])),
     )
 
 
@@ -154,15 +159,15 @@ async def delete_version(call: IamRequest) -> None:
 
 
 async def get_version(call: IamRequest) -> Element:
-    policy = policy_by_arn(call.identities, call["PolicyArn"])
+    policy = policy_by_arn(call.account_directory, call["PolicyArn"])
     version = _require_version(policy, call["VersionId"])
     return {"PolicyVersion": _render_version(policy, version, with_document=True)}
 
 
 async def list_versions(call: IamRequest) -> Element:
-    policy = policy_by_arn(call.identities, call["PolicyArn"])
+    policy = policy_by_arn(call.account_directory, call["PolicyArn"])
     found, rest = call.paginate(
-        _index_versions(policy).values(), lambda version: f"{version.number:09}"
+        _versions_by_number(policy).values(), lambda version: f"{version.number:09}"
     )
     return {
         "Versions": [_render_version(policy, each, with_document=False) for each in found],
@@ -182,15 +187,15 @@ async def detach_policy(call: IamRequest) -> None:
 
 
 async def _change_attachment(call: IamRequest, operation: Callable[..., Directory]) -> None:
-    arn, holder = call["PolicyArn"], holder_lookup_kwargs(call)
+    arn, holder = call["PolicyArn"], target_identity_kwargs(call)
     await call.update_directory(
         lambda directory: operation(directory, policy_by_arn(directory, arn).name, **holder)
     )
 
 
 async def list_attached_policies(call: IamRequest) -> Element:
-    directory = call.identities
-    held = [directory.policy_index[name] for name in get_target_holder(call, directory).policies]
+    directory = call.account_directory
+    held = [directory.policy_index[name] for name in get_target_identity(call, directory).policies]
     found, rest = call.paginate_by_path(held)
     listed = [
         {"PolicyName": policy.name, "PolicyArn": responses.policy_arn(directory, policy)}
@@ -199,16 +204,16 @@ async def list_attached_policies(call: IamRequest) -> Element:
     return {"AttachedPolicies": listed, **rest}
 
 
-def _filter_by_usage(by: Holder, usage: str) -> tuple[str, ...]:
+def _policy_names_for_usage(identity: Holder, usage: str) -> tuple[str, ...]:
     """Returns the names of an identity's managed policies that match a PolicyUsageFilter ("" matches all)."""
-    boundary = (by.boundary,) if not isinstance(by, Group) and by.boundary else ()
+    boundary = (identity.boundary,) if not isinstance(identity, Group) and identity.boundary else ()
     if usage == "PermissionsBoundary":
         return boundary
-    return by.policies if usage == "PermissionsPolicy" else (*by.policies, *boundary)
+    return identity.policies if usage == "PermissionsPolicy" else (*identity.policies, *boundary)
 
 
-async def list_entities(call: IamRequest) -> Element:
-    directory = call.identities
+async def list_entities_for_policy(call: IamRequest) -> Element:
+    directory = call.account_directory
     policy, prefix = policy_by_arn(directory, call["PolicyArn"]), call.get("PathPrefix")
     wanted = call.get("EntityFilter")
     kinds: Sequence[tuple[str, Sequence[Holder]]] = (
@@ -220,7 +225,7 @@ async def list_entities(call: IamRequest) -> Element:
         (f"{order}{each.name}", kind, each)
         for order, (kind, holders) in enumerate(kinds)
         for each in holders
-        if policy.name in _filter_by_usage(each, call.get("PolicyUsageFilter"))
+        if policy.name in _policy_names_for_usage(each, call.get("PolicyUsageFilter"))
         and wanted in ("", kind)
         and each.path.startswith(prefix)
     ]

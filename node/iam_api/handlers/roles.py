@@ -8,7 +8,7 @@ from iam import directory as ops
 from iam.model import Directory, Role
 from node.iam_api import responses
 from node.iam_api.errors import IamApiError
-from node.iam_api.handlers.boundaries import requested_boundary
+from node.iam_api.handlers.boundaries import get_requested_boundary_name
 from node.iam_api.responses import Element
 from node.iam_api.types import IamRequest
 
@@ -25,44 +25,45 @@ async def create_role(call: IamRequest) -> Element:
     )
     made = await call.update_directory(
         lambda directory: ops.add_role(
-            directory, msgspec.structs.replace(role, boundary=requested_boundary(call, directory))
+            directory,
+            msgspec.structs.replace(role, boundary=get_requested_boundary_name(call, directory)),
         )
     )
-    return _render_result(call, made, role.name)
+    return _render_role_result(call, made, role.name)
 
 
-def _render_result(call: IamRequest, directory: Directory, name: str) -> Element:
+def _render_role_result(call: IamRequest, directory: Directory, name: str) -> Element:
     return {"Role": responses.render_role(directory, ops.get_role(directory, name), call.directory)}
 
 
 async def get_role(call: IamRequest) -> Element:
-    return _render_result(call, call.identities, call["RoleName"])
+    return _render_role_result(call, call.account_directory, call["RoleName"])
 
 
 async def list_roles(call: IamRequest) -> Element:
-    found, rest = call.paginate_by_path(call.identities.roles)
-    roles = [responses.render_role(call.identities, role, call.directory) for role in found]
+    found, rest = call.paginate_by_path(call.account_directory.roles)
+    roles = [responses.render_role(call.account_directory, role, call.directory) for role in found]
     return {"Roles": roles, **rest}
 
 
 async def update_role(call: IamRequest) -> Element:
     """Updates a role. As on AWS, an omitted MaxSessionDuration is reset and an omitted Description is kept."""
     given = {"description": call["Description"]} if "Description" in call.params else {}
-    await _update_fields(call, max_session_s=call.get("MaxSessionDuration", 3600), **given)
+    await _update_role_fields(call, max_session_s=call.get("MaxSessionDuration", 3600), **given)
     return {}
 
 
 async def update_description(call: IamRequest) -> Element:
-    made = await _update_fields(call, description=call["Description"])
-    return _render_result(call, made, call["RoleName"])
+    made = await _update_role_fields(call, description=call["Description"])
+    return _render_role_result(call, made, call["RoleName"])
 
 
 async def update_trust_policy(call: IamRequest) -> None:
     """Replaces the trust policy and resolves its principal names again, even if the text is unchanged."""
-    await _update_fields(call, trust=call["PolicyDocument"], principals=None)
+    await _update_role_fields(call, trust=call["PolicyDocument"], principals=None)
 
 
-async def _update_fields(call: IamRequest, **fields: object) -> Directory:
+async def _update_role_fields(call: IamRequest, **fields: object) -> Directory:
     def change(directory: Directory) -> Directory:
         role = ops.get_role(directory, call["RoleName"])
         return ops.change_role(directory, msgspec.structs.replace(role, **fields))
@@ -85,5 +86,5 @@ async def delete_role(call: IamRequest) -> None:
 
 
 async def list_instance_profiles(call: IamRequest) -> Element:
-    ops.get_role(call.identities, call["RoleName"])
+    ops.get_role(call.account_directory, call["RoleName"])
     return {"InstanceProfiles": [], "IsTruncated": False}

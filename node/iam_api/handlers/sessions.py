@@ -16,7 +16,7 @@ from node.iam_api.handlers import mfa
 from node.iam_api.handlers.oidc_providers import provider_arn
 from node.iam_api.handlers.policies import policy_by_arn
 from node.iam_api.responses import Element
-from node.iam_api.types import IamRequest, request_tag_keys, resource_tag_keys
+from node.iam_api.types import IamRequest, request_tag_condition_keys, resource_tag_condition_keys
 from node.identity.openid import Claims
 from node.identity.sessions import assumed_role_arn
 
@@ -27,7 +27,7 @@ _DEFAULT_TOKEN_S = 12 * _HOUR_S
 
 async def get_caller_identity(call: IamRequest) -> Element:
     principal = call.caller.principal
-    identities, user_id = call.identities, principal.account
+    identities, user_id = call.account_directory, principal.account
     if principal.kind is PrincipalKind.USER:
         user_id = principal_id(identities.account, identities.user_index[principal.name])
     elif principal.kind is PrincipalKind.ROLE and principal.session is not None:
@@ -43,25 +43,25 @@ async def get_session_token(call: IamRequest) -> Element:
     duration_s = call.get("DurationSeconds", _DEFAULT_TOKEN_S)
     if principal.kind is not PrincipalKind.USER:
         duration_s = min(duration_s, _HOUR_S)
-    session, token = await call.identity.sessions.issue_for_caller(
+    session, token = await call.identity.token_service.issue_for_caller(
         call.caller, duration_s, mfa_s=await mfa.verify_code(call), deadline=call.deadline
     )
     return {"Credentials": _render_credentials(session, token)}
 
 
 async def assume_role(call: IamRequest) -> Element:
-    account, role = _find_role(call)
+    account, role = _find_requested_role(call)
     context = {**call.context, "sts:RoleSessionName": call["RoleSessionName"]}
     if call.get("ExternalId"):
         context["sts:ExternalId"] = call["ExternalId"]
     tags, transitive = _merge_session_tags(call)
-    context |= _tag_condition_keys(role, tags, transitive)
+    context |= _assume_role_condition_keys(role, tags, transitive)
     principal, mfa_s = call.caller.principal, await mfa.verify_code(call)
     if mfa_s:
         principal = msgspec.structs.replace(principal, mfa_s=mfa_s)
     if role is None or not all(
         decide.may_assume_role(call.directory, principal, account, role, context, action)
-        for action in _required_actions("sts:AssumeRole", tags)
+        for action in _actions_to_authorize("sts:AssumeRole", tags)
     ):
         # The error does not reveal whether the role exists, since it may belong to another account.
         raise IamApiError(
@@ -71,12 +71,12 @@ async def assume_role(call: IamRequest) -> Element:
         )
     longest_s = _HOUR_S if principal.session else role.max_session_s
     return _issue_role_session(
-        call, account, role, longest_s, _principal_tag_keys(tags), mfa_s, transitive
+        call, account, role, longest_s, _principal_tag_condition_keys(tags), mfa_s, transitive
     )
 
 
 async def assume_role_with_web_identity(call: IamRequest) -> Element:
-    account, role = _find_role(call)
+    account, role = _find_requested_role(call)
     identities = call.directory.directories_by_account.get(account)
     token = await call.issuers.verify(
         call["WebIdentityToken"],
@@ -86,17 +86,17 @@ async def assume_role_with_web_identity(call: IamRequest) -> Element:
     provider = provider_arn(account, token.provider)
     claims = {**token.conditions, "aws:FederatedProvider": provider}
     context = {**call.context, **claims, "sts:RoleSessionName": _get_session_name(call)}
-    context |= _tag_condition_keys(role, token.tags, token.transitive)
+    context |= _assume_role_condition_keys(role, token.tags, token.transitive)
     if role is None or not all(
         evaluate(
             [load_policy(role.trust, PolicyKind.TRUST)],
             Request(action, call["RoleArn"], context, provider, "Federated"),
         )
         is Decision.ALLOW
-        for action in _required_actions("sts:AssumeRoleWithWebIdentity", token.tags)
+        for action in _actions_to_authorize("sts:AssumeRoleWithWebIdentity", token.tags)
     ):
         raise IamApiError("AccessDenied", "Not authorized to perform sts:AssumeRoleWithWebIdentity")
-    claims |= _principal_tag_keys(token.tags)
+    claims |= _principal_tag_condition_keys(token.tags)
     return {
         **_issue_role_session(
             call, account, role, role.max_session_s, claims, transitive=token.transitive
@@ -110,7 +110,7 @@ async def assume_role_with_web_identity(call: IamRequest) -> Element:
 # ---- helpers -------------------------------------------------------------------------------------
 
 
-def _find_role(call: IamRequest) -> tuple[str, Role | None]:
+def _find_requested_role(call: IamRequest) -> tuple[str, Role | None]:
     arn: str = call["RoleArn"]
     account = arn.split(":")[4] if arn.count(":") >= 5 else ""
     identities = call.directory.directories_by_account.get(account)
@@ -120,12 +120,17 @@ def _find_role(call: IamRequest) -> tuple[str, Role | None]:
     return account, role
 
 
-def _tag_condition_keys(role: Role | None, tags: Claims, transitive: tuple[str, ...]) -> Claims:
-    keys = {**request_tag_keys(tags), **resource_tag_keys(() if role is None else role.tags)}
+def _assume_role_condition_keys(
+    role: Role | None, tags: Claims, transitive: tuple[str, ...]
+) -> Claims:
+    keys = {
+        **request_tag_condition_keys(tags),
+        **resource_tag_condition_keys(() if role is None else role.tags),
+    }
     return {**keys, "sts:TransitiveTagKeys": transitive} if transitive else keys
 
 
-def _required_actions(action: str, tags: Claims) -> tuple[str, ...]:
+def _actions_to_authorize(action: str, tags: Claims) -> tuple[str, ...]:
     return (action, "sts:TagSession") if tags else (action,)
 
 
@@ -151,7 +156,7 @@ def _merge_session_tags(call: IamRequest) -> tuple[Claims, tuple[str, ...]]:
     return {**given, **inherited}, tuple(dict.fromkeys((*inherited_keys, *wanted)))
 
 
-def _principal_tag_keys(tags: Claims) -> Claims:
+def _principal_tag_condition_keys(tags: Claims) -> Claims:
     """Returns session tags as condition keys. They override role tags of the same name."""
     return {_TAG + name: value for name, value in tags.items()}
 
@@ -185,7 +190,7 @@ def _issue_role_session(
     named = tuple(
         policy_by_arn(identities, each.get("arn", "")).name for each in call.get("PolicyArns") or ()
     )
-    session, token = call.identity.sessions.issue_for_role(
+    session, token = call.identity.token_service.issue_for_role(
         account,
         role,
         name,

@@ -9,7 +9,7 @@ from iam.evaluate import CompiledPolicy, Decision, Request, evaluate, load_polic
 from iam.model import Directory, Group, Holder, iam_arn, principal_id
 from node.iam_api.errors import IamApiError
 from node.iam_api.responses import Element
-from node.iam_api.types import IamRequest, find_holder
+from node.iam_api.types import IamRequest, find_identity
 
 MAX_SIMULATED_REQUESTS = 500  # combinations of action and resource per call
 
@@ -19,8 +19,8 @@ async def simulate_custom_policy(call: IamRequest) -> Element:
 
 
 async def simulate_principal_policy(call: IamRequest) -> Element:
-    arn, directory = call["PolicySourceArn"], call.identities
-    holder = _get_holder_by_arn(directory, arn)
+    arn, directory = call["PolicySourceArn"], call.account_directory
+    holder = _get_identity_by_arn(directory, arn)
     if isinstance(holder, Group):
         policies = [load_policy(directory.policy_index[name].document) for name in holder.policies]
         policies += [load_policy(policy.document) for policy in holder.inline]
@@ -37,10 +37,10 @@ async def simulate_principal_policy(call: IamRequest) -> Element:
     return _run_simulation(call, directory.compiled_policies(holder), own, arn, boundary)
 
 
-def _get_holder_by_arn(directory: Directory, arn: str) -> Holder:
+def _get_identity_by_arn(directory: Directory, arn: str) -> Holder:
     name = arn.rpartition("/")[2]
     for kind in ("user", "group", "role"):
-        holder = find_holder(directory, kind, name)
+        holder = find_identity(directory, kind, name)
         if holder is not None and iam_arn(directory.account, kind, name, holder.path) == arn:
             return holder
     raise IamApiError("NoSuchEntity", f"{arn} does not exist in this account.")

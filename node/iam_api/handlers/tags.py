@@ -37,5 +37,7 @@ async def remove_tags(call: IamRequest) -> None:
 
 
 async def list_tags(call: IamRequest) -> Element:
-    found, rest = call.paginate(_get_tag_target(call, call.identities).tags, lambda pair: pair[0])
+    found, rest = call.paginate(
+        _get_tag_target(call, call.account_directory).tags, lambda pair: pair[0]
+    )
     return {"Tags": responses.render_tags(tuple(found)), **rest}

@@ -7,7 +7,7 @@ from iam import policies
 from iam.model import Directory, PrincipalKind
 from node.iam_api import responses
 from node.iam_api.errors import IamApiError
-from node.iam_api.handlers.boundaries import requested_boundary
+from node.iam_api.handlers.boundaries import get_requested_boundary_name
 from node.iam_api.responses import Element, MapEntries
 from node.iam_api.types import Handler, IamRequest
 
@@ -17,7 +17,7 @@ async def create_user(call: IamRequest) -> Element:
 
     def add(directory: Directory) -> Directory:
         path, tags = call.get("Path", "/"), call.tags
-        boundary = requested_boundary(call, directory)
+        boundary = get_requested_boundary_name(call, directory)
         return ops.add_user(
             directory, name, now_s=call.now_s, path=path, tags=tags, boundary=boundary
         )
@@ -41,13 +41,16 @@ async def get_user(call: IamRequest) -> Element:
                 "CreateDate": responses.format_timestamp(0),
             }
         }
-    found = ops.get_user(call.identities, call.user_name)
-    return {"User": responses.render_user(call.identities, found)}
+    found = ops.get_user(call.account_directory, call.target_user_name)
+    return {"User": responses.render_user(call.account_directory, found)}
 
 
 async def list_users(call: IamRequest) -> Element:
-    found, rest = call.paginate_by_path(call.identities.users)
-    return {"Users": [responses.render_user(call.identities, user) for user in found], **rest}
+    found, rest = call.paginate_by_path(call.account_directory.users)
+    return {
+        "Users": [responses.render_user(call.account_directory, user) for user in found],
+        **rest,
+    }
 
 
 async def update_user(call: IamRequest) -> None:
@@ -85,7 +88,7 @@ async def delete_user(call: IamRequest) -> None:
 
 
 async def get_account_summary(call: IamRequest) -> Element:
-    found = call.identities
+    found = call.account_directory
     return {
         "SummaryMap": MapEntries(
             Users=len(found.users),
@@ -111,33 +114,37 @@ async def get_account_summary(call: IamRequest) -> Element:
 
 
 async def create_alias(call: IamRequest) -> None:
-    await call.identity.changes.set_account_alias(
-        call.account, call["AccountAlias"], deadline=call.deadline
+    await call.identity.directory_writer.set_account_alias(
+        call.account_id, call["AccountAlias"], deadline=call.deadline
     )
 
 
 async def delete_alias(call: IamRequest) -> None:
-    if call.identities.alias != call["AccountAlias"]:
+    if call.account_directory.alias != call["AccountAlias"]:
         raise IamApiError("NoSuchEntity", f"The account has no alias {call['AccountAlias']}.")
-    await call.identity.changes.set_account_alias(call.account, "", deadline=call.deadline)
+    await call.identity.directory_writer.set_account_alias(
+        call.account_id, "", deadline=call.deadline
+    )
 
 
-def empty_list_handler(element: str) -> Handler:
+def make_empty_list_handler(element: str) -> Handler:
     """Returns a handler that lists no credentials of an unsupported type. Clients call it before deleting a user."""
 
     async def none(call: IamRequest) -> Element:
-        ops.get_user(call.identities, call.user_name)
+        ops.get_user(call.account_directory, call.target_user_name)
         return {element: [], "IsTruncated": False}
 
     return none
 
 
-async def reject_login_profile(call: IamRequest) -> None:
+async def raise_no_login_profile(call: IamRequest) -> None:
     """Raises NoSuchEntity: users have no passwords, because the console signs in with access keys."""
-    raise IamApiError("NoSuchEntity", f"Login Profile for User {call.user_name} cannot be found.")
+    raise IamApiError(
+        "NoSuchEntity", f"Login Profile for User {call.target_user_name} cannot be found."
+    )
 
 
 async def list_aliases(call: IamRequest) -> Element:
     """Returns the account's alias, or else its name. The default account has no name."""
-    name = call.identities.alias or call.identities.owner
+    name = call.account_directory.alias or call.account_directory.owner
     return {"AccountAliases": [name] if name else [], "IsTruncated": False}

@@ -54,16 +54,16 @@ class TokenLease(msgspec.Struct, frozen=True):
     expire_time: str | None = None
 
 
-class _KeyResponse(msgspec.Struct):
+class _DataKeyResponse(msgspec.Struct):
     plaintext: bytes
     ciphertext: str = ""
 
 
-class _KeyNames(msgspec.Struct):
+class _ListKeysResponse(msgspec.Struct):
     keys: tuple[str, ...]
 
 
-class _ResponseBody(msgspec.Struct):
+class _VaultResponseBody(msgspec.Struct):
     data: object = None
     errors: list[str] = []
 
@@ -138,18 +138,18 @@ class VaultTransitClient:
         response = await self._send("GET", f"{self._engine}/keys?list=true")
         if response.status == 404 and not response.reason:  # Vault's form of an empty list
             return ()
-        return response.parse_data(_KeyNames).keys
+        return response.parse_data(_ListKeysResponse).keys
 
     async def _call_key_endpoint(
         self, operation: str, name: str, body: dict[str, str]
-    ) -> _KeyResponse:
+    ) -> _DataKeyResponse:
         if not _NAME.fullmatch(name):
             raise _key_not_found_error(name)
         try:
             response = await self._send("POST", f"{self._engine}/{operation}/{name}", body)
             if response.status == 400:
                 raise self._translate_error(name, body.get("ciphertext", ""), response.reason)
-            key = response.parse_data(_KeyResponse)
+            key = response.parse_data(_DataKeyResponse)
         except VaultUnavailable as error:
             if type(error) is not VaultAccessDenied:
                 self._observer.count_vault_failure("unavailable")
@@ -226,7 +226,7 @@ class VaultTransitClient:
                 self._backoff_until = self._clock.monotonic() + TRANSIT_BACKOFF_S
                 raise timed_out from None
         try:
-            document = msgspec.json.decode(response.body or b"{}", type=_ResponseBody)
+            document = msgspec.json.decode(response.body or b"{}", type=_VaultResponseBody)
         except msgspec.MsgspecError:
             raise VaultUnavailable(
                 f"Vault returned status {response.status} without a JSON body"

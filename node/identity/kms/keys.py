@@ -77,7 +77,7 @@ class VaultKeyRing:
         require_vault_feature_level(self._supports)
         name = key_id.removeprefix(VAULT_PREFIX)
         in_use = self._in_use.get(name)
-        data_key = await self._get_confirmed_key(name) if in_use is None else in_use.key
+        data_key = await self._await_shared_key_check(name) if in_use is None else in_use.key
         return key_id, self._wrap_with_data_key(name, data_key, key, context)
 
     async def unwrap(self, key_id: str, wrapped: bytes, context: str) -> bytes:
@@ -96,7 +96,9 @@ class VaultKeyRing:
         require_vault_feature_level(self._supports)
         name = key_id.removeprefix(VAULT_PREFIX)
         key = await self.unwrap(key_id, wrapped, context)
-        return self._wrap_with_data_key(name, await self._get_confirmed_key(name), key, context)
+        return self._wrap_with_data_key(
+            name, await self._await_shared_key_check(name), key, context
+        )
 
     async def check_can_unwrap(self, key_id: str, wrapped: bytes) -> None:
         if key_id.startswith(VAULT_PREFIX):
@@ -109,12 +111,12 @@ class VaultKeyRing:
     async def key_ids(self) -> tuple[str, ...]:
         return tuple(VAULT_PREFIX + name for name in await self._client.list_key_names())
 
-    async def newest_version(self, key_id: str) -> int:
+    async def newest_key_version(self, key_id: str) -> int:
         return transit_key_version(
-            (await self._get_confirmed_key(key_id.removeprefix(VAULT_PREFIX))).ciphertext
+            (await self._await_shared_key_check(key_id.removeprefix(VAULT_PREFIX))).ciphertext
         )
 
-    def version(self, wrapped: bytes) -> int:
+    def get_wrapping_key_version(self, wrapped: bytes) -> int:
         return transit_key_version(_split_wrapped_key(wrapped)[0])
 
     def _wrap_with_data_key(self, name: str, data_key: DataKey, key: bytes, context: str) -> bytes:
@@ -130,7 +132,7 @@ class VaultKeyRing:
             _cache_put(self._plaintexts, entry, plaintext)
             return plaintext
 
-    async def _get_confirmed_key(self, name: str) -> DataKey:
+    async def _await_shared_key_check(self, name: str) -> DataKey:
         """Returns the outcome of a confirmation that began after this call."""
         shared = self._confirmations.setdefault(name, _SharedKeyCheck())
         needed = shared.begun + 1
@@ -138,7 +140,7 @@ class VaultKeyRing:
             if shared.finished < needed:
                 shared.begun += 1
                 try:
-                    shared.outcome = await self._confirm_data_key(name)
+                    shared.outcome = await self._select_and_check_data_key(name)
                 except HoldfastError as error:
                     # The next write then asks Vault, and fails, before its body is received.
                     self._in_use.pop(name, None)
@@ -149,7 +151,7 @@ class VaultKeyRing:
             assert shared.outcome is not None
             return shared.outcome
 
-    async def _confirm_data_key(self, name: str) -> DataKey:
+    async def _select_and_check_data_key(self, name: str) -> DataKey:
         # Generating a key is the only way to learn the newest version that needs no further permission.
         chosen = _ActiveDataKey(await self._client.generate_data_key(name), self._clock.monotonic())
         in_use = self._in_use.get(name)

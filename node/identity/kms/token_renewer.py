@@ -72,7 +72,7 @@ class TokenRenewer:
             elif token == self._looked_up:
                 self._report_unavailable(TokenRejected("Vault no longer accepts the node's token"))
             else:
-                self._report_state(
+                self._report_vault_state(
                     "vault token lookup denied",
                     "Vault denies auth/token/lookup-self, so the node cannot renew its token or warn before "
                     "it expires: add that path to the policy, or replace the token if it has expired",
@@ -81,23 +81,23 @@ class TokenRenewer:
             return TRANSIT_BACKOFF_S
         self._expiry_s = self._clock.now() + lease.ttl if lease.expire_time else 0.0
         if _is_expiring(lease):
-            self._report_state(
+            self._report_vault_state(
                 "vault token expiring",
                 f"the Vault token expires in {_format_duration(lease.ttl)} and cannot be renewed: write a new one to "
                 "HOLDFAST_VAULT_TOKEN_FILE",
                 expiring=True,
             )
         else:
-            self._report_state("", "")
+            self._report_vault_state("", "")
         return min(
             VAULT_TOKEN_CHECK_INTERVAL_S, lease.creation_ttl / _CHECKS_PER_LIFETIME or float("inf")
         )
 
     def _report_unavailable(self, error: VaultUnavailable) -> None:
         notice = f"objects under Vault keys cannot be written, and reads may fail: {error}"
-        self._report_state("vault unavailable", notice, unavailable=True)
+        self._report_vault_state("vault unavailable", notice, unavailable=True)
 
-    def _report_state(
+    def _report_vault_state(
         self, event: str, notice: str, *, unavailable: bool = False, expiring: bool = False
     ) -> None:
         if event != self._event:

@@ -17,7 +17,7 @@ from node.objects.batch_delete import BatchDeleter
 from node.objects.metadata_committer import MetadataCommitter
 from node.objects.multipart import MultipartUploader
 from node.objects.object_committer import ObjectCommitter
-from node.objects.object_lock import ObjectLock
+from node.objects.object_lock import ObjectLockManager
 from node.objects.upload_records import UploadRecords
 from node.objects.use_cases.replication import ReplicationQueue
 from node.objects.version_reader import VersionReader
@@ -47,7 +47,7 @@ class StoreDependencies:
     commits: ObjectCommitter
     metadata_committer: MetadataCommitter
     batch_deleter: BatchDeleter
-    object_lock: ObjectLock
+    object_lock: ObjectLockManager
     multipart: MultipartUploader
     uploads: UploadRecords
     outbox: EventOutbox  # for notifications
@@ -61,7 +61,7 @@ class StoreOperations:
     def __init__(self, deps: StoreDependencies) -> None:
         self.deps = deps
 
-    async def _fetch_for_conditions(
+    async def _prefetch_if_conditional_write(
         self, bucket: str, key: str, conditions: Conditions, deadline: float
     ) -> None:
         """Runs before a conditional write. There is nothing to fetch unless the bucket is being migrated."""

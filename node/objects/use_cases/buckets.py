@@ -29,7 +29,7 @@ class BucketOperations(StoreOperations):
 
     async def get_usage(self, buckets: Sequence[str], *, deadline: float) -> dict[str, BucketUsage]:
         """Returns the usage of the named buckets, existing or not. Raises QuorumLost if too few drives report it."""
-        return await self.deps.usage_reader.read_buckets(buckets, deadline=deadline)
+        return await self.deps.usage_reader.read_bucket_usage(buckets, deadline=deadline)
 
     async def list_buckets(self, *, deadline: float) -> tuple[BucketInfo, ...]:
         entries = self.deps.lister.scan_system_bucket("buckets/", lambda: deadline)
@@ -59,7 +59,7 @@ class BucketOperations(StoreOperations):
             before = settings.get(DEFAULT_ENCRYPTION)
             change(settings)
             if settings.get(DEFAULT_ENCRYPTION) != before and uses_vault_by_default(settings):
-                require_vault_feature_level(self.deps.cluster.supports_level)
+                require_vault_feature_level(self.deps.cluster.supports_feature_level)
 
         return await self.deps.buckets.configure(
             bucket, checked, at_once=at_once, deadline=deadline

@@ -19,12 +19,12 @@ from node.limits import SYNC_BUDGET_S
 from node.model import cold_storage
 from node.model.objects import ObjectReader
 from node.objects.use_cases.metadata import MetadataOperations
-from node.objects.versions import PlacedKey
+from node.objects.versions import KeyLocation
 from node.protocol import record as records
 from node.protocol.record import Part, Record
 from node.quorum.erasure_sets import SetView
 from node.quorum.lookup import LookupResult
-from node.shards.body_writer import StoredBody
+from node.shards.body_writer import StagedBody
 from node.shards.upload_bodies import CopySourceBody
 
 
@@ -34,21 +34,23 @@ class ColdStorageOperations(MetadataOperations):
     async def _find_version(
         self, bucket: str, key: str, version: str, deadline: float
     ) -> LookupResult:
-        placed = PlacedKey(self.deps.cluster.set_for_key(bucket, key), bucket, key)
+        placed = KeyLocation(self.deps.cluster.set_for_key(bucket, key), bucket, key)
         found = await self.deps.versions.find(placed, version, inline=True, deadline=deadline)
         if found is None or found.record is None:
             raise NoSuchVersion(key=key, VersionId=version)
         return found
 
-    async def open_raw(
+    async def open_without_decrypting(
         self, bucket: str, key: str, version: str, *, deadline: float
     ) -> ObjectReader:
         """Opens the version's data without decrypting it, so that encrypted data leaves the cluster encrypted."""
         found = await self._find_version(bucket, key, version, deadline)
         assert found.record is not None
-        return await self.deps.reader.open_raw(found, 0, found.record.size, deadline=deadline)
+        return await self.deps.reader.open_without_decrypting(
+            found, 0, found.record.size, deadline=deadline
+        )
 
-    async def rewrite_record(
+    async def update_version_record(
         self,
         bucket: str,
         key: str,
@@ -59,7 +61,7 @@ class ColdStorageOperations(MetadataOperations):
         staged: frozenset[int] | None = None,
     ) -> Record:
         """Replaces the version's record with `change(record)`. Errors of `change` reach the caller."""
-        return await self.update_record(
+        return await self.update_without_replicating(
             bucket,
             key,
             lambda: self._find_version(bucket, key, version, deadline),
@@ -79,11 +81,11 @@ class ColdStorageOperations(MetadataOperations):
                 "InvalidObjectState",
                 "Restore is not allowed for the object's current storage class",
             )
-        record = await self.rewrite_record(
+        record = await self.update_version_record(
             bucket,
             key,
             version,
-            lambda now: cold_storage.with_restore(now, until_s),
+            lambda now: cold_storage.with_restore_expiry(now, until_s),
             deadline=deadline,
         )
         # If this node fails, node.object_jobs.cold_storage finishes the restore.
@@ -111,7 +113,7 @@ class ColdStorageOperations(MetadataOperations):
         view = self.deps.cluster.set_for_key(bucket, key)
         geometry = view.geometry_for(bucket)
         rotation = self.deps.cluster.shard_rotation(view, bucket, key)
-        stored: list[StoredBody] = []
+        stored: list[StagedBody] = []
         parts: list[Part] = []
         begin = 0
         try:
@@ -119,7 +121,7 @@ class ColdStorageOperations(MetadataOperations):
                 if not part.size:
                     parts.append(part)
                     continue
-                reading = await self.deps.reader.open_raw(
+                reading = await self.deps.reader.open_without_decrypting(
                     found, begin, begin + part.size, deadline=deadline
                 )
                 one = await self.deps.body_writer.store(
@@ -135,7 +137,7 @@ class ColdStorageOperations(MetadataOperations):
                 parts.append(records.replace(one.part, etag=part.etag, checksums=part.checksums))
                 begin += part.size
         except HoldfastError:
-            self._discard_shards(view, stored)
+            self._discard_staged_shards(view, stored)
             raise
 
         def here(now: Record) -> Record:
@@ -149,11 +151,11 @@ class ColdStorageOperations(MetadataOperations):
             here = records.replace(
                 now, parts=tuple(parts), k=geometry.k, n=geometry.n, rotation=rotation
             )
-            return cold_storage.with_restore(here, until_s)
+            return cold_storage.with_restore_expiry(here, until_s)
 
         slots = [one.staged for one in stored if one.staged is not None]
         try:
-            await self.rewrite_record(
+            await self.update_version_record(
                 bucket,
                 key,
                 version,
@@ -162,9 +164,9 @@ class ColdStorageOperations(MetadataOperations):
                 deadline=self.deps.cluster.clock.monotonic() + SYNC_BUDGET_S,
             )
         except (ClientError, LockContended, QuorumLost, Undecided):  # no record references them
-            self._discard_shards(view, stored)
+            self._discard_staged_shards(view, stored)
             raise
 
-    def _discard_shards(self, view: SetView, stored: Sequence[StoredBody]) -> None:
+    def _discard_staged_shards(self, view: SetView, stored: Sequence[StagedBody]) -> None:
         for one in stored:
             self.deps.body_writer.discard_staged(view, one)

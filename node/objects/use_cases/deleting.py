@@ -8,20 +8,20 @@ from typing import Protocol
 from node.buckets.registry import retry_if_bucket_stale
 from node.errors import HoldfastError, PreconditionFailed
 from node.model.buckets import NO_SETTINGS, BucketInfo
-from node.model.conditions import check_write, write_condition
+from node.model.conditions import build_write_condition, check_write_preconditions
 from node.model.object_lock_rules import OBJECT_LOCK
 from node.model.objects import NO_CONDITIONS, Conditions, DeleteRequest, DeleteResult
 from node.model.replication import LOCAL_ONLY
 from node.model.versions import NULL, VERSIONING
 from node.objects.batch_delete_entry import BatchDeleteEntry
 from node.objects.use_cases.base import StoreOperations
-from node.objects.versions import PlacedKey
+from node.objects.versions import KeyLocation
 from node.protocol import record as records
 from node.protocol.record import Record, RecordKind
 
 
 class ExpiringVersion(Protocol):
-    """A version that a lifecycle rule expires. See `DeleteOperations.expire`."""
+    """A version that a lifecycle rule expires. See `DeleteOperations.expire_version`."""
 
     @property
     def key(self) -> str: ...
@@ -54,17 +54,17 @@ class DeleteOperations(StoreOperations):
         info = await self.deps.buckets.get(bucket, deadline=deadline)
         view = self.deps.cluster.set_for_key(bucket, key)
         if version and (VERSIONING in info.settings or version != NULL):
-            placed = PlacedKey(view, bucket, key)
+            placed = KeyLocation(view, bucket, key)
 
             def is_still_due(record: Record, current: bool) -> bool:
-                check_write(record, conditions)
+                check_write_preconditions(record, conditions)
                 return True
 
             gone = await self._delete_version(
                 placed, info, version, bypass_governance, deadline, is_still_due
             )
             if gone is None:
-                check_write(None, conditions)
+                check_write_preconditions(None, conditions)
             return gone
         now_ns = int(self.deps.cluster.clock.now() * 1e9)
 
@@ -77,12 +77,12 @@ class DeleteOperations(StoreOperations):
             info,
             key,
             make,
-            condition=write_condition(conditions),
+            condition=build_write_condition(conditions),
             skip_absent=not conditions,
             deadline=deadline,
         )
 
-    async def expire(
+    async def expire_version(
         self,
         bucket: str,
         key: str,
@@ -95,7 +95,7 @@ class DeleteOperations(StoreOperations):
         info = await self.deps.buckets.get(bucket, deadline=deadline)
         view = self.deps.cluster.set_for_key(bucket, key)
         if version:
-            placed = PlacedKey(view, bucket, key)
+            placed = KeyLocation(view, bucket, key)
             gone = await self._delete_version(placed, info, version, False, deadline, is_still_due)
             return gone is not None
         now_ns = int(self.deps.cluster.clock.now() * 1e9)
@@ -126,7 +126,7 @@ class DeleteOperations(StoreOperations):
             def check(existing: Record | None, _current: bool) -> None:
                 if existing is not None and existing.kind != RecordKind.OBJECT and not one.version:
                     existing = None  # a delete marker counts as no object
-                check_write(existing, one.conditions)
+                check_write_preconditions(existing, one.conditions)
 
             return BatchDeleteEntry(
                 key=one.key,
@@ -159,7 +159,7 @@ class DeleteOperations(StoreOperations):
                     raise PreconditionFailed()
 
             async def alone() -> Record | None:
-                if not await self.expire(
+                if not await self.expire_version(
                     bucket, one.key, one.version, one.is_still_due, deadline=deadline
                 ):
                     raise PreconditionFailed()
@@ -180,7 +180,7 @@ class DeleteOperations(StoreOperations):
 
     async def _delete_version(
         self,
-        placed: PlacedKey,
+        placed: KeyLocation,
         info: BucketInfo,
         version: str,
         bypass: bool,
@@ -192,7 +192,7 @@ class DeleteOperations(StoreOperations):
         async def check(record: Record, current: bool) -> None:
             if not is_still_due(record, current):
                 raise PreconditionFailed()
-            await lock.check_delete(
+            await lock.check_delete_allowed(
                 placed.bucket, placed.key, record, bypass=bypass, deadline=deadline
             )
 
@@ -206,6 +206,6 @@ class DeleteOperations(StoreOperations):
         )
         if gone is not None and OBJECT_LOCK in info.settings:
             self.deps.cluster.spawn_task(
-                lock.delete_protection(placed.bucket, placed.key, gone, deadline=deadline)
+                lock.delete_lock_state(placed.bucket, placed.key, gone, deadline=deadline)
             )
         return gone

@@ -9,10 +9,15 @@ from contextlib import suppress
 from node.errors import HoldfastError, NoSuchBucket, NoSuchVersion
 from node.limits import EVENTS_WRITE_S
 from node.model.buckets import BucketInfo
-from node.model.notifications import NOTIFICATION, RequestOrigin, build_events, is_removed_version
-from node.model.replication import REPLICATION, ResyncScan
+from node.model.notifications import (
+    NOTIFICATION,
+    RequestOrigin,
+    build_events,
+    is_permanent_version_delete,
+)
+from node.model.replication import REPLICATION, ResyncProgress
 from node.objects.use_cases.metadata import MetadataOperations
-from node.objects.versions import PlacedKey
+from node.objects.versions import KeyLocation
 from node.protocol.record import Record
 from node.quorum.lookup import LookupResult
 
@@ -31,7 +36,9 @@ class EventOperations(MetadataOperations):
         known: BucketInfo | None = None,
     ) -> None:
         """Durably queues the notifications and replication that the bucket requests, or raises Unavailable."""
-        is_old = is_removed_version(event, record)  # written long ago, so its generation is old
+        is_old = is_permanent_version_delete(
+            event, record
+        )  # written long ago, so its generation is old
         if not is_old and REPLICATION in record.system:
             await self.deps.replication.add_best_effort(bucket, key, record)
         info = known
@@ -58,7 +65,7 @@ class EventOperations(MetadataOperations):
             *(
                 self.deps.replication.add_best_effort(bucket, key, record)
                 for key, event, record in written.values()
-                if not is_removed_version(event, record)
+                if not is_permanent_version_delete(event, record)
             )
         )
         try:
@@ -80,7 +87,7 @@ class EventOperations(MetadataOperations):
         failed = {number: error for number, error in zip(written, kept, strict=True) if error}
         return {n: error for n, error in failed.items() if isinstance(error, HoldfastError)}
 
-    async def update_sync_status(
+    async def update_replication_metadata(
         self,
         bucket: str,
         key: str,
@@ -92,16 +99,16 @@ class EventOperations(MetadataOperations):
         """Stores the replication status in the record of a version or delete marker."""
 
         async def find() -> LookupResult:
-            placed = PlacedKey(self.deps.cluster.set_for_key(bucket, key), bucket, key)
+            placed = KeyLocation(self.deps.cluster.set_for_key(bucket, key), bucket, key)
             found = await self.deps.versions.find(placed, version, inline=True, deadline=deadline)
             if found is None:
                 raise NoSuchVersion(key=key, VersionId=version)
             return found
 
         with suppress(NoSuchVersion):  # deleted meanwhile
-            await self.update_record(bucket, key, find, change, deadline=deadline)
+            await self.update_without_replicating(bucket, key, find, change, deadline=deadline)
 
-    async def resync(self, bucket: str, *, deadline: float) -> ResyncScan:
+    async def start_replication_resync(self, bucket: str, *, deadline: float) -> ResyncProgress:
         """Starts replicating all versions that match the bucket's rules and are missing at their destinations."""
         await self.deps.buckets.get(bucket, fresh=True, deadline=deadline)
         return await self.deps.resync_scans.start_scan(bucket, everything=True, deadline=deadline)

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
 
-from node.buckets.registry import write_with_bucket_retry
+from node.buckets.registry import write_retrying_stale_bucket
 from node.errors import LockContended
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
-from node.model.cold_storage import with_original_parts
-from node.model.conditions import ConcurrentWrite, unchanged_condition
+from node.model.cold_storage import with_pre_transition_parts
+from node.model.conditions import ConcurrentWrite, build_unchanged_condition
 from node.model.object_lock_rules import ObjectLockState
 from node.model.objects import Subresource
-from node.model.replication_changes import changed_subresources, mark_changed
-from node.model.versions import public_id
+from node.model.replication_changes import changed_subresources, mark_subresources_changed
+from node.model.versions import version_id_or_null
 from node.objects.metadata_committer import Shards
 from node.objects.use_cases.base import StoreOperations
-from node.objects.versions import PlacedKey, split_noncurrent_name
+from node.objects.versions import KeyLocation, parse_noncurrent_record_name
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.quorum.lookup import LookupResult
@@ -43,11 +43,11 @@ class MetadataOperations(StoreOperations):
         bucket: str,
         key: str,
         change: Callable[[Record], Record],
-        aspects: Collection[Subresource],
+        subresources: Collection[Subresource],
         version: str,
         deadline: float,
     ) -> Record:
-        """Applies and replicates a client's change. `aspects` lists changes that the record does not show."""
+        """Applies and replicates a client's change. `subresources` lists changes that the record does not show."""
         info = await self.deps.buckets.get(bucket, deadline=deadline)
 
         async def find() -> LookupResult:
@@ -55,15 +55,17 @@ class MetadataOperations(StoreOperations):
 
         def replicated(existing: Record) -> Record:
             new = change(existing)
-            return mark_changed(
-                new, changed_subresources(existing, new) | set(aspects), info.settings
+            return mark_subresources_changed(
+                new, changed_subresources(existing, new) | set(subresources), info.settings
             )
 
-        record = await self.update_record(bucket, key, find, replicated, deadline=deadline)
+        record = await self.update_without_replicating(
+            bucket, key, find, replicated, deadline=deadline
+        )
         await self.deps.replication.add_best_effort(bucket, key, record)
         return record
 
-    async def update_record(
+    async def update_without_replicating(
         self,
         bucket: str,
         key: str,
@@ -107,13 +109,13 @@ class MetadataOperations(StoreOperations):
         assert read is not None
         revised = change(read)
         if name[0] != info.name:
-            bucket, key, _place = split_noncurrent_name(name[1])
-            placed = PlacedKey(self.deps.cluster.set_for_key(bucket, key), bucket, key)
-            await self.deps.versions.cancel_promotion(placed, read, deadline=deadline)
+            bucket, key, _place = parse_noncurrent_record_name(name[1])
+            placed = KeyLocation(self.deps.cluster.set_for_key(bucket, key), bucket, key)
+            await self.deps.versions.cancel_promotion_to_current(placed, read, deadline=deadline)
             info = await self.deps.buckets.get(name[0], deadline=deadline)
 
         async def commit(shards: Shards | None) -> Record:
-            written = await write_with_bucket_retry(
+            written = await write_retrying_stale_bucket(
                 self.deps.writer,
                 self.deps.buckets,
                 view,
@@ -122,7 +124,7 @@ class MetadataOperations(StoreOperations):
                 lambda epoch, base: records.replace(revised, epoch=epoch, base=base),
                 shards=shards,
                 staged=staged,
-                condition=unchanged_condition(read),
+                condition=build_unchanged_condition(read),
                 deadline=deadline,
             )
             assert written is not None
@@ -132,12 +134,12 @@ class MetadataOperations(StoreOperations):
             found, found.key, commit, deadline=deadline
         )
 
-    async def get_protection(
+    async def get_object_lock_state(
         self, bucket: str, key: str, record: Record, *, deadline: float
     ) -> ObjectLockState:
-        return await self.deps.object_lock.read_protection(bucket, key, record, deadline=deadline)
+        return await self.deps.object_lock.read_lock_state(bucket, key, record, deadline=deadline)
 
-    async def update_protection(
+    async def update_object_lock_state(
         self,
         bucket: str,
         key: str,
@@ -154,14 +156,14 @@ class MetadataOperations(StoreOperations):
                 bucket, key, version, inline=False, deadline=deadline
             )
             assert found.record is not None
-            return with_original_parts(found.record)
+            return with_pre_transition_parts(found.record)
 
         async def touch(record: Record) -> None:
-            known = public_id(record)
+            known = version_id_or_null(record)
             await self._update_and_replicate(
                 bucket, key, lambda existing: existing, {aspect}, known, deadline
             )
 
-        return await self.deps.object_lock.update_protection(
+        return await self.deps.object_lock.update_lock_state(
             bucket, key, find, touch, change, deadline=deadline
         )

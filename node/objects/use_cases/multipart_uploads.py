@@ -6,9 +6,9 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from node.errors import CodedError, PreconditionFailed
-from node.model.conditions import check_copy_source, write_condition
+from node.model.conditions import build_write_condition, check_copy_preconditions
 from node.model.listings import CompletedPart, PartInfo, PartListing, UploadInfo, UploadListing
-from node.model.objects import NO_CONDITIONS, Body, ByteRange, Conditions, NewObject
+from node.model.objects import NO_CONDITIONS, Body, ByteRange, Conditions, NewObjectMetadata
 from node.model.versions import VERSIONING, client_visible_id
 from node.objects.use_cases.base import StoreOperations
 from node.objects.version_reader import resolve_range
@@ -20,7 +20,7 @@ from node.shards.upload_bodies import CopySourceBody
 
 class MultipartOperations(StoreOperations):
     async def create_upload(
-        self, bucket: str, key: str, new: NewObject, *, deadline: float
+        self, bucket: str, key: str, new: NewObjectMetadata, *, deadline: float
     ) -> UploadInfo:
         info = await self.deps.buckets.get(bucket, deadline=deadline)
         return await self.deps.multipart.create(info, key, new, deadline=deadline)
@@ -61,7 +61,7 @@ class MultipartOperations(StoreOperations):
         found = await self._find_copy_source(source_bucket, source_key, source_version, deadline)
         source = found.record
         assert source is not None
-        check_copy_source(source, source_conditions)
+        check_copy_preconditions(source, source_conditions)
         if byte_range is not None and (byte_range.last is None or byte_range.last >= source.size):
             raise CodedError(
                 "InvalidArgument",
@@ -100,9 +100,9 @@ class MultipartOperations(StoreOperations):
         deadline: float,
     ) -> Record:
         """Assembles the object. Validates `checksums`, their `kind` (COMPOSITE or FULL_OBJECT) and `size`, if given."""
-        await self._fetch_for_conditions(bucket, key, conditions, deadline)
+        await self._prefetch_if_conditional_write(bucket, key, conditions, deadline)
         info = await self.deps.buckets.get(bucket, deadline=deadline)
-        wanted = write_condition(conditions)
+        wanted = build_write_condition(conditions)
 
         def once(existing: Record | None) -> None:
             """Prevents a repeated request from creating a second version."""

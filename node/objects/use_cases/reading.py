@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from node.model.cold_storage import with_original_parts
-from node.model.conditions import check_read
+from node.model.cold_storage import with_pre_transition_parts
+from node.model.conditions import check_read_preconditions
 from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, ObjectReader
-from node.model.versions import is_version
+from node.model.versions import is_object_or_delete_marker
 from node.objects.use_cases.base import StoreOperations
 from node.objects.version_reader import resolve_range
-from node.objects.versions import PlacedKey
+from node.objects.versions import KeyLocation
 from node.protocol.record import Record
 
 
@@ -24,8 +24,8 @@ class ReadOperations(StoreOperations):
     ) -> Record:
         found = await self.deps.reader.find(bucket, key, version, inline=False, deadline=deadline)
         assert found.record is not None
-        check_read(found.record, conditions)
-        return with_original_parts(found.record)
+        check_read_preconditions(found.record, conditions)
+        return with_pre_transition_parts(found.record)
 
     async def get(
         self,
@@ -43,21 +43,29 @@ class ReadOperations(StoreOperations):
         record = found.record
         assert record is not None
         if conditions is not NO_CONDITIONS:
-            check_read(record, conditions)
+            check_read_preconditions(record, conditions)
         start, end = 0, record.size
         if byte_range is not None or part_number is not None:
-            start, end = resolve_range(with_original_parts(record), byte_range, part_number)
+            start, end = resolve_range(with_pre_transition_parts(record), byte_range, part_number)
         return await self.deps.reader.open(found, start, end, customer_key, deadline=deadline)
 
     async def find_version(
         self, bucket: str, key: str, version: str, *, deadline: float
     ) -> Record | None:
         """Returns a version or delete marker by its id ("" for the current one), or None if it does not exist."""
-        placed = PlacedKey(self.deps.cluster.set_for_key(bucket, key), bucket, key)
+        placed = KeyLocation(self.deps.cluster.set_for_key(bucket, key), bucket, key)
         if not version:
-            located = await self.deps.lookup.find_in_either_set(
-                placed.view, placed.catalog_key, placed.previous_set, deadline=deadline
+            located = await self.deps.lookup.find_in_current_or_previous_set(
+                placed.view, placed.catalog_key, placed.previous_erasure_set, deadline=deadline
             )
-            return with_original_parts(located.record) if is_version(located.record) else None
+            return (
+                with_pre_transition_parts(located.record)
+                if is_object_or_delete_marker(located.record)
+                else None
+            )
         found = await self.deps.versions.find(placed, version, inline=False, deadline=deadline)
-        return None if found is None or found.record is None else with_original_parts(found.record)
+        return (
+            None
+            if found is None or found.record is None
+            else with_pre_transition_parts(found.record)
+        )

@@ -9,7 +9,7 @@ from node.errors import Unavailable
 from node.model.notifications import NotificationEvent
 from node.model.replication import LATE, ReplicationState, destination_states
 from node.model.replication_changes import pending_changes
-from node.model.versions import oldest_first_key, public_id
+from node.model.versions import oldest_first_sort_key, version_id_or_null
 from node.protocol.record import Record
 from node.quorum.erasure_sets import Cluster
 
@@ -27,8 +27,8 @@ class ReplicationQueue:
         if ReplicationState.PENDING not in destination_states(record).values():
             return
         now_s, count = self.cluster.clock.now(), pending_changes(record).count
-        order = oldest_first_key(record) + (f"+{count:08}" if count else "")
-        version = public_id(record) + (LATE if late else "")
+        order = oldest_first_sort_key(record) + (f"+{count:08}" if count else "")
+        version = version_id_or_null(record) + (LATE if late else "")
         await self.replication.add(
             tuple(
                 NotificationEvent(destination, bucket, key, order, now_s, version)

@@ -18,16 +18,16 @@ from node.errors import (
 from node.limits import MAX_PUT_BYTES
 from node.model.buckets import BucketInfo
 from node.model.checksums import ALGORITHMS, DEFAULT
-from node.model.cold_storage import headers_without_storage_state
-from node.model.conditions import check_copy_source, write_condition
+from node.model.cold_storage import headers_without_class_and_restore
+from node.model.conditions import build_write_condition, check_copy_preconditions
 from node.model.encryption import DEFAULT_ENCRYPTION, SEALS, EncryptionSettings, SseMethod
-from node.model.objects import NO_CONDITIONS, Body, Conditions, NewObject
+from node.model.objects import NO_CONDITIONS, Body, Conditions, NewObjectMetadata
 from node.objects.use_cases.base import StoreOperations
 from node.protocol import record as records
 from node.protocol.record import Record, RecordKind
 from node.shards.upload_bodies import BytesBody, CopySourceBody
 
-PLAIN_TEXT = NewObject(headers={"content-type": "text/plain"})
+PLAIN_TEXT = NewObjectMetadata(headers={"content-type": "text/plain"})
 _DEFAULT_ONLY = frozenset({DEFAULT})  # checksums that every node supports
 
 
@@ -37,16 +37,16 @@ class WriteOperations(StoreOperations):
         bucket: str,
         key: str,
         body: Body,
-        new: NewObject,
+        new: NewObjectMetadata,
         *,
         known: BucketInfo | None = None,
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
         if conditions is not NO_CONDITIONS:
-            await self._fetch_for_conditions(bucket, key, conditions, deadline)
+            await self._prefetch_if_conditional_write(bucket, key, conditions, deadline)
         budget_s = deadline - self.deps.cluster.clock.monotonic()
-        body.add_checksum(self._choose_checksum(body.checksum))
+        body.enable_checksum(self._choose_checksum_algorithm(body.checksum))
         info = known or await self.deps.buckets.get(bucket, deadline=deadline)
         if QUOTA in info.settings:
             await self.deps.quotas.admit_write(info, body.size, deadline=deadline)
@@ -63,7 +63,7 @@ class WriteOperations(StoreOperations):
         source_key: str,
         bucket: str,
         key: str,
-        describe: Callable[[Record], Awaitable[NewObject]] | None = None,
+        describe: Callable[[Record], Awaitable[NewObjectMetadata]] | None = None,
         *,
         encryption: EncryptionSettings | None = None,
         source_version: str = "",
@@ -73,15 +73,19 @@ class WriteOperations(StoreOperations):
         deadline: float,
     ) -> Record:
         """Copies an object. `describe` returns the copy's metadata or raises; by default the source's is used."""
-        await self._fetch_for_conditions(bucket, key, conditions, deadline)
+        await self._prefetch_if_conditional_write(bucket, key, conditions, deadline)
         budget_s = deadline - self.deps.cluster.clock.monotonic()
         info = await self.deps.buckets.get(bucket, deadline=deadline)
         found = await self._find_copy_source(source_bucket, source_key, source_version, deadline)
         assert found.record is not None
-        source = records.replace(found.record, headers=headers_without_storage_state(found.record))
-        check_copy_source(source, source_conditions)
+        source = records.replace(
+            found.record, headers=headers_without_class_and_restore(found.record)
+        )
+        check_copy_preconditions(source, source_conditions)
         if describe is None:
-            new = NewObject(headers=source.headers, metadata=source.metadata, tags=source.tags)
+            new = NewObjectMetadata(
+                headers=source.headers, metadata=source.metadata, tags=source.tags
+            )
         else:
             new = await describe(source)
         if source.size > MAX_PUT_BYTES:
@@ -99,21 +103,21 @@ class WriteOperations(StoreOperations):
             body = CopySourceBody(reading)
             requested = new.checksum_algorithm
             for algorithm in (requested,) if requested else tuple(source.checksums) or ("",):
-                body.add_checksum(self._choose_checksum(algorithm))
+                body.enable_checksum(self._choose_checksum_algorithm(algorithm))
             return await self._store_and_commit(
                 info, key, body, new, data_key, conditions, budget_s
             )
         finally:
             await reading.close()
 
-    async def put_generated_object(
+    async def put_log_or_inventory_file(
         self,
         owner: str,
         bucket: str,
         key: str,
         data: bytes,
         deadline: float,
-        new: NewObject = PLAIN_TEXT,
+        new: NewObjectMetadata = PLAIN_TEXT,
     ) -> Record:
         """Writes an access log or inventory file. Raises NoSuchBucket if another owner has recreated the bucket."""
         info = await self.deps.buckets.get(bucket, deadline=deadline)
@@ -121,15 +125,17 @@ class WriteOperations(StoreOperations):
             raise NoSuchBucket(bucket=bucket)
         return await self.put(bucket, key, BytesBody(data), new, known=info, deadline=deadline)
 
-    async def check_master_key(self, info: BucketInfo, key_id: str) -> None:
+    async def check_master_key_usable(self, info: BucketInfo, key_id: str) -> None:
         """Raises the error that an upload to the bucket under this master key would get."""
         await self.deps.encrypter.create_data_key(
             info, EncryptionSettings(method=SseMethod.KMS, key_id=key_id)
         )
 
-    def _choose_checksum(self, algorithm: str) -> str:
+    def _choose_checksum_algorithm(self, algorithm: str) -> str:
         """Returns the requested checksum algorithm, or the default if none was requested or not every node has it."""
-        known = bool(algorithm) and self.deps.cluster.supports_level(ALGORITHMS[algorithm].level)
+        known = bool(algorithm) and self.deps.cluster.supports_feature_level(
+            ALGORITHMS[algorithm].level
+        )
         return algorithm if known else DEFAULT
 
     async def _store_and_commit(
@@ -137,7 +143,7 @@ class WriteOperations(StoreOperations):
         info: BucketInfo,
         key: str,
         body: Body,
-        new: NewObject,
+        new: NewObjectMetadata,
         data_key: ObjectEncryptionKey | None,
         conditions: Conditions,
         budget_s: float,
@@ -163,7 +169,9 @@ class WriteOperations(StoreOperations):
         checksums = stored.result.checksums
         if new.checksums or checksums.keys() != _DEFAULT_ONLY:
             found = {**new.checksums, **checksums}
-            checksums = {name: found[name] for name in found if self._choose_checksum(name) == name}
+            checksums = {
+                name: found[name] for name in found if self._choose_checksum_algorithm(name) == name
+            }
         mtime_ns = int(self.deps.cluster.clock.now() * 1e9)
 
         def make(epoch: bytes, base: bytes) -> Record:
@@ -196,7 +204,9 @@ class WriteOperations(StoreOperations):
                 make,
                 shards=stored.shards,
                 staged=stored.staged,
-                condition=None if conditions is NO_CONDITIONS else write_condition(conditions),
+                condition=None
+                if conditions is NO_CONDITIONS
+                else build_write_condition(conditions),
                 # Receiving the body does not count against the commit's time budget.
                 deadline=self.deps.cluster.clock.monotonic() + budget_s,
             )

@@ -40,7 +40,7 @@ class BucketMetrics:
     def count_usage_corrections(self, n: int) -> None:
         self._corrected.cell().value += n
 
-    def count_expiration(self, what: str) -> None:
+    def count_lifecycle_expiration(self, what: str) -> None:
         self._expired.cell(what).value += 1.0
 
     def count_inventory_report(self) -> None:
@@ -68,7 +68,7 @@ class DeliveryMetrics:
     def set_backlog(self, n: int) -> None:
         self._waiting.cell().value = float(n)
 
-    def set_oldest_age(self, seconds: float) -> None:
+    def set_oldest_pending_age(self, seconds: float) -> None:
         self._oldest.cell().value = seconds
 
     def count_delivery(self, outcome: str) -> None:

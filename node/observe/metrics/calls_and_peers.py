@@ -66,7 +66,7 @@ class CallMetrics:
             r, "holdfast_heartbeat_rtt_seconds", "Heartbeat round trips.", CALL_BOUNDS_S, ["peer"]
         )
 
-    def record_outcome(self, path: str, name: str, outcome: str, *seconds: float) -> None:
+    def record_call_durations(self, path: str, name: str, outcome: str, *seconds: float) -> None:
         cells = self._cells.get((path, name, outcome))
         if cells is None:
             latency = None if outcome in INSTANT_OUTCOMES else self.seconds.cell(path, name)
@@ -77,15 +77,15 @@ class CallMetrics:
         if latency is not None:
             latency.observe(*seconds)
 
-    def set_breaker_state(self, peer: str, klass: str, state: int) -> None:
-        before = self._last_breaker_state.get((peer, klass))
-        self._last_breaker_state[peer, klass] = state
-        self._breakers.cell(peer, klass).value = float(state)
+    def set_breaker_state(self, peer: str, call_class: str, state: int) -> None:
+        before = self._last_breaker_state.get((peer, call_class))
+        self._last_breaker_state[peer, call_class] = state
+        self._breakers.cell(peer, call_class).value = float(state)
         if before is None:
             for name in _BREAKER_STATES:
-                self._transitions.cell(peer, klass, name)
+                self._transitions.cell(peer, call_class, name)
         elif before != state:
-            self._transitions.cell(peer, klass, _BREAKER_STATES[state]).value += 1.0
+            self._transitions.cell(peer, call_class, _BREAKER_STATES[state]).value += 1.0
 
     def set_peer_state(self, peer: str, up: bool, suspicion: float, incarnation: int) -> None:
         lost, is_up = self._lost.cell(peer), self._up.cell(peer)

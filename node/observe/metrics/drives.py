@@ -64,10 +64,10 @@ class DriveMetrics:
             CALL_BOUNDS_S, ["drive"],
         )  # fmt: skip
 
-    def record_check(self, seconds: float) -> None:
+    def record_state_check(self, seconds: float) -> None:
         self.checks.cell().observe(seconds)
 
-    def count_check_timeout(self, set_drive: str) -> None:
+    def count_state_check_timeout(self, set_drive: str) -> None:
         self._check_timeouts.cell(set_drive).value += 1.0
         self._cascades.record_event(FailureEvent.DRIVE_CHECK_TIMEOUT)
 
@@ -87,7 +87,7 @@ class DriveMetrics:
         self._free.cell(drive).value = float(free)
         self._reserve.cell(drive).value = float(reserve)
 
-    def record_sync(self, drive: str, s: float) -> None:
+    def record_sync_duration(self, drive: str, s: float) -> None:
         self.sync_seconds.cell(drive).observe(s)
         if self._clock is not None:
             self._condition.record_latency(drive, s, self._clock.monotonic())

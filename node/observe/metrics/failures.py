@@ -23,7 +23,9 @@ class CascadeMetrics:
             known=[pattern.name for pattern in PATTERNS],
         )  # fmt: skip
         text = "1 while a cascading failure is in progress."
-        ComputedGauge(r, "holdfast_cascade_active", text, ["pattern"], self._read_active_gauge)
+        ComputedGauge(
+            r, "holdfast_cascade_active", text, ["pattern"], self._collect_active_pattern_samples
+        )
 
     def record_event(self, event: FailureEvent) -> None:
         if self._clock is not None:
@@ -35,7 +37,7 @@ class CascadeMetrics:
             () if self._clock is None else self._correlator.active_patterns(self._clock.monotonic())
         )
 
-    def _read_active_gauge(self) -> Iterable[tuple[tuple[str, ...], float]]:
+    def _collect_active_pattern_samples(self) -> Iterable[tuple[tuple[str, ...], float]]:
         if self._clock is not None:
             active = self.active_patterns()
             for pattern in PATTERNS:
@@ -54,10 +56,10 @@ class HealthScoreMetrics:
             r, "failing", "1 if latencies or errors predict a failure.", lambda m: m.failing
         )
 
-    def peers_avoided_at(self, step: AvoidanceLevel) -> list[str]:
+    def peers_with_avoidance_at_least(self, step: AvoidanceLevel) -> list[str]:
         return [name for name, peer in self.peers.members.items() if peer.step >= step]
 
-    def drive_avoidance(self, drive: str) -> AvoidanceLevel:
+    def drive_avoidance_level(self, drive: str) -> AvoidanceLevel:
         member = self.drives.members.get(drive)
         return AvoidanceLevel.PREFERRED if member is None else member.step
 

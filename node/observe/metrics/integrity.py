@@ -34,7 +34,7 @@ class IntegrityMetrics:
             "When the drive's last full scrub ended, or when the drive was added.", ["drive"],
         )  # fmt: skip
 
-    def count_replaced_shard(self, reason: str) -> None:
+    def count_shard_read_fallback(self, reason: str) -> None:
         self._replaced.cell(reason).value += 1.0
 
     def count_corrupt_read(self) -> None:
@@ -46,7 +46,7 @@ class IntegrityMetrics:
         if drive in self._condition.members:
             self._condition.record_error(drive)
 
-    def set_last_scrub(self, drive: str, timestamp_s: float) -> None:
+    def set_last_scrub_time(self, drive: str, timestamp_s: float) -> None:
         self._last_scrub.cell(drive).value = timestamp_s
 
     def count_scrubbed_bytes(self, drive: str, size_bytes: int) -> None:

@@ -58,23 +58,23 @@ class QuorumMetrics:
         self._read_tolerance.cell(name).value = float(read_tolerance)
         self._write_tolerance.cell(name).value = float(write_tolerance)
 
-    def set_required_spares(self, wanted: Mapping[int, int]) -> None:
+    def set_required_spare_shards(self, required_by_set: Mapping[int, int]) -> None:
         """Sets, per erasure set, the number of spare shards below which a write counts as at risk."""
-        self._margin_wanted = dict(wanted)
-        for set_index in wanted:
+        self._margin_wanted = dict(required_by_set)
+        for set_index in required_by_set:
             self._thin_writes.cell(str(set_index))
 
-    def record_spare_shards(self, set_index: int, margin: int) -> None:
+    def record_spare_shards(self, set_index: int, spare_shards: int) -> None:
         name = str(set_index)
-        self._margins.cell(name).observe(float(margin))
+        self._margins.cell(name).observe(float(spare_shards))
         thin = self._thin_writes.cell(name)
-        if margin < self._margin_wanted.get(set_index, 1):
+        if spare_shards < self._margin_wanted.get(set_index, 1):
             thin.value += 1.0
 
     def count_hedged_request(self, cls: str) -> None:
         self._hedges.cell(cls).value += 1.0
 
-    def count_straggler(self, cls: str) -> None:
+    def count_straggler_request(self, cls: str) -> None:
         self._stragglers.cell(cls).value += 1.0
 
     def set_response_time(self, peer: str, cls: str, seconds: float) -> None:

@@ -56,24 +56,24 @@ class RepairMetrics:
     def count_incomplete_repairs(self, n: int) -> None:
         self._scan_failures.cell().value += n
 
-    def count_recommit(self) -> None:
+    def count_recommitted_version(self) -> None:
         self._recommitted.cell().value += 1.0
 
     def set_in_doubt_writes(self, n: int, oldest_s: float) -> None:
         self._in_doubt.cell().value = float(n)
         self._in_doubt_oldest.cell().value = oldest_s
 
-    def count_resolved_write(self, direction: str) -> None:
+    def count_in_doubt_resolution(self, direction: str) -> None:
         self._resolved.cell(direction).value += 1.0
 
-    def count_resolve_failure(self) -> None:
+    def count_failed_in_doubt_resolution(self) -> None:
         self._resolve_failures.cell().value += 1.0
 
-    def set_tombstones(self, n: int) -> None:
+    def set_tombstone_count(self, n: int) -> None:
         self._tombstones.cell().value = float(n)
 
     def count_collected_tombstones(self, n: int) -> None:
         self._collected.cell().value += n
 
-    def count_blocked_tombstones(self, n: int) -> None:
+    def count_uncollectable_tombstones(self, n: int) -> None:
         self._not_collected.cell().value += n

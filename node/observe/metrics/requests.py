@@ -90,22 +90,22 @@ class RequestMetrics:
             for _ in range(n):
                 self._cascades.record_event(FailureEvent.UPLOAD_FAILED)
 
-    def count_received(self, size_bytes: int) -> int:
+    def count_received_bytes(self, size_bytes: int) -> int:
         self.received_bytes.cell().value += size_bytes
         return size_bytes
 
-    def count_sent(self, size_bytes: int) -> int:
+    def count_sent_bytes(self, size_bytes: int) -> int:
         self.sent_bytes.cell().value += size_bytes
         return size_bytes
 
     def adjust_in_flight(self, operation: str, delta: int) -> None:
         self._in_flight.cell(operation).value += delta
 
-    def adjust_admitted(self, traffic: str, state: str, delta: int) -> None:
+    def adjust_admission_gauge(self, traffic: str, state: str, delta: int) -> None:
         self._admitted.cell(traffic, state).value += delta
 
-    def count_rejected(self, traffic: str) -> None:
+    def count_admission_rejection(self, traffic: str) -> None:
         self._refused.cell(traffic).value += 1.0
 
-    def count_shed(self, what: str) -> None:
+    def count_load_shedding(self, what: str) -> None:
         self._shed.cell(what).value += 1.0

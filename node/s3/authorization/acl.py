@@ -53,7 +53,7 @@ def grants_permission(text: str, owner_id: str, permission: str, callers: frozen
     )
 
 
-def is_public(text: str) -> bool:
+def is_public_acl(text: str) -> bool:
     """Returns whether the ACL grants anything to all users or to all authenticated users."""
     return any(grant.grantee in PUBLIC for grant in parse_grants(text, ""))
 
@@ -126,23 +126,23 @@ def _validate_grantee(kind: str, name: str) -> str:
 
 def parse_acl_document(data: bytes, owner_id: str) -> str:
     """Parses an AccessControlPolicy document. Raises MalformedXML, MalformedACLError or InvalidArgument."""
-    document = xml_schema.parse_document(data, "AccessControlPolicy", GRAMMAR)
+    document = xml_schema.parse_and_validate(data, "AccessControlPolicy", GRAMMAR)
     lists = list(xml_bodies.find_children(document, "AccessControlList"))
     owners = list(xml_bodies.find_children(document, "Owner"))
     if not lists or not owners:
         raise _malformed_acl_error()
-    if xml_schema.child_text(owners[0], "ID") != owner_id:
+    if xml_schema.first_child_text(owners[0], "ID") != owner_id:
         raise CodedError("AccessDenied", "Access Denied: the owner cannot be changed")
     return _validate_and_serialize([_parse_grant(element) for element in lists[0]], owner_id)
 
 
 def _parse_grant(element: Element) -> Grant:
-    permission = xml_schema.child_text(element, "Permission")
+    permission = xml_schema.first_child_text(element, "Permission")
     grantee = next(xml_bodies.find_children(element, "Grantee"), None)
     if grantee is None or permission not in PERMISSIONS:
         raise _malformed_acl_error()
     for kind, element_name in (("id", "ID"), ("uri", "URI"), ("emailAddress", "EmailAddress")):
-        if name := xml_schema.child_text(grantee, element_name):
+        if name := xml_schema.first_child_text(grantee, element_name):
             return Grant(permission, _validate_grantee(kind, name))
     raise _malformed_acl_error()
 

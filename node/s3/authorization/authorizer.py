@@ -34,7 +34,7 @@ from node.protocol.record import Record
 from node.s3 import cors
 from node.s3.authorization import acl, principal_ids, requester_pays
 from node.s3.authorization.principal_ids import POLICY
-from node.s3.bucket_access_rules import NO_RULES, WRITER, BucketRules
+from node.s3.bucket_access_rules import NO_RULES, WRITER, BucketAccessRules
 from node.s3.messages import xml_bodies
 from node.s3.response_fields import parse_version_id
 from node.s3.types import Request
@@ -89,8 +89,8 @@ _ACL_AS_POLICY = load_policy(
 
 
 @lru_cache(maxsize=1024)
-def _default_rules(owner: str) -> BucketRules:
-    return BucketRules(owner=owner)
+def _default_access_rules(owner: str) -> BucketAccessRules:
+    return BucketAccessRules(owner=owner)
 
 
 class S3Authorizer:
@@ -99,23 +99,25 @@ class S3Authorizer:
     def __init__(self, store: ObjectStore, identity: IdentityService) -> None:
         self._store = store
         self._identity = identity
-        self._rules: dict[str, BucketRules] = {}
+        self._rules: dict[str, BucketAccessRules] = {}
 
-    async def load_rules(self, bucket: str, *, deadline: float) -> BucketRules:
+    async def load_access_rules(self, bucket: str, *, deadline: float) -> BucketAccessRules:
         info = await self._store.get_cached_bucket(bucket, deadline=deadline)
-        return await self.load_rules_for(info, deadline=deadline)
+        return await self.access_rules_from_info(info, deadline=deadline)
 
-    async def load_rules_for(self, info: BucketInfo, *, deadline: float) -> BucketRules:
+    async def access_rules_from_info(
+        self, info: BucketInfo, *, deadline: float
+    ) -> BucketAccessRules:
         if not info.settings:
-            return _default_rules(info.owner)
+            return _default_access_rules(info.owner)
         known = self._rules.get(info.name)
         if known is None or known.generation != info.generation:
             if len(self._rules) >= limits.BUCKET_CACHE_ENTRIES:
                 self._rules.clear()
-            known = self._rules[info.name] = await self._parse_rules(info, deadline)
+            known = self._rules[info.name] = await self._parse_access_rules(info, deadline)
         return known
 
-    async def _parse_rules(self, info: BucketInfo, deadline: float) -> BucketRules:
+    async def _parse_access_rules(self, info: BucketInfo, deadline: float) -> BucketAccessRules:
         text = info.settings.get(POLICY)
         policy, public = None, False
         if text is not None:
@@ -128,7 +130,7 @@ class S3Authorizer:
                 self._store, self._identity, info, document, deadline
             )
             policy, public = compile_policy(bind_principal_ids(document, ids)), is_public(document)
-        return BucketRules(
+        return BucketAccessRules(
             generation=info.generation,
             owner=info.owner,
             ownership=get_object_ownership(info.settings),
@@ -142,9 +144,9 @@ class S3Authorizer:
 
     async def cors_headers(self, request: Request) -> list[tuple[bytes, bytes]]:
         origin = request.headers["origin"]
-        if cors.is_presigned_origin(request.query, origin):
+        if cors.presigned_url_allows_origin(request.query, origin):
             return cors.PRESIGNED_RULE.response_headers(origin, ())
-        rules = await self.load_rules(request.bucket, deadline=request.deadline)
+        rules = await self.load_access_rules(request.bucket, deadline=request.deadline)
         method = request.headers.get("access-control-request-method") or request.method
         requested = cors.parse_requested_headers(request.headers)
         rule = cors.find_matching_rule(rules.cors_rules, origin, method, requested)
@@ -162,20 +164,20 @@ class S3Authorizer:
         target = TargetResource(bucket, key, version)
         rules = NO_RULES
         if action not in _WITHOUT_BUCKET and bucket == request.bucket:
-            rules = await self.load_rules_for(
-                await request.bucket_info(), deadline=request.deadline
+            rules = await self.access_rules_from_info(
+                await request.load_bucket_info(), deadline=request.deadline
             )
         elif action not in _WITHOUT_BUCKET:
-            rules = await self.load_rules(bucket, deadline=request.deadline)
+            rules = await self.load_access_rules(bucket, deadline=request.deadline)
         charged = (
             rules.requester_pays
             and requester_pays.is_chargeable(request, key)
-            and self._is_other_account(caller, rules.owner)
+            and self._is_outside_owner_account(caller, rules.owner)
         )
         if charged:
             requester_pays.require_payer_header(request)
         if await self._is_allowed(request, rules, action, target):
-            if action in POLICY_ACTIONS and self._is_other_account(caller, rules.owner):
+            if action in POLICY_ACTIONS and self._is_outside_owner_account(caller, rules.owner):
                 # Another account that could change the policy would effectively own the bucket.
                 raise CodedError(
                     "MethodNotAllowed",
@@ -184,7 +186,7 @@ class S3Authorizer:
                     Method=request.method,
                 )
             if charged:
-                requester_pays.add_charged_header(request)
+                requester_pays.add_request_charged_header(request)
             return
         if action in _BY_OBJECT_ACL and target.key is not None and not _is_object_write(request):
             # A caller who may list the key may learn that it does not exist.
@@ -193,7 +195,7 @@ class S3Authorizer:
                 await self._head_object(target, request.deadline)  # raises NoSuchKey
         raise AuthError("AccessDenied", "Access Denied")
 
-    async def authorize_on_new_bucket(self, request: Request, action: str) -> None:
+    async def authorize_during_bucket_creation(self, request: Request, action: str) -> None:
         caller = request.caller
         assert caller is not None, "authentication comes first"
         target = TargetResource(request.bucket)
@@ -204,23 +206,23 @@ class S3Authorizer:
         assert request.caller is not None
         if request.caller.is_root:
             return True
-        rules = await self.load_rules_for(info, deadline=request.deadline)
+        rules = await self.access_rules_from_info(info, deadline=request.deadline)
         return await self._is_allowed(request, rules, "s3:ListBucket", TargetResource(info.name))
 
     async def is_bucket_visible(self, request: Request, info: BucketInfo) -> bool:
         """Returns whether MinIO shows the bucket to a caller who may not list all buckets."""
-        rules = await self.load_rules_for(info, deadline=request.deadline)
+        rules = await self.access_rules_from_info(info, deadline=request.deadline)
         for action in ("s3:ListBucket", "s3:GetBucketLocation"):
             if await self._is_allowed(request, rules, action, TargetResource(info.name)):
                 return True
         return False
 
-    async def require_owner_account(self, request: Request) -> None:
+    async def require_bucket_owner_account(self, request: Request) -> None:
         """Raises AuthError unless the caller belongs to the bucket owner's account, regardless of policies."""
         caller = request.caller
         assert caller is not None
-        rules = await self.load_rules(request.bucket, deadline=request.deadline)
-        if not caller.is_root and self._is_other_account(caller, rules.owner):
+        rules = await self.load_access_rules(request.bucket, deadline=request.deadline)
+        if not caller.is_root and self._is_outside_owner_account(caller, rules.owner):
             raise AuthError("AccessDenied", "Access Denied")
 
     async def check_expected_owner(self, request: Request, bucket: str, expected: str) -> None:
@@ -230,18 +232,18 @@ class S3Authorizer:
             raise AuthError("AccessDenied", "Access Denied")
 
     async def _is_allowed(
-        self, request: Request, rules: BucketRules, action: str, target: TargetResource
+        self, request: Request, rules: BucketAccessRules, action: str, target: TargetResource
     ) -> bool:
         caller, owner = request.caller, rules.owner
         assert caller is not None
         acls_enabled = rules.acls_enabled
         if acls_enabled and action in _BY_OBJECT_ACL and not _is_object_write(request):
-            record = await self._find_record(target, request.deadline)
+            record = await self._find_object_record(target, request.deadline)
             owner = owner if record is None else record.owner or owner
         decision = await self._evaluate_policies(request, rules, action, target, owner)
         if decision is Decision.ALLOW:
             restricted = rules.policy_is_public and "RestrictPublicBuckets" in rules.blocked
-            return not (restricted and self._is_other_account(caller, rules.owner))
+            return not (restricted and self._is_outside_owner_account(caller, rules.owner))
         return (
             decision is Decision.IMPLICIT_DENY
             and acls_enabled
@@ -253,13 +255,18 @@ class S3Authorizer:
             is Decision.ALLOW
         )
 
-    def _is_other_account(self, caller: Caller, owner: str) -> bool:
+    def _is_outside_owner_account(self, caller: Caller, owner: str) -> bool:
         """Returns whether the caller is anonymous or belongs to an account other than the owner's."""
         account_of = self._identity.get_account_id
         return caller.anonymous or account_of(caller.owner) != account_of(owner)
 
     async def _evaluate_policies(
-        self, request: Request, rules: BucketRules, action: str, target: TargetResource, owner: str
+        self,
+        request: Request,
+        rules: BucketAccessRules,
+        action: str,
+        target: TargetResource,
+        owner: str,
     ) -> Decision:
         """Evaluates the policies. `owner` owns the resource, which may be an object written by another account."""
         context: dict[str, Any] = {**request.context}
@@ -269,12 +276,12 @@ class S3Authorizer:
         if target.key is not None:
             context[OBJECT_TAGS] = ""
         if action == "s3:PutObjectRetention" and _is_object_write(request):
-            default = default_encryption(await request.bucket_info())
+            default = default_encryption(await request.load_bucket_info())
             context[DEFAULT_ENCRYPTION] = () if default is None else default.method
 
         def decide() -> Decision:
             assert request.caller is not None
-            return self._identity.decide(
+            return self._identity.evaluate_policies(
                 request.caller,
                 action,
                 target.arn,
@@ -287,16 +294,18 @@ class S3Authorizer:
             return decide()
         except ObjectTagsNeeded:
             del context[OBJECT_TAGS]
-            record = await self._find_record(target, request.deadline)
+            record = await self._find_object_record(target, request.deadline)
             tags = {} if record is None else record.tags
             context |= {f"s3:ExistingObjectTag/{name}": value for name, value in tags.items()}
             context[STORED_TAG_KEYS] = list(tags)
             return decide()
 
     async def _is_granted_by_acl(
-        self, request: Request, rules: BucketRules, action: str, target: TargetResource
+        self, request: Request, rules: BucketAccessRules, action: str, target: TargetResource
     ) -> bool:
-        callers = _matching_grantees(request, ignore_public="IgnorePublicAcls" in rules.blocked)
+        callers = _grantees_matching_caller(
+            request, ignore_public="IgnorePublicAcls" in rules.blocked
+        )
         owner_id = canonical_id(rules.owner)
         permission = _BY_BUCKET_ACL.get(action, "")
         if action in ("s3:PutObjectAcl", "s3:PutObjectTagging") and _is_object_write(request):
@@ -305,13 +314,13 @@ class S3Authorizer:
             return acl.grants_permission(rules.acl, owner_id, permission, callers)
         if target.key is None or action not in _BY_OBJECT_ACL:
             return False
-        record = await self._find_record(target, request.deadline)
+        record = await self._find_object_record(target, request.deadline)
         if record is None:
             return False
         text, owner = record.system.get(ACL, ""), record.owner or rules.owner
         return acl.grants_permission(text, canonical_id(owner), _BY_OBJECT_ACL[action], callers)
 
-    async def _find_record(self, target: TargetResource, deadline: float) -> Record | None:
+    async def _find_object_record(self, target: TargetResource, deadline: float) -> Record | None:
         try:
             return await self._head_object(target, deadline)
         except (NoSuchKey, NoSuchVersion, IsDeleteMarker):
@@ -323,13 +332,13 @@ class S3Authorizer:
         )
 
 
-def _matching_grantees(request: Request, *, ignore_public: bool) -> frozenset[str]:
+def _grantees_matching_caller(request: Request, *, ignore_public: bool) -> frozenset[str]:
     caller = request.caller
     assert caller is not None
     if caller.anonymous:
         return frozenset() if ignore_public else frozenset({acl.ALL_USERS})
     # A grant to an account reaches its users and roles only through the account's own policies.
-    mine = frozenset({canonical_id(request.owner)} if caller.is_owner else ())
+    mine = frozenset({canonical_id(request.owner)} if caller.owns_created_objects else ())
     return mine if ignore_public else mine | acl.PUBLIC
 
 

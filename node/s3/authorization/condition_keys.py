@@ -83,7 +83,7 @@ def build_condition_keys(request: Request) -> dict[str, Any]:
             if name in request.query:
                 context[key] = request.query[name]
     if headers.get("x-amz-tagging"):
-        context.update(tag_condition_keys(wire.parse_tagging(headers["x-amz-tagging"])))
+        context.update(tag_condition_keys(wire.parse_tagging_header(headers["x-amz-tagging"])))
     context.update(_signature_condition_keys(request, now_s))
     return context
 

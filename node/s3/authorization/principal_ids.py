@@ -23,7 +23,7 @@ POLICY = "policy"
 PRINCIPALS = "policy-principals"
 
 
-def store_policy(settings: MutableMapping[str, str], document: Document, ids: Ids) -> None:
+def set_policy_and_ids(settings: MutableMapping[str, str], document: Document, ids: Ids) -> None:
     settings[POLICY] = document.text
     settings.pop(PRINCIPALS, None)
     if ids:
@@ -59,7 +59,7 @@ async def resolve_principal_ids(
 
     def change(settings: dict[str, str]) -> None:
         if settings.get(POLICY) == document.text:
-            store_policy(settings, document, ids)
+            set_policy_and_ids(settings, document, ids)
 
     with suppress(HoldfastError):  # the next reader tries again
         await store.configure_bucket(info.name, change, deadline=deadline)

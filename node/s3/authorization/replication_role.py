@@ -19,15 +19,15 @@ ROLE = f"{REPLICATION}-role"  # name of the bucket setting
 _READING = ("s3:GetObjectVersionForReplication", "s3:GetObjectVersion")
 
 
-def encode_role_setting(document: str, identifier: str) -> str:
+def encode_role_id_setting(document: str, role_id: str) -> str:
     """Returns the role id with a digest of its configuration, which older versions replace without updating it."""
-    return f"{document_digest(document)} {identifier}"
+    return f"{document_digest(document)} {role_id}"
 
 
 def get_role_id(settings: Mapping[str, str]) -> str:
     """Returns the role's id, or "" if the configuration has no existing role and therefore replicates everything."""
-    digest, _, identifier = settings.get(ROLE, "").partition(" ")
-    return identifier if digest == document_digest(settings.get(REPLICATION, "")) else ""
+    digest, _, role_id = settings.get(ROLE, "").partition(" ")
+    return role_id if digest == document_digest(settings.get(REPLICATION, "")) else ""
 
 
 class ReplicationRoleAuthorizer:
@@ -43,13 +43,13 @@ class ReplicationRoleAuthorizer:
         self, bucket: str, key: str, record: Record, destination: str, *, deadline: float
     ) -> bool:
         info = await self._store.get_cached_bucket(bucket, deadline=deadline)
-        identifier = get_role_id(info.settings)
-        if not identifier:
+        role_id = get_role_id(info.settings)
+        if not role_id:
             return True
-        caller = await self._identity.service_roles.assume_role(identifier, deadline=deadline)
+        caller = await self._identity.service_roles.assume_role(role_id, deadline=deadline)
         if caller is None:
             return False
-        rules = await self._access.load_rules(bucket, deadline=deadline)
+        rules = await self._access.load_access_rules(bucket, deadline=deadline)
         now_s = self._clock.now()
         context: dict[str, Any] = {
             "aws:EpochTime": str(int(now_s)),
@@ -60,7 +60,10 @@ class ReplicationRoleAuthorizer:
 
         def may(action: str, where: str, **more: Any) -> bool:
             arn = f"arn:aws:s3:::{where}/{key}"
-            return self._identity.decide(caller, action, arn, context, **more) is Decision.ALLOW
+            return (
+                self._identity.evaluate_policies(caller, action, arn, context, **more)
+                is Decision.ALLOW
+            )
 
         if record.kind == RecordKind.MARKER:
             return may("s3:ReplicateDelete", destination)

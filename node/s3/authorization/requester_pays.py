@@ -47,7 +47,7 @@ def require_payer_header(request: Request) -> None:
         )
 
 
-def add_charged_header(request: Request) -> None:
+def add_request_charged_header(request: Request) -> None:
     """Adds x-amz-request-charged to the response once, however many permissions the request needs."""
     assert request.operation is not None
     if (

@@ -10,13 +10,13 @@ from node.protocol import record as records
 from node.protocol.record import Record
 from node.s3.authorization import acl
 from node.s3.authorization.authorizer import OWNERSHIP
-from node.s3.bucket_access_rules import ENFORCED, PREFERRED, BucketRules
+from node.s3.bucket_access_rules import ENFORCED, PREFERRED, BucketAccessRules
 from node.s3.handlers import bucket_configuration
-from node.s3.handlers.steps.object_records import read_object_record, update_record
+from node.s3.handlers.steps.object_records import read_object_record, update_object_record
 from node.s3.messages.xml_schema import XSI
 from node.s3.response_fields import render_owner
 from node.s3.types import Reply, Request, xml_reply
-from node.xml_writer import Xml, element, fields
+from node.xml_writer import Xml, element, elements
 
 
 async def get_bucket_acl(request: Request) -> Reply:
@@ -26,7 +26,9 @@ async def get_bucket_acl(request: Request) -> Reply:
 
 async def put_bucket_acl(request: Request) -> Reply:
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
-    rules = await request.services.authorizer.load_rules(request.bucket, deadline=request.deadline)
+    rules = await request.services.authorizer.load_access_rules(
+        request.bucket, deadline=request.deadline
+    )
     await _store_bucket_acl(
         request, await _parse_requested_acl(request, rules, info.owner, info.owner)
     )
@@ -40,13 +42,13 @@ async def _store_bucket_acl(request: Request, text: str) -> None:
     if text:
         await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
     else:
-        await bucket_configuration.remove_setting(request, ACL)
+        await bucket_configuration.remove_bucket_setting(request, ACL)
 
 
-async def reset_bucket_acl(request: Request, text: str) -> None:
+async def replace_recreated_bucket_acl(request: Request, text: str) -> None:
     """Replaces the ACL when the owner creates an existing bucket again, as S3 does in us-east-1."""
     if text:
-        rules = await request.services.authorizer.load_rules(
+        rules = await request.services.authorizer.load_access_rules(
             request.bucket, deadline=request.deadline
         )
         await _validate_acl(request, rules, text, request.owner)
@@ -56,21 +58,23 @@ async def reset_bucket_acl(request: Request, text: str) -> None:
 
 async def get_object_acl(request: Request) -> Reply:
     record = await read_object_record(request)
-    info = await request.bucket_info()
+    info = await request.load_bucket_info()
     return await _build_acl_reply(request, record.system.get(ACL, ""), record.owner or info.owner)
 
 
 async def put_object_acl(request: Request) -> Reply:
     record = await read_object_record(request)
-    info = await request.bucket_info()
-    rules = await request.services.authorizer.load_rules(request.bucket, deadline=request.deadline)
+    info = await request.load_bucket_info()
+    rules = await request.services.authorizer.load_access_rules(
+        request.bucket, deadline=request.deadline
+    )
     text = await _parse_requested_acl(request, rules, record.owner or info.owner, info.owner)
 
     def change(record: Record) -> Record:
         kept = {name: value for name, value in record.system.items() if name != ACL}
         return records.replace(record, system=kept | ({ACL: text} if text else {}))
 
-    await update_record(request, change)
+    await update_object_record(request, change)
     return Reply()
 
 
@@ -79,24 +83,24 @@ async def _build_acl_reply(request: Request, text: str, owner: str) -> Reply:
         element(
             "Grant",
             await _render_grantee(request, grant.grantee),
-            fields(Permission=grant.permission),
+            elements(Permission=grant.permission),
         )
         for grant in parse_grants(text, canonical_id(owner))
     ]
-    return xml_reply("AccessControlPolicy", render_owner(owner), fields(AccessControlList=grants))
+    return xml_reply("AccessControlPolicy", render_owner(owner), elements(AccessControlList=grants))
 
 
 async def _render_grantee(request: Request, grantee: str) -> Xml:
     if "/" in grantee:
-        kind, content = "Group", fields(URI=grantee)
+        kind, content = "Group", elements(URI=grantee)
     else:
         name = await request.services.identity.get_owner_name(grantee, deadline=request.deadline)
-        kind, content = "CanonicalUser", fields(ID=grantee, DisplayName=name or None)
+        kind, content = "CanonicalUser", elements(ID=grantee, DisplayName=name or None)
     return element("Grantee", content, attributes={"xmlns:xsi": XSI, "xsi:type": kind})
 
 
 async def _parse_requested_acl(
-    request: Request, rules: BucketRules, owner: str, bucket_owner: str
+    request: Request, rules: BucketAccessRules, owner: str, bucket_owner: str
 ) -> str:
     owner_id = canonical_id(owner)
     text = acl.parse_acl_headers(request.headers, owner_id, canonical_id(bucket_owner))
@@ -108,11 +112,11 @@ async def _parse_requested_acl(
     return text
 
 
-async def _validate_acl(request: Request, rules: BucketRules, text: str, owner: str) -> None:
+async def _validate_acl(request: Request, rules: BucketAccessRules, text: str, owner: str) -> None:
     """Validates an ACL for a resource of `owner`. Grantees must exist, except for the resource and bucket owners."""
     if rules.ownership == ENFORCED or (text and not rules.acls_enabled):
         raise CodedError("AccessControlListNotSupported", "The bucket does not allow ACLs")
-    if "BlockPublicAcls" in rules.blocked and acl.is_public(text):
+    if "BlockPublicAcls" in rules.blocked and acl.is_public_acl(text):
         raise AuthError("AccessDenied", "Public ACLs are blocked by the BlockPublicAcls setting")
     owners = (canonical_id(owner), canonical_id(rules.owner))
     for grant in parse_grants(text, "") if text else ():
@@ -128,9 +132,11 @@ async def resolve_owner_and_acl(request: Request) -> tuple[str, dict[str, str]]:
 
     The bucket owner owns it if ACLs are disabled or the writer is anonymous.
     """
-    info = await request.bucket_info()
+    info = await request.load_bucket_info()
     owner = request.owner or info.owner
-    rules = await request.services.authorizer.load_rules_for(info, deadline=request.deadline)
+    rules = await request.services.authorizer.access_rules_from_info(
+        info, deadline=request.deadline
+    )
     canned = request.headers.get("x-amz-acl")
     harmless = (None, "bucket-owner-full-control", "" if rules.ownership == ENFORCED else "private")
     owners_alone = canned in harmless and not any(
@@ -158,5 +164,7 @@ def parse_bucket_acl_headers(request: Request) -> dict[str, str]:
     text = acl.parse_acl_headers(headers, owner_id, owner_id)
     if text and ownership in ("", ENFORCED):
         raise bucket_configuration.acls_disabled_error()
-    settings = {OWNERSHIP: bucket_configuration.render_ownership(ownership)} if ownership else {}
+    settings = (
+        {OWNERSHIP: bucket_configuration.render_ownership_controls(ownership)} if ownership else {}
+    )
     return settings | ({ACL: text} if text else {})

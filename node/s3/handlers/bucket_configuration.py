@@ -26,28 +26,28 @@ from node.s3.messages import xml_schema
 from node.s3.messages.codec import NAMESPACE
 from node.s3.messages.xml_bodies import malformed_xml_error
 from node.s3.messages.xml_schema import Grammar
-from node.s3.types import Handler, Reply, Request, document_reply, xml_reply
-from node.xml_writer import Xml, element, fields
+from node.s3.types import Handler, Reply, Request, reply_from_xml, xml_reply
+from node.xml_writer import Xml, element, elements
 
 
-def parse_tags(document: Element, most: int, inside: str = "TagSet") -> dict[str, str]:
+def parse_tags(document: Element, max_tags: int, inside: str = "TagSet") -> dict[str, str]:
     """Returns the tags in the document's element `inside`. Raises InvalidTag."""
     found: dict[str, str] = {}
     for tag in document.iterfind(f"{{*}}{inside}/{{*}}Tag"):
-        name = xml_schema.child_text(tag, "Key")
+        name = xml_schema.first_child_text(tag, "Key")
         if name in found:
             raise CodedError("InvalidTag", "Cannot provide multiple Tags with the same key")
-        found[name] = xml_schema.child_text(tag, "Value")
-    wire.check_tags(found, most)
+        found[name] = xml_schema.first_child_text(tag, "Value")
+    wire.check_tags(found, max_tags)
     return found
 
 
-def render_tags(tags: Mapping[str, str]) -> list[Xml]:
-    return [element("Tag", fields(Key=name, Value=value)) for name, value in tags.items()]
+def render_tag_elements(tags: Mapping[str, str]) -> list[Xml]:
+    return [element("Tag", elements(Key=name, Value=value)) for name, value in tags.items()]
 
 
-def render_tagging(tags: Mapping[str, str]) -> str:
-    content = fields(TagSet=render_tags(tags))
+def render_tagging_document(tags: Mapping[str, str]) -> str:
+    content = elements(TagSet=render_tag_elements(tags))
     return element("Tagging", content, attributes={"xmlns": NAMESPACE}).markup
 
 
@@ -72,7 +72,7 @@ class BucketSubresource:
     derived: Callable[[Element], dict[str, str]] = lambda document: {}  # related settings
 
     @property
-    def handlers(self) -> tuple[Handler, Handler, Handler]:
+    def get_put_delete_handlers(self) -> tuple[Handler, Handler, Handler]:
         return self.get, self.put, self.delete
 
     async def get(self, request: Request) -> Reply:
@@ -83,10 +83,10 @@ class BucketSubresource:
             if code and (text is not None or not self.default):
                 raise CodedError(code, message, BucketName=request.bucket)
             return xml_reply(self.root, self.default)
-        return document_reply(Xml(text))
+        return reply_from_xml(Xml(text))
 
     async def put(self, request: Request) -> Reply:
-        document = xml_schema.parse_document(request.document, self.root, self.grammar)
+        document = xml_schema.parse_and_validate(request.document, self.root, self.grammar)
         self.check(document)
         text, derived = xml_schema.serialize_document(document), self.derived(document)
 
@@ -108,11 +108,11 @@ class BucketSubresource:
                 deadline=request.deadline,
             )
         else:
-            await remove_setting(request, self.setting)
+            await remove_bucket_setting(request, self.setting)
         return Reply(status=204)
 
 
-async def remove_setting(request: Request, setting: str) -> None:
+async def remove_bucket_setting(request: Request, setting: str) -> None:
     """Removes a bucket setting and those derived from it, which are named SETTING-*."""
 
     def change(settings: dict[str, str]) -> None:
@@ -161,8 +161,8 @@ PUBLIC_ACCESS_BLOCK = BucketSubresource(
 OWNERSHIPS = (rules.ENFORCED, rules.PREFERRED, rules.WRITER)
 
 
-def render_ownership(ownership: str) -> str:
-    rule = fields(Rule=fields(ObjectOwnership=ownership))
+def render_ownership_controls(ownership: str) -> str:
+    rule = elements(Rule=elements(ObjectOwnership=ownership))
     return element("OwnershipControls", rule, attributes={"xmlns": NAMESPACE}).markup
 
 
@@ -173,13 +173,13 @@ def acls_disabled_error() -> CodedError:
     )
 
 
-def _check_ownership(document: Element) -> None:
+def _validate_ownership_controls(document: Element) -> None:
     found = [each.text for each in document.iterfind("{*}Rule/{*}ObjectOwnership")]
     if len(found) != 1 or found[0] not in OWNERSHIPS:
         raise malformed_xml_error()
 
 
-def _check_no_acl(settings: Mapping[str, str]) -> None:
+def _reject_acl_if_disabled(settings: Mapping[str, str]) -> None:
     enforced = authorizer.get_object_ownership(settings) == rules.ENFORCED
     if enforced and settings.get(ACL):
         raise acls_disabled_error()
@@ -189,13 +189,13 @@ OWNERSHIP = BucketSubresource(
     setting=authorizer.OWNERSHIP,
     root="OwnershipControls",
     grammar={"OwnershipControls": "Rule+", "Rule": "ObjectOwnership"},
-    check=_check_ownership,
+    check=_validate_ownership_controls,
     missing=(
         "OwnershipControlsNotFoundError",
         "The bucket ownership controls were not found",
     ),
-    default=fields(Rule=fields(ObjectOwnership=rules.ENFORCED)),
-    check_conflicts=_check_no_acl,
+    default=elements(Rule=elements(ObjectOwnership=rules.ENFORCED)),
+    check_conflicts=_reject_acl_if_disabled,
 )
 
 CORS = BucketSubresource(
@@ -250,7 +250,7 @@ async def put_lifecycle(request: Request) -> Reply:
             ArgumentName=_MINIMUM,
         )
     rules = lifecycle_rules.parse_rules(
-        xml_schema.parse_document(request.document, LIFECYCLE.root, LIFECYCLE.grammar)
+        xml_schema.parse_and_validate(request.document, LIFECYCLE.root, LIFECYCLE.grammar)
     )
     for name in {each.storage_class for rule in rules if rule for each in rule.transitions}:
         if name not in request.services.storage_classes:
@@ -266,8 +266,8 @@ async def put_lifecycle(request: Request) -> Reply:
 
 
 # ---- transfer acceleration: only Suspended is accepted -------------------------------------------
-def _check_acceleration_off(document: Element) -> None:
-    status = xml_schema.child_text(document, "Status", "Suspended")
+def _reject_transfer_acceleration(document: Element) -> None:
+    status = xml_schema.first_child_text(document, "Status", "Suspended")
     if status != "Suspended":
         raise CodedError("NotImplemented", f"Status {status[:100]} is not implemented")
 
@@ -276,13 +276,13 @@ ACCELERATE = BucketSubresource(
     setting="accelerate",
     root="AccelerateConfiguration",
     grammar={"AccelerateConfiguration": "Status?"},
-    check=_check_acceleration_off,
+    check=_reject_transfer_acceleration,
 )
 
 
 # ---- Requester Pays ------------------------------------------------------------------------------
-def _check_payer(document: Element) -> None:
-    payer = xml_schema.child_text(document, "Payer")
+def _validate_request_payment(document: Element) -> None:
+    payer = xml_schema.first_child_text(document, "Payer")
     if payer not in (requester_pays.REQUESTER, requester_pays.OWNER):
         raise malformed_xml_error()
 
@@ -291,14 +291,14 @@ REQUEST_PAYMENT = BucketSubresource(
     setting=requester_pays.SETTING,
     root="RequestPaymentConfiguration",
     grammar={"RequestPaymentConfiguration": "Payer"},
-    check=_check_payer,
-    default=fields(Payer=requester_pays.OWNER),
+    check=_validate_request_payment,
+    default=elements(Payer=requester_pays.OWNER),
 )
 
 
 async def put_request_payment(request: Request) -> Reply:
     """Sets the payer. Only the bucket owner's account may do so."""
-    await request.services.authorizer.require_owner_account(request)
+    await request.services.authorizer.require_bucket_owner_account(request)
     return await REQUEST_PAYMENT.put(request)
 
 
@@ -312,7 +312,7 @@ def _parse_log_destination(document: Element) -> LogDestination | None:
     dates = None
     partitioned = enabled.find("{*}TargetObjectKeyFormat/{*}PartitionedPrefix")
     if partitioned is not None:
-        source = xml_schema.child_text(
+        source = xml_schema.first_child_text(
             partitioned, "PartitionDateSource", PartitionDateSource.EVENT
         )
         if source not in list(PartitionDateSource):
@@ -321,8 +321,8 @@ def _parse_log_destination(document: Element) -> LogDestination | None:
             )
         dates = PartitionDateSource(source)
     return LogDestination(
-        xml_schema.child_text(enabled, "TargetBucket"),
-        xml_schema.child_text(enabled, "TargetPrefix"),
+        xml_schema.first_child_text(enabled, "TargetBucket"),
+        xml_schema.first_child_text(enabled, "TargetPrefix"),
         dates,
     )
 
@@ -350,7 +350,7 @@ async def find_bucket_owner(request: Request, bucket: str) -> str | None:
 
 async def put_logging(request: Request) -> Reply:
     """Configures access logging. The target bucket must have the same owner and be writable by the caller."""
-    document = xml_schema.parse_document(request.document, LOGGING.root, LOGGING.grammar)
+    document = xml_schema.parse_and_validate(request.document, LOGGING.root, LOGGING.grammar)
     target = _parse_log_destination(document)
     if target is not None:
         source = await request.store.head_bucket(request.bucket, deadline=request.deadline)
@@ -390,9 +390,11 @@ NOTIFICATION = BucketSubresource(
 
 async def put_notification(request: Request) -> Reply:
     """Configures event notifications. Every destination must be a configured webhook."""
-    document = xml_schema.parse_document(request.document, NOTIFICATION.root, NOTIFICATION.grammar)
+    document = xml_schema.parse_and_validate(
+        request.document, NOTIFICATION.root, NOTIFICATION.grammar
+    )
     for rule in notifications.parse_rules(document):
-        rule.check_filter()
+        rule.check_filter_length()
         if rule.target not in request.services.webhooks:
             raise CodedError(
                 "InvalidArgument",
@@ -409,7 +411,7 @@ def _parse_default_encryption(document: Element) -> dict[str, str]:
     default = document.find("{*}Rule/{*}ApplyServerSideEncryptionByDefault")
     if default is None:
         raise malformed_xml_error()
-    method = xml_schema.child_text(default, "SSEAlgorithm")
+    method = xml_schema.first_child_text(default, "SSEAlgorithm")
     key = default.findtext("{*}KMSMasterKeyID", "").strip()
     if method not in (SseMethod.S3, SseMethod.KMS) or (key and method != SseMethod.KMS):
         raise malformed_xml_error()
@@ -435,7 +437,7 @@ ENCRYPTION = BucketSubresource(
 
 
 # ---- replication -------------------------------------------------------------------------------------
-def _check_versioning(settings: Mapping[str, str]) -> None:
+def _require_versioning_enabled(settings: Mapping[str, str]) -> None:
     if settings.get(VERSIONING) != ENABLED:
         raise CodedError(
             "InvalidRequest",
@@ -472,7 +474,7 @@ REPLICATION = BucketSubresource(
         "DeleteMarkerReplication": "Status?",
     },
     check=replication.parse_rules,
-    check_conflicts=_check_versioning,
+    check_conflicts=_require_versioning_enabled,
     at_once=True,
     missing=(
         "ReplicationConfigurationNotFoundError",

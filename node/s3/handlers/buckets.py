@@ -15,13 +15,13 @@ from node.model.replication import REPLICATION
 from node.model.versions import ENABLED, SUSPENDED, VERSIONING
 from node.s3.authorization.authorizer import OWNERSHIP
 from node.s3.handlers import object_lock
-from node.s3.handlers.acl import parse_bucket_acl_headers, reset_bucket_acl
-from node.s3.handlers.bucket_configuration import TAGGING, parse_tags, render_tagging
+from node.s3.handlers.acl import parse_bucket_acl_headers, replace_recreated_bucket_acl
+from node.s3.handlers.bucket_configuration import TAGGING, parse_tags, render_tagging_document
 from node.s3.messages import codec, xml_bodies, xml_schema
 from node.s3.messages import headers as wire
 from node.s3.response_fields import render_owner
 from node.s3.types import Reply, Request, xml_reply
-from node.xml_writer import fields, render_rows
+from node.xml_writer import elements, render_rows
 
 _DEFAULT_REGION = "us-east-1"
 _SETTING_NEEDS = {
@@ -41,7 +41,9 @@ async def list_buckets(request: Request) -> Reply:
         limit = codec.parse_integer(
             query["max-buckets"], "max-buckets", 1, limits.MAX_BUCKETS_LISTED
         )
-    after = codec.parse_list_token(token) if (token := query.get("continuation-token")) else ""
+    after = (
+        codec.parse_continuation_token(token) if (token := query.get("continuation-token")) else ""
+    )
     region = query.get("bucket-region")
     found = sorted(
         (bucket for bucket in visible if bucket.name > after and bucket.name.startswith(prefix)),
@@ -56,8 +58,8 @@ async def list_buckets(request: Request) -> Reply:
         [codec.format_iso_date(round(bucket.created_s * 1e9)) for bucket in page],
         [request.services.region] * len(page),
     )
-    token = codec.encode_list_token(page[-1].name) if more else None
-    content = fields(Buckets=buckets, ContinuationToken=token, Prefix=prefix or None)
+    token = codec.encode_continuation_token(page[-1].name) if more else None
+    content = elements(Buckets=buckets, ContinuationToken=token, Prefix=prefix or None)
     return xml_reply("ListAllMyBucketsResult", render_owner(request.owner), content)
 
 
@@ -71,7 +73,7 @@ async def _list_visible_buckets(request: Request) -> list[BucketInfo]:
         if not request.services.identity.has_minio_policy(request.caller):
             raise
         refusal = error
-    mine = make_account_filter(request)
+    mine = make_same_account_predicate(request)
     buckets = await request.store.list_buckets(deadline=request.deadline)
     found = [bucket for bucket in buckets if mine(bucket.owner)]
     if refusal is None:
@@ -88,7 +90,7 @@ async def _list_visible_buckets(request: Request) -> list[BucketInfo]:
     return visible
 
 
-def make_account_filter(request: Request) -> Callable[[str], bool]:
+def make_same_account_predicate(request: Request) -> Callable[[str], bool]:
     """Returns a test for whether a bucket owner belongs to the caller's account. Root sees all accounts."""
     caller, account_of = request.caller, request.services.identity.get_account_id
     assert caller is not None
@@ -99,15 +101,17 @@ def make_account_filter(request: Request) -> Callable[[str], bool]:
 
 
 async def create_bucket(request: Request) -> Reply:
-    wire.check_storage_class(request.headers)
-    _check_location(xml_bodies.parse_location_constraint(request.document), request.services.region)
+    wire.require_standard_storage_class(request.headers)
+    _check_location_constraint(
+        xml_bodies.parse_location_constraint(request.document), request.services.region
+    )
     store, bucket, owner = request.store, request.bucket, request.owner
     settings = parse_bucket_acl_headers(request)
     settings |= object_lock.parse_bucket_lock_header(request.headers)
     settings |= await _parse_bucket_tags(request)
     for name, action in _SETTING_NEEDS.items():
         if name in settings:
-            await request.services.authorizer.authorize_on_new_bucket(request, action)
+            await request.services.authorizer.authorize_during_bucket_creation(request, action)
     try:
         await store.create_bucket(bucket, owner, settings=settings, deadline=request.deadline)
     except BucketAlreadyExists:
@@ -128,7 +132,7 @@ async def create_bucket(request: Request) -> Reply:
             ) from None
         # In us-east-1, S3 returns 200 when the owner creates the bucket again, and clients rely on it.
         if settings.get(ACL) != info.settings.get(ACL):
-            await reset_bucket_acl(request, settings.get(ACL, ""))
+            await replace_recreated_bucket_acl(request, settings.get(ACL, ""))
     return Reply(headers=[(b"Location", f"/{bucket}".encode("ascii"))])
 
 
@@ -141,21 +145,21 @@ async def _parse_bucket_tags(request: Request) -> dict[str, str]:
     if not tags:
         return {}
     await request.authorize("s3:TagResource", request.bucket)
-    return {TAGGING.setting: render_tagging(tags)}
+    return {TAGGING.setting: render_tagging_document(tags)}
 
 
-def _check_location(wanted: str, region: str) -> None:
-    if not wanted or wanted == region or (wanted == "EU" and region == "eu-west-1"):
+def _check_location_constraint(constraint: str, region: str) -> None:
+    if not constraint or constraint == region or (constraint == "EU" and region == "eu-west-1"):
         return
     if region == _DEFAULT_REGION:
         raise CodedError(
             "InvalidLocationConstraint",
             "The specified location-constraint is not valid",
-            LocationConstraint=wanted[:100],
+            LocationConstraint=constraint[:100],
         )
     raise CodedError(
         "IllegalLocationConstraintException",
-        f"The {wanted[:100]} location constraint is incompatible for the region specific endpoint "
+        f"The {constraint[:100]} location constraint is incompatible for the region specific endpoint "
         "this request was sent to.",
     )
 
@@ -170,7 +174,7 @@ async def delete_bucket(request: Request) -> Reply:
     return Reply(status=204)
 
 
-async def get_location(request: Request) -> Reply:
+async def get_bucket_location(request: Request) -> Reply:
     await request.store.head_bucket(request.bucket, deadline=request.deadline)
     region = request.services.region
     return xml_reply("LocationConstraint", "" if region == _DEFAULT_REGION else region)
@@ -180,11 +184,11 @@ async def get_versioning(request: Request) -> Reply:
     """Returns the versioning state. The document is empty if versioning was never configured."""
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     state = info.settings.get(VERSIONING, "")
-    return xml_reply("VersioningConfiguration", fields(Status=state or None))
+    return xml_reply("VersioningConfiguration", elements(Status=state or None))
 
 
 async def put_versioning(request: Request) -> Reply:
-    document = xml_schema.parse_document(
+    document = xml_schema.parse_and_validate(
         request.document,
         "VersioningConfiguration",
         {"VersioningConfiguration": "Status? MfaDelete?"},

@@ -15,7 +15,7 @@ from node.s3.handlers.steps.events import queue_removal_events
 from node.s3.messages import xml_bodies
 from node.s3.response_fields import parse_version_id
 from node.s3.types import Reply, Request, xml_reply
-from node.xml_writer import EMPTY, Xml, element, fields, join
+from node.xml_writer import EMPTY, Xml, element, elements, join
 
 
 async def delete_objects(request: Request) -> Reply:
@@ -68,16 +68,16 @@ def _render_result(
     entry: xml_bodies.DeleteObjectsEntry, outcome: DeleteResult | AuthError, quiet: bool
 ) -> Xml:
     """Returns an entry's result element, which is empty for a success in quiet mode."""
-    name = fields(Key=entry.key, VersionId=entry.version_id or None)
+    name = elements(Key=entry.key, VersionId=entry.version_id or None)
     if isinstance(outcome, NoSuchKey):
         outcome = PreconditionFailed() if entry.etag else None
     if isinstance(outcome, AuthError | ClientError | HoldfastError):
         fault = errors.to_error_response(outcome)
-        return element("Error", name, fields(Code=fault.code, Message=fault.message))
+        return element("Error", name, elements(Code=fault.code, Message=fault.message))
     if quiet:
         return EMPTY
     if outcome is not None and outcome.kind == RecordKind.MARKER:
         name = join(
-            name, fields(DeleteMarker=True, DeleteMarkerVersionId=client_visible_id(outcome))
+            name, elements(DeleteMarker=True, DeleteMarkerVersionId=client_visible_id(outcome))
         )
     return element("Deleted", name)

@@ -8,22 +8,22 @@ from node import limits
 from node.errors import CodedError, IsDeleteMarker, NoSuchKey, NoSuchVersion
 from node.http.asgi import Headers
 from node.model import names
-from node.model.objects import NewObject
+from node.model.objects import NewObjectMetadata
 from node.model.versions import client_visible_id
 from node.protocol.record import Record
-from node.s3.handlers.object_status_headers import build_status_headers
-from node.s3.handlers.objects import parse_new_object
-from node.s3.handlers.steps.events import queue_event
+from node.s3.handlers.object_status_headers import build_object_status_headers
+from node.s3.handlers.objects import parse_new_object_attributes
+from node.s3.handlers.steps.events import queue_event_notification
 from node.s3.handlers.steps.object_records import require_list_permission
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.response_fields import (
     parse_version_id,
-    render_checksums,
+    render_checksum_values,
     version_and_encryption_headers,
 )
 from node.s3.types import Reply, Request, xml_reply
-from node.xml_writer import fields
+from node.xml_writer import elements
 
 _SOURCE = "x-amz-copy-source-"
 # Headers that justify copying an object onto itself without replacing its metadata or tags.
@@ -37,7 +37,7 @@ _STORAGE_HEADERS = frozenset(
 )
 
 
-async def _authorize_source(request: Request) -> tuple[str, str, str]:
+async def _authorize_copy_source(request: Request) -> tuple[str, str, str]:
     """Authorizes reading the copy source, and returns its bucket, key and version ("" for the current one)."""
     bucket, key, version = wire.parse_copy_source(request.headers["x-amz-copy-source"])
     names.check_bucket_name(bucket)
@@ -50,7 +50,7 @@ async def _authorize_source(request: Request) -> tuple[str, str, str]:
     return bucket, key, version
 
 
-def _delete_marker_error() -> CodedError:
+def _source_is_delete_marker_error() -> CodedError:
     return CodedError(
         "InvalidRequest",
         "The source of a copy request may not specifically refer to a delete marker by version id.",
@@ -71,7 +71,7 @@ def _is_replace_directive(request: Request, header: str) -> bool:
 
 
 async def copy_object(request: Request) -> Reply:
-    bucket, key, asked_version = await _authorize_source(request)
+    bucket, key, asked_version = await _authorize_copy_source(request)
     version = asked_version
     replace_metadata = _is_replace_directive(request, "x-amz-metadata-directive")
     replace_tags = _is_replace_directive(request, "x-amz-tagging-directive")
@@ -85,9 +85,9 @@ async def copy_object(request: Request) -> Reply:
             "attributes.",
         )
     algorithm = wire.parse_checksum_algorithm(request.headers, "x-amz-checksum-algorithm")
-    given = replace(await parse_new_object(request), checksum_algorithm=algorithm)
+    given = replace(await parse_new_object_attributes(request), checksum_algorithm=algorithm)
 
-    async def describe(source: Record) -> NewObject:
+    async def describe(source: Record) -> NewObjectMetadata:
         """Returns the copy's attributes: those that the request replaces, and the source's otherwise."""
         nonlocal version
         version = client_visible_id(source) if source.version_id else version
@@ -113,10 +113,10 @@ async def copy_object(request: Request) -> Reply:
             request.bucket,
             request.key,
             describe,
-            encryption=encryption.parse_encryption(request.headers),
+            encryption=encryption.parse_encryption_headers(request.headers),
             source_version=asked_version,
-            source_customer_key=encryption.parse_source_customer_key(request.headers),
-            source_conditions=wire.parse_conditions(request.headers, _SOURCE),
+            source_customer_key=encryption.parse_copy_source_customer_key(request.headers),
+            source_conditions=wire.parse_conditional_headers(request.headers, _SOURCE),
             conditions=wire.parse_write_conditions(request.headers),
             deadline=request.deadline,
         )
@@ -124,21 +124,21 @@ async def copy_object(request: Request) -> Reply:
         await require_list_permission(request, bucket, key)
         raise
     except IsDeleteMarker as error:
-        raise _delete_marker_error() from error
-    await queue_event(request, "ObjectCreated:Copy", record)
-    content = fields(LastModified=codec.format_iso_date(record.mtime_ns), ETag=f'"{record.etag}"')
-    reply = xml_reply("CopyObjectResult", content, render_checksums(record.checksums))
+        raise _source_is_delete_marker_error() from error
+    await queue_event_notification(request, "ObjectCreated:Copy", record)
+    content = elements(LastModified=codec.format_iso_date(record.mtime_ns), ETag=f'"{record.etag}"')
+    reply = xml_reply("CopyObjectResult", content, render_checksum_values(record.checksums))
     reply.headers += [*version_and_encryption_headers(record), *_source_version_header(version)]
-    reply.headers += await build_status_headers(request, record)
+    reply.headers += await build_object_status_headers(request, record)
     return reply
 
 
 async def copy_part(request: Request) -> Reply:
     query = request.query
     number = codec.parse_integer(query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
-    bucket, key, version = await _authorize_source(request)
+    bucket, key, version = await _authorize_copy_source(request)
     text = request.headers.get("x-amz-copy-source-range")
-    conditions = wire.parse_conditions(request.headers, _SOURCE)
+    conditions = wire.parse_conditional_headers(request.headers, _SOURCE)
     try:
         part = await request.store.copy_part(
             bucket,
@@ -150,7 +150,7 @@ async def copy_part(request: Request) -> Reply:
             number,
             customer_key=encryption.parse_customer_key(request.headers),
             source_version=version,
-            source_customer_key=encryption.parse_source_customer_key(request.headers),
+            source_customer_key=encryption.parse_copy_source_customer_key(request.headers),
             source_conditions=conditions,
             deadline=request.deadline,
         )
@@ -158,9 +158,11 @@ async def copy_part(request: Request) -> Reply:
         await require_list_permission(request, bucket, key)
         raise
     except IsDeleteMarker as error:
-        raise _delete_marker_error() from error
-    content = fields(LastModified=codec.format_iso_date(part.mtime_ns), ETag=f'"{part.etag}"')
-    reply = xml_reply("CopyPartResult", content, render_checksums(part.checksums, with_type=False))
+        raise _source_is_delete_marker_error() from error
+    content = elements(LastModified=codec.format_iso_date(part.mtime_ns), ETag=f'"{part.etag}"')
+    reply = xml_reply(
+        "CopyPartResult", content, render_checksum_values(part.checksums, with_type=False)
+    )
     reply.headers += [
         *encryption.encryption_headers(part.encryption),
         *_source_version_header(part.source_version or version),

@@ -15,14 +15,16 @@ async def handle_preflight(request: Request) -> Reply:
         raise CodedError("BadRequest", "Insufficient information. Origin request header needed.")
     if not method:
         raise CodedError("BadRequest", "Invalid Access-Control-Request-Method: null")
-    if cors.is_presigned_origin(request.query, origin):
-        await _check_signature(request, method)
+    if cors.presigned_url_allows_origin(request.query, origin):
+        await _verify_presigned_url(request, method)
         return Reply(
             headers=cors.PRESIGNED_RULE.response_headers(
                 origin, cors.parse_requested_headers(headers)
             )
         )
-    rules = await request.services.authorizer.load_rules(request.bucket, deadline=request.deadline)
+    rules = await request.services.authorizer.load_access_rules(
+        request.bucket, deadline=request.deadline
+    )
     if not rules.cors_rules:
         raise CodedError("AccessForbidden", "CORSResponse: CORS is not enabled for this bucket.")
     requested = cors.parse_requested_headers(headers)
@@ -37,7 +39,7 @@ async def handle_preflight(request: Request) -> Reply:
     return Reply(headers=rule.response_headers(origin, requested))
 
 
-async def _check_signature(request: Request, method: str) -> None:
+async def _verify_presigned_url(request: Request, method: str) -> None:
     """Verifies the presigned URL for the request that will follow the preflight. Raises AuthError."""
     parts = RequestParts(
         method,

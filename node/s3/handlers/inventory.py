@@ -8,13 +8,13 @@ from node.model.inventory_manifest import data_file_key
 from node.model.inventory_rules import (
     InventoryConfig,
     parse_configuration,
-    store_configurations,
-    stored_configurations,
+    read_inventory_documents,
+    write_inventory_documents,
 )
 from node.s3.handlers.bucket_configuration import find_bucket_owner
 from node.s3.messages import codec, xml_schema
-from node.s3.types import Reply, Request, document_reply, xml_reply
-from node.xml_writer import Xml, fields
+from node.s3.types import Reply, Request, reply_from_xml, xml_reply
+from node.xml_writer import Xml, elements
 
 ROOT = "InventoryConfiguration"
 GRAMMAR = {
@@ -35,31 +35,33 @@ async def get_inventory(request: Request) -> Reply:
     if not request.query["id"]:
         return await list_inventories(request)
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
-    text = stored_configurations(info.settings).get(request.query["id"])
+    text = read_inventory_documents(info.settings).get(request.query["id"])
     if text is None:
         raise _not_found_error()
-    return document_reply(Xml(text))
+    return reply_from_xml(Xml(text))
 
 
 async def list_inventories(request: Request) -> Reply:
     token = request.query.get("continuation-token", "")
-    after = _parse_token(token) if token else ""
+    after = _parse_continuation_token(token) if token else ""
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
-    documents = stored_configurations(info.settings)
+    documents = read_inventory_documents(info.settings)
     left = [name for name in documents if name > after]
     page = left[: limits.INVENTORIES_LISTED]
     more = len(left) > len(page)
-    following = codec.encode_list_token(page[-1]) if more else None
+    following = codec.encode_continuation_token(page[-1]) if more else None
     return xml_reply(
         "ListInventoryConfigurationsResult",
         [Xml(documents[name]) for name in page],
-        fields(IsTruncated=more, ContinuationToken=token or None, NextContinuationToken=following),
+        elements(
+            IsTruncated=more, ContinuationToken=token or None, NextContinuationToken=following
+        ),
     )
 
 
-def _parse_token(token: str) -> str:
+def _parse_continuation_token(token: str) -> str:
     try:
-        return codec.parse_list_token(token)
+        return codec.parse_continuation_token(token)
     except CodedError:
         raise CodedError(
             "MalformedContinuationToken", "The continuation token provided is incorrect"
@@ -68,23 +70,23 @@ def _parse_token(token: str) -> str:
 
 async def put_inventory(request: Request) -> Reply:
     """Stores a configuration. The destination bucket must have the same owner and be writable by the caller."""
-    document = xml_schema.parse_document(request.document, ROOT, GRAMMAR)
+    document = xml_schema.parse_and_validate(request.document, ROOT, GRAMMAR)
     inventory = parse_configuration(document)
     if inventory.inventory_id != request.query.get("id"):
         raise CodedError("IdMismatch", "Document ID does not match the specified configuration ID.")
-    await _check_destination(request, inventory)
+    await _check_destination_bucket(request, inventory)
     text = xml_schema.serialize_document(document)
 
     def change(settings: dict[str, str]) -> None:
-        store_configurations(
-            settings, stored_configurations(settings) | {inventory.inventory_id: text}
+        write_inventory_documents(
+            settings, read_inventory_documents(settings) | {inventory.inventory_id: text}
         )
 
     await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
     return Reply()
 
 
-async def _check_destination(request: Request, inventory: InventoryConfig) -> None:
+async def _check_destination_bucket(request: Request, inventory: InventoryConfig) -> None:
     source = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     owner = await find_bucket_owner(request, inventory.bucket)
     account = request.services.identity.get_account_id(source.owner)
@@ -101,10 +103,10 @@ async def _check_destination(request: Request, inventory: InventoryConfig) -> No
 
 async def delete_inventory(request: Request) -> Reply:
     def change(settings: dict[str, str]) -> None:
-        documents = stored_configurations(settings)
+        documents = read_inventory_documents(settings)
         if documents.pop(request.query.get("id", ""), None) is None:
             raise _not_found_error()
-        store_configurations(settings, documents)
+        write_inventory_documents(settings, documents)
 
     await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
     return Reply(status=204)

@@ -14,9 +14,13 @@ from node.model.cold_storage import storage_class
 from node.model.listings import ListedObject, ListedVersion, ObjectListing
 from node.model.versions import client_visible_id
 from node.s3.messages import codec
-from node.s3.response_fields import parse_version_id, render_checksum_info, render_owner
+from node.s3.response_fields import (
+    parse_version_id,
+    render_checksum_algorithm_and_type,
+    render_owner,
+)
 from node.s3.types import Reply, Request, xml_reply
-from node.xml_writer import Xml, fields, render_rows
+from node.xml_writer import Xml, elements, render_rows
 
 _VERSION_IDENTITY = (
     "<Key>%s</Key><VersionId>%s</VersionId><IsLatest>%s</IsLatest><LastModified>%s</LastModified>"
@@ -72,7 +76,7 @@ async def _fetch_page(request: Request, params: ListQuery, after: str) -> Object
     )
 
 
-def _render_contents(
+def _render_object_entries(
     objects: tuple[ListedObject, ...], params: ListQuery, owner: bool
 ) -> list[Xml]:
     return render_rows(
@@ -81,7 +85,7 @@ def _render_contents(
         [*map(params.encode, [one.key for one in objects])],
         [codec.format_iso_date(one.mtime_ns) for one in objects],
         [one.etag for one in objects],
-        [render_checksum_info(one.checksums) for one in objects],
+        [render_checksum_algorithm_and_type(one.checksums) for one in objects],
         [f"{one.size}" for one in objects],
         [render_owner(one.owner) for one in objects] if owner else [""] * len(objects),
         [one.storage_class or "STANDARD" for one in objects],
@@ -94,7 +98,7 @@ async def list_objects(request: Request) -> Reply:
     page = await _fetch_page(request, params, marker)
     after = page.next_after
     next_marker = params.encode(after) if after is not None and params.delimiter else None
-    summary = fields(
+    summary = elements(
         Name=request.bucket,
         Prefix=params.encode(params.prefix),
         Marker=params.encode(marker),
@@ -104,7 +108,7 @@ async def list_objects(request: Request) -> Reply:
         MaxKeys=params.limit,
         IsTruncated=after is not None,
     )
-    contents = _render_contents(page.objects, params, owner=True)
+    contents = _render_object_entries(page.objects, params, owner=True)
     return xml_reply(
         "ListBucketResult", summary, contents, params.render_prefixes(page.common_prefixes)
     )
@@ -115,10 +119,12 @@ async def list_objects_v2(request: Request) -> Reply:
     query = request.query
     start_after = query.get("start-after", "")
     token = query.get("continuation-token")
-    after = codec.parse_list_token(token) if token is not None else start_after
+    after = codec.parse_continuation_token(token) if token is not None else start_after
     page = await _fetch_page(request, params, after)
-    next_token = None if page.next_after is None else codec.encode_list_token(page.next_after)
-    summary = fields(
+    next_token = (
+        None if page.next_after is None else codec.encode_continuation_token(page.next_after)
+    )
+    summary = elements(
         Name=request.bucket,
         Prefix=params.encode(params.prefix),
         StartAfter=params.encode(start_after) or None,
@@ -130,7 +136,7 @@ async def list_objects_v2(request: Request) -> Reply:
         MaxKeys=params.limit,
         IsTruncated=next_token is not None,
     )
-    contents = _render_contents(
+    contents = _render_object_entries(
         page.objects, params, owner=query.get("fetch-owner", "").lower() == "true"
     )
     return xml_reply(
@@ -155,9 +161,9 @@ async def list_versions(request: Request) -> Reply:
         limit=params.limit,
         deadline=request.deadline,
     )
-    info = await request.bucket_info()
+    info = await request.load_bucket_info()
     next_key = params.encode(page.next_key) if page.next_key else None
-    summary = fields(
+    summary = elements(
         Name=request.bucket,
         Prefix=params.encode(params.prefix),
         KeyMarker=params.encode(marker),
@@ -186,7 +192,7 @@ def _render_versions(
             [codec.format_iso_date(one.record.mtime_ns) for one in entries],
         )
 
-    is_marker = [one.is_marker for one in listed]
+    is_marker = [one.is_delete_marker for one in listed]
     markers = [*compress(listed, is_marker)]
     versions = [*compress(listed, map(not_, is_marker))]
     marker_rows = render_rows(
@@ -199,7 +205,7 @@ def _render_versions(
         "<StorageClass>%s</StorageClass></Version>",
         *identity(versions),
         [one.record.etag for one in versions],
-        [render_checksum_info(one.record.checksums) for one in versions],
+        [render_checksum_algorithm_and_type(one.record.checksums) for one in versions],
         [f"{one.record.size}" for one in versions],
         [render_owner(one.owner) for one in versions],
         [storage_class(one.record) for one in versions],

@@ -9,9 +9,9 @@ from node import limits
 from node.errors import CodedError
 from node.model.listings import UploadListing
 from node.s3.handlers.listing import parse_list_query
-from node.s3.handlers.object_status_headers import build_status_headers
-from node.s3.handlers.objects import parse_new_object
-from node.s3.handlers.steps.events import queue_event
+from node.s3.handlers.object_status_headers import build_object_status_headers
+from node.s3.handlers.objects import parse_new_object_attributes
+from node.s3.handlers.steps.events import queue_event_notification
 from node.s3.messages import codec, encryption, xml_bodies
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body
@@ -19,22 +19,22 @@ from node.s3.response_fields import (
     checksum_headers,
     etag_header,
     object_url,
-    render_checksums,
+    render_checksum_values,
     render_owner,
     version_and_encryption_headers,
 )
 from node.s3.types import Reply, Request, xml_reply
-from node.xml_writer import EMPTY, Xml, fields, join, render_rows
+from node.xml_writer import EMPTY, Xml, elements, join, render_rows
 
 
 async def create_upload(request: Request) -> Reply:
     algorithm, kind = wire.parse_multipart_checksum(request.headers)
-    given = await parse_new_object(request)
+    given = await parse_new_object_attributes(request)
     new = replace(given, checksum_algorithm=algorithm, checksum_type=kind)
     upload = await request.store.create_upload(
         request.bucket, request.key, new, deadline=request.deadline
     )
-    content = fields(Bucket=request.bucket, Key=request.key, UploadId=upload.upload_id)
+    content = elements(Bucket=request.bucket, Key=request.key, UploadId=upload.upload_id)
     reply = xml_reply("InitiateMultipartUploadResult", content)
     if algorithm:
         reply.headers.append((b"x-amz-checksum-algorithm", algorithm.encode()))
@@ -47,7 +47,7 @@ async def upload_part(request: Request) -> Reply:
     assert request.auth is not None
     headers, query = request.headers, request.query
     number = codec.parse_integer(query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
-    wire.check_storage_class(headers)
+    wire.require_standard_storage_class(headers)
     wanted = wire.parse_checksum_algorithm(headers, "x-amz-sdk-checksum-algorithm")
     body = open_body(
         request.receive,
@@ -82,21 +82,21 @@ async def complete_upload(request: Request) -> Reply:
         parts,
         checksums=_parse_object_checksums(headers),
         kind=wire.parse_checksum_type(headers),
-        size=_parse_object_size(headers),
+        size=_parse_expected_object_size(headers),
         customer_key=encryption.parse_customer_key(headers),
         conditions=wire.parse_write_conditions(headers),
         deadline=request.deadline,
     )
-    await queue_event(request, "ObjectCreated:CompleteMultipartUpload", record)
+    await queue_event_notification(request, "ObjectCreated:CompleteMultipartUpload", record)
     reply = xml_reply(
         "CompleteMultipartUploadResult",
-        fields(Location=object_url(request), Bucket=request.bucket, Key=request.key),
-        fields(ETag=f'"{record.etag}"'),
-        render_checksums(record.checksums),
+        elements(Location=object_url(request), Bucket=request.bucket, Key=request.key),
+        elements(ETag=f'"{record.etag}"'),
+        render_checksum_values(record.checksums),
     )
     reply.headers += [
         *version_and_encryption_headers(record),
-        *await build_status_headers(request, record),
+        *await build_object_status_headers(request, record),
     ]
     return reply
 
@@ -115,7 +115,7 @@ def _parse_object_checksums(headers: dict[str, str]) -> dict[str, str]:
     return found
 
 
-def _parse_object_size(headers: dict[str, str]) -> int | None:
+def _parse_expected_object_size(headers: dict[str, str]) -> int | None:
     name = "x-amz-mp-object-size"
     text = headers.get(name)
     return None if text is None else codec.parse_integer(text, name, 0, limits.MAX_OBJECT_BYTES)
@@ -130,7 +130,7 @@ async def abort_upload(request: Request) -> Reply:
 
 async def list_parts(request: Request) -> Reply:
     query = request.query
-    limit, after = codec.parse_part_paging(
+    limit, after = codec.parse_max_parts_and_marker(
         query.get("max-parts") or "1000", query.get("part-number-marker") or "0"
     )
     found = await request.store.list_parts(
@@ -146,9 +146,9 @@ async def list_parts(request: Request) -> Reply:
     upload = found.upload
     return xml_reply(
         "ListPartsResult",
-        fields(Bucket=request.bucket, Key=request.key, UploadId=upload.upload_id),
-        fields(PartNumberMarker=after, NextPartNumberMarker=parts[-1].number if parts else after),
-        fields(MaxParts=limit, IsTruncated=more),
+        elements(Bucket=request.bucket, Key=request.key, UploadId=upload.upload_id),
+        elements(PartNumberMarker=after, NextPartNumberMarker=parts[-1].number if parts else after),
+        elements(MaxParts=limit, IsTruncated=more),
         render_rows(
             "<Part><PartNumber>%s</PartNumber><LastModified>%s</LastModified>"
             "<ETag>&quot;%s&quot;</ETag><Size>%s</Size>%s</Part>",
@@ -156,7 +156,7 @@ async def list_parts(request: Request) -> Reply:
             [codec.format_iso_date(part.mtime_ns) for part in parts],
             [part.etag for part in parts],
             [f"{part.size}" for part in parts],
-            [render_checksums(part.checksums, with_type=False) for part in parts],
+            [render_checksum_values(part.checksums, with_type=False) for part in parts],
         ),
         _render_owner(upload.owner),
         _render_checksum_type(upload.checksum_algorithm, upload.checksum_type),
@@ -166,12 +166,12 @@ async def list_parts(request: Request) -> Reply:
 @lru_cache(maxsize=1024)
 def _render_owner(owner: str) -> Xml:
     initiator = render_owner(owner, "Initiator")
-    return join(initiator, render_owner(owner), fields(StorageClass="STANDARD"))
+    return join(initiator, render_owner(owner), elements(StorageClass="STANDARD"))
 
 
 @lru_cache(maxsize=64)
 def _render_checksum_type(algorithm: str, kind: str) -> Xml:
-    return fields(ChecksumAlgorithm=algorithm, ChecksumType=kind) if algorithm else EMPTY
+    return elements(ChecksumAlgorithm=algorithm, ChecksumType=kind) if algorithm else EMPTY
 
 
 async def list_uploads(request: Request) -> Reply:
@@ -193,7 +193,7 @@ async def list_uploads(request: Request) -> Reply:
             deadline=request.deadline,
         )
     more = page.next_key is not None
-    summary = fields(
+    summary = elements(
         Bucket=request.bucket,
         Prefix=params.encode(params.prefix),
         KeyMarker=params.encode(key_marker),

@@ -11,16 +11,16 @@ from node.s3.messages import codec, encryption
 from node.s3.response_fields import (
     detect_checksum_type,
     last_modified_header,
-    render_checksums,
+    render_checksum_values,
     version_header,
 )
 from node.s3.types import Reply, Request, xml_reply
-from node.xml_writer import Content, Xml, element, fields, join
+from node.xml_writer import Content, Xml, element, elements, join
 
 _KNOWN = ("ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize")
 
 
-async def get_attributes(request: Request) -> Reply:
+async def get_object_attributes(request: Request) -> Reply:
     version = "Version" if "versionId" in request.query else ""
     await request.authorize(f"s3:GetObject{version}", request.bucket, request.key)
     wanted = [
@@ -41,17 +41,17 @@ async def get_attributes(request: Request) -> Reply:
     check_customer_key(record, encryption.parse_customer_key(request.headers))
     # Omit the part count suffix, which ObjectParts reports.
     sums = {name: value.partition("-")[0] for name, value in record.checksums.items()}
-    kind = fields(ChecksumType=detect_checksum_type(record.checksums))
+    kind = elements(ChecksumType=detect_checksum_type(record.checksums))
     values: dict[str, Content] = {
         "ETag": record.etag,
-        "Checksum": join(render_checksums(sums, with_type=False), kind) if sums else None,
+        "Checksum": join(render_checksum_values(sums, with_type=False), kind) if sums else None,
         "ObjectParts": _render_parts(request, record)
         if "ObjectParts" in wanted and "-" in record.etag
         else None,
         "StorageClass": storage_class(record),
         "ObjectSize": record.size,
     }
-    content = fields(**{name: value for name, value in values.items() if name in wanted})
+    content = elements(**{name: value for name, value in values.items() if name in wanted})
     reply = xml_reply("GetObjectAttributesResponse", content)
     reply.headers += [last_modified_header(record.mtime_ns), *version_header(record)]
     return reply
@@ -59,12 +59,12 @@ async def get_attributes(request: Request) -> Reply:
 
 def _render_parts(request: Request, record: Record) -> Xml:
     headers = request.headers
-    limit, after = codec.parse_part_paging(
+    limit, after = codec.parse_max_parts_and_marker(
         headers.get("x-amz-max-parts", "1000"), headers.get("x-amz-part-number-marker", "0")
     )
     left = [part for part in record.parts if part.number > after]
     page = left[:limit]
-    summary = fields(
+    summary = elements(
         PartsCount=len(record.parts),
         PartNumberMarker=after,
         NextPartNumberMarker=page[-1].number if page else after,
@@ -75,8 +75,8 @@ def _render_parts(request: Request, record: Record) -> Xml:
     parts = [
         element(
             "Part",
-            fields(PartNumber=part.number, Size=part.size),
-            render_checksums(part.checksums, with_type=False),
+            elements(PartNumber=part.number, Size=part.size),
+            render_checksum_values(part.checksums, with_type=False),
         )
         for part in page
         if part.checksums

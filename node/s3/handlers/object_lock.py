@@ -14,7 +14,7 @@ from node.model.object_lock_rules import (
     ObjectLockState,
     RetentionMode,
     default_retention,
-    protection_annotations,
+    lock_state_to_metadata,
 )
 from node.model.objects import Subresource
 from node.model.versions import ENABLED, VERSIONING
@@ -23,7 +23,7 @@ from node.s3.messages import codec, xml_schema
 from node.s3.messages.xml_bodies import malformed_xml_error
 from node.s3.response_fields import parse_version_id
 from node.s3.types import Reply, Request, xml_reply
-from node.xml_writer import element, fields
+from node.xml_writer import element, elements
 
 MAX_RETENTION_YEARS = 100  # for a bucket's default retention
 CONFIGURATION_GRAMMAR = {
@@ -44,7 +44,7 @@ _MODE, _UNTIL, _HOLD = (
 
 
 # ---- bucket configuration ------------------------------------------------------------------------
-async def get_configuration(request: Request) -> Reply:
+async def get_lock_configuration(request: Request) -> Reply:
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if OBJECT_LOCK not in info.settings:
         raise CodedError(
@@ -56,16 +56,16 @@ async def get_configuration(request: Request) -> Reply:
     rule = None
     if default is not None:
         period = element(default.unit, default.count)
-        rule = element("DefaultRetention", fields(Mode=default.mode), period)
-    return xml_reply("ObjectLockConfiguration", fields(ObjectLockEnabled="Enabled", Rule=rule))
+        rule = element("DefaultRetention", elements(Mode=default.mode), period)
+    return xml_reply("ObjectLockConfiguration", elements(ObjectLockEnabled="Enabled", Rule=rule))
 
 
-async def put_configuration(request: Request) -> Reply:
+async def put_lock_configuration(request: Request) -> Reply:
     """Enables Object Lock permanently. A document without a rule removes the default retention."""
-    document = xml_schema.parse_document(
+    document = xml_schema.parse_and_validate(
         request.document, "ObjectLockConfiguration", CONFIGURATION_GRAMMAR
     )
-    if xml_schema.child_text(document, "ObjectLockEnabled") != "Enabled":
+    if xml_schema.first_child_text(document, "ObjectLockEnabled") != "Enabled":
         raise malformed_xml_error("ObjectLockEnabled must be Enabled")
     default = ""
     if (retention := document.find("{*}Rule/{*}DefaultRetention")) is not None:
@@ -74,8 +74,13 @@ async def put_configuration(request: Request) -> Reply:
         ]
         if len(periods) != 1:
             raise malformed_xml_error("DefaultRetention needs either Days or Years")
-        mode, (unit, text) = _parse_mode(xml_schema.child_text(retention, "Mode")), periods[0]
-        default = str(DefaultRetention(mode=mode, count=_parse_period(unit, text), unit=unit))
+        mode, (unit, text) = (
+            _parse_retention_mode(xml_schema.first_child_text(retention, "Mode")),
+            periods[0],
+        )
+        default = str(
+            DefaultRetention(mode=mode, count=_parse_retention_period(unit, text), unit=unit)
+        )
 
     def change(settings: dict[str, str]) -> None:
         if settings.get(VERSIONING) != ENABLED:
@@ -91,7 +96,7 @@ async def put_configuration(request: Request) -> Reply:
     return Reply()
 
 
-def _parse_period(unit: str, text: str) -> int:
+def _parse_retention_period(unit: str, text: str) -> int:
     most = MAX_RETENTION_YEARS * (365 if unit == "Days" else 1)
     try:
         return codec.parse_integer(text.strip(), unit, 1, most)
@@ -108,8 +113,8 @@ def parse_bucket_lock_header(headers: Mapping[str, str]) -> dict[str, str]:
     return {VERSIONING: ENABLED, OBJECT_LOCK: ""} if asked == "true" else {}
 
 
-async def _require_object_lock(request: Request) -> None:
-    info = await request.bucket_info()
+async def _require_object_lock_enabled(request: Request) -> None:
+    info = await request.load_bucket_info()
     if OBJECT_LOCK not in info.settings:
         info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if OBJECT_LOCK not in info.settings:
@@ -120,20 +125,22 @@ async def _require_object_lock(request: Request) -> None:
 async def get_retention(request: Request) -> Reply:
     found = await _read_lock_state(request)
     if found.mode is None:
-        raise _no_lock_error()
+        raise _no_lock_configuration_error()
     until = codec.format_iso_date(found.until_ns)
-    return xml_reply("Retention", fields(Mode=found.mode, RetainUntilDate=until))
+    return xml_reply("Retention", elements(Mode=found.mode, RetainUntilDate=until))
 
 
 async def put_retention(request: Request) -> Reply:
     """Sets a version's retention. An empty document removes it, if that is allowed."""
-    document = xml_schema.parse_document(request.document, "Retention", RETENTION_GRAMMAR)
-    await _require_object_lock(request)
+    document = xml_schema.parse_and_validate(request.document, "Retention", RETENTION_GRAMMAR)
+    await _require_object_lock_enabled(request)
     now_ns = int(request.services.clock.now() * 1e9)
     mode, until_ns = None, 0
     if len(document):
-        mode = _parse_mode(xml_schema.child_text(document, "Mode"))
-        until_ns = _parse_retain_until(xml_schema.child_text(document, "RetainUntilDate"), now_ns)
+        mode = _parse_retention_mode(xml_schema.first_child_text(document, "Mode"))
+        until_ns = _parse_retain_until(
+            xml_schema.first_child_text(document, "RetainUntilDate"), now_ns
+        )
     bypass = await bypasses_governance(request, request.key)
     await _update_lock_state(
         request,
@@ -146,16 +153,16 @@ async def put_retention(request: Request) -> Reply:
 async def get_legal_hold(request: Request) -> Reply:
     found = await _read_lock_state(request)
     if found.legal_hold is None:
-        raise _no_lock_error()
-    return xml_reply("LegalHold", fields(Status="ON" if found.legal_hold else "OFF"))
+        raise _no_lock_configuration_error()
+    return xml_reply("LegalHold", elements(Status="ON" if found.legal_hold else "OFF"))
 
 
 async def put_legal_hold(request: Request) -> Reply:
-    document = xml_schema.parse_document(request.document, "LegalHold", LEGAL_HOLD_GRAMMAR)
-    status = xml_schema.child_text(document, "Status")
+    document = xml_schema.parse_and_validate(request.document, "LegalHold", LEGAL_HOLD_GRAMMAR)
+    status = xml_schema.first_child_text(document, "Status")
     if status not in ("ON", "OFF"):
         raise malformed_xml_error("The legal hold Status must be ON or OFF")
-    await _require_object_lock(request)
+    await _require_object_lock_enabled(request)
     await _update_lock_state(
         request, lambda current: replace(current, legal_hold=status == "ON"), Subresource.LEGAL_HOLD
     )
@@ -163,9 +170,9 @@ async def put_legal_hold(request: Request) -> Reply:
 
 
 async def _read_lock_state(request: Request) -> ObjectLockState:
-    await _require_object_lock(request)
+    await _require_object_lock_enabled(request)
     record = await read_object_record(request)
-    return await request.store.get_protection(
+    return await request.store.get_object_lock_state(
         request.bucket, request.key, record, deadline=request.deadline
     )
 
@@ -174,7 +181,7 @@ async def _update_lock_state(
     request: Request, change: Callable[[ObjectLockState], ObjectLockState], aspect: Subresource
 ) -> None:
     version = parse_version_id(request.query.get("versionId"))
-    await request.store.update_protection(
+    await request.store.update_object_lock_state(
         request.bucket,
         request.key,
         change,
@@ -184,7 +191,7 @@ async def _update_lock_state(
     )
 
 
-def _no_lock_error() -> CodedError:
+def _no_lock_configuration_error() -> CodedError:
     return CodedError(
         "NoSuchObjectLockConfiguration",
         "The specified object does not have a ObjectLock configuration",
@@ -205,14 +212,14 @@ async def parse_lock_headers(request: Request) -> dict[str, str]:
     headers = request.headers
     if not any(map(headers.get, (_MODE, _UNTIL, _HOLD))):
         return {}
-    await _require_object_lock(request)
+    await _require_object_lock_enabled(request)
     protection = UNPROTECTED
     if headers.get(_MODE) or headers.get(_UNTIL):
         if not (headers.get(_MODE) and headers.get(_UNTIL)):
             raise CodedError("InvalidArgument", f"{_UNTIL} and {_MODE} must both be supplied")
         await request.authorize("s3:PutObjectRetention", request.bucket, request.key)
         try:
-            mode = _parse_mode(headers[_MODE])
+            mode = _parse_retention_mode(headers[_MODE])
         except CodedError as error:
             raise CodedError("InvalidArgument", "Unknown wormMode directive.") from error
         now_ns = int(request.services.clock.now() * 1e9)
@@ -226,10 +233,10 @@ async def parse_lock_headers(request: Request) -> dict[str, str]:
             raise CodedError("InvalidArgument", "Legal Hold must be either of 'ON' or 'OFF'")
         await request.authorize("s3:PutObjectLegalHold", request.bucket, request.key)
         protection = replace(protection, legal_hold=hold == "ON")
-    return protection_annotations(protection)
+    return lock_state_to_metadata(protection)
 
 
-def _parse_mode(text: str) -> RetentionMode:
+def _parse_retention_mode(text: str) -> RetentionMode:
     try:
         return RetentionMode(text)
     except ValueError:
@@ -250,7 +257,7 @@ def _parse_retain_until(text: str, now_ns: int) -> int:
     return until_ns
 
 
-def build_lock_headers(protection: ObjectLockState) -> dict[str, list[tuple[bytes, bytes]]]:
+def lock_headers_by_permission(protection: ObjectLockState) -> dict[str, list[tuple[bytes, bytes]]]:
     found: dict[str, list[tuple[bytes, bytes]]] = {}
     if protection.mode is not None:
         found["s3:GetObjectRetention"] = [

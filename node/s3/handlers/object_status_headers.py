@@ -21,7 +21,9 @@ from node.s3.types import Request
 HEADERS_TIMEOUT_S = 1.0  # for looking up the values of these headers
 
 
-async def build_status_headers(request: Request, record: Record, *, read: bool = False) -> Headers:
+async def build_object_status_headers(
+    request: Request, record: Record, *, read: bool = False
+) -> Headers:
     """Returns the expiration header and, for GET and HEAD (`read`), the other status headers.
 
     If the bucket's settings are unavailable, the object is served without these headers.
@@ -41,9 +43,9 @@ async def build_status_headers(request: Request, record: Record, *, read: bool =
         if read and (record.tags or OBJECT_LOCK in info.settings):
             async with asyncio.timeout(until - clock.monotonic()):
                 if record.tags:
-                    found += await _tag_count_header(request, record)
+                    found += await _permitted_tag_count_header(request, record)
                 if OBJECT_LOCK in info.settings:
-                    found += await _object_lock_headers(request, record)
+                    found += await _permitted_object_lock_headers(request, record)
     return found
 
 
@@ -58,7 +60,7 @@ def _expiration_header(request: Request, info: BucketInfo, record: Record) -> He
     return [(b"x-amz-expiration", text.encode())]
 
 
-async def _tag_count_header(request: Request, record: Record) -> Headers:
+async def _permitted_tag_count_header(request: Request, record: Record) -> Headers:
     version = "Version" if "versionId" in request.query else ""
     with suppress(AuthError):
         await request.authorize(f"s3:GetObject{version}Tagging", request.bucket, request.key)
@@ -66,12 +68,12 @@ async def _tag_count_header(request: Request, record: Record) -> Headers:
     return []
 
 
-async def _object_lock_headers(request: Request, record: Record) -> Headers:
-    protection = await request.store.get_protection(
+async def _permitted_object_lock_headers(request: Request, record: Record) -> Headers:
+    protection = await request.store.get_object_lock_state(
         request.bucket, request.key, record, deadline=request.deadline
     )
     found: Headers = []
-    for action, headers in object_lock.build_lock_headers(protection).items():
+    for action, headers in object_lock.lock_headers_by_permission(protection).items():
         with suppress(AuthError):
             await request.authorize(action, request.bucket, request.key)
             found += headers

@@ -7,13 +7,13 @@ from node.buckets.encryption import check_customer_key
 from node.errors import CodedError, InvalidPartNumber
 from node.http.asgi import Headers
 from node.model.notifications import removal_event_name
-from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, NewObject
+from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, NewObjectMetadata
 from node.model.replication import REPLICA_HEADER
 from node.model.versions import client_visible_id
 from node.protocol.record import Record, RecordKind
 from node.s3.handlers import acl, object_lock
-from node.s3.handlers.object_status_headers import build_status_headers
-from node.s3.handlers.steps.events import queue_event
+from node.s3.handlers.object_status_headers import build_object_status_headers
+from node.s3.handlers.steps.events import queue_event_notification
 from node.s3.handlers.steps.incoming_replicas import authorize_replica
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
@@ -30,13 +30,15 @@ from node.s3.response_fields import (
 from node.s3.types import Reply, Request
 
 
-async def parse_new_object(request: Request) -> NewObject:
+async def parse_new_object_attributes(request: Request) -> NewObjectMetadata:
     """Returns the attributes of a new object from the request headers, and authorizes those that need it."""
     headers = request.headers
-    if are_all_basic(headers) and not (info := await request.bucket_info()).settings:
-        return NewObject(headers=wire.select_stored_headers(headers), owner=info.owner)
-    wire.check_storage_class(headers)
-    tags = wire.parse_tagging(headers["x-amz-tagging"]) if headers.get("x-amz-tagging") else {}
+    if are_all_basic(headers) and not (info := await request.load_bucket_info()).settings:
+        return NewObjectMetadata(headers=wire.select_headers_to_store(headers), owner=info.owner)
+    wire.require_standard_storage_class(headers)
+    tags = (
+        wire.parse_tagging_header(headers["x-amz-tagging"]) if headers.get("x-amz-tagging") else {}
+    )
     if tags:
         await request.authorize("s3:PutObjectTagging", request.bucket, request.key)
     protection = await object_lock.parse_lock_headers(request)
@@ -44,20 +46,20 @@ async def parse_new_object(request: Request) -> NewObject:
     system |= protection
     if REPLICA_HEADER in headers:
         system |= await authorize_replica(request, "s3:ReplicateObject")
-    return NewObject(
-        headers=wire.select_stored_headers(headers),
+    return NewObjectMetadata(
+        headers=wire.select_headers_to_store(headers),
         metadata=wire.parse_user_metadata(headers),
         tags=tags,
         owner=owner,
         system=system,
-        encryption=encryption.parse_encryption(headers),
+        encryption=encryption.parse_encryption_headers(headers),
     )
 
 
 async def put_object(request: Request) -> Reply:
     assert request.auth is not None
     headers = request.headers
-    new = await parse_new_object(request)
+    new = await parse_new_object_attributes(request)
     conditions = wire.parse_write_conditions(headers)
     wanted = wire.parse_checksum_algorithm(headers, "x-amz-sdk-checksum-algorithm")
     body = open_body(
@@ -91,10 +93,10 @@ async def put_object(request: Request) -> Reply:
         or info.generation != record.bucket_generation
         or record.system
     ):
-        await queue_event(request, "ObjectCreated:Put", record)
+        await queue_event_notification(request, "ObjectCreated:Put", record)
         reply.headers += [
             *version_and_encryption_headers(record),
-            *await build_status_headers(request, record),
+            *await build_object_status_headers(request, record),
         ]
     return reply
 
@@ -102,15 +104,15 @@ async def put_object(request: Request) -> Reply:
 async def get_object(request: Request) -> Reply:
     version, byte_range, part_number, conditions, customer_key = "", None, None, NO_CONDITIONS, b""
     if not are_all_basic(request.headers):
-        encryption.reject_encryption_header(request.headers)
-        conditions = wire.parse_conditions(request.headers)
+        encryption.reject_sse_header_on_read(request.headers)
+        conditions = wire.parse_conditional_headers(request.headers)
         customer_key = encryption.parse_customer_key(request.headers)
     if "versionId" in request.query:
         version = parse_version_id(request.query["versionId"])
     if "range" in request.headers or "partNumber" in request.query:
         byte_range, part_number = _parse_range_or_part(request)
     if byte_range is not None and "if-range" in request.headers:
-        byte_range = await _apply_if_range(request, byte_range)
+        byte_range = await _evaluate_if_range_header(request, byte_range)
     reading = await request.store.get(
         request.bucket,
         request.key,
@@ -126,7 +128,7 @@ async def get_object(request: Request) -> Reply:
         length = reading.end - reading.start
         partial = part_number is not None or byte_range is not None
         headers = build_object_headers(request, record)
-        headers += await build_status_headers(request, record, read=True)
+        headers += await build_object_status_headers(request, record, read=True)
         headers.append((b"Content-Length", str(length).encode()))
         if partial and length:
             headers.append(_content_range_header(reading.start, reading.end, record.size))
@@ -151,7 +153,7 @@ def _parse_range_or_part(request: Request) -> tuple[ByteRange | None, int | None
     return None, codec.parse_integer(request.query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
 
 
-async def _apply_if_range(request: Request, byte_range: ByteRange) -> ByteRange | None:
+async def _evaluate_if_range_header(request: Request, byte_range: ByteRange) -> ByteRange | None:
     """Returns the range if If-Range matches, or else None for the whole object (RFC 9110, 13.1.5)."""
     text = request.headers["if-range"]
     record = await request.store.head(
@@ -189,14 +191,14 @@ def _part_and_checksum_headers(
 
 
 async def head_object(request: Request) -> Reply:
-    encryption.reject_encryption_header(request.headers)
+    encryption.reject_sse_header_on_read(request.headers)
     version = parse_version_id(request.query.get("versionId"))
     byte_range, part_number = _parse_range_or_part(request)
     record = await request.store.head(
         request.bucket,
         request.key,
         version=version,
-        conditions=wire.parse_conditions(request.headers),
+        conditions=wire.parse_conditional_headers(request.headers),
         deadline=request.deadline,
     )
     check_customer_key(record, encryption.parse_customer_key(request.headers))
@@ -207,7 +209,7 @@ async def head_object(request: Request) -> Reply:
         start, end = wire.resolve_range(byte_range, record.size)
     partial = (part_number is not None or byte_range is not None) and end > start
     headers = build_object_headers(request, record)
-    headers += await build_status_headers(request, record, read=True)
+    headers += await build_object_status_headers(request, record, read=True)
     headers.append((b"Content-Length", str(end - start).encode()))
     if partial:
         headers.append(_content_range_header(start, end, record.size))
@@ -231,7 +233,7 @@ def part_byte_range(record: Record, part_number: int) -> tuple[int, int]:
 
 async def delete_object(request: Request) -> Reply:
     version = parse_version_id(request.query.get("versionId"))
-    found = wire.parse_conditions(request.headers)
+    found = wire.parse_conditional_headers(request.headers)
     deleted = await request.store.delete(
         request.bucket,
         request.key,
@@ -242,7 +244,7 @@ async def delete_object(request: Request) -> Reply:
         deadline=request.deadline,
     )
     if deleted is not None:
-        await queue_event(request, removal_event_name(deleted, version), deleted)
+        await queue_event_notification(request, removal_event_name(deleted, version), deleted)
     headers: Headers = []
     if deleted is not None and deleted.kind == RecordKind.MARKER:
         headers.append((b"x-amz-delete-marker", b"true"))

@@ -13,9 +13,9 @@ from node.observe.log import get_logger
 from node.s3.authorization import acl, principal_ids
 from node.s3.authorization.authorizer import PUBLIC_ACCESS_BLOCK, parse_public_access_block
 from node.s3.authorization.principal_ids import POLICY
-from node.s3.handlers.bucket_configuration import remove_setting
+from node.s3.handlers.bucket_configuration import remove_bucket_setting
 from node.s3.types import Reply, Request, xml_reply
-from node.xml_writer import fields
+from node.xml_writer import elements
 
 _log = get_logger("holdfast.policies")
 
@@ -27,7 +27,7 @@ async def get_policy(request: Request) -> Reply:
             "NoSuchBucketPolicy", "The bucket policy does not exist", BucketName=request.bucket
         )
     identity, ids = request.services.identity, principal_ids.load_principal_ids(info) or ()
-    text = identity.render_policy(info.settings[POLICY], ids)
+    text = identity.refresh_principal_names(info.settings[POLICY], ids)
     return Reply(headers=[(b"Content-Type", b"application/json")], body=text.encode())
 
 
@@ -55,7 +55,7 @@ async def put_policy(request: Request) -> Reply:
             raise AuthError(
                 "AccessDenied", "Public policies are blocked by the BlockPublicPolicy setting"
             )
-        principal_ids.store_policy(settings, document, named.ids)
+        principal_ids.set_policy_and_ids(settings, document, named.ids)
 
     await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
     if warnings := policy_warnings(document):
@@ -64,12 +64,14 @@ async def put_policy(request: Request) -> Reply:
 
 
 async def delete_policy(request: Request) -> Reply:
-    await remove_setting(request, POLICY)
+    await remove_bucket_setting(request, POLICY)
     return Reply(status=204)
 
 
 async def get_policy_status(request: Request) -> Reply:
     await request.store.head_bucket(request.bucket, deadline=request.deadline)
-    rules = await request.services.authorizer.load_rules(request.bucket, deadline=request.deadline)
-    by_list = rules.acls_enabled and acl.is_public(rules.acl)
-    return xml_reply("PolicyStatus", fields(IsPublic=rules.policy_is_public or by_list))
+    rules = await request.services.authorizer.load_access_rules(
+        request.bucket, deadline=request.deadline
+    )
+    by_list = rules.acls_enabled and acl.is_public_acl(rules.acl)
+    return xml_reply("PolicyStatus", elements(IsPublic=rules.policy_is_public or by_list))

@@ -19,12 +19,12 @@ from node.errors import CodedError, HoldfastError, Shed
 from node.model import names
 from node.model.checksums import Digest, base64_digest, new_digest
 from node.model.listings import CompletedPart
-from node.model.objects import Body, NewObject
+from node.model.objects import Body, NewObjectMetadata
 from node.protocol.record import Record
 from node.s3.authorization.condition_keys import build_condition_keys
 from node.s3.handlers.bucket_configuration import TAGGING_GRAMMAR, parse_tags
-from node.s3.handlers.objects import parse_new_object
-from node.s3.handlers.steps.events import queue_event
+from node.s3.handlers.objects import parse_new_object_attributes
+from node.s3.handlers.steps.events import queue_event_notification
 from node.s3.messages import encryption, header_support, xml_schema
 from node.s3.messages import headers as wire
 from node.s3.messages.body import RequestBody, open_body, verify_checksums
@@ -58,9 +58,9 @@ async def post_object(request: Request) -> Reply:
     form = FormParser(body, request.headers.get("content-type", ""))
     fields = await form.read_fields()
     policy = await _authorize_form(request, form, fields)
-    new = await parse_new_object(request)
-    record = await _store_file(request, form, policy, new)
-    await queue_event(request, "ObjectCreated:Post", record)
+    new = await parse_new_object_attributes(request)
+    record = await _store_uploaded_file(request, form, policy, new)
+    await queue_event_notification(request, "ObjectCreated:Post", record)
     return _build_reply(request, fields, record)
 
 
@@ -84,17 +84,17 @@ async def _authorize_form(
     )
     request.caller = request.auth.caller
     kept = ("content-length", "referer", "user-agent")
-    request.headers = {n: v for n, v in request.headers.items() if n in kept} | _fields_to_headers(
-        fields
-    )
-    header_support.reject_unsupported(request.headers)
+    request.headers = {
+        n: v for n, v in request.headers.items() if n in kept
+    } | _form_to_put_headers(fields)
+    header_support.reject_unsupported_headers(request.headers)
     if not request.caller.is_root:
         request.context = build_condition_keys(request)
     await request.authorize("s3:PutObject", request.bucket, request.key)
     return policy
 
 
-def _fields_to_headers(fields: dict[str, str]) -> dict[str, str]:
+def _form_to_put_headers(fields: dict[str, str]) -> dict[str, str]:
     headers = {
         name: value
         for name, value in fields.items()
@@ -110,13 +110,15 @@ def _fields_to_headers(fields: dict[str, str]) -> dict[str, str]:
     if fields.get("acl"):
         headers["x-amz-acl"] = fields["acl"]
     if fields.get("tagging"):
-        document = xml_schema.parse_document(fields["tagging"].encode(), "Tagging", TAGGING_GRAMMAR)
+        document = xml_schema.parse_and_validate(
+            fields["tagging"].encode(), "Tagging", TAGGING_GRAMMAR
+        )
         headers["x-amz-tagging"] = urlencode(parse_tags(document, limits.MAX_TAGS))
     return headers
 
 
-async def _store_file(
-    request: Request, form: FormParser, policy: PostPolicy | None, new: NewObject
+async def _store_uploaded_file(
+    request: Request, form: FormParser, policy: PostPolicy | None, new: NewObjectMetadata
 ) -> Record:
     """Reads and stores the file while holding a permit, which limits the number of form buffers."""
     permits = request.services.forms
@@ -126,7 +128,7 @@ async def _store_file(
     except TimeoutError:
         raise Shed("timed out waiting for a form upload permit") from None
     try:
-        chunk = await form.read_file(_PART_BYTES)
+        chunk = await form.read_file_chunk(_PART_BYTES)
         if len(chunk) < _PART_BYTES:
             return await _put_single_part(request, form, policy, new, chunk)
         return await _put_in_parts(request, form, policy, new, chunk)
@@ -135,7 +137,11 @@ async def _store_file(
 
 
 async def _put_single_part(
-    request: Request, form: FormParser, policy: PostPolicy | None, new: NewObject, data: bytes
+    request: Request,
+    form: FormParser,
+    policy: PostPolicy | None,
+    new: NewObjectMetadata,
+    data: bytes,
 ) -> Record:
     await form.finish()
     if policy is not None:
@@ -143,7 +149,7 @@ async def _put_single_part(
     return await request.store.put(
         request.bucket,
         request.key,
-        _make_verified_body(request, data),
+        _make_checksum_verifying_body(request, data),
         new,
         deadline=request.deadline,
     )
@@ -174,7 +180,7 @@ def _parse_form_checksums(request: Request) -> dict[str, str]:
     return found
 
 
-def _make_verified_body(request: Request, data: bytes) -> Body:
+def _make_checksum_verifying_body(request: Request, data: bytes) -> Body:
     claimed = _parse_form_checksums(request)
     if not claimed:
         return BytesBody(data)
@@ -186,7 +192,11 @@ def _make_verified_body(request: Request, data: bytes) -> Body:
 
 
 async def _put_in_parts(
-    request: Request, form: FormParser, policy: PostPolicy | None, new: NewObject, chunk: bytes
+    request: Request,
+    form: FormParser,
+    policy: PostPolicy | None,
+    new: NewObjectMetadata,
+    chunk: bytes,
 ) -> Record:
     store, bucket, key, deadline = request.store, request.bucket, request.key, request.deadline
     claimed = _parse_form_checksums(request)
@@ -212,7 +222,7 @@ async def _put_in_parts(
                 deadline=deadline,
             )
             parts.append(CompletedPart(number=number, etag=part.etag))
-            chunk = await form.read_file(_PART_BYTES)
+            chunk = await form.read_file_chunk(_PART_BYTES)
         await form.finish()
         if policy is not None:
             policy.check_size(size)
@@ -248,7 +258,7 @@ def _build_reply(request: Request, fields: dict[str, str], record: Record) -> Re
     if status != "201":
         return Reply(status=200 if status == "200" else 204, headers=headers)
     headers.append((b"Content-Type", b"application/xml"))
-    content = xml_writer.fields(
+    content = xml_writer.elements(
         Location=location, Bucket=request.bucket, Key=request.key, ETag=etag
     )
     return Reply(status=201, headers=headers, body=element("PostResponse", content).encode())

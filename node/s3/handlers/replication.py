@@ -8,7 +8,7 @@ from iam.errors import AuthError
 from iam.evaluate import Decision
 from node.errors import CodedError
 from node.model import replication
-from node.s3.authorization.replication_role import ROLE, encode_role_setting
+from node.s3.authorization.replication_role import ROLE, encode_role_id_setting
 from node.s3.handlers.bucket_configuration import REPLICATION
 from node.s3.messages import xml_schema
 from node.s3.types import Reply, Request
@@ -19,7 +19,9 @@ _MAKING = ("iam:CreateRole", "iam:PutRolePolicy")
 
 async def put_replication(request: Request) -> Reply:
     """Stores the configuration. Every destination must be at a configured remote target."""
-    document = xml_schema.parse_document(request.document, REPLICATION.root, REPLICATION.grammar)
+    document = xml_schema.parse_and_validate(
+        request.document, REPLICATION.root, REPLICATION.grammar
+    )
     rules = replication.parse_rules(document)
     for rule in rules:
         target = rule.destination.partition("/")[0]
@@ -29,11 +31,11 @@ async def put_replication(request: Request) -> Reply:
                 f"There is no replication target {target} in HOLDFAST_REPLICATION_TARGETS: write the "
                 "destination as arn:aws:s3:TARGET::BUCKET",
             )
-    role = await _authorize_pass_role(request, xml_schema.child_text(document, "Role"))
-    setting = {ROLE: encode_role_setting(xml_schema.serialize_document(document), role)}
+    role = await _authorize_pass_role(request, xml_schema.first_child_text(document, "Role"))
+    setting = {ROLE: encode_role_id_setting(xml_schema.serialize_document(document), role)}
     reply = await replace(REPLICATION, derived=lambda _: setting).put(request)
     if any(rule.existing for rule in rules):
-        await request.store.resync(request.bucket, deadline=request.deadline)
+        await request.store.start_replication_resync(request.bucket, deadline=request.deadline)
     return reply
 
 
@@ -48,7 +50,7 @@ async def _authorize_pass_role(request: Request, arn: str) -> str:
 
     def may(action: str) -> bool:
         assert request.caller is not None
-        return identity.decide(request.caller, action, arn, context) is Decision.ALLOW
+        return identity.evaluate_policies(request.caller, action, arn, context) is Decision.ALLOW
 
     if not may("iam:PassRole"):
         raise AuthError(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.errors import CodedError
-from node.model.versions import public_id
+from node.model.versions import version_id_or_null
 from node.s3.handlers.steps.object_records import read_object_record
 from node.s3.messages import xml_schema
 from node.s3.messages.codec import parse_integer
@@ -21,16 +21,16 @@ _MAX_DAYS = 36_500
 
 async def restore_object(request: Request) -> Reply:
     """Returns 202 if a restore was started, or 200 if an existing copy got a new expiry. `Tier` is ignored."""
-    document = xml_schema.parse_document(request.document, "RestoreRequest", _GRAMMAR)
+    document = xml_schema.parse_and_validate(request.document, "RestoreRequest", _GRAMMAR)
     if document.find("{*}Days") is None:
         raise CodedError("MalformedXML", "RestoreRequest must specify Days")
-    days = parse_integer(xml_schema.child_text(document, "Days"), "Days", 1, _MAX_DAYS)
+    days = parse_integer(xml_schema.first_child_text(document, "Days"), "Days", 1, _MAX_DAYS)
     record = await read_object_record(request)
     services = request.services
     is_here = await request.store.request_restore(
         request.bucket,
         request.key,
-        public_id(record),
+        version_id_or_null(record),
         services.clock.now() + days * services.lifecycle_day_s,
         deadline=request.deadline,
     )

@@ -6,11 +6,16 @@ from collections.abc import Callable
 from urllib.parse import parse_qsl
 
 from node import limits
-from node.s3.handlers.bucket_configuration import TAGGING, parse_tags, render_tagging, render_tags
+from node.s3.handlers.bucket_configuration import (
+    TAGGING,
+    parse_tags,
+    render_tag_elements,
+    render_tagging_document,
+)
 from node.s3.messages import headers as wire
 from node.s3.messages import xml_bodies, xml_schema
 from node.s3.types import Reply, Request, xml_reply
-from node.xml_writer import fields
+from node.xml_writer import elements
 
 _NAMESPACE = "http://awss3control.amazonaws.com/doc/2018-08-20/"
 _GRAMMAR = {"TagResourceRequest": "Tags", "Tags": "Tag*", "Tag": "Key Value"}
@@ -24,12 +29,12 @@ def _parse_stored_tags(text: str | None) -> dict[str, str]:
 
 async def list_tags(request: Request) -> Reply:
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
-    tags = render_tags(_parse_stored_tags(info.settings.get(TAGGING.setting)))
-    return xml_reply("ListTagsForResourceResult", fields(Tags=tags), namespace=_NAMESPACE)
+    tags = render_tag_elements(_parse_stored_tags(info.settings.get(TAGGING.setting)))
+    return xml_reply("ListTagsForResourceResult", elements(Tags=tags), namespace=_NAMESPACE)
 
 
 async def tag_resource(request: Request) -> Reply:
-    document = xml_schema.parse_document(request.document, "TagResourceRequest", _GRAMMAR)
+    document = xml_schema.parse_and_validate(request.document, "TagResourceRequest", _GRAMMAR)
     new = parse_tags(document, limits.MAX_BUCKET_TAGS, "Tags")
     return await _update_tags(request, lambda tags: tags | new)
 
@@ -49,7 +54,7 @@ async def _update_tags(
         tags = change(_parse_stored_tags(settings.pop(TAGGING.setting, None)))
         wire.check_tags(tags, limits.MAX_BUCKET_TAGS)
         if tags:
-            settings[TAGGING.setting] = render_tagging(tags)
+            settings[TAGGING.setting] = render_tagging_document(tags)
 
     await request.store.configure_bucket(request.bucket, apply, deadline=request.deadline)
     return Reply(status=204)

@@ -18,11 +18,11 @@ from node.model import cold_storage
 from node.model.encryption import CONTEXT, KEY_ID, METHOD, SseMethod
 from node.model.grants import ACL, parse_grants
 from node.model.object_lock_rules import OBJECT_LOCK
-from node.model.objects import NO_CONDITIONS, Conditions, MetadataEdit, NewObject
+from node.model.objects import NO_CONDITIONS, Conditions, MetadataEdit, NewObjectMetadata
 from node.protocol.record import CLASS_HEADER, Record
 from node.s3.handlers import object_lock
-from node.s3.handlers.objects import parse_new_object
-from node.s3.handlers.steps.events import queue_event
+from node.s3.handlers.objects import parse_new_object_attributes
+from node.s3.handlers.steps.events import queue_event_notification
 from node.s3.messages import codec
 from node.s3.types import Request
 
@@ -38,14 +38,14 @@ async def build_copy_headers(
     check_customer_key(source, b"")
     path = codec.percent_encode(f"/{request.bucket}/{request.key}")
     headers = {
-        **cold_storage.headers_without_storage_state(source),
+        **cold_storage.headers_without_class_and_restore(source),
         **{
             f"x-amz-meta-{name}": value
             for name, value in _apply_metadata_edit(source, edit).items()
         },
         **_encryption_headers(source),
         **await _object_lock_headers(request, source),
-        **await _grant_headers(request, source),
+        **await _build_acl_grant_headers(request, source),
         "x-amz-copy-source": f"{path}?versionId={version}" if version else path,
         "x-amz-metadata-directive": "REPLACE",
     }
@@ -60,7 +60,7 @@ async def copy_onto_itself(request: Request, source: Record, version: str) -> Re
     Raises PreconditionFailed if another client has replaced the object since `source` was read.
     """
     bucket, key = request.bucket, request.key
-    given = await parse_new_object(request)
+    given = await parse_new_object_attributes(request)
     headers = given.headers
     if CLASS_HEADER in source.headers and cold_storage.cold_location_of(source) is None:
         headers = {**headers, CLASS_HEADER: source.headers[CLASS_HEADER]}
@@ -68,7 +68,7 @@ async def copy_onto_itself(request: Request, source: Record, version: str) -> Re
     system = {name: value for name, value in given.system.items() if name != ACL}
     system |= {ACL: source.system[ACL]} if ACL in source.system else {}
 
-    async def describe(found: Record) -> NewObject:
+    async def describe(found: Record) -> NewObjectMetadata:
         if (found.mtime_ns, found.etag) != (source.mtime_ns, source.etag):
             raise PreconditionFailed()
         if found.tags:
@@ -90,11 +90,11 @@ async def copy_onto_itself(request: Request, source: Record, version: str) -> Re
         conditions=NO_CONDITIONS if version else Conditions(if_match=(source.etag,)),
         deadline=request.deadline,
     )
-    await queue_event(request, "ObjectCreated:Copy", record)
+    await queue_event_notification(request, "ObjectCreated:Copy", record)
     return record
 
 
-def check_storage_class(source: Record) -> None:
+def reject_transitioned_object(source: Record) -> None:
     """Raises StorageClassNotKept for an object that a lifecycle rule has transitioned: no write can keep its class."""
     if cold_storage.cold_location_of(source) is not None:
         raise CodedError(
@@ -137,17 +137,19 @@ async def _object_lock_headers(request: Request, source: Record) -> dict[str, st
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if OBJECT_LOCK not in info.settings:
         return {}
-    protection = await request.store.get_protection(
+    protection = await request.store.get_object_lock_state(
         request.bucket, request.key, source, deadline=request.deadline
     )
     if not protection.is_retained(int(request.services.clock.now() * 1e9)):
         protection = replace(protection, mode=None)
-    groups = object_lock.build_lock_headers(protection).values()
+    groups = object_lock.lock_headers_by_permission(protection).values()
     return {name.decode(): value.decode() for group in groups for name, value in group}
 
 
-async def _grant_headers(request: Request, source: Record) -> dict[str, str]:
-    rules = await request.services.authorizer.load_rules(request.bucket, deadline=request.deadline)
+async def _build_acl_grant_headers(request: Request, source: Record) -> dict[str, str]:
+    rules = await request.services.authorizer.load_access_rules(
+        request.bucket, deadline=request.deadline
+    )
     if not rules.acls_enabled or ACL not in source.system:
         return {}
     grantees: dict[str, list[str]] = {}

@@ -19,13 +19,13 @@ from node.s3.handlers.steps.run_handler import run_handler
 from node.s3.messages import headers as wire
 from node.s3.types import Reply, Request
 from node.s3.website import WebsiteConfig
-from node.xml_writer import element, fields, replace_illegal_characters
+from node.xml_writer import element, elements, replace_illegal_characters
 
 CONFIGURATION = BucketSubresource(
     setting=website.WEBSITE,
     root="WebsiteConfiguration",
     grammar=website.GRAMMAR,
-    check=website.validate_website,
+    check=website.validate_website_config,
     missing=(
         "NoSuchWebsiteConfiguration",
         "The specified bucket does not have a website configuration",
@@ -51,38 +51,38 @@ async def serve_page(request: Request) -> Reply:
         fault = errors.to_error_response(error)
         rule = site.find_rule(asked, fault.status)
         if rule is not None:
-            return _apply_redirect(request, rule.redirect, asked, rule.prefix)
+            return _reply_for_redirect_rule(request, rule.redirect, asked, rule.prefix)
         if fault.status in (304, 412, 416) or fault.status >= 500:
             raise
     return await _serve_error_document(request, site, fault) or _render_error_page(request, fault)
 
 
 async def _load_config(request: Request) -> WebsiteConfig:
-    info = await request.bucket_info()
+    info = await request.load_bucket_info()
     text = info.settings.get(website.WEBSITE)
     if text is None:
         raise CodedError(*CONFIGURATION.missing)
-    return website.parse_website(text)
+    return website.parse_stored_website_config(text)
 
 
 async def _serve_path(request: Request, site: WebsiteConfig) -> Reply:
     key = request.key
     if site.redirect_all is not None:
-        return _apply_redirect(request, site.redirect_all, key)
+        return _reply_for_redirect_rule(request, site.redirect_all, key)
     rule = site.find_rule(key, 0)
     if rule is not None:
-        return _apply_redirect(request, rule.redirect, key, rule.prefix)
+        return _reply_for_redirect_rule(request, rule.redirect, key, rule.prefix)
     folder = not key or key.endswith("/")
     try:
-        return await _serve_object(request, key + site.index if folder else key)
+        return await _serve_object_or_redirect(request, key + site.index if folder else key)
     except (AuthError, ClientError) as error:
         missing = errors.to_error_response(error).status in (403, 404)
-        if folder or not missing or not await _is_readable(request, f"{key}/{site.index}"):
+        if folder or not missing or not await _is_object_readable(request, f"{key}/{site.index}"):
             raise
     return _redirect_reply(website.key_to_url_path(f"{key}/"), 302)
 
 
-async def _serve_object(request: Request, key: str) -> Reply:
+async def _serve_object_or_redirect(request: Request, key: str) -> Reply:
     check_object_key(key)  # the index suffix may make the key too long
     request.key = key
     await request.authorize("s3:GetObject", request.bucket, key)
@@ -97,7 +97,7 @@ async def _serve_object(request: Request, key: str) -> Reply:
     return Reply(status=301, headers=[(b"Location", location)])
 
 
-async def _is_readable(request: Request, key: str) -> bool:
+async def _is_object_readable(request: Request, key: str) -> bool:
     try:
         check_object_key(key)
         await request.authorize("s3:GetObject", request.bucket, key)
@@ -114,7 +114,7 @@ async def _serve_error_document(
         return None
     request.headers = {}  # ranges and conditions applied to the original object
     try:
-        reply = await _serve_object(request, site.error_key)
+        reply = await _serve_object_or_redirect(request, site.error_key)
     except (AuthError, ClientError):
         return None
     if reply.status == 200:  # a redirect keeps its status
@@ -130,17 +130,19 @@ def _render_error_page(request: Request, fault: ErrorResponse) -> Reply:
         f"RequestId: {request.request_id}",
     )
     items = [element("li", replace_illegal_characters(line)) for line in details]
-    html = element("html", fields(head=fields(title=title), body=fields(h1=title, ul=items)))
+    html = element("html", elements(head=elements(title=title), body=elements(h1=title, ul=items)))
     headers: Headers = [(b"Content-Type", b"text/html; charset=utf-8")]
     return Reply(
         status=fault.status, headers=headers, body=html.encode("<!DOCTYPE html>\n") + b"\n"
     )
 
 
-def _apply_redirect(
-    request: Request, redirect: website.Redirect, key: str, matched: str = ""
+def _reply_for_redirect_rule(
+    request: Request, redirect: website.Redirect, key: str, matched_prefix: str = ""
 ) -> Reply:
-    return _redirect_reply(redirect.build_location(key, matched, request.host), redirect.status)
+    return _redirect_reply(
+        redirect.build_location(key, matched_prefix, request.host), redirect.status
+    )
 
 
 def _redirect_reply(location: str, status: int) -> Reply:

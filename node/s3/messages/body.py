@@ -23,7 +23,7 @@ from node import limits
 from node.errors import CodedError
 from node.http.asgi import STALLED, Receive, ReceiveInto
 from node.model.checksums import Digest, base64_digest, new_digest
-from node.model.objects import BodyResult
+from node.model.objects import BodyDigests
 from node.s3.messages import headers as wire
 
 
@@ -75,14 +75,14 @@ class RequestBody:
         self._digests: dict[str, Digest] = {}
         self._kept: set[str] = set()
         if self.checksum:
-            self.add_checksum(self.checksum)
+            self.enable_checksum(self.checksum)
         if sha256_claim and "SHA256" not in self._digests:
             self._digests["SHA256"] = hashlib.sha256()
         self._chunks: deque[memoryview] = deque()
         self._received = 0
         self._ended = False
 
-    def add_checksum(self, algorithm: str) -> None:
+    def enable_checksum(self, algorithm: str) -> None:
         """Also computes `algorithm`, such as that of a multipart upload. Must be called before reading."""
         if not algorithm:
             return
@@ -92,7 +92,7 @@ class RequestBody:
 
     async def readinto(self, view: memoryview) -> int:
         if self._into is not None:
-            return await self._read_direct(self._into, view)
+            return await self._read_into_buffer(self._into, view)
         filled = 0
         size = len(view)
         while filled < size:
@@ -110,10 +110,10 @@ class RequestBody:
             else:
                 self._chunks[0] = chunk[take:]
         if filled < size and self._received < self.size:
-            raise _incomplete_error(self._received, self.size)
+            raise _incomplete_body_error(self._received, self.size)
         return filled
 
-    async def _read_direct(self, into: ReceiveInto, view: memoryview) -> int:
+    async def _read_into_buffer(self, into: ReceiveInto, view: memoryview) -> int:
         wanted = min(len(view), self.size - self._received)
         if not wanted:
             return 0
@@ -123,7 +123,7 @@ class RequestBody:
             raise _timeout_error() from None
         self._received += filled
         if filled < wanted:
-            raise _incomplete_error(self._received, self.size)
+            raise _incomplete_body_error(self._received, self.size)
         return filled
 
     def update_digests(self, view: memoryview) -> None:
@@ -131,17 +131,17 @@ class RequestBody:
         for digest in self._digests.values():
             digest.update(view)
 
-    async def finish(self) -> BodyResult:
+    async def finish_and_verify(self) -> BodyDigests:
         while not self._ended:
             await self._receive_message()
         if self._received != self.size:
-            raise _incomplete_error(self._received, self.size)
+            raise _incomplete_body_error(self._received, self.size)
         trailers = self._read_trailers()
         found = {name: base64_digest(digest) for name, digest in self._digests.items()}
         self._verify_digests(found, trailers)
         # A SHA-256 that only the signature required is not stored as an object checksum.
         kept = {name: value for name, value in found.items() if name in self._kept}
-        return BodyResult(md5_hex=self._md5.hexdigest(), checksums=kept)
+        return BodyDigests(md5_hex=self._md5.hexdigest(), checksums=kept)
 
     def _read_trailers(self) -> dict[str, str]:
         if self._decoder is None:
@@ -185,7 +185,7 @@ class RequestBody:
         if message["type"] != "http.request":
             if message["type"] == STALLED:
                 raise _timeout_error()
-            raise _incomplete_error(self._received, self.size)
+            raise _incomplete_body_error(self._received, self.size)
         data = message.get("body", b"")
         self._ended = not message.get("more_body", False)
         if not data:
@@ -193,7 +193,7 @@ class RequestBody:
         if self._decoder is None:
             self._received += len(data)
             if self._received > self.size:
-                raise _too_long_error(self.size)
+                raise _body_too_long_error(self.size)
             self._chunks.append(memoryview(data))
             return
         try:
@@ -225,7 +225,7 @@ def _timeout_error() -> CodedError:
     )
 
 
-def _incomplete_error(received: int, size: int) -> CodedError:
+def _incomplete_body_error(received: int, size: int) -> CodedError:
     return CodedError(
         "IncompleteBody",
         "You did not provide the number of bytes specified by the Content-Length HTTP header",
@@ -234,7 +234,7 @@ def _incomplete_error(received: int, size: int) -> CodedError:
     )
 
 
-def _too_long_error(size: int) -> CodedError:
+def _body_too_long_error(size: int) -> CodedError:
     return CodedError(
         "IncompleteBody",
         "You provided more bytes than the Content-Length HTTP header announced",

@@ -76,12 +76,12 @@ def unquote_etag(text: str) -> str:
     return text.strip().removeprefix("W/").strip('"')
 
 
-def encode_list_token(after: str) -> str:
+def encode_continuation_token(after: str) -> str:
     """Returns an opaque continuation token. It contains only the cursor, so any node can continue from it."""
     return base64.urlsafe_b64encode(b"1" + after.encode()).decode()
 
 
-def parse_list_token(token: str) -> str:
+def parse_continuation_token(token: str) -> str:
     try:
         data = base64.b64decode(token.encode(), altchars=b"-_", validate=True)
         if data[:1] != b"1":
@@ -110,7 +110,7 @@ def parse_integer(text: str, name: str, low: int, high: int) -> int:
     raise CodedError("InvalidArgument", message, ArgumentName=name, ArgumentValue=text[:100])
 
 
-def parse_part_paging(max_parts: str, marker: str) -> tuple[int, int]:
+def parse_max_parts_and_marker(max_parts: str, marker: str) -> tuple[int, int]:
     limit = min(parse_integer(max_parts, "max-parts", 0, 2**31 - 1), limits.MAX_LIST_KEYS)
     return limit, parse_integer(marker, "part-number-marker", 0, 2**31 - 1)
 

@@ -24,7 +24,7 @@ _CUSTOMER = f"{_SSE}-customer-"
 _COPY_SOURCE = "x-amz-copy-source-server-side-encryption-customer-"
 
 
-def parse_encryption(headers: Mapping[str, str]) -> EncryptionSettings | None:
+def parse_encryption_headers(headers: Mapping[str, str]) -> EncryptionSettings | None:
     """Returns the requested encryption, or None for the bucket's default. Raises CodedError for invalid headers."""
     key = parse_customer_key(headers)
     method = headers.get(_SSE)
@@ -55,7 +55,7 @@ def parse_encryption(headers: Mapping[str, str]) -> EncryptionSettings | None:
     return EncryptionSettings(method=method, key_id=master_key_name(key_id), context=context)
 
 
-def reject_encryption_header(headers: Mapping[str, str]) -> None:
+def reject_sse_header_on_read(headers: Mapping[str, str]) -> None:
     if _SSE in headers:
         raise _invalid_header_error(
             _SSE,
@@ -94,7 +94,7 @@ def parse_customer_key(headers: Mapping[str, str], prefix: str = _CUSTOMER) -> b
     return key
 
 
-def parse_source_customer_key(headers: Mapping[str, str]) -> bytes:
+def parse_copy_source_customer_key(headers: Mapping[str, str]) -> bytes:
     return parse_customer_key(headers, _COPY_SOURCE)
 
 

@@ -69,13 +69,13 @@ class FormParser:
                 )
         return self._fields
 
-    async def read_file(self, most: int) -> bytes:
-        """Returns the next `most` bytes of the file, or fewer at its end."""
-        while len(self._file) < most and not self._file_ended:
+    async def read_file_chunk(self, max_bytes: int) -> bytes:
+        """Returns the next `max_bytes` bytes of the file, or fewer at its end."""
+        while len(self._file) < max_bytes and not self._file_ended:
             if not await self._parse_next_block():
                 raise _malformed_form_error()
-        chunk = bytes(self._file[:most])
-        del self._file[:most]
+        chunk = bytes(self._file[:max_bytes])
+        del self._file[:max_bytes]
         return chunk
 
     async def finish(self) -> None:
@@ -84,7 +84,7 @@ class FormParser:
             pass
         if not self._ended:
             raise _malformed_form_error()
-        await self._body.finish()
+        await self._body.finish_and_verify()
 
     async def _parse_next_block(self) -> bool:
         """Parses one more block. Returns False at the end of the body."""

@@ -89,7 +89,7 @@ _ROUTINE = frozenset(
 are_all_basic = _ROUTINE.issuperset
 
 
-def reject_unsupported(headers: Mapping[str, str]) -> None:
+def reject_unsupported_headers(headers: Mapping[str, str]) -> None:
     if _PASSED.issuperset(headers):
         return
     for name, value in headers.items():

@@ -36,7 +36,7 @@ _CONDITION_NAMES = {
 }
 
 
-def parse_conditions(headers: Mapping[str, str], prefix: str = "") -> Conditions:
+def parse_conditional_headers(headers: Mapping[str, str], prefix: str = "") -> Conditions:
     """Parses the four If-* headers. `prefix` is "x-amz-copy-source-" for conditions on a copy source."""
     match, none_match, modified, unmodified = _CONDITION_NAMES[prefix]
     since, until = headers.get(modified), headers.get(unmodified)
@@ -59,7 +59,7 @@ def _parse_etags(text: str) -> tuple[str, ...]:
 def parse_write_conditions(headers: Mapping[str, str]) -> Conditions:
     if "if-match" not in headers and "if-none-match" not in headers:
         return NO_CONDITIONS
-    found = parse_conditions(headers)
+    found = parse_conditional_headers(headers)
     if len(found.if_match) > 1:
         message = "If-Match must contain a single ETag on a write"
         raise CodedError("NotImplemented", message, Header="If-Match")
@@ -73,7 +73,12 @@ def parse_range(text: str) -> ByteRange | None:
         return None
     first, dash, last = spec.strip().partition("-")
     first, last = first.strip(), last.strip()
-    if not dash or not _is_valid_offset(first) or not _is_valid_offset(last) or not (first or last):
+    if (
+        not dash
+        or not _is_valid_range_offset(first)
+        or not _is_valid_range_offset(last)
+        or not (first or last)
+    ):
         return None
     if not first:
         return ByteRange(first=None, last=int(last))
@@ -82,7 +87,7 @@ def parse_range(text: str) -> ByteRange | None:
     return ByteRange(first=int(first), last=int(last) if last else None)
 
 
-def _is_valid_offset(text: str) -> bool:
+def _is_valid_range_offset(text: str) -> bool:
     return not text or (text.isascii() and text.isdigit() and len(text) <= _MAX_DIGITS)
 
 
@@ -100,15 +105,15 @@ def parse_copy_range(text: str) -> ByteRange:
     return found
 
 
-def resolve_range(wanted: ByteRange, size: int) -> tuple[int, int]:
+def resolve_range(byte_range: ByteRange, size: int) -> tuple[int, int]:
     """Returns the start and exclusive end of a range in an object of `size` bytes. Raises InvalidRange."""
-    if wanted.first is None:
-        start = max(0, size - (wanted.last or 0))
+    if byte_range.first is None:
+        start = max(0, size - (byte_range.last or 0))
         end = size
-        satisfiable = bool(wanted.last)  # even for an empty object
+        satisfiable = bool(byte_range.last)  # even for an empty object
     else:
-        start = wanted.first
-        end = size if wanted.last is None else min(size, wanted.last + 1)
+        start = byte_range.first
+        end = size if byte_range.last is None else min(size, byte_range.last + 1)
         satisfiable = start < size
     if not satisfiable:
         raise CodedError(
@@ -119,7 +124,7 @@ def resolve_range(wanted: ByteRange, size: int) -> tuple[int, int]:
     return start, end
 
 
-def select_stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
+def select_headers_to_store(headers: Mapping[str, str]) -> dict[str, str]:
     """Returns the headers that are stored with an object. The aws-chunked encoding is never stored."""
     found = {name: headers[name] for name in STORED_HEADERS if headers.get(name)}
     if not found.get(REDIRECT_LOCATION, "/").startswith(("/", "http://", "https://")):
@@ -149,9 +154,9 @@ def parse_user_metadata(headers: Mapping[str, str]) -> dict[str, str]:
     return found
 
 
-def check_tags(tags: Mapping[str, str], most: int = limits.MAX_TAGS) -> None:
-    if len(tags) > most:
-        raise CodedError("BadRequest", f"Tags cannot be more than {most}")
+def check_tags(tags: Mapping[str, str], max_tags: int = limits.MAX_TAGS) -> None:
+    if len(tags) > max_tags:
+        raise CodedError("BadRequest", f"Tags cannot be more than {max_tags}")
     for name, value in tags.items():
         if not 1 <= len(name) <= 128 or name.startswith("aws:"):
             raise CodedError("InvalidTag", "The TagKey you have provided is invalid")
@@ -159,7 +164,7 @@ def check_tags(tags: Mapping[str, str], most: int = limits.MAX_TAGS) -> None:
             raise CodedError("InvalidTag", "The TagValue you have provided is invalid")
 
 
-def parse_tagging(text: str) -> dict[str, str]:
+def parse_tagging_header(text: str) -> dict[str, str]:
     """Parses the URL-encoded x-amz-tagging header, and returns the tags sorted by key."""
     found: dict[str, str] = {}
     for pair in text.split("&"):
@@ -239,7 +244,7 @@ def parse_multipart_checksum(headers: Mapping[str, str]) -> tuple[str, str]:
     return algorithm, kind
 
 
-def check_storage_class(headers: Mapping[str, str]) -> None:
+def require_standard_storage_class(headers: Mapping[str, str]) -> None:
     if headers.get("x-amz-storage-class", "STANDARD") != "STANDARD":
         raise CodedError("InvalidStorageClass", "The storage class you specified is not valid")
 

@@ -27,7 +27,7 @@ _OF_BUCKET = frozenset({"LocationConstraint", "Tags"})
 _OF_PART = frozenset({f"Checksum{name}" for name in ALGORITHMS})
 
 
-class _LimitedTreeBuilder(TreeBuilder):
+class _SizeLimitedTreeBuilder(TreeBuilder):
     def __init__(self) -> None:
         super().__init__()
         self._count = 0
@@ -62,7 +62,7 @@ def parse_xml(data: bytes, root: str) -> Element:
     mark = text_files.encoding_from_bom(data)
     misspelt = _UTF_8.match(data) is not None
     parser = DefusedXMLParser(
-        target=_LimitedTreeBuilder(),
+        target=_SizeLimitedTreeBuilder(),
         encoding="utf-8" if mark or misspelt else None,
         forbid_dtd=True,
         forbid_entities=True,
@@ -88,7 +88,7 @@ def find_children(element: Element, name: str) -> Iterator[Element]:
     return (child for child in element if strip_namespace(child.tag) == name)
 
 
-def _parse_fields(element: Element) -> dict[str, str]:
+def _child_texts_by_name(element: Element) -> dict[str, str]:
     """Returns the text of each child by name. Raises MalformedXML for a repeated name."""
     found: dict[str, str] = {}
     for child in element:
@@ -99,20 +99,20 @@ def _parse_fields(element: Element) -> dict[str, str]:
     return found
 
 
-def _reject_unknown(asked: Set[str], known: Set[str]) -> None:
+def _reject_unknown_elements(present: Set[str], known: Set[str]) -> None:
     """Rejects unknown elements, because ignoring one could drop a condition that the client relies on."""
-    for name in sorted(asked - known):
+    for name in sorted(present - known):
         raise CodedError("NotImplemented", f"{name[:100]} is not implemented")
 
 
 def parse_location_constraint(data: bytes) -> str:
     if not data.strip():
         return ""
-    fields = _parse_fields(parse_xml(data, "CreateBucketConfiguration"))
+    fields = _child_texts_by_name(parse_xml(data, "CreateBucketConfiguration"))
     for name in ("Location", "Bucket"):
         if name in fields:
             raise CodedError("NotImplemented", "Directory buckets are not implemented")
-    _reject_unknown(fields.keys(), _OF_BUCKET)
+    _reject_unknown_elements(fields.keys(), _OF_BUCKET)
     return fields.get("LocationConstraint", "").strip()
 
 
@@ -131,8 +131,8 @@ def parse_delete_entries(data: bytes) -> tuple[bool, list[DeleteObjectsEntry]]:
     )
     entries = []
     for child in find_children(root, "Object"):
-        fields = _parse_fields(child)
-        _reject_unknown(fields.keys(), _OF_DELETED)
+        fields = _child_texts_by_name(child)
+        _reject_unknown_elements(fields.keys(), _OF_DELETED)
         key = fields.get("Key", "")
         if not key:
             raise malformed_xml_error()
@@ -151,8 +151,8 @@ def parse_completed_parts(data: bytes) -> tuple[CompletedPart, ...]:
     root = parse_xml(data, "CompleteMultipartUpload")
     parts: list[CompletedPart] = []
     for child in find_children(root, "Part"):
-        fields = _parse_fields(child)
-        _reject_unknown({name for name in fields if name.startswith("Checksum")}, _OF_PART)
+        fields = _child_texts_by_name(child)
+        _reject_unknown_elements({name for name in fields if name.startswith("Checksum")}, _OF_PART)
         number = codec.parse_integer(
             fields.get("PartNumber", "").strip(), "PartNumber", 1, limits.MAX_PARTS
         )

@@ -24,7 +24,7 @@ XSI = "http://www.w3.org/2001/XMLSchema-instance"
 _TYPE = f"{{{XSI}}}type"  # S3's only attribute: the type of a Grantee
 
 
-def parse_document(data: bytes, root: str, grammar: Grammar) -> Element:
+def parse_and_validate(data: bytes, root: str, grammar: Grammar) -> Element:
     """Parses and validates a document and returns its root. Raises MalformedXML or NotImplemented."""
     if len(data) > limits.MAX_CONFIGURATION_BYTES:
         raise CodedError(
@@ -76,5 +76,5 @@ def child_texts(element: Element, name: str) -> list[str]:
     return [child.text or "" for child in xml_bodies.find_children(element, name)]
 
 
-def child_text(element: Element, name: str, default: str = "") -> str:
+def first_child_text(element: Element, name: str, default: str = "") -> str:
     return next(iter(child_texts(element, name)), default)

@@ -16,7 +16,10 @@ from node.s3.types import Operation
 
 BUCKET_SUBRESOURCES: tuple[Operation, ...] = (
     *define_get_put_delete(
-        "BucketTagging", "tagging", "s3:%sBucketTagging", *bucket_configuration.TAGGING.handlers
+        "BucketTagging",
+        "tagging",
+        "s3:%sBucketTagging",
+        *bucket_configuration.TAGGING.get_put_delete_handlers,
     ),
     define_subresource("GetBucketPolicy", "GET /bucket?policy", policy.get_policy),
     define_subresource("PutBucketPolicy", "PUT /bucket?policy", policy.put_policy),
@@ -28,20 +31,20 @@ BUCKET_SUBRESOURCES: tuple[Operation, ...] = (
         "PublicAccessBlock",
         "publicAccessBlock",
         "s3:%sBucketPublicAccessBlock",
-        *bucket_configuration.PUBLIC_ACCESS_BLOCK.handlers,
+        *bucket_configuration.PUBLIC_ACCESS_BLOCK.get_put_delete_handlers,
     ),
     *define_get_put_delete(
         "BucketOwnershipControls",
         "ownershipControls",
         "s3:%sBucketOwnershipControls",
-        *bucket_configuration.OWNERSHIP.handlers,
+        *bucket_configuration.OWNERSHIP.get_put_delete_handlers,
         note="the default is `BucketOwnerEnforced`; until a value is set, writes may also specify "
         "the ACL `private`",
     ),
     define_subresource("GetBucketAcl", "GET /bucket?acl", acl.get_bucket_acl),
     define_subresource("PutBucketAcl", "PUT /bucket?acl", acl.put_bucket_acl, note=ACL_NOTE),
     *define_get_put_delete(
-        "BucketCors", "cors", "s3:%sBucketCORS", *bucket_configuration.CORS.handlers
+        "BucketCors", "cors", "s3:%sBucketCORS", *bucket_configuration.CORS.get_put_delete_handlers
     ),
     *define_get_put_delete(
         "BucketRequestPayment",
@@ -90,7 +93,7 @@ BUCKET_SUBRESOURCES: tuple[Operation, ...] = (
         "BucketEncryption",
         "encryption",
         "s3:%sEncryptionConfiguration",
-        *bucket_configuration.ENCRYPTION.handlers,
+        *bucket_configuration.ENCRYPTION.get_put_delete_handlers,
     ),
     *define_get_put_delete(
         "BucketReplication",
@@ -150,7 +153,7 @@ BUCKET_SUBRESOURCES: tuple[Operation, ...] = (
         "ObjectLockConfiguration",
         "object-lock",
         "s3:%sBucketObjectLockConfiguration",
-        object_lock.get_configuration,
-        object_lock.put_configuration,
+        object_lock.get_lock_configuration,
+        object_lock.put_lock_configuration,
     ),
 )

@@ -21,14 +21,14 @@ BUCKETS: tuple[Operation, ...] = (
         "PUT /bucket",
         buckets.create_bucket,
         body=BodyKind.XML,
-        conditions=condition_keys.parse_create_bucket_keys,
+        conditions=condition_keys.create_bucket_condition_keys,
         note="Object Lock, ownership controls, an ACL and tags each need their own permission. If "
         "the owner creates the bucket again, `us-east-1` returns 200 and resets the ACL; "
         "other regions return 409",
     ),
     define_operation("HeadBucket", "HEAD /bucket", buckets.head_bucket, "s3:ListBucket"),
     define_operation("DeleteBucket", "DELETE /bucket", buckets.delete_bucket),
-    define_operation("GetBucketLocation", "GET /bucket?location", buckets.get_location),
+    define_operation("GetBucketLocation", "GET /bucket?location", buckets.get_bucket_location),
     define_subresource("GetBucketVersioning", "GET /bucket?versioning", buckets.get_versioning),
     define_subresource(
         "PutBucketVersioning",

@@ -13,22 +13,26 @@ from node.s3.messages import xml_bodies, xml_schema
 from node.s3.types import Request
 
 
-def parse_retention_keys(request: Request) -> Mapping[str, Any]:
+def retention_condition_keys(request: Request) -> Mapping[str, Any]:
     if not request.document:
         return {}
-    found = xml_schema.parse_document(request.document, "Retention", object_lock.RETENTION_GRAMMAR)
-    mode, until = (xml_schema.child_text(found, name) for name in ("Mode", "RetainUntilDate"))
+    found = xml_schema.parse_and_validate(
+        request.document, "Retention", object_lock.RETENTION_GRAMMAR
+    )
+    mode, until = (xml_schema.first_child_text(found, name) for name in ("Mode", "RetainUntilDate"))
     return object_lock_condition_keys(mode, until, "", request.services.clock.now())
 
 
-def parse_legal_hold_keys(request: Request) -> Mapping[str, Any]:
+def legal_hold_condition_keys(request: Request) -> Mapping[str, Any]:
     if not request.document:
         return {}
-    found = xml_schema.parse_document(request.document, "LegalHold", object_lock.LEGAL_HOLD_GRAMMAR)
-    return object_lock_condition_keys("", "", xml_schema.child_text(found, "Status"), 0.0)
+    found = xml_schema.parse_and_validate(
+        request.document, "LegalHold", object_lock.LEGAL_HOLD_GRAMMAR
+    )
+    return object_lock_condition_keys("", "", xml_schema.first_child_text(found, "Status"), 0.0)
 
 
-def parse_create_bucket_keys(request: Request) -> Mapping[str, Any]:
+def create_bucket_condition_keys(request: Request) -> Mapping[str, Any]:
     if not request.document.strip():
         return {}
     place = xml_bodies.parse_location_constraint(request.document)

@@ -63,7 +63,7 @@ OBJECTS: tuple[Operation, ...] = (
     define_operation(
         "GetObjectAttributes",
         "GET /bucket/key?attributes",
-        object_attributes.get_attributes,
+        object_attributes.get_object_attributes,
         optional="versionId",
         version_action="s3:GetObjectVersionAttributes",
     ),
@@ -112,7 +112,7 @@ OBJECTS: tuple[Operation, ...] = (
         "PutObjectRetention",
         "PUT /bucket/key?retention",
         object_lock.put_retention,
-        conditions=condition_keys.parse_retention_keys,
+        conditions=condition_keys.retention_condition_keys,
     ),
     define_subresource(
         "GetObjectLegalHold", "GET /bucket/key?legal-hold", object_lock.get_legal_hold
@@ -121,7 +121,7 @@ OBJECTS: tuple[Operation, ...] = (
         "PutObjectLegalHold",
         "PUT /bucket/key?legal-hold",
         object_lock.put_legal_hold,
-        conditions=condition_keys.parse_legal_hold_keys,
+        conditions=condition_keys.legal_hold_condition_keys,
     ),
     define_operation(
         "CreateMultipartUpload", "POST /bucket/key?uploads", multipart.create_upload, "s3:PutObject"

@@ -41,7 +41,7 @@ IMPLEMENTED: tuple[Operation, ...] = (
 )
 
 
-def _define_unsupported(text: str, level: ResourceLevel) -> tuple[Operation, ...]:
+def _define_unsupported_operations(text: str, level: ResourceLevel) -> tuple[Operation, ...]:
     return tuple(
         Operation(
             name=name,
@@ -60,8 +60,8 @@ def _define_unsupported(text: str, level: ResourceLevel) -> tuple[Operation, ...
 
 
 UNSUPPORTED: tuple[Operation, ...] = (
-    *_define_unsupported(unsupported.BUCKET_OPERATIONS, ResourceLevel.BUCKET),
-    *_define_unsupported(unsupported.OBJECT_OPERATIONS, ResourceLevel.OBJECT),
+    *_define_unsupported_operations(unsupported.BUCKET_OPERATIONS, ResourceLevel.BUCKET),
+    *_define_unsupported_operations(unsupported.OBJECT_OPERATIONS, ResourceLevel.OBJECT),
 )
 
 OPERATIONS: tuple[Operation, ...] = (*IMPLEMENTED, *UNSUPPORTED)

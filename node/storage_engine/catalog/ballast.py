@@ -52,7 +52,7 @@ class BallastFile:
         ):
             self._allocate()
 
-    def open_with_space(self, open_catalog: Callable[[], T]) -> T:
+    def shrink_until_catalog_opens(self, open_catalog: Callable[[], T]) -> T:
         while True:
             try:
                 return open_catalog()

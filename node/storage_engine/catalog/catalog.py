@@ -86,10 +86,10 @@ class Catalog:
                     "the catalog has lost its drive id: restore it, or rebuild the drive "
                     "with `holdfast drive rebuild`",
                 )
-            self.put_checksummed(row_format.ROW_DRIVE, drive_id)
+            self.put_with_checksum(row_format.ROW_DRIVE, drive_id)
             self.put_number(row_format.ROW_FORMAT, row_format.CATALOG_FORMAT)
             if not new_cluster:
-                self.put_checksummed(row_format.ROW_REBUILDING, b"")
+                self.put_with_checksum(row_format.ROW_REBUILDING, b"")
             self.usage.mark_accurate()
             clean = True
         else:
@@ -121,10 +121,10 @@ class Catalog:
             self.floor = row_format.verify_checksum(row_format.ROW_FLOOR, floor)
         self.view = self._get_number(row_format.ROW_VIEW)
         for row, value in self.scan_rows(row_format.IN_DOUBT):
-            key, epoch = row_format.parse_in_doubt_row(row)
+            key, epoch = row_format.parse_in_doubt_row_key(row)
             self.in_doubt.setdefault(key, {})[epoch] = row_format.decode_timestamp(row, value)
         for row, value in self.scan_rows(row_format.BUCKET):
-            self.generations[row[1:]] = row_format.decode_generation(row, value)
+            self.generations[row[1:]] = row_format.decode_bucket_generation(row, value)
         for row, value in self.scan_rows(row_format.STAGED):
             self.staged[row[1:]] = row_format.decode_staged(row, value)
         self.queue_depth = sum(1 for _ in self.scan_rows(row_format.QUEUE))
@@ -155,7 +155,7 @@ class Catalog:
     def close(self, *, clean: bool) -> None:
         """Writes the last batch and closes. `clean` means that the next start needs no sweep."""
         if clean:
-            self.put_checksummed(row_format.ROW_CLEAN, b"")
+            self.put_with_checksum(row_format.ROW_CLEAN, b"")
         try:
             self.write_pending_batch()
             self.engine.sync_wal()
@@ -171,31 +171,31 @@ class Catalog:
     def put(self, row: bytes, value: bytes) -> None:
         self._rows[row] = value
 
-    def put_checksummed(self, row: bytes, payload: bytes) -> None:
+    def put_with_checksum(self, row: bytes, payload: bytes) -> None:
         self.put(row, row_format.append_checksum(row, payload))
 
     def put_number(self, row: bytes, number: int) -> None:
-        self.put(row, row_format.encode_generation(row, number))
+        self.put(row, row_format.encode_bucket_generation(row, number))
 
     def _get_number(self, row: bytes) -> int:
         value = self.get(row)
-        return 0 if value is None else row_format.decode_generation(row, value)
+        return 0 if value is None else row_format.decode_bucket_generation(row, value)
 
     def delete(self, row: bytes) -> None:
         self._rows[row] = None
 
-    def get_shard(self, row: bytes) -> drive_ops.Shard:
+    def get_inline_shard_row(self, row: bytes) -> drive_ops.Shard:
         """Returns an inline shard stored in its own row, or b"" if it is missing or corrupt."""
         try:
-            value = self._shards[row] if row in self._shards else self.engine.get_shard(row)
+            value = self._shards[row] if row in self._shards else self.engine.get_inline_shard(row)
             return b"" if value is None else row_format.verify_checksum(row, memoryview(value))
         except DriveError:
             return b""  # the reader uses another drive and reports this one
 
-    def put_shard(self, row: bytes, shard: drive_ops.Shard) -> None:
+    def put_inline_shard_row(self, row: bytes, shard: drive_ops.Shard) -> None:
         self._shards[row] = row_format.append_checksum(row, shard)
 
-    def delete_shard(self, row: bytes) -> None:
+    def delete_inline_shard_row(self, row: bytes) -> None:
         self._shards[row] = None
 
     def write_pending_batch(self) -> bool:
@@ -229,7 +229,7 @@ class Catalog:
         return self.marked > self.durable
 
     # ---- registers -------------------------------------------------------------------------------
-    def load_register(self, key: bytes) -> KeyRegister:
+    def load_key_state(self, key: bytes) -> KeyRegister:
         if not 0 < len(key) <= MAX_KEY_BYTES:
             raise invalid_key_error(key)
         row = row_format.REGISTER + key
@@ -241,27 +241,27 @@ class Catalog:
         entries = [RegisterEntry(e.epoch, e.epoch not in in_doubt, e) for e in data.entries]
         return KeyRegister(data.highest, tuple(entries))
 
-    def store_accepted(self, key: bytes, register: KeyRegister, epoch: bytes) -> None:
-        self.store_register(key, register)
+    def store_in_doubt_write(self, key: bytes, register: KeyRegister, epoch: bytes) -> None:
+        self.store_key_state(key, register)
         self.mark_unsynced(row_format.REGISTER + key)
         since_s = self.wall()
-        row = row_format.in_doubt_row(key, epoch)
+        row = row_format.make_in_doubt_row_key(key, epoch)
         self._rows[row] = row_format.encode_timestamp(row, since_s)
         self.in_doubt.setdefault(key, {})[epoch] = since_s
 
-    def cache_register(self, key: bytes, register: KeyRegister) -> None:
+    def cache_key_state(self, key: bytes, register: KeyRegister) -> None:
         """Caches a register until the key changes, to save the next operation a read."""
         if len(self.cached_registers) >= DRIVE_REGISTERS_KEPT:
             self.cached_registers.clear()
         self.cached_registers[key] = register
 
-    def raise_floor(self, floor: bytes) -> None:
+    def advance_epoch_floor(self, floor: bytes) -> None:
         if floor > self.floor:
             self.floor = floor
-            self.put_checksummed(row_format.ROW_FLOOR, floor)
+            self.put_with_checksum(row_format.ROW_FLOOR, floor)
             self.mark_unsynced(row_format.ROW_FLOOR)
 
-    def store_register(self, key: bytes, register: KeyRegister) -> None:
+    def store_key_state(self, key: bytes, register: KeyRegister) -> None:
         self.cached_registers.pop(key, None)
         row = row_format.REGISTER + key
         if not register.entries and register.highest <= self.floor:
@@ -275,10 +275,10 @@ class Catalog:
         if field == row_format.SHARD_NONE:
             return b""
         if field == row_format.SHARD_APART:
-            return self.get_shard(key + entry.epoch)
-        return row_format.decode_shard_field(field)
+            return self.get_inline_shard_row(key + entry.epoch)
+        return row_format.decode_inline_shard_field(field)
 
-    def drop_in_doubt(self, key: bytes, epoch: bytes) -> None:
+    def clear_in_doubt_marker(self, key: bytes, epoch: bytes) -> None:
         epochs = self.in_doubt.get(key)
         if epochs is None or epochs.pop(epoch, None) is None:
             return
@@ -286,7 +286,7 @@ class Catalog:
         if not epochs:
             del self.in_doubt[key]
             self.alone.pop(key, None)
-        self._rows[row_format.in_doubt_row(key, epoch)] = None
+        self._rows[row_format.make_in_doubt_row_key(key, epoch)] = None
 
     # ---- tombstones ------------------------------------------------------------------------------
     def index_tombstone(self, key: bytes, *, known: bool) -> None:
@@ -356,7 +356,7 @@ class Catalog:
             self.delete(row)
 
     # ---- shard file references ----
-    def get_file_row(self, data_id: bytes) -> row_format.ShardFileRow | None:
+    def get_shard_file_row(self, data_id: bytes) -> row_format.ShardFileRow | None:
         row = row_format.DATA + data_id
         value = self.get(row)
         return None if value is None else row_format.decode_data(row, value)
@@ -364,7 +364,7 @@ class Catalog:
     def shard_file_size(self, data_id: bytes) -> int:
         """Returns the size of a referenced shard file, or 0 if it is unknown."""
         try:
-            known = self.get_file_row(data_id)
+            known = self.get_shard_file_row(data_id)
         except DriveError:
             return 0
         return 0 if known is None else known.size
@@ -380,19 +380,23 @@ class Catalog:
         if self.staged.pop(data_id, None) is not None:
             self.delete(row_format.STAGED + data_id)
 
-    def plan_refcounts(
-        self, added: rec.Record | None, gone: Collection[RegisterEntry], *, bare: bool = False
+    def compute_refcount_changes(
+        self,
+        added: rec.Record | None,
+        dropped_entries: Collection[RegisterEntry],
+        *,
+        bare: bool = False,
     ) -> References:
         """Computes the changes to shard file reference counts when a record is added and entries are dropped.
 
         Raises DriveError(NOT_FOUND) if `added` refers to a missing file, unless it is `bare`.
         """
-        if not gone and (added is None or added.inline or not added.parts):
+        if not dropped_entries and (added is None or added.inline or not added.parts):
             return []
         delta: dict[bytes, int] = (
             dict.fromkeys(shard_file_ids(added), 1) if added is not None else {}
         )
-        for entry in gone:
+        for entry in dropped_entries:
             if entry.payload.shard or not rec.has_shard_files(entry.payload.record):
                 continue
             for data_id in shard_file_ids(rec.decode(entry.payload.record)):
@@ -402,7 +406,7 @@ class Catalog:
         wanted = shard_file_ids(added) if added is not None else frozenset()
         plan: References = []
         for data_id, change in delta.items():
-            known = self.get_file_row(data_id)
+            known = self.get_shard_file_row(data_id)
             staged = self.staged.get(data_id) if data_id in wanted else None
             if known is None and staged is None:
                 if data_id not in wanted:
@@ -415,7 +419,7 @@ class Catalog:
             plan.append((data_id, row, staged is not None))
         return plan
 
-    def apply_refcounts(self, plan: References) -> None:
+    def apply_refcount_changes(self, plan: References) -> None:
         for data_id, data, staged in plan:
             if staged:
                 self.drop_staged_file(data_id)

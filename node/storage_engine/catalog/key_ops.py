@@ -18,7 +18,7 @@ from node.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import MAX_KEY_BYTES, Catalog, invalid_key_error
 from node.storage_engine.catalog.superseded_commits import SupersededEpochs
-from node.storage_engine.catalog.usage_counters import register_usage
+from node.storage_engine.catalog.usage_counters import usage_of_key_state
 from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
 
@@ -45,7 +45,7 @@ class KeyOps:
     # ---- reading ---------------------------------------------------------------------------------
     def read(self, op: drive_ops.Read) -> OpResult:
         catalog, key = self._catalog, op.key
-        register = catalog.load_register(key)
+        register = catalog.load_key_state(key)
         if catalog.rebuilding and not register.entries:
             raise _rebuilding_error()
         entries = []
@@ -56,25 +56,25 @@ class KeyOps:
             entries.append(
                 drive_ops.StoredEntry(entry.epoch, row.base, entry.decided, row.record, shard, bare)
             )
-        highest = reg.reported_epoch(register, catalog.floor)
-        waits = catalog.marked > catalog.durable and self._needs_flush(key, register)
+        highest = reg.effective_highest_epoch(register, catalog.floor)
+        waits = catalog.marked > catalog.durable and self._must_flush_before_reply(key, register)
         return drive_ops.KeyState(highest, catalog.floor, tuple(entries)), waits
 
     def fence(self, op: drive_ops.Fence) -> OpResult:
         catalog = self._catalog
-        register = self._require_register(op.key)
+        register = self._load_state_or_raise(op.key)
         fenced = reg.apply_fence(register, op.epoch)
         if fenced is not register:
-            catalog.store_register(op.key, fenced)
+            catalog.store_key_state(op.key, fenced)
             catalog.mark_unsynced(row_format.REGISTER + op.key)
         return self.read(drive_ops.Read(op.key))
 
-    def _require_register(self, key: bytes) -> KeyRegister:
+    def _load_state_or_raise(self, key: bytes) -> KeyRegister:
         """Returns a key's register. Raises REBUILDING if a replacement drive has not recovered it.
 
         Such a drive must not report the key as absent or vote on it, because its earlier promises are lost.
         """
-        register = self._catalog.load_register(key)
+        register = self._catalog.load_key_state(key)
         if self._catalog.rebuilding and not register.entries:
             raise _rebuilding_error()
         return register
@@ -82,13 +82,13 @@ class KeyOps:
     def finish_rebuild(self, op: drive_ops.FinishRebuild) -> OpResult:
         catalog = self._catalog
         if catalog.rebuilding:
-            catalog.raise_floor(op.floor)
+            catalog.advance_epoch_floor(op.floor)
             catalog.delete(row_format.ROW_REBUILDING)
             catalog.rebuilding = False
             return drive_ops.Done(), True
         return drive_ops.Done(), catalog.has_unsynced_rows()
 
-    def adopt_view(self, op: drive_ops.AdoptView) -> OpResult:
+    def advance_membership_version(self, op: drive_ops.AdoptView) -> OpResult:
         catalog = self._catalog
         if op.view > catalog.view:
             catalog.view = op.view
@@ -100,30 +100,30 @@ class KeyOps:
     def restore_fence(self, op: drive_ops.RestoreFence) -> OpResult:
         """Restores a promise, but only for a register that this drive has lost."""
         catalog, key = self._catalog, _validate_key(op.key)
-        register, lost = self._load_or_detect_loss(key)
+        register, lost = self._load_state_and_loss_flag(key)
         if lost and op.highest > register.highest:
-            self._clear_lost_register(key)
-            catalog.store_register(key, KeyRegister(op.highest))
+            self._clean_up_corrupt_key(key)
+            catalog.store_key_state(key, KeyRegister(op.highest))
             catalog.mark_unsynced(row_format.REGISTER + key)
         return drive_ops.Done(), catalog.is_unsynced(row_format.REGISTER + key)
 
-    def _load_or_detect_loss(self, key: bytes) -> tuple[KeyRegister, bool]:
+    def _load_state_and_loss_flag(self, key: bytes) -> tuple[KeyRegister, bool]:
         try:
-            register = self._catalog.load_register(key)
+            register = self._catalog.load_key_state(key)
         except DriveError as error:
             if error.fault is not DriveFault.CORRUPT:
                 raise
             return KeyRegister(), True
         return register, self._catalog.rebuilding and not register.entries
 
-    def _clear_lost_register(self, key: bytes) -> None:
+    def _clean_up_corrupt_key(self, key: bytes) -> None:
         """Drops the in-doubt entries of a corrupt row and invalidates the usage counters."""
         if self._catalog.get(row_format.REGISTER + key) is not None:
             self._catalog.usage.invalidate()
         for epoch in tuple(self._catalog.in_doubt.get(key, ())):
-            self._catalog.drop_in_doubt(key, epoch)
+            self._catalog.clear_in_doubt_marker(key, epoch)
 
-    def _needs_flush(self, key: bytes, register: KeyRegister) -> bool:
+    def _must_flush_before_reply(self, key: bytes, register: KeyRegister) -> bool:
         """Returns whether a reply about this register, or about the floor if it is empty, must wait for a flush."""
         catalog = self._catalog
         return catalog.is_unsynced(row_format.REGISTER + key) or (
@@ -133,9 +133,9 @@ class KeyOps:
     # ---- writing ---------------------------------------------------------------------------------
     def commit(self, op: drive_ops.Commit | drive_ops.CommitCopy) -> OpResult:
         catalog, key = self._catalog, op.key
-        register = catalog.cached_registers.get(key) or catalog.load_register(key)
+        register = catalog.cached_registers.get(key) or catalog.load_key_state(key)
         try:
-            record = rec.decode_for_drive(op.record)
+            record = rec.decode_head_if_no_shard_files(op.record)
         except rec.RecordError as error:
             raise DriveError(DriveFault.CORRUPT, str(error)) from error
         epoch = record.epoch
@@ -147,98 +147,107 @@ class KeyOps:
                 "a drive of the erasure set was replaced after this commit was sent",
             )
         if epoch in self._superseded.since or (register.entries and register.find_entry(epoch)):
-            highest = reg.reported_epoch(register, catalog.floor)
-            return drive_ops.CommitVote(True, highest), self._needs_flush(key, register)
+            highest = reg.effective_highest_epoch(register, catalog.floor)
+            return drive_ops.CommitVote(True, highest), self._must_flush_before_reply(key, register)
         bucket = key.partition(b"\0")[0]
         if record.bucket_generation <= catalog.generations.get(bucket, -1):
-            highest = reg.reported_epoch(register, catalog.floor)
-            waits = self._needs_flush(key, register) or catalog.is_unsynced(
+            highest = reg.effective_highest_epoch(register, catalog.floor)
+            waits = self._must_flush_before_reply(key, register) or catalog.is_unsynced(
                 row_format.BUCKET + bucket
             )
             return drive_ops.CommitVote(False, highest, bucket_gone=True), waits
         if isinstance(op, drive_ops.Commit):
             shard = op.shard
         else:
-            shard = self._read_source_shard(*op.source) if record.inline and record.size else b""
+            shard = (
+                self._read_copy_source_shard(*op.source) if record.inline and record.size else b""
+            )
         row = row_format.EntryRow(
-            epoch, record.base, op.record, row_format.encode_shard_field(shard)
+            epoch, record.base, op.record, row_format.encode_inline_shard_field(shard)
         )
         after, accepted = reg.apply_commit(
             register, catalog.floor, record.base, RegisterEntry(epoch, False, row)
         )
         if not accepted:
-            highest = reg.reported_epoch(register, catalog.floor)
-            recalls_ms = 0 if _was_never_accepted(register, epoch) else self._superseded.history_ms
+            highest = reg.effective_highest_epoch(register, catalog.floor)
+            recalls_ms = (
+                0 if _was_never_accepted(register, epoch) else self._superseded.complete_history_ms
+            )
             vote = drive_ops.CommitVote(False, highest, recalls_ms=recalls_ms)
-            return vote, self._needs_flush(key, register)
+            return vote, self._must_flush_before_reply(key, register)
         if record.inline:
             # A delete in a versioned bucket preserves the previous version. That write may use the reserve, like
             # records without data; otherwise users could not free space on a full drive.
             if not key.startswith(_NONCURRENT_PREFIX):
                 self._space.reserve_space(len(shard) + _ROW_BYTES)
         elif isinstance(record, rec.Record):
-            catalog.apply_refcounts(catalog.plan_refcounts(record, ()))
-        catalog.store_accepted(key, after, epoch)
+            catalog.apply_refcount_changes(catalog.compute_refcount_changes(record, ()))
+        catalog.store_in_doubt_write(key, after, epoch)
         if row.shard == row_format.SHARD_APART:
-            catalog.put_shard(key + epoch, shard)
+            catalog.put_inline_shard_row(key + epoch, shard)
         if record.kind == _TOMBSTONE:
             catalog.index_tombstone(key, known=_has_tombstone(register.entries))
         if register.entries:
-            catalog.cache_register(key, after)  # needed to drop older entries once committed
+            catalog.cache_key_state(key, after)  # needed to drop older entries once committed
         else:
             catalog.alone[key] = (epoch, rec.usage_contribution(record))
         return drive_ops.CommitVote(True, after.highest), True
 
-    def _read_source_shard(self, key: bytes, epoch: bytes) -> drive_ops.Shard:
-        register = self._catalog.load_register(key)
+    def _read_copy_source_shard(self, key: bytes, epoch: bytes) -> drive_ops.Shard:
+        register = self._catalog.load_key_state(key)
         entry = register.find_entry(epoch)
         shard = b"" if entry is None else self._catalog.read_inline_shard(key, entry)
         if not shard:
             raise DriveError(DriveFault.NOT_FOUND, "the inline shard to copy is missing")
-        self._catalog.cache_register(key, register)  # the source is usually overwritten next
+        self._catalog.cache_key_state(key, register)  # the source is usually overwritten next
         return shard
 
     def repair(self, op: drive_ops.Repair) -> OpResult:
         catalog, key = self._catalog, _validate_key(op.key)
         record = _decode_record(op.record)
         # Repair restores a corrupt row in the same way as a key on a replacement drive.
-        register, lost = self._load_or_detect_loss(key)
+        register, lost = self._load_state_and_loss_flag(key)
         if lost:
             if not op.highest or (catalog.rebuilding and not op.refill):
-                self._require_register(key)  # raises the specific error
+                self._load_state_or_raise(key)  # raises the specific error
             register = reg.apply_fence(register, op.highest)
         known = register.find_entry(record.epoch)
         field = (
             row_format.SHARD_LOST
             if op.bare and record.inline
-            else row_format.encode_shard_field(op.shard)
+            else row_format.encode_inline_shard_field(op.shard)
         )
         if not op.shard and known is not None:
             field = known.payload.shard
         entry = RegisterEntry(
             record.epoch, True, row_format.EntryRow(record.epoch, record.base, op.record, field)
         )
-        after, gone, verdict = reg.apply_repair(register, catalog.floor, entry)
+        after, dropped_entries, verdict = reg.apply_repair(register, catalog.floor, entry)
         if verdict in (reg.RepairOutcome.BELOW_FLOOR, reg.RepairOutcome.SUPERSEDED):
-            waits = self._needs_flush(key, register) or catalog.is_unsynced(row_format.ROW_FLOOR)
+            waits = self._must_flush_before_reply(key, register) or catalog.is_unsynced(
+                row_format.ROW_FLOOR
+            )
             return drive_ops.RepairDone(verdict), waits
         if op.shard:  # a record without data may use the reserve
             self._space.reserve_space(len(op.shard) + _ROW_BYTES)
         if known is not None:
-            gone = (*gone, known)  # its references are recounted with the new record's
-        plan = catalog.plan_refcounts(record, gone, bare=op.bare)
+            dropped_entries = (
+                *dropped_entries,
+                known,
+            )  # its references are recounted with the new record's
+        plan = catalog.compute_refcount_changes(record, dropped_entries, bare=op.bare)
         catalog.alone.pop(key, None)  # an older version may be added below an in-doubt one
         if lost:
-            self._clear_lost_register(key)
-        catalog.usage.record_change(key, register_usage(register), register_usage(after))
-        self._delete_entry_rows(key, gone, after, keep=record.epoch)
-        catalog.store_register(key, after)
-        catalog.drop_in_doubt(key, record.epoch)
+            self._clean_up_corrupt_key(key)
+        catalog.usage.record_change(key, usage_of_key_state(register), usage_of_key_state(after))
+        self._delete_dropped_version_rows(key, dropped_entries, after, keep=record.epoch)
+        catalog.store_key_state(key, after)
+        catalog.clear_in_doubt_marker(key, record.epoch)
         if len(op.shard) > DRIVE_EMBEDDED_SHARD_BYTES:
-            catalog.put_shard(key + record.epoch, op.shard)
+            catalog.put_inline_shard_row(key + record.epoch, op.shard)
         if record.kind == rec.RecordKind.TOMBSTONE:
             catalog.index_tombstone(key, known=catalog.get(row_format.TOMBSTONE + key) is not None)
-        catalog.apply_refcounts(plan)
+        catalog.apply_refcount_changes(plan)
         catalog.mark_unsynced(row_format.REGISTER + key)
         return drive_ops.RepairDone(verdict), True
 
@@ -246,7 +255,7 @@ class KeyOps:
         failed: DriveError | None = None
         for mark in (drive_ops.CommitNotice(op.key, op.epoch, op.missed), *op.also):
             try:
-                self._mark_one_committed(mark.key, mark.epoch, mark.missed)
+                self._mark_key_committed(mark.key, mark.epoch, mark.missed)
             except DriveError as error:
                 if error.condemns:
                     raise
@@ -255,7 +264,7 @@ class KeyOps:
             raise failed
         return drive_ops.Done(), False
 
-    def _mark_one_committed(self, key: bytes, epoch: bytes, missed: tuple[int, ...]) -> None:
+    def _mark_key_committed(self, key: bytes, epoch: bytes, missed: tuple[int, ...]) -> None:
         catalog = self._catalog
         if not 0 < len(key) <= MAX_KEY_BYTES:
             raise invalid_key_error(key)
@@ -266,65 +275,65 @@ class KeyOps:
         alone = catalog.alone.get(key)
         if alone is not None and alone[0] == epoch:  # the common case: no older entries
             catalog.usage.record_change(key, rec.NOTHING, alone[1])
-            catalog.drop_in_doubt(key, epoch)
+            catalog.clear_in_doubt_marker(key, epoch)
             return
-        register = catalog.cached_registers.get(key) or catalog.load_register(key)
-        after, gone = reg.mark_committed(register, epoch)
-        plan = catalog.plan_refcounts(None, gone) if gone else []
-        catalog.usage.record_change(key, register_usage(register), register_usage(after))
-        catalog.drop_in_doubt(key, epoch)
-        if gone:
-            self._delete_entry_rows(key, gone, after)
-            catalog.store_register(key, after)
-            catalog.apply_refcounts(plan)
+        register = catalog.cached_registers.get(key) or catalog.load_key_state(key)
+        after, dropped_entries = reg.mark_committed(register, epoch)
+        plan = catalog.compute_refcount_changes(None, dropped_entries) if dropped_entries else []
+        catalog.usage.record_change(key, usage_of_key_state(register), usage_of_key_state(after))
+        catalog.clear_in_doubt_marker(key, epoch)
+        if dropped_entries:
+            self._delete_dropped_version_rows(key, dropped_entries, after)
+            catalog.store_key_state(key, after)
+            catalog.apply_refcount_changes(plan)
 
-    def discard(self, op: drive_ops.Discard) -> OpResult:
+    def discard_aborted_write(self, op: drive_ops.Discard) -> OpResult:
         catalog, key = self._catalog, _validate_key(op.key)
-        register = catalog.load_register(key)
+        register = catalog.load_key_state(key)
         found = register.find_entry(op.epoch)
         if found is None:
             return drive_ops.Done(), False
         if found.decided:
             raise DriveError(DriveFault.BAD_REQUEST, "a committed version cannot be discarded")
-        after, gone = reg.discard_entry(register, op.epoch)
-        plan = catalog.plan_refcounts(None, gone)
-        self._delete_entry_rows(key, gone, after)
-        catalog.store_register(key, after)
-        catalog.apply_refcounts(plan)
+        after, dropped_entries = reg.discard_entry(register, op.epoch)
+        plan = catalog.compute_refcount_changes(None, dropped_entries)
+        self._delete_dropped_version_rows(key, dropped_entries, after)
+        catalog.store_key_state(key, after)
+        catalog.apply_refcount_changes(plan)
         return drive_ops.Done(), False
 
-    def collect_tombstones(self, op: drive_ops.CollectTombstones) -> OpResult:
+    def purge_tombstones(self, op: drive_ops.CollectTombstones) -> OpResult:
         failed: DriveError | None = None
         wait = False
         for key, epoch in ((op.key, op.epoch), *op.also):
             try:
-                wait |= self._collect_tombstone(_validate_key(key), epoch)
+                wait |= self._purge_tombstone(_validate_key(key), epoch)
             except DriveError as error:
                 failed = failed or error
         if failed is not None:
             raise failed
         return drive_ops.Done(), wait
 
-    def _collect_tombstone(self, key: bytes, epoch: bytes) -> bool:
+    def _purge_tombstone(self, key: bytes, epoch: bytes) -> bool:
         """Collects one tombstone and returns whether the reply must wait for a flush."""
         catalog = self._catalog
-        register = catalog.load_register(key)
+        register = catalog.load_key_state(key)
         found = register.find_entry(epoch)
         if (
             found is not None
             and _decode_record(found.payload.record).kind != rec.RecordKind.TOMBSTONE
         ):
             raise DriveError(DriveFault.BAD_REQUEST, "only tombstones can be collected")
-        after, floor = reg.collect_tombstone(register, catalog.floor, epoch)
+        after, floor = reg.purge_tombstone(register, catalog.floor, epoch)
         if after is None:
             catalog.delete(row_format.REGISTER + key)
             catalog.mark_unsynced(row_format.REGISTER + key)
             catalog.unindex_tombstone(key)
-            catalog.raise_floor(floor)
+            catalog.advance_epoch_floor(floor)
             self._superseded.add(epoch)
-        return self._needs_flush(key, KeyRegister())
+        return self._must_flush_before_reply(key, KeyRegister())
 
-    def check_tombstones(self, op: drive_ops.CheckTombstones) -> OpResult:
+    def report_tombstone_states(self, op: drive_ops.CheckTombstones) -> OpResult:
         catalog = self._catalog
         if catalog.rebuilding:
             raise _rebuilding_error()
@@ -336,13 +345,17 @@ class KeyOps:
 
     def _tombstone_state(self, key: bytes, epoch: bytes) -> drive_ops.TombstoneState:
         try:
-            register = self._catalog.load_register(key)
+            register = self._catalog.load_key_state(key)
         except DriveError:
             return drive_ops.TombstoneState.LACKING  # the row is corrupt and needs repair
         if not register.entries:
             # A promise is not enough: only the floor also rejects repairs.
-            gone = epoch <= self._catalog.floor
-            return drive_ops.TombstoneState.GONE if gone else drive_ops.TombstoneState.LACKING
+            dropped_entries = epoch <= self._catalog.floor
+            return (
+                drive_ops.TombstoneState.GONE
+                if dropped_entries
+                else drive_ops.TombstoneState.LACKING
+            )
         if register.entries[0].epoch > epoch:
             return drive_ops.TombstoneState.NEWER
         only = register.entries[0]
@@ -370,19 +383,24 @@ class KeyOps:
         return drive_ops.Done(), False
 
     # ---- shared steps ----
-    def _delete_entry_rows(
-        self, key: bytes, gone: tuple[RegisterEntry, ...], left: KeyRegister, *, keep: bytes = b""
+    def _delete_dropped_version_rows(
+        self,
+        key: bytes,
+        dropped_entries: tuple[RegisterEntry, ...],
+        remaining: KeyRegister,
+        *,
+        keep: bytes = b"",
     ) -> None:
         """Deletes the in-doubt rows, tombstone hints and separate shards of dropped entries."""
-        if _has_tombstone(gone) and not _has_tombstone(left.entries):
+        if _has_tombstone(dropped_entries) and not _has_tombstone(remaining.entries):
             self._catalog.unindex_tombstone(key)
-        for entry in gone:
+        for entry in dropped_entries:
             if entry.epoch == keep:
                 continue
             if not entry.decided:
-                self._catalog.drop_in_doubt(key, entry.epoch)
+                self._catalog.clear_in_doubt_marker(key, entry.epoch)
             if entry.payload.shard == row_format.SHARD_APART:
-                self._catalog.delete_shard(key + entry.epoch)
+                self._catalog.delete_inline_shard_row(key + entry.epoch)
             self._superseded.add(entry.epoch)
 
 

@@ -60,7 +60,7 @@ class RocksDatabase:
             raise self._record_corruption(_to_drive_error(error, "get")) from error
         return value
 
-    def get_shard(self, row: bytes) -> bytes | None:
+    def get_inline_shard(self, row: bytes) -> bytes | None:
         try:
             value: bytes | None = self._shards.get(row)
         except Exception as error:
@@ -95,7 +95,7 @@ class RocksDatabase:
         except Exception as error:
             raise _to_drive_error(error, "log sync", writing=True) from error
 
-    def latest_sequence(self) -> int:
+    def latest_sequence_number(self) -> int:
         """Returns the sequence number of the latest write, which continues across reopening."""
         return int(self._db.latest_sequence_number())
 
@@ -124,7 +124,7 @@ class RocksDatabase:
             self.damage = error.detail
         return error
 
-    def keys_estimate(self) -> int:
+    def estimate_key_count(self) -> int:
         return int(self._db.property_int_value("rocksdb.estimate-num-keys") or 0)
 
     def close(self) -> None:
@@ -240,8 +240,8 @@ def rocksdb_options(cache: rocksdict.Cache, *, blobs: bool) -> rocksdict.Options
     return options
 
 
-def _to_drive_error(error: Exception, doing: str, *, writing: bool = False) -> DriveError:
-    text = f"catalog {doing}: {error}"
+def _to_drive_error(error: Exception, action: str, *, writing: bool = False) -> DriveError:
+    text = f"catalog {action}: {error}"
     lowered = text.lower()
     if "corruption" in lowered or "sst file is ahead" in lowered or "invalid argument" in lowered:
         return DriveError(DriveFault.CORRUPT, text, condemns=writing)

@@ -120,7 +120,7 @@ decode_scrub = partial(_decode, msgspec.msgpack.Decoder(ScrubState))
 decode_usage = partial(_decode, msgspec.msgpack.Decoder(UsageCounts))
 
 
-def newest_epoch(row: bytes, value: bytes) -> bytes:
+def decode_newest_epoch(row: bytes, value: bytes) -> bytes:
     """Returns the epoch of a register's newest entry, or b"".
 
     With a single entry the checksum is skipped, because the caller compares the result with another drive's.
@@ -147,30 +147,30 @@ def decode_timestamp(row: bytes, value: bytes) -> float:
     return since_s
 
 
-def encode_generation(row: bytes, generation: int) -> bytes:
+def encode_bucket_generation(row: bytes, generation: int) -> bytes:
     return append_checksum(row, _GENERATION.pack(generation))
 
 
-def decode_generation(row: bytes, value: bytes) -> int:
+def decode_bucket_generation(row: bytes, value: bytes) -> int:
     generation: int = _GENERATION.unpack(verify_checksum(row, value))[0]
     return generation
 
 
-def in_doubt_row(key: bytes, epoch: bytes) -> bytes:
+def make_in_doubt_row_key(key: bytes, epoch: bytes) -> bytes:
     return IN_DOUBT + key + epoch
 
 
-def parse_in_doubt_row(row: bytes) -> tuple[bytes, bytes]:
+def parse_in_doubt_row_key(row: bytes) -> tuple[bytes, bytes]:
     return row[1 : -ep.EPOCH_BYTES], row[-ep.EPOCH_BYTES :]
 
 
-def encode_shard_field(shard: bytes | memoryview) -> bytes:
+def encode_inline_shard_field(shard: bytes | memoryview) -> bytes:
     if not shard:
         return SHARD_NONE
     return SHARD_APART if len(shard) > DRIVE_EMBEDDED_SHARD_BYTES else _EMBEDDED + shard
 
 
-def decode_shard_field(field: bytes) -> bytes:
+def decode_inline_shard_field(field: bytes) -> bytes:
     return field[1:]
 
 

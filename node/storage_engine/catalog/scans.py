@@ -30,21 +30,21 @@ class ScanOps:
         if self._catalog.rebuilding:
             raise DriveError(DriveFault.REBUILDING, "this drive was replaced and is being rebuilt")
         self._catalog.write_pending_batch()
-        return self._page_or_digest_match(op), self._catalog.has_unsynced_rows()
+        return self._list_unless_digest_matches(op), self._catalog.has_unsynced_rows()
 
-    def _page_or_digest_match(
+    def _list_unless_digest_matches(
         self, op: drive_ops.Scan
     ) -> drive_ops.ListingPage | drive_ops.DigestMatch:
-        if op.known and not op.delimiter and self._listing_digest(op) == op.known:
+        if op.known and not op.delimiter and self._compute_listing_page_digest(op) == op.known:
             return drive_ops.DigestMatch()
         page = self._build_listing_page(op)
         return (
             drive_ops.DigestMatch()
-            if op.known and drive_ops.listing_digest(page) == op.known
+            if op.known and drive_ops.listing_page_digest(page) == op.known
             else page
         )
 
-    def _listing_digest(self, op: drive_ops.Scan) -> bytes:
+    def _compute_listing_page_digest(self, op: drive_ops.Scan) -> bytes:
         """Returns the digest of a page without common prefixes, at a sixth of the cost of building it."""
         base = row_format.REGISTER + op.bucket.encode() + b"\0"
         skip, limit = len(base), min(max(op.limit, 0), MAX_PAGE)
@@ -54,10 +54,10 @@ class ScanOps:
         newest = (
             row[skip:] + epoch
             for row, value in rows
-            if (epoch := row_format.newest_epoch(row, value))
+            if (epoch := row_format.decode_newest_epoch(row, value))
         )
         names = list(islice(newest, limit + 1))
-        return drive_ops.page_digest(names[:limit], more=len(names) > limit)
+        return drive_ops.hash_page_keys(names[:limit], more=len(names) > limit)
 
     def _build_listing_page(self, op: drive_ops.Scan) -> drive_ops.ListingPage:
         base = row_format.REGISTER + op.bucket.encode() + b"\0"
@@ -103,11 +103,11 @@ class ScanOps:
             cursor.next()
         return drive_ops.ListingPage(tuple(listed), False)
 
-    def list_entries(self, op: drive_ops.ListEntries) -> tuple[drive_ops.Reply, bool]:
+    def list_catalog_entries(self, op: drive_ops.ListEntries) -> tuple[drive_ops.Reply, bool]:
         """Lists keys. A key with a corrupt row or lost data has kind 0 and an empty epoch, and needs repair."""
         catalog = self._catalog
         catalog.write_pending_batch()
-        if op.known and not op.epochs and self._entries_digest(op) == op.known:
+        if op.known and not op.epochs and self._compute_catalog_page_digest(op) == op.known:
             return drive_ops.CatalogPage(
                 (), catalog.floor, False, True
             ), catalog.has_unsynced_rows()
@@ -119,30 +119,30 @@ class ScanOps:
             if len(found) >= limit or named > _MAX_PAGE_DATA:
                 more = True
                 break
-            entry = self._build_entry(row, value, epochs=op.epochs)
+            entry = self._build_catalog_entry(row, value, epochs=op.epochs)
             if entry is not None:
                 found.append(entry)
                 named += len(entry.data)
         return drive_ops.CatalogPage(tuple(found), catalog.floor, more), catalog.has_unsynced_rows()
 
-    def _entries_digest(self, op: drive_ops.ListEntries) -> bytes:
+    def _compute_catalog_page_digest(self, op: drive_ops.ListEntries) -> bytes:
         """Returns the digest of a ListEntries page, at a fraction of the cost of building it."""
         limit = min(max(op.limit, 0), MAX_PAGE)
         names: list[bytes] = []
         for row, value in self._catalog.scan_rows(row_format.REGISTER, op.after):
             if len(names) >= limit:
-                return drive_ops.page_digest(names, more=True)
+                return drive_ops.hash_page_keys(names, more=True)
             try:
                 row_format.verify_checksum(row, value)  # a corrupt row must not match
                 if row_format.is_inline_shard_lost(row, value):
                     names.append(row[1:])
-                elif epoch := row_format.newest_epoch(row, value):
+                elif epoch := row_format.decode_newest_epoch(row, value):
                     names.append(row[1:] + epoch)
             except DriveError:
                 names.append(row[1:])
-        return drive_ops.page_digest(names, more=False)
+        return drive_ops.hash_page_keys(names, more=False)
 
-    def _build_entry(
+    def _build_catalog_entry(
         self, row: bytes, value: bytes, *, epochs: bool
     ) -> drive_ops.CatalogEntry | None:
         key = row[1:]
@@ -182,7 +182,7 @@ class ScanOps:
             key = row[1:]
             since_s = self._decode_tombstone_time(row, value)
             if since_s <= op.before_s:
-                epoch = self._find_collectable_epoch(key)
+                epoch = self._find_purgeable_tombstone_epoch(key)
                 if epoch is not None:
                     found.append((key, epoch, since_s))
             if len(found) >= limit or seen >= _MAX_TOMBSTONES_SEEN:
@@ -190,10 +190,10 @@ class ScanOps:
                 break
         return drive_ops.TombstonePage(tuple(found), after, catalog.tombstones), False
 
-    def _find_collectable_epoch(self, key: bytes) -> bytes | None:
+    def _find_purgeable_tombstone_epoch(self, key: bytes) -> bytes | None:
         """Returns the epoch of a committed tombstone that is the key's only entry. Drops a stale hint."""
         try:
-            register = self._catalog.load_register(key)
+            register = self._catalog.load_key_state(key)
             tombstones = [entry for entry in register.entries if _is_tombstone(entry)]
         except (DriveError, rec.RecordError):
             return None  # the scrub finds corrupt rows, and repair restores them
@@ -210,7 +210,7 @@ class ScanOps:
         except DriveError:
             return 0.0  # only a hint, so it is safe to treat as old
 
-    def list_pending(self, op: drive_ops.ListPending) -> tuple[drive_ops.Reply, bool]:
+    def list_in_doubt_and_repairs(self, op: drive_ops.ListPending) -> tuple[drive_ops.Reply, bool]:
         """Lists in-doubt writes and repair entries by key. A key's entries are never split across pages."""
         catalog = self._catalog
         catalog.write_pending_batch()

@@ -25,12 +25,12 @@ class ScrubOps:
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
 
-    def save_state(self, op: drive_ops.SaveScrubState) -> tuple[drive_ops.Reply, bool]:
+    def save_progress(self, op: drive_ops.SaveScrubState) -> tuple[drive_ops.Reply, bool]:
         self._catalog.scrub = op.state
         self._catalog.put(row_format.ROW_SCRUB, row_format.encode(row_format.ROW_SCRUB, op.state))
         return drive_ops.Done(), False
 
-    def scrub_page(self, op: drive_ops.Scrub) -> tuple[drive_ops.Reply, bool]:
+    def scrub_next_keys(self, op: drive_ops.Scrub) -> tuple[drive_ops.Reply, bool]:
         catalog = self._catalog
         catalog.write_pending_batch()
         faults: list[tuple[bytes, bytes, str]] = []
@@ -42,7 +42,7 @@ class ScrubOps:
             keys += 1
             size_bytes += len(value)
             try:
-                register = catalog.load_register(key)
+                register = catalog.load_key_state(key)
                 records = [(entry, rec.decode(entry.payload.record)) for entry in register.entries]
             except (DriveError, rec.RecordError):
                 faults.append((key, ep.ZERO, "row"))

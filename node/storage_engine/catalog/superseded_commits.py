@@ -31,7 +31,7 @@ class SupersededEpochs:
             self._complete_since = max(self._complete_since, since)
 
     @property
-    def history_ms(self) -> int:
+    def complete_history_ms(self) -> int:
         """Returns how far back the list is complete, or 0 if it covers every commit that can still be in flight."""
         known_s = self._monotonic() - self._complete_since
         return 0 if known_s >= DRIVE_RECALL_S else 1 + int(known_s * 1000)

@@ -87,7 +87,7 @@ class UsageCounters:
         """Records that the committed version of `key` now counts as `after` instead of `before`."""
         if before == after:
             return
-        bucket_key = rec.usage_bucket(key)
+        bucket_key = rec.parse_bucket_for_usage(key)
         if bucket_key is None:
             return
         change = after[0] - before[0], after[1] - before[1]
@@ -142,7 +142,7 @@ class UsageCounters:
                 return drive_ops.RecountProgress(True, walk.keys, self._finish_recount(walk)), False
             walk.after = item[0][1:]
             walk.keys += 1
-            bucket_key = rec.usage_bucket(walk.after)
+            bucket_key = rec.parse_bucket_for_usage(walk.after)
             if bucket_key is not None:
                 _add_usage(walk.found, bucket_key, self._row_usage(*item))
             cursor.next()
@@ -153,7 +153,7 @@ class UsageCounters:
         try:
             entries = row_format.decode_register(row, value).entries
             if entries and entries[0].epoch not in self._catalog.in_doubt.get(row[1:], ()):
-                return rec.encoded_usage_contribution(entries[0].record)
+                return rec.decode_usage_contribution(entries[0].record)
         except (DriveError, rec.RecordError, msgspec.MsgspecError):
             pass
         return NOTHING
@@ -170,11 +170,11 @@ class UsageCounters:
         return len(wrong) if known else 0
 
 
-def register_usage(register: KeyRegister) -> UsageDelta:
+def usage_of_key_state(register: KeyRegister) -> UsageDelta:
     """Returns a register's usage. Only its oldest entry can be committed."""
     if not register.entries or not register.entries[0].decided:
         return NOTHING
-    return rec.encoded_usage_contribution(register.entries[0].payload.record)
+    return rec.decode_usage_contribution(register.entries[0].payload.record)
 
 
 def _add_usage(

@@ -51,9 +51,9 @@ class WalFlusher:
     def flush(self, *, answers: bool) -> None:
         """Makes all writes durable. `answers` means that replies wait for it. A DriveError condemns the drive."""
         began, catalog = time.monotonic(), self._catalog
-        written, newest = catalog.written, catalog.engine.latest_sequence()
+        written, newest = catalog.written, catalog.engine.latest_sequence_number()
         catalog.engine.sync_wal()
-        self._ack_record.record_sync(newest)
+        self._ack_record.record_catalog_sync(newest)
         if answers:
             self._ack_record.acknowledged = newest
         # A race with the other thread can only lower this value, which costs one extra flush.

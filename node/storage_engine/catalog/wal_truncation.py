@@ -19,7 +19,7 @@ _DELALLOC = 0x4
 _READ_BYTES = 1 << 20
 
 
-def truncate_unwritten(path: str) -> None:
+def truncate_unwritten_tail(path: str) -> None:
     """Truncates the unallocated tail of an append-only file that was just synced. Raises OSError."""
     descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
     try:

@@ -40,25 +40,25 @@ class WatermarkStore:
     """Checks this drive's watermark and stores those of other drives. Used by the serving thread only."""
 
     def __init__(
-        self, catalog: Catalog, drive_id: bytes, ack_record: AckRecord, found: int
+        self, catalog: Catalog, drive_id: bytes, ack_record: AckRecord, initial_sequence: int
     ) -> None:
-        """`found` is the catalog's sequence number before this process wrote anything."""
+        """`initial_sequence` is the catalog's sequence number before this process wrote anything."""
         self._catalog = catalog
         self._drive_id = drive_id
         self._ack_record = ack_record
         self._known = Watermarks(self._load_watermarks())
-        before = _decode_incarnations(catalog.get(ROW_INCARNATIONS))
+        before = _decode_incarnation_history(catalog.get(ROW_INCARNATIONS))
         # A restarted drive process continues the incarnation.
-        if ack_record.is_rollback_checked and before:
+        if ack_record.has_passed_rollback_check and before:
             self.incarnation = before[-1][0]
             self._ends = dict(before[:-1])
             return
         self.incarnation = int.from_bytes(os.urandom(7), "big")
         ended = list(before[:-1])
-        ended += [(name, found) for name, _ in before[-1:]]
-        kept = [*ended, (self.incarnation, found)][-DRIVE_INCARNATIONS_KEPT:]
+        ended += [(name, initial_sequence) for name, _ in before[-1:]]
+        kept = [*ended, (self.incarnation, initial_sequence)][-DRIVE_INCARNATIONS_KEPT:]
         self._ends = dict(kept[:-1])
-        catalog.put_checksummed(ROW_INCARNATIONS, _encoder.encode(kept))
+        catalog.put_with_checksum(ROW_INCARNATIONS, _encoder.encode(kept))
         catalog.write_pending_batch()
         catalog.engine.sync_wal()
 
@@ -78,12 +78,14 @@ class WatermarkStore:
             if mark.drive == self._drive_id:
                 self._check_own_watermark(mark)
         if self._known.add_all(others):
-            self._catalog.put_checksummed(ROW_WATERMARKS, _encoder.encode(tuple(self._known)))
+            self._catalog.put_with_checksum(ROW_WATERMARKS, _encoder.encode(tuple(self._known)))
         if op.pass_rollback_check:
-            self._ack_record.mark_rollback_checked()
+            self._ack_record.mark_rollback_check_passed()
         mine = Watermark(self._drive_id, self.incarnation, self._ack_record.acknowledged)
         known = tuple(self._known) if op.include_others else ()
-        return drive_ops.RollbackStatus(self._ack_record.is_rollback_checked, mine, known), False
+        return drive_ops.RollbackStatus(
+            self._ack_record.has_passed_rollback_check, mine, known
+        ), False
 
     def _check_own_watermark(self, mark: Watermark) -> None:
         if mark.incarnation == self.incarnation:
@@ -98,7 +100,7 @@ class WatermarkStore:
         raise rolled_back_error(lost, condemns=True)
 
 
-def _decode_incarnations(value: bytes | None) -> tuple[tuple[int, int], ...]:
+def _decode_incarnation_history(value: bytes | None) -> tuple[tuple[int, int], ...]:
     if value is None:
         return ()
     return _incarnations.decode(row_format.verify_checksum(ROW_INCARNATIONS, value))
@@ -111,10 +113,10 @@ def mark_rolled_back(engine: RocksDatabase) -> None:
     engine.sync_wal()
 
 
-def accept_rollback(engine: RocksDatabase, marks: Iterable[Watermark]) -> None:
+def accept_lost_writes(engine: RocksDatabase, marks: Iterable[Watermark]) -> None:
     """Accepts the data loss by raising the recorded ends to `marks` and clearing the rollback flag."""
-    before = _decode_incarnations(engine.get(ROW_INCARNATIONS))
-    ends = dict(before[:-1]) | {name: engine.latest_sequence() for name, _ in before[-1:]}
+    before = _decode_incarnation_history(engine.get(ROW_INCARNATIONS))
+    ends = dict(before[:-1]) | {name: engine.latest_sequence_number() for name, _ in before[-1:]}
     for mark in marks:
         ends[mark.incarnation] = max(mark.number, ends.get(mark.incarnation, 0))
     # The last entry is the open incarnation.

@@ -49,9 +49,9 @@ class DeferredUnlinks:
         for data_id in data_ids:
             self._read_at.pop(data_id, None)
             self._read_at[data_id] = now
-        self._expire_readers(now - self._keep_s)
+        self._expire_read_marks(now - self._keep_s)
 
-    def _expire_readers(self, before: float) -> None:
+    def _expire_read_marks(self, before: float) -> None:
         while self._read_at and self._read_at[first := next(iter(self._read_at))] <= before:
             del self._read_at[first]
 
@@ -59,7 +59,7 @@ class DeferredUnlinks:
         """Removes and returns the files that may be deleted now. `all_of_them` ignores the delay and readers."""
         found: list[bytes] = []
         before = self._monotonic() - self._keep_s
-        self._expire_readers(before)
+        self._expire_read_marks(before)
         still_read: list[bytes] = []
         while self.batches:
             durable_at = self.batches[0].durable_at

@@ -72,7 +72,7 @@ class StagedFile:
         self.started = 0  # bytes whose writeback has been started
         self.written = [(0, 0)]  # sorted ranges written since it was opened
 
-    def record_range(self, begin: int, end: int) -> None:
+    def record_written_range(self, begin: int, end: int) -> None:
         """Records a written range. Writes are normally sequential, so there is rarely more than one."""
         if begin == self.written[-1][1]:
             self.written[-1] = (self.written[-1][0], end)
@@ -86,7 +86,7 @@ class StagedFile:
             else:
                 self.written.append(run)
 
-    def switch_to_buffered(self) -> None:
+    def switch_to_buffered_io(self) -> None:
         """Writes the pending partial block and switches to buffered I/O. Raises OSError."""
         if self.direct is not None:
             write_all(self.descriptor, [memoryview(self.direct.rest)], self.direct.offset)
@@ -155,7 +155,7 @@ class ShardFiles:
             self._stages[op.data_id] = stage
             if self.seen is not None:
                 self.seen.add(op.data_id)
-        self._queue_for_file(stage, lambda s: self._create_file(s, op.header), finish)
+        self._append_to_file_queue(stage, lambda s: self._create_file(s, op.header), finish)
 
     def write(self, op: drive_ops.StageWrite, finish: ResultCallback) -> None:
         known = self._stages.get(op.data_id)
@@ -163,7 +163,7 @@ class ShardFiles:
         is_quick = (
             self._writes.is_quick and known is not None and not self._needs_writeback(known, op)
         )
-        self._submit_for_file(
+        self._enqueue_by_data_id(
             op.data_id, lambda stage: self._write_range(stage, op), finish, is_quick
         )
 
@@ -176,7 +176,7 @@ class ShardFiles:
         self, op: drive_ops.StageSync, on_durable: Callable[[], None], finish: ResultCallback
     ) -> None:
         """Syncs a file, and calls `on_durable` on the file thread once it and its directory are durable."""
-        self._submit_for_file(
+        self._enqueue_by_data_id(
             op.data_id, lambda stage: self._sync_file(stage, op.size, on_durable), finish
         )
 
@@ -186,15 +186,15 @@ class ShardFiles:
             stage = self._stages.get(data_id)
         if stage is None:
             return False
-        self._queue_for_file(stage, self._discard_file, finish)
+        self._append_to_file_queue(stage, self._discard_file, finish)
         return True
 
-    def list_idle(self, idle_s: float) -> list[bytes]:
+    def list_idle_open_files(self, idle_s: float) -> list[bytes]:
         now = time.monotonic()
         with self._lock:
             return [d for d, s in self._stages.items() if now - s.idle_since > idle_s]
 
-    def open_count(self) -> int:
+    def count_open_files(self) -> int:
         with self._lock:
             return len(self._stages)
 
@@ -204,25 +204,25 @@ class ShardFiles:
 
     # ---- reading ---------------------------------------------------------------------------------
     def read(self, op: drive_ops.ShardRead, finish: ResultCallback) -> None:
-        self.submit(lambda: self._read_range(op), finish, self._reads.is_quick)
+        self.submit_io(lambda: self._read_range(op), finish, self._reads.is_quick)
 
-    def verify(self, op: drive_ops.ShardCheck, finish: ResultCallback) -> None:
-        self.submit(lambda: self._verify_file(op), finish)
+    def verify_whole_file(self, op: drive_ops.ShardCheck, finish: ResultCallback) -> None:
+        self.submit_io(lambda: self._read_and_verify_file(op), finish)
 
-    def restore_retired(
+    def restore_from_old_data(
         self, op: drive_ops.ShardCheck, on_durable: Callable[[], None], finish: ResultCallback
     ) -> None:
         """Restores a file from the retired directory if all its blocks are intact."""
-        self.submit(lambda: self._restore_retired(op, on_durable), finish)
+        self.submit_io(lambda: self._verify_and_restore_file(op, on_durable), finish)
 
-    def verify_blocks(self, op: drive_ops.ShardScan, finish: ResultCallback) -> None:
-        self.submit(lambda: self._verify_blocks(op), finish)
+    def verify_file_range(self, op: drive_ops.ShardScan, finish: ResultCallback) -> None:
+        self.submit_io(lambda: self._read_and_verify_blocks(op), finish)
 
     def queue_unlink(self, data_id: bytes) -> None:
         """Queues the removal of a file whose last reference is durably gone. A sweep catches failures."""
         if not self.is_being_written(data_id):
             self._pending_unlinks.add(data_id)
-            self._jobs.put(lambda: self._run_unlink(data_id))
+            self._jobs.put(lambda: self._unlink_queued_file(data_id))
 
     def pending_unlinks(self) -> tuple[bytes, ...]:
         return tuple(self._pending_unlinks)
@@ -238,14 +238,14 @@ class ShardFiles:
         while True:
             self._jobs.get()()
 
-    def _run_or_queue(self, job: Operation, is_quick: bool) -> None:
+    def _run_inline_or_on_pool(self, job: Operation, is_quick: bool) -> None:
         if is_quick and self.new_batch:
             self.new_batch = False
             job()
         else:
             self._jobs.put(job)
 
-    def submit(
+    def submit_io(
         self, work: Callable[[], drive_ops.Reply], finish: ResultCallback, is_quick: bool = False
     ) -> None:
         """Runs file work on the thread pool or, if it `is_quick`, possibly inline."""
@@ -257,9 +257,9 @@ class ShardFiles:
                 result = error
             finish(result)
 
-        self._run_or_queue(run, is_quick)
+        self._run_inline_or_on_pool(run, is_quick)
 
-    def _submit_for_file(
+    def _enqueue_by_data_id(
         self,
         data_id: bytes,
         work: Callable[[StagedFile], drive_ops.Reply],
@@ -271,9 +271,9 @@ class ShardFiles:
         if stage is None:
             finish(DriveError(DriveFault.NOT_FOUND, f"{data_id.hex()} is not being written"))
         else:
-            self._queue_for_file(stage, work, finish, is_quick)
+            self._append_to_file_queue(stage, work, finish, is_quick)
 
-    def _queue_for_file(
+    def _append_to_file_queue(
         self,
         stage: StagedFile,
         work: Callable[[StagedFile], drive_ops.Reply],
@@ -286,7 +286,7 @@ class ShardFiles:
             if stage.running:
                 return
             stage.running = True
-        self._run_or_queue(lambda: self._drain_file_queue(stage), is_quick)
+        self._run_inline_or_on_pool(lambda: self._drain_file_queue(stage), is_quick)
 
     def _drain_file_queue(self, stage: StagedFile) -> None:
         while True:
@@ -316,7 +316,7 @@ class ShardFiles:
             os.ftruncate(stage.descriptor, 0)
             stage.started = 0
             stage.written = [(0, len(header))]
-            stage.direct = self._open_direct(stage.path, header)
+            stage.direct = self._open_for_direct_io(stage.path, header)
             if stage.direct is None:
                 write_all(stage.descriptor, [memoryview(header)], 0)
         except OSError as error:
@@ -324,7 +324,7 @@ class ShardFiles:
         stage.broken = None
         return drive_ops.Done()
 
-    def _open_direct(self, path: str, header: bytes) -> DirectFile | None:
+    def _open_for_direct_io(self, path: str, header: bytes) -> DirectFile | None:
         """Returns a DirectFile if the header announces a large file and the file system supports it."""
         if self._direct_block_bytes and len(header) == HEADER_BYTES:
             with contextlib.suppress(ShardHeaderError, OSError):
@@ -344,12 +344,12 @@ class ShardFiles:
             if direct is not None and not self._space.is_low():
                 direct.preallocate(op.offset + op.length)
             if direct is None or not direct.append(view, op.offset, op.arena_offset):
-                stage.switch_to_buffered()
+                stage.switch_to_buffered_io()
                 write_all(stage.descriptor, [view], op.offset)
         except OSError as error:
             raise from_os_error(error, "writing a shard file", writing=True) from error
         end = op.offset + op.length
-        stage.record_range(op.offset, end)
+        stage.record_written_range(op.offset, end)
         if self._needs_writeback(stage, op):
             start_writeback(stage.descriptor, stage.started, end - stage.started)
             stage.started = end
@@ -369,11 +369,11 @@ class ShardFiles:
                 f"the file has bytes {there}, but {size} bytes were expected",
             )
         try:
-            stage.switch_to_buffered()
+            stage.switch_to_buffered_io()
             if not self._relaxed:
                 os.fsync(stage.descriptor)
             if stage.path != stage.target:
-                self._quarantine_old_file(stage.target)
+                self._quarantine_replaced_file(stage.target)
                 os.rename(stage.path, stage.target)
             if not self._relaxed:
                 layout.sync_directory(os.path.dirname(stage.target))
@@ -414,7 +414,7 @@ class ShardFiles:
         self._reads.record_latency(began)
         return drive_ops.ByteCount(done)
 
-    def _restore_retired(
+    def _verify_and_restore_file(
         self, op: drive_ops.ShardCheck, on_durable: Callable[[], None]
     ) -> drive_ops.Reply:
         target = self.file_path(op.data_id)
@@ -431,7 +431,7 @@ class ShardFiles:
             raise from_os_error(error, "syncing a shard file", writing=True) from error
         finally:
             os.close(descriptor)
-        found = self._verify_file(op, retired)
+        found = self._read_and_verify_file(op, retired)
         try:
             os.rename(retired, target)
             if not self._relaxed:
@@ -441,7 +441,7 @@ class ShardFiles:
         on_durable()
         return found
 
-    def _verify_file(self, op: drive_ops.ShardCheck, path: str = "") -> drive_ops.Reply:
+    def _read_and_verify_file(self, op: drive_ops.ShardCheck, path: str = "") -> drive_ops.Reply:
         from node.storage_engine.shards.verify import verify_all_blocks
 
         try:
@@ -460,7 +460,7 @@ class ShardFiles:
             raise from_os_error(error, f"shard file {op.data_id.hex()}", writing=False) from error
         return drive_ops.ByteCount(found)
 
-    def _verify_blocks(self, op: drive_ops.ShardScan) -> drive_ops.Reply:
+    def _read_and_verify_blocks(self, op: drive_ops.ShardScan) -> drive_ops.Reply:
         from node.storage_engine.shards.verify import verify_block_range
 
         try:
@@ -478,7 +478,7 @@ class ShardFiles:
             raise from_os_error(error, f"shard file {op.data_id.hex()}", writing=False) from error
         return drive_ops.ShardScanProgress(following, read)
 
-    def _quarantine_old_file(self, target: str) -> None:
+    def _quarantine_replaced_file(self, target: str) -> None:
         """Keeps a file that is about to be replaced in quarantine, unless space is low."""
         aside = os.path.join(self._quarantine, os.path.basename(target))
         with contextlib.suppress(OSError):  # no such file, or no hard links; the rebuild continues
@@ -498,7 +498,7 @@ class ShardFiles:
             raise DriveError(DriveFault.BAD_REQUEST, "range is outside the arena")
         return arena[offset : offset + length]
 
-    def _run_unlink(self, data_id: bytes) -> None:
+    def _unlink_queued_file(self, data_id: bytes) -> None:
         self.unlink_now(data_id)
         self._pending_unlinks.discard(data_id)
 

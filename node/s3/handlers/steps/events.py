@@ -10,7 +10,7 @@ from node.protocol.record import Record
 from node.s3.types import Request
 
 
-async def queue_event(request: Request, event: str, record: Record) -> None:
+async def queue_event_notification(request: Request, event: str, record: Record) -> None:
     """Queues an event such as ObjectCreated:Put. A failure fails the request, so that the client retries."""
     await request.store.publish_event(
         request.bucket,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.errors import CodedError
-from node.model.replication import REPLICA_HEADER, parse_replica, replica_annotations
+from node.model.replication import REPLICA_HEADER, parse_replica_header, replica_origin_to_metadata
 from node.model.versions import ENABLED, VERSIONING
 from node.s3.types import Request
 
@@ -13,12 +13,12 @@ async def authorize_replica(request: Request, action: str) -> dict[str, str]:
     text = request.headers.get(REPLICA_HEADER)
     if text is None:
         return {}
-    replica = parse_replica(text)
+    replica = parse_replica_header(text)
     replica.check_clock_skew(request.services.clock.now())
     await request.authorize(action, request.bucket, request.key)
-    info = await request.bucket_info()
+    info = await request.load_bucket_info()
     if info.settings.get(VERSIONING) != ENABLED:
         info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if info.settings.get(VERSIONING) != ENABLED:
         raise CodedError("InvalidRequest", "Destination bucket must have versioning enabled.")
-    return replica_annotations(replica)
+    return replica_origin_to_metadata(replica)

@@ -22,7 +22,7 @@ async def read_object_record(request: Request) -> Record:
     )
 
 
-async def update_record(request: Request, change: Callable[[Record], Record]) -> Record:
+async def update_object_record(request: Request, change: Callable[[Record], Record]) -> Record:
     version = parse_version_id(request.query.get("versionId"))
     return await request.store.update_metadata(
         request.bucket, request.key, change, version=version, deadline=request.deadline
