@@ -135,7 +135,9 @@ async def test_user_without_permissions_is_denied_on_every_route(console: Consol
     assert console.identities.identity().replica.snapshot == before and not console.view.asked
     store = console.store
     assert [each.name for each in await store.list_buckets(deadline=1e9)] == ["photos"]
-    assert (await store.head("photos", "a", deadline=1e9)).size == 1 and not store.calls["resync"]
+    assert (await store.head("photos", "a", deadline=1e9)).size == 1 and not store.calls[
+        "start_replication_resync"
+    ]
     for path in ("/buckets", "/api/buckets"):
         answer = await guest.get(path)
         assert answer.status_code == 200 and "photos" not in answer.text
@@ -144,7 +146,10 @@ async def test_user_without_permissions_is_denied_on_every_route(console: Consol
 def test_console_ports_offer_no_way_to_bypass_authorization() -> None:
     """A handler that reads an object or a user without authorization fails the type check."""
     for port, members in (
-        (interfaces.BucketAdmin, {"list_buckets", "get_usage", "configure_bucket", "resync"}),
+        (
+            interfaces.BucketAdmin,
+            {"list_buckets", "get_usage", "configure_bucket", "start_replication_resync"},
+        ),
         (interfaces.AccountsAndMasterKeys, {"accounts", "master_keys"}),
         (
             interfaces.AccountAndKeyAdmin,
