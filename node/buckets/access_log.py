@@ -83,14 +83,11 @@ class AccessLog:
             self._observer.count_dropped_log_lines(1)
             return
         target = _decoder.decode(setting)
-        day = (
-            self._format_current_time("%Y/%m/%d")
-            if target.dates is PartitionDateSource.EVENT
-            else ""
-        )
-        buffer = self._buffers.setdefault(
-            (info.owner, target, day), _LineBuffer(self._clock.monotonic())
-        )
+        day = ""
+        if target.dates is PartitionDateSource.EVENT:
+            day = self._format_current_time("%Y/%m/%d")
+        destination = info.owner, target, day
+        buffer = self._buffers.setdefault(destination, _LineBuffer(self._clock.monotonic()))
         buffer.lines.append(data)
         buffer.size_bytes += len(data)
         self._size_bytes += len(data)
@@ -106,14 +103,10 @@ class AccessLog:
     async def _write_buffer(self, destination: _Destination, buffer: _LineBuffer) -> None:
         owner, target, day = destination
         lines = tuple(buffer.lines)  # more may arrive during the write
+        key = target.prefix + self._new_object_name(target, day)
+        deadline = self._clock.monotonic() + ACCESS_LOG_WRITE_S
         try:
-            await self._put(
-                owner,
-                target.bucket,
-                target.prefix + self._new_object_name(target, day),
-                b"".join(lines),
-                self._clock.monotonic() + ACCESS_LOG_WRITE_S,
-            )
+            await self._put(owner, target.bucket, key, b"".join(lines), deadline)
         except NoSuchBucket:
             self._observer.count_dropped_log_lines(len(lines))
         except HoldfastError as error:

@@ -125,21 +125,16 @@ class DataKeyManager:
         key = self._rng.bytes(KEY_BYTES)
         if requested.customer_key:
             wrapped = wrap_key(requested.customer_key, key, self._rng.bytes(NONCE_BYTES))
-            return ObjectEncryptionKey(
-                key,
-                {
-                    METHOD: SseMethod.CUSTOMER,
-                    WRAPPED: _to_base64(wrapped),
-                    KEY_MD5: customer_key_md5(requested.customer_key),
-                },
-            )
+            md5 = customer_key_md5(requested.customer_key)
+            system = {METHOD: SseMethod.CUSTOMER, WRAPPED: _to_base64(wrapped), KEY_MD5: md5}
+            return ObjectEncryptionKey(key, system)
         key_id, wrapped = await self._ring.wrap(requested.key_id, key, requested.context)
         system = {METHOD: requested.method, WRAPPED: _to_base64(wrapped), KEY_ID: key_id}
         if requested.context:
             system[CONTEXT] = requested.context
-        return ObjectEncryptionKey(
-            key, system if provisional else await self.rewrap_data_key(system)
-        )
+        if not provisional:
+            system = await self.rewrap_data_key(system)
+        return ObjectEncryptionKey(key, system)
 
     async def rewrap_data_key(self, system: Mapping[str, str]) -> dict[str, str]:
         """Returns a record's annotations for an immediate commit: its master key may have changed meanwhile."""
@@ -152,9 +147,8 @@ class DataKeyManager:
     async def check_upload_master_key(self, upload: Record) -> None:
         """Raises if the upload's master key was withdrawn, so that the upload could not be completed."""
         if KEY_ID in upload.system:
-            await self._ring.check_can_unwrap(
-                upload.system[KEY_ID], base64.b64decode(upload.system[WRAPPED])
-            )
+            wrapped = base64.b64decode(upload.system[WRAPPED])
+            await self._ring.check_can_unwrap(upload.system[KEY_ID], wrapped)
 
     async def unwrap_data_key(
         self, record: Record, customer_key: bytes

@@ -161,17 +161,10 @@ class KeyLister:
                 if key in proven or await self._has_key_with_prefix(bucket, key, None, deadline):
                     live.append(entry)
                 continue
-            resolved = (
-                entry
-                if entry.decided
-                else await self._resolve_in_doubt_entry(view, bucket, entry, deadline)
-            )
-            if resolved.kind == RecordKind.OBJECT or (
-                markers and resolved.kind == RecordKind.MARKER
-            ):
-                live.append(
-                    _roll_up_to_prefix(resolved, prefix, delimiter) if delimiter else resolved
-                )
+            if not entry.decided:
+                entry = await self._resolve_in_doubt_entry(view, bucket, entry, deadline)
+            if entry.kind == RecordKind.OBJECT or (markers and entry.kind == RecordKind.MARKER):
+                live.append(_roll_up_to_prefix(entry, prefix, delimiter) if delimiter else entry)
         return live, None if page_end is None else page_end.next_page_cursor(prefix, delimiter)
 
     async def scan_system_bucket(

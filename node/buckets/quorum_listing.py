@@ -46,10 +46,8 @@ class QuorumPageFetcher:
         """Fetches the reference page from a nearby drive. If it is slow, the others send full pages."""
         if not self._queue:
             return
-        member = self._queue[0]
-        able = self._drives & self._cluster.online_slots(
-            self._view
-        ) - self._cluster.rebuilding_slots(self._view)
+        cluster, view, member = self._cluster, self._view, self._queue[0]
+        able = self._drives & cluster.online_slots(view) - cluster.rebuilding_slots(view)
         slots = [slot for slot in member.slots if slot in able][:1]
         if not slots:
             return
@@ -134,10 +132,8 @@ class QuorumPageFetcher:
 
     def _hedge_timeout_s(self, nodes: Iterable[str]) -> float:
         """Returns the hedging timeout. It grows with the page, which costs a drive far more than one record."""
-        return (
-            self._cluster.latencies.adaptive_timeout_s(RequestKind.READ, nodes)
-            + self._scan.limit * SCAN_KEY_S
-        )
+        record_s = self._cluster.latencies.adaptive_timeout_s(RequestKind.READ, nodes)
+        return record_s + self._scan.limit * SCAN_KEY_S
 
     def _seconds_to_deadline(self) -> float:
         return self._deadline - self._cluster.clock.monotonic()

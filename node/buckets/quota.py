@@ -66,9 +66,8 @@ class QuotaEnforcer:
         cached = await self._get_cached_usage(info.name, deadline)
         if _quota_exceeded_error(info.name, quota, cached, size_bytes, objects) is not None:
             cached = await self._get_usage_newer_than(info.name, began, deadline)
-            if (
-                refusal := _quota_exceeded_error(info.name, quota, cached, size_bytes, objects)
-            ) is not None:
+            refusal = _quota_exceeded_error(info.name, quota, cached, size_bytes, objects)
+            if refusal is not None:
                 raise refusal
         cached.objects += objects
         cached.size_bytes += size_bytes
@@ -90,9 +89,8 @@ class QuotaEnforcer:
         if cached is not None and now < cached.until:
             return cached
         if cached is not None:
-            cached.until = (
-                now + QUOTA_CACHE_S
-            )  # other requests use the old value during the refresh
+            # Other requests use the old value during the refresh.
+            cached.until = now + QUOTA_CACHE_S
         return await self._fetch_usage(bucket, deadline)
 
     async def _fetch_usage(self, bucket: str, deadline: float) -> _CachedUsage:

@@ -126,12 +126,7 @@ class BucketRegistry:
 
         try:
             document = await self._guard.run_with_retries(
-                "config",
-                "config_read",
-                policy,
-                None,
-                attempt,
-                deadline=began + policy.total_s,
+                "config", "config_read", policy, None, attempt, deadline=began + policy.total_s
             )
         except DeadlineExceeded:
             self._observer.count_config_timeout("config")
@@ -150,10 +145,8 @@ class BucketRegistry:
         if len(self._cache) >= BUCKET_CACHE_ENTRIES:
             self._cache.pop(next(iter(self._cache)))
         is_old = info.generation < self._outdated.pop(info.name, 0)
-        self._cache[info.name] = (
-            _OLD if is_old else self._clock.monotonic() + BUCKET_CACHE_S,
-            info,
-        )
+        until = _OLD if is_old else self._clock.monotonic() + BUCKET_CACHE_S
+        self._cache[info.name] = until, info
         return info
 
     async def _invalidate_peer_caches(self, name: str, generation: int, deadline: float) -> None:
@@ -247,12 +240,7 @@ class BucketRegistry:
             lock.release()
 
     async def _update_settings(
-        self,
-        name: str,
-        change: Callable[[dict[str, str]], None],
-        *,
-        at_once: bool,
-        deadline: float,
+        self, name: str, change: Callable[[dict[str, str]], None], *, at_once: bool, deadline: float
     ) -> BucketInfo:
         # An attempt only fails because another change succeeded.
         while self._clock.monotonic() < deadline:
@@ -263,12 +251,10 @@ class BucketRegistry:
             settings = dict(stored.settings)
             change(settings)
             stored.settings = settings
+            data = _encoder.encode(stored)
             try:
                 written = await self._documents.write(
-                    _PREFIX + name,
-                    _encoder.encode(stored),
-                    expected=document.version,
-                    deadline=deadline,
+                    _PREFIX + name, data, expected=document.version, deadline=deadline
                 )
             except DocumentConflict:
                 continue
@@ -361,14 +347,12 @@ class BucketRegistry:
             done = fenced[view.index] = set()
             for member in self._cluster.members_by_preference(view):
                 items = tuple((drive, op) for drive in member.drives)
-                fan_out.add(
-                    member.node, self._cluster.run_drive_ops(member, items, deadline=deadline)
-                )
+                call = self._cluster.run_drive_ops(member, items, deadline=deadline)
+                fan_out.add(member.node, call)
             await fan_out.wait_until(lambda: False, deadline - self._clock.monotonic())
             for node, response in fan_out.results.items():
-                for slot, data in zip(
-                    view.by_node[node].slots, unpack_replies(response), strict=False
-                ):
+                slots = view.by_node[node].slots
+                for slot, data in zip(slots, unpack_replies(response), strict=False):
                     if isinstance(drive_ops.decode_reply(data), drive_ops.Done):
                         done.add(slot)
             if len(done) < view.n // 2 + 1:

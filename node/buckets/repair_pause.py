@@ -31,9 +31,7 @@ class RepairPauseFlag:
     async def refresh(self, *, deadline: float) -> None:
         """Reads the switch. On Unavailable, the last known value stays in effect."""
         document = await self._documents.read(_NAME, deadline=deadline)
-        self.set_cached_value(
-            _decoder.decode(document.data).paused if document is not None else False
-        )
+        self.set_cached_value(document is not None and _decoder.decode(document.data).paused)
 
     async def save(self, paused: bool, *, deadline: float) -> None:
         """Stores the switch durably. On Unavailable, it may or may not be stored."""

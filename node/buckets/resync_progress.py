@@ -20,11 +20,9 @@ class ResyncScanStore:
 
     async def read(self, bucket: str, *, deadline: float) -> ResyncProgress:
         document = await self._documents.read(PREFIX + bucket, deadline=deadline)
-        return (
-            ResyncProgress()
-            if document is None
-            else msgspec.json.decode(document.data, type=ResyncProgress)
-        )
+        if document is None:
+            return ResyncProgress()
+        return msgspec.json.decode(document.data, type=ResyncProgress)
 
     async def start_scan(self, bucket: str, *, everything: bool, deadline: float) -> ResyncProgress:
         """Starts a scan from the first key. If a running scan covers `everything`, the new one does too."""

@@ -40,9 +40,8 @@ class ClientImpactEstimator:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._work_intervals: deque[tuple[float, float]] = deque(
-            maxlen=_PIECES_KEPT
-        )  # (start, end)
+        # (start, end).
+        self._work_intervals: deque[tuple[float, float]] = deque(maxlen=_PIECES_KEPT)
         # (start, seconds).
         self._requests: deque[tuple[float, float]] = deque(maxlen=_REQUESTS_KEPT)
         self._slow = {True: 0.0, False: 0.0}  # log seconds, by "during work"

@@ -58,10 +58,9 @@ class UsageReader:
         """Returns usage in the order of `buckets`, or the total of all buckets if it is empty."""
         sums = [UsageCounts()] * max(len(buckets), 1)
         until = min(deadline, self._cluster.clock.monotonic() + USAGE_TIMEOUT_S)
+        op = drive_ops.ReadUsage(buckets)
         for view in self._cluster.views:
-            responses = await self._fetch_erasure_set_counters(
-                view, drive_ops.ReadUsage(buckets), until
-            )
+            responses = await self._fetch_erasure_set_counters(view, op, until)
             sums = [
                 _add_counts(before, _median_counts([response[at] for response in responses]))
                 for at, before in enumerate(sums)
@@ -97,9 +96,8 @@ class UsageReader:
 
 
 def _median_counts(counts: list[UsageCounts]) -> UsageCounts:
-    return sorted(counts, key=lambda each: (each.objects, each.size_bytes, each.older))[
-        len(counts) // 2
-    ]
+    ordered = sorted(counts, key=lambda each: (each.objects, each.size_bytes, each.older))
+    return ordered[len(counts) // 2]
 
 
 def _add_counts(first: UsageCounts, other: UsageCounts) -> UsageCounts:

@@ -131,12 +131,9 @@ class MigrationAdmin:
         self._require_feature_level(MIGRATIONS)  # an older node would return 404 for uncopied keys
         into = options.into or options.bucket
         check_bucket_name(into)
-        await self._check_bucket_name_available(
-            into, f"{options.target}/{options.bucket}", caller, deadline
-        )
-        plan = await self._inspect_source(
-            scope, caller, options.target, (options.bucket, into), deadline
-        )
+        source_path, names = f"{options.target}/{options.bucket}", (options.bucket, into)
+        await self._check_bucket_name_available(into, source_path, caller, deadline)
+        plan = await self._inspect_source(scope, caller, options.target, names, deadline)
         await _check_source_access(plan.source)
         return plan
 
@@ -264,12 +261,8 @@ class MigrationAdmin:
             accepted = tuple(dict.fromkeys((*now.accepted, *options.accept_losses)))
             now = _with(now, accepted=accepted)
             if differing is not None:
-                lines = tuple(
-                    _format_unsupported_setting(loss)
-                    for loss in differing
-                    if loss.name not in accepted
-                )
-                now = _with(now, settings=lines)
+                unaccepted = [loss for loss in differing if loss.name not in accepted]
+                now = _with(now, settings=tuple(map(_format_unsupported_setting, unaccepted)))
             if plan is not None:  # versioning may have been enabled on both sides since the start
                 has_versions = plan.source.versioned and VERSIONING in info.settings
                 now = _with(now, versioned=now.versioned or has_versions, of_minio=plan.of_minio)
@@ -308,9 +301,8 @@ class MigrationAdmin:
             )
         name = options.source_bucket or bucket
         versioned = await is_versioned(self._sources.for_target(options.target, name))
-        await _check_source_access(
-            self._sources.for_target(options.target, name, versioned=versioned)
-        )
+        source = self._sources.for_target(options.target, name, versioned=versioned)
+        await _check_source_access(source)
         job = Job(
             bucket=bucket,
             target=options.target,
@@ -353,11 +345,9 @@ class MigrationAdmin:
 
     def _reason_cannot_finish(self, job: Job) -> str:
         """Returns why the migration cannot finish, or "". Ending a recheck needs no verification."""
-        return (
-            ""
-            if job.recheck
-            else jobs.reason_not_verified(job, complete=not self._nodes_below_level(RECHECKS))
-        )
+        if job.recheck:
+            return ""
+        return jobs.reason_not_verified(job, complete=not self._nodes_below_level(RECHECKS))
 
     def _describe_job(self, job: Job) -> models.Migration:
         return _to_api_migration(job, self._reason_cannot_finish(job))
@@ -430,9 +420,7 @@ async def _check_source_access(source: SourceBucket) -> None:
             "SourceRefuses", f"{error}; to list it, the source's access key needs {right}"
         ) from None
     first = next((one for key in page.keys.values() for one in key if not one.is_marker), None)
-    if first is None:
-        return
-    if not await source.can_read(first):
+    if first is not None and not await source.can_read(first):
         raise CodedError(
             "SourceRefuses",
             f"{source.name}: {first.key} cannot be read; the source's access key needs s3:GetObject"

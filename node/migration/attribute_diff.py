@@ -77,11 +77,9 @@ def is_same_lock_state(first: ObjectLockState, second: ObjectLockState, now_s: f
 
 def last_synced_lock_state(record: Record) -> ObjectLockState:
     """Returns the last protection that both sides had. The side that differs from it is the one that changed."""
-    return (
-        parse_lock_state(record.system[_AGREED])
-        if _AGREED in record.system
-        else initial_lock_state(record)
-    )
+    if _AGREED in record.system:
+        return parse_lock_state(record.system[_AGREED])
+    return initial_lock_state(record)
 
 
 def synced_lock_state_updater(protection: ObjectLockState) -> Callable[[Record], Record]:

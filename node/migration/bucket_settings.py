@@ -183,9 +183,8 @@ def diff_settings(
     lost = {loss.name for loss in found}
     compared = [(s.name, s.title, _stored_setting_name(s)) for s in SETTINGS if s.operation]
     for name, title, key in (*compared, (foreign.QUOTA, "quota", QUOTA)):
-        if name in lost or _normalize_setting(planned.settings.get(key)) == _normalize_setting(
-            local_settings.get(key)
-        ):
+        theirs, ours = planned.settings.get(key), local_settings.get(key)
+        if name in lost or _normalize_setting(theirs) == _normalize_setting(ours):
             continue
         if key not in local_settings:
             reason = "is set at the source and not here"
@@ -213,9 +212,9 @@ def _normalize_setting(stored: str | None) -> object:
 def _normalize_json(value: object) -> object:
     if isinstance(value, dict):
         return sorted((name, repr(_normalize_json(each))) for name, each in value.items())
-    return (
-        sorted(repr(_normalize_json(each)) for each in value) if isinstance(value, list) else value
-    )
+    if isinstance(value, list):
+        return sorted(repr(_normalize_json(each)) for each in value)
+    return value
 
 
 def _normalize_xml(element: Element) -> str:

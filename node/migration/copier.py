@@ -137,11 +137,9 @@ class VersionCopier:
     async def copy(self, source: SourceBucket, bucket: str, version: SourceVersion) -> CopyResult:
         """Raises SupersededByClient, SourceChanged, or CodedError if either side refuses the version."""
         if version.is_marker:
+            system = self._build_system_metadata(version)
             await self._importer.delete(
-                bucket,
-                version.key,
-                system=self._build_system_metadata(version),
-                deadline=self._new_deadline(),
+                bucket, version.key, system=system, deadline=self._new_deadline()
             )
             return CopyResult(0, True)
         reader = await source.open(version)
@@ -159,24 +157,19 @@ class VersionCopier:
         plan = self._plan_copy(version, reader, await source.fetch_parts(version))
         if _matches_plan(cold_storage.with_pre_transition_parts(record), plan):
             checked = partial(mark_old_copy_as_checked, one=version)
+            version_id = version_id_or_null(record)
             await self._objects.update_replication_metadata(
-                bucket,
-                version.key,
-                version_id_or_null(record),
-                checked,
-                deadline=self._new_deadline(),
+                bucket, version.key, version_id, checked, deadline=self._new_deadline()
             )
             return None
         if cold_storage.cold_location_of(record) is not None:
             raise CodedError("InvalidObjectState", "its data is in a cold storage class")
-        return await self._execute_plan(
-            self._importer.for_replacing_data_of(record), bucket, reader, plan
-        )
+        importer = self._importer.for_replacing_data_of(record)
+        return await self._execute_plan(importer, bucket, reader, plan)
 
     def _build_system_metadata(self, version: SourceVersion) -> dict[str, str]:
-        return replica_origin_to_metadata(
-            _to_replica_origin(version)
-        ) | self._importer.build_copy_origin_metadata(version)
+        replica = replica_origin_to_metadata(_to_replica_origin(version))
+        return replica | self._importer.build_copy_origin_metadata(version)
 
     def _plan_copy(
         self, version: SourceVersion, reader: SourceReader, parts: tuple[Part, ...]
@@ -194,11 +187,8 @@ class VersionCopier:
         }
         system |= self._build_system_metadata(version)
         is_etag_opaque = lacks_parts or METHOD in original.system
-        if (
-            is_etag_opaque
-            and self._importer.preserves_source_ids
-            and _is_etag_safe_for_headers(version.etag)
-        ):
+        needs_source_etag = is_etag_opaque and self._importer.preserves_source_ids
+        if needs_source_etag and _is_etag_safe_for_headers(version.etag):
             system[ETAG] = version.etag
         new = NewObjectMetadata(
             headers=headers_for_copy(original),
@@ -276,22 +266,16 @@ class VersionCopier:
                 done.append(Part(part.number, part.size, b"", 1, stored.etag, stored.checksums))
                 start += part.size
             plan.check_digests(_multipart_digests(done, new))
+            parts = tuple(
+                CompletedPart(number=part.number, etag=part.etag, checksums=part.checksums)
+                for part in done
+            )
             record = await importer.complete_upload(
-                bucket,
-                key,
-                upload.upload_id,
-                tuple(
-                    CompletedPart(number=part.number, etag=part.etag, checksums=part.checksums)
-                    for part in done
-                ),
-                checksums={},
-                deadline=self._new_deadline(),
+                bucket, key, upload.upload_id, parts, checksums={}, deadline=self._new_deadline()
             )
         except NoSuchUpload:
             return await self._find_concurrent_copy(bucket, reader)
-        except (
-            HoldfastError
-        ):  # `_abort_duplicate_uploads` aborts uploads that were cancelled instead
+        except HoldfastError:  # `_abort_duplicate_uploads` aborts cancelled uploads instead
             with suppress(HoldfastError):
                 await importer.abort_upload(
                     bucket, key, upload.upload_id, deadline=self._new_deadline()

@@ -70,25 +70,21 @@ class ReverseCopier:
         # An interrupted run may have written a version without noting it here.
         unnoted = states[0][0] if states and states[0][1] is VersionCopyState.MISSING else None
         for number, record in reversed(list(enumerate(local))):
-            remote = counterparts.get(version_id_or_null(record))
+            version_id = version_id_or_null(record)
+            remote = counterparts.get(version_id)
             try:
                 if read_copy_origin(record) is not None:
                     await self._push_lock_state_if_changed(job, source, remote, record, outcome)
                     continue
                 outcome.add_counts(versions=1, size_bytes=record.size)
-                if (
-                    remote is None
-                    and unnoted
-                    and unnoted.mtime_ns // 10**9 >= record.mtime_ns // 10**9
-                ):
+                written_s = record.mtime_ns // 10**9
+                if remote is None and unnoted and unnoted.mtime_ns // 10**9 >= written_s:
                     remote, unnoted = unnoted, None
                 await self._copy_version_back(
                     job, source, diff.key, record, remote, outcome, (number, newest_shared)
                 )
             except _REFUSALS as error:
-                outcome.report_problem(
-                    version_id_or_null(record), f"was not copied back: {error}", failed=1
-                )
+                outcome.report_problem(version_id, f"was not copied back: {error}", failed=1)
         for version, state, copy in states:
             if state is VersionCopyState.SUPERSEDED and copy is None:
                 await self._delete_at_source(job, source, version, outcome)
@@ -126,15 +122,10 @@ class ReverseCopier:
             outcome.add_counts(copied=not is_written)
 
         def annotate(now: Record) -> Record:
-            is_unchanged = (
-                _content_fingerprint(now) == _content_fingerprint(record)
-                and now.tags == record.tags
-            )
-            return (
-                attribute_diff.synced_lock_state_updater(protection)(mark_copied_back(now, remote))
-                if is_unchanged
-                else now
-            )
+            if _content_fingerprint(now) != _content_fingerprint(record) or now.tags != record.tags:
+                return now
+            mark_synced = attribute_diff.synced_lock_state_updater(protection)
+            return mark_synced(mark_copied_back(now, remote))
 
         await self._objects.update_replication_metadata(
             job.bucket, key, version_id_or_null(record), annotate, deadline=self._new_deadline()
@@ -173,15 +164,9 @@ class ReverseCopier:
             etag = await self._write_back(source.copy_back, job.bucket, key, record, headers)
             outcome.add_counts(copied=1, copied_bytes=record.size)
         versions = await source.lister.list_key_versions(key)
-        found = next(
-            (
-                v
-                for v in versions
-                if v.id_suffix in local_and_source_id_suffixes(record) and not v.is_null_version
-            ),
-            None,
-        )
-        found = found or (versions[0] if versions else None)
+        suffixes = local_and_source_id_suffixes(record)
+        same = (one for one in versions if one.id_suffix in suffixes and not one.is_null_version)
+        found = next(same, versions[0] if versions else None)
         if is_marker and found is None:
             if not record.version_id:
                 await remove_delete_marker(self._objects, job.bucket, key, self._new_deadline())
@@ -249,15 +234,12 @@ class ReverseCopier:
         if attribute_diff.is_same_lock_state(protection, agreed, self._clock.now()):
             return
         outcome.add_counts(versions=1, size_bytes=record.size)
-        outcome.add_counts(
-            copied=await self._push_tags_and_lock_state(source, remote, record, protection)
-        )
+        is_sent = await self._push_tags_and_lock_state(source, remote, record, protection)
+        outcome.add_counts(copied=is_sent)
+        annotate = attribute_diff.synced_lock_state_updater(protection)
+        version_id = version_id_or_null(record)
         await self._objects.update_replication_metadata(
-            job.bucket,
-            remote.key,
-            version_id_or_null(record),
-            attribute_diff.synced_lock_state_updater(protection),
-            deadline=self._new_deadline(),
+            job.bucket, remote.key, version_id, annotate, deadline=self._new_deadline()
         )
 
     async def _get_local_lock_state(self, job: Job, key: str, record: Record) -> ObjectLockState:

@@ -173,14 +173,11 @@ class _ImportCommitter(ObjectCommitter):
                     "the bucket here has no versioning, so it can hold only the newest version",
                 )
 
+        def copied(epoch: bytes, base: bytes) -> Record:
+            return with_replica_origin(exact(epoch, base), replica)
+
         options["condition"] = only_ours
-        return await super().commit(
-            view,
-            info,
-            key,
-            lambda epoch, base: with_replica_origin(exact(epoch, base), replica),
-            **options,
-        )
+        return await super().commit(view, info, key, copied, **options)
 
 
 class _DataReplacingCommitter(ObjectCommitter):

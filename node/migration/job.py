@@ -177,11 +177,9 @@ _with = msgspec.structs.replace
 
 
 def format_report_line(key: str, version: str, problem: str) -> str:
-    return (
-        f"{key} (version {version}): {problem}"
-        if version not in ("", "null")
-        else f"{key}: {problem}"
-    )
+    if version in ("", "null"):
+        return f"{key}: {problem}"
+    return f"{key} (version {version}): {problem}"
 
 
 def start_next_task_if_due(job: Job, now_s: float) -> Job:
@@ -221,9 +219,8 @@ def claim_range(job: Job, node: str, until: str | None) -> tuple[Job, KeyRange]:
     """Assigns the next keys up to `until`, or all remaining ones if that is None, to a node."""
     assert job.cursor is not None
     key_range = KeyRange(job.numbers, node, job.cursor, until or "")
-    return _with(
-        job, cursor=until, numbers=job.numbers + 1, ranges=(*job.ranges, key_range)
-    ), key_range
+    job = _with(job, cursor=until, numbers=job.numbers + 1, ranges=(*job.ranges, key_range))
+    return job, key_range
 
 
 def take_over_range(
@@ -347,9 +344,8 @@ def recent_throughput(job: Job) -> tuple[float, float]:
         return 0.0, 0.0
     first, last = job.marks[0], job.marks[-1]
     seconds = max(last.time_s - first.time_s, 0.001)
-    return (last.versions - first.versions) / seconds, (
-        last.size_bytes - first.size_bytes
-    ) / seconds
+    versions, size_bytes = last.versions - first.versions, last.size_bytes - first.size_bytes
+    return versions / seconds, size_bytes / seconds
 
 
 def estimated_remaining_s(job: Job) -> float | None:

@@ -56,12 +56,10 @@ class JobStore:
             changed = change(job)
             if changed is None or changed == job:
                 return job
+            data = msgspec.json.encode(changed)
             try:
                 await self._documents.write(
-                    _JOBS + bucket,
-                    msgspec.json.encode(changed),
-                    expected=document.version,
-                    deadline=deadline,
+                    _JOBS + bucket, data, expected=document.version, deadline=deadline
                 )
             except DocumentConflict:
                 continue

@@ -44,18 +44,13 @@ class KeyDiff:
 
     def _classify_version(self, version: SourceVersion, record: Record | None) -> VersionCopyState:
         if record is None:
-            return (
-                VersionCopyState.SUPERSEDED
-                if version.id_suffix in self.deleted
-                else VersionCopyState.MISSING
-            )
+            is_deleted = version.id_suffix in self.deleted
+            return VersionCopyState.SUPERSEDED if is_deleted else VersionCopyState.MISSING
         origin = read_copy_origin(record)
         if origin is None:
             return VersionCopyState.SUPERSEDED
-        if version.is_null_version and (origin.etag, origin.mtime_ns) != (
-            version.etag,
-            version.mtime_ns,
-        ):
+        is_same = origin.etag == version.etag and origin.mtime_ns == version.mtime_ns
+        if version.is_null_version and not is_same:
             return VersionCopyState.CHANGED
         return VersionCopyState.PRESENT
 

@@ -74,12 +74,8 @@ class KeyScanner:
         deleted = await self._job_store.list_deletions_of_key(
             job.bucket, key, deadline=self._new_deadline()
         )
-        return KeyDiff(
-            key=key,
-            source=await source.lister.list_key_versions(key),
-            local=local,
-            deleted=frozenset(deleted),
-        )
+        at_source = await source.lister.list_key_versions(key)
+        return KeyDiff(key=key, source=at_source, local=local, deleted=frozenset(deleted))
 
     async def _list_source_keys(
         self, source: SourceBucket, after: str, until: str

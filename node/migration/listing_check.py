@@ -71,10 +71,8 @@ class ListingCheckProgress:
     counts: dict[str, int] = field(default_factory=dict)  # by the fields of ListingTotals
     findings: dict[str, str] = field(default_factory=dict)  # by key
     unnamed: int = 0
-    last: tuple[str, _LocalVersions] = (
-        "",
-        _LocalVersions(),
-    )  # a key's versions may fill many pages
+    # A key's versions may fill many pages.
+    last: tuple[str, _LocalVersions] = ("", _LocalVersions())
 
     @classmethod
     def for_job(cls, job: Job) -> ListingCheckProgress:
@@ -84,9 +82,8 @@ class ListingCheckProgress:
     def result(self) -> ListingCheckResult | None:
         if self.routes:
             return None
-        return ListingCheckResult(
-            msgspec.convert(self.counts, ListingTotals), self.findings, self.unnamed
-        )
+        totals = msgspec.convert(self.counts, ListingTotals)
+        return ListingCheckResult(totals, self.findings, self.unnamed)
 
     def add_to_totals(self, name: str, entries: Sequence[_SourceEntry]) -> None:
         for total, more in ((name, len(entries)), (f"{name}_bytes", sum(e.size for e in entries))):
@@ -115,15 +112,13 @@ class ListingChecker:
         method = scan.routes[0]
         by_key, markers = await _fetch_source_page(remote, method, scan.markers)
         classify = _classify_versions if method is not _OBJECTS_V2 else _classify_current_objects
-        local = await self._read_versions_of_keys(
-            job.bucket, sorted(by_key, key=str.encode), scan.last
-        )
+        keys = sorted(by_key, key=str.encode)
+        local = await self._read_versions_of_keys(job.bucket, keys, scan.last)
         verdicts = {key: classify(by_key[key], local[key]) for key in by_key}
         for key in [key for key, classified in verdicts.items() if classified.missing]:
             # A listing is not a snapshot: a client may have changed the key in the middle of it.
-            verdicts[key] = classify(
-                by_key[key], await self._read_versions_of_one_key(job.bucket, key)
-            )
+            reread = await self._read_versions_of_one_key(job.bucket, key)
+            verdicts[key] = classify(by_key[key], reread)
         for key, classified in verdicts.items():
             _record_totals_and_missing(scan, method, key, classified)
         if local:
@@ -138,11 +133,10 @@ class ListingChecker:
         if not keys:
             return {}
         first, last = keys[0], keys[-1]
-        found = {
-            first: known[1]
-            if known[0] == first
-            else await self._read_versions_of_one_key(bucket, first)
-        }
+        if known[0] == first:
+            found = {first: known[1]}
+        else:
+            found = {first: await self._read_versions_of_one_key(bucket, first)}
         if first != last:
             versions = await self._list_local_versions(bucket, "", first, last)
             deleted = await self._job_store.list_client_deletions(
@@ -197,10 +191,8 @@ async def _fetch_source_page(
         for one in root:
             if one.tag in ("Version", "DeleteMarker", "Contents"):
                 key = decode(one.findtext("Key", ""))
-                entry = _SourceEntry(
-                    key, one.findtext("VersionId") or NULL, int(one.findtext("Size") or 0)
-                )
-                by_key.setdefault(key, []).append(entry)
+                version, size = one.findtext("VersionId") or NULL, int(one.findtext("Size") or 0)
+                by_key.setdefault(key, []).append(_SourceEntry(key, version, size))
         is_truncated = {"true": True, "false": False}[root.findtext("IsTruncated", "").lower()]
     except (ClientError, ValueError, KeyError):
         raise TargetFailed("the source returned a listing that cannot be read") from None

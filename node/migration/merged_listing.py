@@ -100,20 +100,13 @@ class MergedListing:
     async def _list_key_versions_after(
         self, job: Job, request: ListRequest, key: str, after_version: str
     ) -> tuple[ListedVersion, ...]:
-        if common_prefix(key, request.prefix, request.delimiter) or not key.startswith(
-            request.prefix
-        ):
+        prefix, deadline = request.prefix, request.deadline
+        if common_prefix(key, prefix, request.delimiter) or not key.startswith(prefix):
             return ()
-        diff = KeyDiff(
-            key=key,
-            source=await self._fetcher.source_bucket_for(job).lister.list_key_versions(key),
-            local=await list_local_versions(self._objects, job.bucket, key, request.deadline),
-            deleted=frozenset(
-                await self._job_store.list_deletions_of_key(
-                    job.bucket, key, deadline=request.deadline
-                )
-            ),
-        )
+        source = await self._fetcher.source_bucket_for(job).lister.list_key_versions(key)
+        local = await list_local_versions(self._objects, job.bucket, key, deadline)
+        deleted = await self._job_store.list_deletions_of_key(job.bucket, key, deadline=deadline)
+        diff = KeyDiff(key=key, source=source, local=local, deleted=frozenset(deleted))
         return tuple(versions_after_marker(self._merge_versions(diff), after_version))
 
     async def _merge_page(self, job: Job, request: ListRequest, after: str) -> _MergedPage:
@@ -135,12 +128,9 @@ class MergedListing:
         local: dict[str, list[ListedVersion]] = {}
         for version in local_page.versions:
             local.setdefault(version.key, []).append(version)
-        if (
-            local_page.next_version and until == local_page.next_key
-        ):  # the page ends within this key
-            local[until] = [
-                *await list_local_versions(self._objects, job.bucket, until, request.deadline)
-            ]
+        if local_page.next_version and until == local_page.next_key:  # it ends within this key
+            every = await list_local_versions(self._objects, job.bucket, until, request.deadline)
+            local[until] = list(every)
         deleted = await self._job_store.list_client_deletions(
             job.bucket, after, until or "", deadline=request.deadline
         )
@@ -184,6 +174,8 @@ def _is_at_or_before(name: str, until: str | None) -> bool:
 
 
 def _source_version_to_record(version: SourceVersion, system: dict[str, str]) -> Record:
+    if version.is_null_version:
+        system = system | {NULL_SORT_KEY: version.sort_key.removesuffix(NULL_SUFFIX)}
     return Record(
         epoch=ep.ZERO,
         base=ep.ZERO,
@@ -193,12 +185,7 @@ def _source_version_to_record(version: SourceVersion, system: dict[str, str]) ->
         size=version.size,
         etag=version.etag,
         headers={CLASS_HEADER: REDUCED} if version.storage_class == REDUCED else {},
-        system=system
-        | (
-            {NULL_SORT_KEY: version.sort_key.removesuffix(NULL_SUFFIX)}
-            if version.is_null_version
-            else {}
-        ),
+        system=system,
     )
 
 

@@ -113,11 +113,10 @@ class ReadThroughStore(ObjectStore):
             if not await self._is_migrating(bucket, deadline):
                 raise
             is_deleted = isinstance(error, LatestIsDeleteMarker)
-        if not is_deleted and (
-            plan := await self._fetcher.plan_copy_if_missing(
-                bucket, key, version, deadline=deadline
-            )
-        ):
+        plan = None
+        if not is_deleted:
+            plan = await self._fetcher.plan_copy_if_missing(bucket, key, version, deadline=deadline)
+        if plan is not None:
             if stream is not None and plan.version.size > STREAM_ABOVE_BYTES:
                 return await stream(plan)
             await self._fetcher.copy_and_wait(bucket, plan, deadline=deadline)
@@ -189,9 +188,8 @@ class ReadThroughStore(ObjectStore):
             check_read_preconditions(reading.record, conditions)
             check_customer_key(reading.record, customer_key)
             if part_number is not None:
-                parts = await plan.source.fetch_parts(plan.version) or (
-                    Part(1, plan.version.size, b"", 1),
-                )
+                parts = await plan.source.fetch_parts(plan.version)
+                parts = parts or (Part(1, plan.version.size, b"", 1),)
                 reading.record = records.replace(reading.record, parts=parts)
             return reading.slice(*resolve_range(reading.record, byte_range, part_number))
 
@@ -286,15 +284,10 @@ class ReadThroughStore(ObjectStore):
             return records.replace(record, system=mark_client_modified(record.system))
 
         own = changed if await self._is_migrating(bucket, deadline) else change
-        return await self._run_with_source_fallback(
-            bucket,
-            key,
-            version,
-            lambda: self._local.update_metadata(
-                bucket, key, own, version=version, deadline=deadline
-            ),
-            deadline,
+        update = partial(
+            self._local.update_metadata, bucket, key, own, version=version, deadline=deadline
         )
+        return await self._run_with_source_fallback(bucket, key, version, update, deadline)
 
     async def delete(
         self,

@@ -48,19 +48,15 @@ class MigrationService:
             cluster, deps.buckets, self.job_store, self.sources, scanner, copier
         )
         self.store = ReadThroughStore(objects, self.job_store, self.importer, fetcher)
+        verifier = CopyVerifier(objects, self.job_store, clock)
+        copy_back = ReverseCopier(objects, self.job_store, write_back, clock)
         self.worker = MigrationWorker(
             cluster,
             objects,
             self.job_store,
             self.sources,
             scanner,
-            TaskRunner(
-                objects,
-                copier,
-                CopyVerifier(objects, self.job_store, clock),
-                ReverseCopier(objects, self.job_store, write_back, clock),
-                clock,
-            ),
+            TaskRunner(objects, copier, verifier, copy_back, clock),
             ListingChecker(objects, self.job_store, clock),
             MigrationCleanup(objects, self.job_store, lister, clock),
             throttle,

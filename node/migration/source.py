@@ -77,21 +77,13 @@ class SourceBucket:
         A small object costs one request. A large one starts with a HEAD, because a range comes without the checksum.
         """
         is_small = version.size <= MIGRATION_RANGE_BYTES
-        response = await self._request_object(
-            "GET" if is_small else "HEAD", version, _WITH_CHECKSUM
-        )
+        method = "GET" if is_small else "HEAD"
+        response = await self._request_object(method, version, _WITH_CHECKSUM)
         if is_small and len(response.body) != version.size:
             raise SourceChanged()
         record = await self._build_record(version, response.headers)
-        return SourceReader(
-            self,
-            version,
-            record,
-            0,
-            version.size,
-            response.body,
-            unsupported_attributes(response.headers),
-        )
+        lost = unsupported_attributes(response.headers)
+        return SourceReader(self, version, record, 0, version.size, response.body, lost)
 
     async def can_read(self, version: SourceVersion) -> bool:
         response = await self._send_request(version, "HEAD", (), {})
@@ -106,11 +98,9 @@ class SourceBucket:
     async def fetch_parts(self, version: SourceVersion) -> tuple[Part, ...]:
         """Returns the parts of a multipart object, or () for any other or if the source does not reveal them."""
         count = part_count_from_etag(version.etag)
-        return (
-            await discover_parts(partial(self._send_request, version), version.size, count)
-            if count
-            else ()
-        )
+        if not count:
+            return ()
+        return await discover_parts(partial(self._send_request, version), version.size, count)
 
     async def read_range(self, version: SourceVersion, start: int, end: int) -> bytes:
         began = self._clock.monotonic()
@@ -123,12 +113,10 @@ class SourceBucket:
     async def _send_request(
         self, version: SourceVersion, method: str, query: Pairs, headers: Mapping[str, str]
     ) -> HttpResponse:
+        if version.version:
+            query = (*query, ("versionId", version.version))
         return await self.bucket.send_request(
-            method,
-            version.key,
-            (*query, *_version_id_query_params(version)),
-            {**PLAIN, **headers},
-            max_bytes=MIGRATION_RANGE_BYTES + MIB,
+            method, version.key, query, {**PLAIN, **headers}, max_bytes=MIGRATION_RANGE_BYTES + MIB
         )
 
     async def _request_object(
@@ -136,19 +124,16 @@ class SourceBucket:
     ) -> HttpResponse:
         # SeaweedFS compares If-Match with the current version, whichever version the request names.
         same = {"if-match": f'"{version.etag}"'} if version.etag and not version.version else {}
-        response = self._check_response(
-            await self._send_request(version, method, (), {**same, **headers})
-        )
-        if (
-            version.etag
-            and unquote_etag(response.headers.get("etag") or version.etag) != version.etag
-        ):
+        response = await self._send_request(version, method, (), {**same, **headers})
+        self._check_response(response)
+        etag = unquote_etag(response.headers.get("etag") or version.etag)
+        if version.etag and etag != version.etag:
             raise SourceChanged()
         return response
 
-    def _check_response(self, response: HttpResponse) -> HttpResponse:
+    def _check_response(self, response: HttpResponse) -> None:
         if 200 <= response.status < 300:
-            return response
+            return
         error = error_from_response(response)
         if response.status == 403 and _DENIED in response.body:  # only this object is denied
             raise CodedError("AccessDenied", f"{self.name} {error}")
@@ -162,18 +147,13 @@ class SourceBucket:
     async def _build_record(self, version: SourceVersion, headers: Mapping[str, str]) -> Record:
         tags: dict[str, str] = {}
         if headers.get("x-amz-tagging-count", "0") != "0":
-            response = self._check_response(
-                await self._send_request(version, "GET", (("tagging", ""),), {})
-            )
+            response = await self._send_request(version, "GET", (("tagging", ""),), {})
+            self._check_response(response)
             tags = {
                 tag.findtext("{*}Key", ""): tag.findtext("{*}Value", "")
                 for tag in parse_xml(response.body).iterfind("{*}TagSet/{*}Tag")
             }
         return record_from_headers(version, headers, tags)
-
-
-def _version_id_query_params(version: SourceVersion) -> Pairs:
-    return (("versionId", version.version),) if version.version else ()
 
 
 class SourceReader:

@@ -131,9 +131,8 @@ class SourceLister:
             return found
         if not self._versioned and prefix.rpartition("/")[2] and after.startswith(prefix + "/"):
             # With the prefix a and a start inside a/, the source lists nothing beyond that directory.
-            found = (
-                await self._list_first_page(prefix[:-1], after, delimiter, limit)
-            ).filter_by_prefix(prefix)
+            wider = await self._list_first_page(prefix[:-1], after, delimiter, limit)
+            found = wider.filter_by_prefix(prefix)
         last = found.until or ""
         if not self._versioned:  # the source has left a/ behind when it starts after a-b
             for stem, following in _prefixes_where_orders_differ(after, prefix):
@@ -174,9 +173,8 @@ class SourceLister:
         self, prefix: str, after: str, delimiter: str, limit: int
     ) -> _ListedRange:
         """Returns the first response that has anything after `after`, with all versions of its last key."""
-        async for listing in self._iter_listing_responses(
-            prefix, after if after >= prefix else "", delimiter, limit
-        ):
+        start = after if after >= prefix else ""
+        async for listing in self._iter_listing_responses(prefix, start, delimiter, limit):
             listed: dict[str, list[SourceVersion]] = {}
             for one in listing.versions:
                 if one.key > after:
@@ -235,9 +233,8 @@ class SourceLister:
         )
         try:
             listing = parse_page(response.body, with_versions=self._versioned)
-            if response.headers.get("server", "").startswith(
-                "SeaweedFS"
-            ) or _is_in_directory_walk_order(listing):
+            server = response.headers.get("server", "")
+            if server.startswith("SeaweedFS") or _is_in_directory_walk_order(listing):
                 self._walks_directories = True
         except TargetFailed as error:
             raise TargetFailed(f"{self._name} {error}") from None
@@ -249,9 +246,8 @@ def _is_in_directory_walk_order(listing: ListingResponse) -> bool:
 
     Raises TargetFailed for any other order, because a range of keys means nothing at such a source.
     """
-    keys = [
-        one.key for one in listing.versions if not one.is_marker
-    ]  # some sources list markers last
+    # Some sources list markers last.
+    keys = [one.key for one in listing.versions if not one.is_marker]
     if all(first <= second for first, second in pairwise(keys)):
         return any(_SEAWEEDFS_ID.fullmatch(one.version) for one in listing.versions)
     if all(first.split("/") <= second.split("/") for first, second in pairwise(keys)):

@@ -23,6 +23,6 @@ async def source_has_version(source: SourceBucket, key: str, version: str) -> bo
     error = error_from_response(response)
     if response.status == 404 and isinstance(error, CodedError) and error.code in _ABSENT:
         return bool(version) and response.headers.get(_DELETE_MARKER) == "true"
-    raise (
-        CodedError("AccessDenied", str(error)) if isinstance(error, AmbiguousRemoteError) else error
-    )
+    if isinstance(error, AmbiguousRemoteError):
+        raise CodedError("AccessDenied", str(error))
+    raise error

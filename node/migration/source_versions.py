@@ -64,17 +64,16 @@ def assign_sort_keys(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, 
     moment = 0
     for one in reversed(_sort_newest_first(known)):
         moment = max(one.mtime_ns // 1000, moment + 1)
-        if is_holdfast_version_id(
-            one.version
-        ):  # mixed with a null version or with migrated versions
+        # It may be mixed with a null version or with migrated versions.
+        if is_holdfast_version_id(one.version):
             moment = max(moment, sort_key_timestamp_us(one.version))
             sort_key = one.version
         else:
             suffix = _NO_MARK if one.is_null_version else foreign_id_to_sort_suffix(one.version)
             sort_key = f"{LAST - moment:016x}{suffix}"
-        result.append(
-            replace(one, sort_key=sort_key + (NULL_SUFFIX if one.is_null_version else ""))
-        )
+        if one.is_null_version:
+            sort_key += NULL_SUFFIX
+        result.append(replace(one, sort_key=sort_key))
     return tuple(reversed(result))
 
 

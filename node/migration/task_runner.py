@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 from node.errors import ClientError, CodedError, HoldfastError
 from node.limits import MIGRATION_DEADLINE_S
@@ -74,27 +75,23 @@ class TaskRunner:
         covered, blocked = bool(diff.local), False
         for version, state, _record in diff.classify_versions():
             outcome.add_counts(versions=1, size_bytes=version.size)
+            report_failure = partial(outcome.report_problem, version.version, failed=1)
             if blocked:
-                outcome.report_problem(
-                    version.version, "blocked because a newer version could not be copied", failed=1
-                )
+                report_failure("blocked because a newer version could not be copied")
                 continue
             failed = outcome.counters.failed
             try:
                 if state is VersionCopyState.CHANGED and source.versioned:
                     await self._delete_null_version(job, source, diff, version)
                 if state in (VersionCopyState.MISSING, VersionCopyState.CHANGED):
-                    _record_copy_result(
-                        outcome, version, await self._copier.copy(source, job.bucket, version)
-                    )
+                    copied = await self._copier.copy(source, job.bucket, version)
+                    _record_copy_result(outcome, version, copied)
                     covered = True
             except SourceChanged:
-                outcome.report_problem(
-                    version.version, "changed at the source; the next round retries it", failed=1
-                )
+                report_failure("changed at the source; the next round retries it")
             except ClientError as error:
                 if error.code != "PreconditionFailed":  # a client wrote the key first
-                    outcome.report_problem(version.version, str(error), failed=1)
+                    report_failure(str(error))
             blocked = not covered and outcome.counters.failed > failed
 
     async def _delete_null_version(
@@ -167,18 +164,13 @@ class TaskRunner:
         self, job: Job, key: str, original: Record, record: Record
     ) -> bool:
         """Applies the tags and the protection that changed at the source. Returns whether there were any."""
-        bucket, version, theirs = (
-            job.bucket,
-            version_id_or_null(record),
-            initial_lock_state(original),
-        )
+        bucket, version = job.bucket, version_id_or_null(record)
+        theirs = initial_lock_state(original)
 
         def retag(now: Record) -> Record:
-            return (
-                records.replace(now, tags=original.tags)
-                if read_copy_origin(now) is not None
-                else now
-            )
+            if read_copy_origin(now) is None:
+                return now
+            return records.replace(now, tags=original.tags)
 
         def protect(now: ObjectLockState) -> ObjectLockState:
             now_ns = int(self._clock.now() * 1e9)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from dataclasses import replace
+from functools import partial
 
 from node.errors import ClientError
 from node.limits import MIGRATION_DEADLINE_S
@@ -44,20 +45,17 @@ class CopyVerifier:
         order: list[str] = []
         for version, state, record in diff.classify_versions():
             outcome.add_counts(versions=1, size_bytes=version.size)
+            report = partial(outcome.report_problem, version.version)
             if state is VersionCopyState.MISSING:
-                outcome.report_problem(version.version, "is missing in this cluster", different=1)
+                report("is missing in this cluster", different=1)
             elif state is VersionCopyState.CHANGED:
-                outcome.report_problem(
-                    version.version, "was overwritten at the source", different=1
-                )
+                report("was overwritten at the source", different=1)
             elif record is not None and is_migrated_copy(version, state, record):
                 order += [record.version_id] if record.version_id else []
                 try:
                     await self._compare_version(job, source, version, record, outcome)
                 except ClientError as error:
-                    outcome.report_problem(
-                        version.version, f"cannot be compared: {error}", failed=1
-                    )
+                    report(f"cannot be compared: {error}", failed=1)
         for gone in diff.find_deleted_at_source():
             outcome.report_problem(gone.version_id, "was deleted at the source", different=1)
         if order != sorted(order):
@@ -111,9 +109,8 @@ class CopyVerifier:
     ) -> bool:
         """A retention or legal hold that only a client here has changed is no difference."""
         theirs, now_s = initial_lock_state(original), self._clock.now()
-        if attribute_diff.is_same_lock_state(
-            theirs, attribute_diff.last_synced_lock_state(record), now_s
-        ):
+        synced = attribute_diff.last_synced_lock_state(record)
+        if attribute_diff.is_same_lock_state(theirs, synced, now_s):
             return False
         ours = await self._objects.get_object_lock_state(
             job.bucket, key, record, deadline=self._new_deadline()
@@ -124,11 +121,9 @@ class CopyVerifier:
         self, job: Job, source: SourceBucket, version: SourceVersion, record: Record
     ) -> bool:
         theirs = await _sha256_of_stream(await source.open(version))
+        version_id = version_id_or_null(record)
         here = await self._objects.get(
-            job.bucket,
-            version.key,
-            version=version_id_or_null(record),
-            deadline=self._new_deadline(),
+            job.bucket, version.key, version=version_id, deadline=self._new_deadline()
         )
         return theirs == await _sha256_of_stream(here)
 
@@ -145,14 +140,11 @@ def diff_attributes_needing_recopy(original: Record, record: Record) -> list[str
     if RETURNED in record.system:  # the source chose its ETag, its checksum and its key
         return names
     if not attributes_lost_in_copy(record):
-        names += attribute_diff.diff_upload_layout(
-            original, cold_storage.with_pre_transition_parts(record)
-        )
-    return (
-        names
-        if attribute_diff.is_encryption_preserved(original, record)
-        else [*names, "encryption"]
-    )
+        local = cold_storage.with_pre_transition_parts(record)
+        names += attribute_diff.diff_upload_layout(original, local)
+    if not attribute_diff.is_encryption_preserved(original, record):
+        names.append("encryption")
+    return names
 
 
 def _diff_listing_entry(version: SourceVersion, record: Record) -> str:

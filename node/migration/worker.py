@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, field
+from functools import partial
 
 import msgspec
 
@@ -114,15 +115,15 @@ class MigrationWorker:
         """Processes one range of a bucket. Returns whether more work may be ready."""
         if self._clock.monotonic() < self._retry_at.get(bucket, 0.0):
             return False
+
+        def start_next_task(job: Job) -> Job | None:
+            if job.paused or job.ends:
+                return None
+            return jobs.start_next_task_if_due(job, self._clock.now())
+
         try:
             job = await self._job_store.update(
-                bucket,
-                lambda job: (
-                    None
-                    if job.paused or job.ends
-                    else jobs.start_next_task_if_due(job, self._clock.now())
-                ),
-                deadline=self._new_deadline(),
+                bucket, start_next_task, deadline=self._new_deadline()
             )
             if job is not None and job.ends and self._cluster.is_leader():
                 await self._cleanup.run(job)
@@ -168,12 +169,9 @@ class MigrationWorker:
     async def _record_blocked_reason(self, bucket: str, reason: str) -> None:
         self._retry_at[bucket] = self._clock.monotonic() + MIGRATION_RETRY_S
         self._log.warning("migration blocked", bucket=bucket, reason=reason)
+        change = partial(msgspec.structs.replace, waits=reason)
         try:
-            await self._job_store.update(
-                bucket,
-                lambda job: msgspec.structs.replace(job, waits=reason),
-                deadline=self._new_deadline(),
-            )
+            await self._job_store.update(bucket, change, deadline=self._new_deadline())
         except HoldfastError as error:  # the next failure tries to record it again
             self._log.warning("migration state write failed", reason=error_text(error))
 
@@ -184,10 +182,8 @@ class MigrationWorker:
 
         def is_current(now: Job) -> bool:
             """Other nodes may have finished the task and begun the next while this one waited for the source."""
-            return not now.paused and (now.begun_s, now.task_begun_s) == (
-                job.begun_s,
-                job.task_begun_s,
-            )
+            is_same_task = now.begun_s == job.begun_s and now.task_begun_s == job.task_begun_s
+            return is_same_task and not now.paused
 
         def inherit(now: Job) -> Job | None:
             found.clear()
@@ -278,18 +274,13 @@ class MigrationWorker:
                 break
             page = await source.lister.list_page(ahead.after)
             every = [one for versions in page.keys.values() for one in versions]
-            ahead = SourceSize(
-                ahead.versions + len(every),
-                ahead.size_bytes + sum(one.size for one in every),
-                page.after,
-            )
-        await self._job_store.update(
-            job.bucket,
-            lambda now: (
-                msgspec.structs.replace(now, ahead=ahead) if now.ahead == job.ahead else None
-            ),
-            deadline=self._new_deadline(),
-        )
+            size_bytes = ahead.size_bytes + sum(one.size for one in every)
+            ahead = SourceSize(ahead.versions + len(every), size_bytes, page.after)
+
+        def advance(now: Job) -> Job | None:
+            return msgspec.structs.replace(now, ahead=ahead) if now.ahead == job.ahead else None
+
+        await self._job_store.update(job.bucket, advance, deadline=self._new_deadline())
 
 
 def _raise_if_source_became_empty(job: Job) -> None:

@@ -170,20 +170,16 @@ class ColdStorageJob:
         except (TargetFailed, CodedError) as error:
             failures.count, failures.reason = failures.count + 1, f"{target} {error}"
             # One object that the target refuses must not hold up the others.
-            if failures.count >= COLD_REFUSALS or not isinstance(
-                error, AmbiguousRemoteError | CodedError
-            ):
-                failures.pause_until = self._clock.monotonic() + min(
-                    COLD_INTERVAL_S, self._day_s / 50
-                )
+            is_refusal = isinstance(error, AmbiguousRemoteError | CodedError)
+            if failures.count >= COLD_REFUSALS or not is_refusal:
+                pause_s = min(COLD_INTERVAL_S, self._day_s / 50)
+                failures.pause_until = self._clock.monotonic() + pause_s
             raise TargetFailed(failures.reason) from None
         failures.count = 0
 
         def leave(now: Record) -> Record:
-            if (
-                _shard_file_ids(now) != _shard_file_ids(record)
-                or self._clock.now() > begun_s + COLD_GRACE_S / 2
-            ):
+            is_late = self._clock.now() > begun_s + COLD_GRACE_S / 2
+            if _shard_file_ids(now) != _shard_file_ids(record) or is_late:
                 raise PreconditionFailed()  # overwritten, or too close to being swept
             return cold_storage.with_cold_location(now, storage_class, location)
 
@@ -243,11 +239,9 @@ class ColdStorageJob:
 
     async def _sweep_unreferenced_objects(self, until: float) -> None:
         document = await self._documents.read(_SWEEP, deadline=self._new_deadline())
-        sweep = (
-            msgspec.json.decode(document.data, type=_SweepProgress)
-            if document
-            else _SweepProgress()
-        )
+        sweep = _SweepProgress()
+        if document is not None:
+            sweep = msgspec.json.decode(document.data, type=_SweepProgress)
         self.status.objects, self.status.size_bytes = sweep.last_objects, sweep.last_bytes
         today, now = int(self._clock.now() / self._day_s), self._clock.monotonic()
         if not sweep.after:
@@ -259,9 +253,8 @@ class ColdStorageJob:
         while self._clock.monotonic() < until:
             names = await self._list_cold_object_documents(sweep.after)
             if not names:
-                await self._record_sweep_completion(
-                    _SweepProgress(today, "", 0, 0, sweep.objects, sweep.size_bytes)
-                )
+                finished = _SweepProgress(today, "", 0, 0, sweep.objects, sweep.size_bytes)
+                await self._record_sweep_completion(finished)
                 return
             kept = await self._throttle.run_throttled(
                 names,
@@ -334,10 +327,8 @@ class ColdStorageJob:
     async def _expire_or_complete_restore(
         self, link: _ColdObjectLink, location: ColdLocation, record: Record
     ) -> None:
-        until_s, name = (
-            cold_storage.restore_expiry(record),
-            (link.bucket, link.key, link.version),
-        )
+        until_s = cold_storage.restore_expiry(record)
+        name = link.bucket, link.key, link.version
         if until_s is None:
             return
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Sized
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -72,9 +73,8 @@ class _Backoff:
     def record_failure(self, now: float) -> None:
         if now >= self.until:  # concurrent failures count once
             self.failures += 1
-            self.until = now + min(
-                EVENTS_BACKOFF_S * 2 ** min(self.failures - 1, 20), MAX_EVENTS_BACKOFF_S
-            )
+            delay_s = EVENTS_BACKOFF_S * 2 ** min(self.failures - 1, 20)
+            self.until = now + min(delay_s, MAX_EVENTS_BACKOFF_S)
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,9 +219,8 @@ class DeliveryJob:
         self.status.waiting = Counter(event.target for event in left)
         self._observer.set_backlog(len(left))
         now_s = self._clock.now()
-        self._observer.set_oldest_pending_age(
-            max((now_s - event.time_s for event in left), default=0.0)
-        )
+        oldest_s = max((now_s - event.time_s for event in left), default=0.0)
+        self._observer.set_oldest_pending_age(oldest_s)
 
     async def list_queued_events(self) -> list[NotificationEvent]:
         """Returns all queued events, possibly with some that were just delivered. Works on any node."""
@@ -243,9 +242,8 @@ class DeliveryJob:
                     continue
                 document = await self._documents.read(name, deadline=self._new_deadline())
                 if document is not None:
-                    documents[name] = _OutboxDocument(
-                        document.version, event_outbox.decode_events(document.data)
-                    )
+                    events = event_outbox.decode_events(document.data)
+                    documents[name] = _OutboxDocument(document.version, events)
 
         async with asyncio.TaskGroup() as group:
             for _ in range(min(EVENTS_CONCURRENCY, len(found))):
@@ -259,20 +257,15 @@ class DeliveryJob:
             left = tuple(event for event in held.events if event.deduplication_key not in done)
             if len(left) == len(held.events):
                 continue
-            try:
+            deadline = self._new_deadline()
+            with suppress(DocumentConflict):
                 if left:
+                    data = event_outbox.encode_events(left)
                     await self._documents.write(
-                        name,
-                        event_outbox.encode_events(left),
-                        expected=held.version,
-                        deadline=self._new_deadline(),
+                        name, data, expected=held.version, deadline=deadline
                     )
                 else:
-                    await self._documents.delete(
-                        name, expected=held.version, deadline=self._new_deadline()
-                    )
-            except DocumentConflict:
-                continue
+                    await self._documents.delete(name, expected=held.version, deadline=deadline)
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + EVENTS_DEADLINE_S
@@ -283,11 +276,9 @@ class DeliveryJob:
         """Returns each key's sendable events in order, up to the last one that the previous poll also found."""
         lanes: dict[Lane, list[NotificationEvent]] = defaultdict(list)
         for event in sorted(events, key=lambda event: (event.order, event.record)):
-            if (
-                event.deduplication_key not in self._state.done
-                and event.deduplication_key[:3] not in self._state.busy
-            ):
-                lanes[event.deduplication_key[:3]].append(event)
+            name = event.deduplication_key
+            if name not in self._state.done and name[:3] not in self._state.busy:
+                lanes[name[:3]].append(event)
         ready = {}
         for lane, its in lanes.items():
             while its and its[-1].deduplication_key not in before:
@@ -317,9 +308,8 @@ class DeliveryJob:
             failure = await self._sender.deliver(event)
             if failure is not None:
                 failing = target if failure.affects_target else lane
-                state.backoffs.setdefault(failing, _Backoff()).record_failure(
-                    self._clock.monotonic()
-                )
+                backoff = state.backoffs.setdefault(failing, _Backoff())
+                backoff.record_failure(self._clock.monotonic())
                 self._observer.count_delivery("failed")
                 state.problems[event.target] = failure.text
                 self._report_failing_targets()

@@ -18,6 +18,7 @@ import zlib
 from collections.abc import Container, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from uuid import UUID
 
 import msgspec
@@ -241,9 +242,8 @@ class InventoryJob:
         if not report.listed or report.delivered:
             return report.delivered
         inventory = task.inventory
-        for key, kind, data in build_manifests(
-            task.info.name, inventory, report.begun_s, report.files
-        ):
+        manifests = build_manifests(task.info.name, inventory, report.begun_s, report.files)
+        for key, kind, data in manifests:
             await self._put_report_file(task, key, kind, data)
         done = msgspec.structs.replace(report, files=(), delivered=True)
         await self._save_progress(task, done, version)
@@ -262,14 +262,12 @@ class InventoryJob:
     ) -> tuple[ReportProgress, int]:
         name = str(UUID(bytes=self._rng.bytes(16), version=4))
         key = data_file_key(task.info.name, task.inventory, name)
-        version = await self._save_progress(
-            task, msgspec.structs.replace(report, writing=key), version
-        )
+        claimed = msgspec.structs.replace(report, writing=key)
+        version = await self._save_progress(task, claimed, version)
         if report.writing:  # left by a crash
             await self._delete_file(task.inventory.bucket, report.writing)
-        file, report = await self._build_data_file(
-            task, msgspec.structs.replace(report, writing=""), until
-        )
+        report = msgspec.structs.replace(report, writing="")
+        file, report = await self._build_data_file(task, report, until)
         if file.rows:
             data = await self._cpu.run(file.finish)
             written = await self._put_report_file(task, key, "application/gzip", data)
@@ -302,11 +300,9 @@ class InventoryJob:
             return
         bucket = parse_stored_inventory(report.configuration).bucket
         keys = [file.key for file in report.files] + ([report.writing] if report.writing else [])
+        delete = partial(self._delete_file, bucket)
         await self._throttle.run_throttled(
-            keys,
-            lambda key: self._delete_file(bucket, key),
-            concurrency=INVENTORY_CONCURRENCY,
-            until=math.inf,
+            keys, delete, concurrency=INVENTORY_CONCURRENCY, until=math.inf
         )
 
     async def _delete_file(self, bucket: str, key: str) -> None:
@@ -376,16 +372,11 @@ class InventoryJob:
         text = info.settings.get(LIFECYCLE) if EXPIRATION in fields else None
         rules = parse_stored_rules(text) if text else ()
         day_ns = int(self._day_s * 1e9)
-        return [
-            InventoryEntry(
-                one,
-                info.owner,
-                later.get((one.key, one.version_id), initial_lock_state(one.record)),
-                rules,
-                day_ns,
-            )
-            for one in versions
-        ]
+        entries = []
+        for one in versions:
+            protection = later.get((one.key, one.version_id), initial_lock_state(one.record))
+            entries.append(InventoryEntry(one, info.owner, protection, rules, day_ns))
+        return entries
 
     async def _read_updated_object_locks(
         self, bucket: str, versions: Sequence[ListedVersion]

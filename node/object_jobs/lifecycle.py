@@ -218,11 +218,9 @@ class LifecycleJob:
 
     async def _load_progress(self) -> LifecycleProgress:
         document = await self._documents.read(_NAME, deadline=self._new_deadline())
-        return (
-            msgspec.json.decode(document.data, type=LifecycleProgress)
-            if document
-            else LifecycleProgress()
-        )
+        if document is None:
+            return LifecycleProgress()
+        return msgspec.json.decode(document.data, type=LifecycleProgress)
 
     async def _scan_bucket(
         self, info: BucketInfo, cursor: LifecycleCursor, until: float
@@ -262,23 +260,16 @@ class LifecycleJob:
                     older + (not version.is_latest),
                     version.mtime_ns,
                 )
-            size = (
-                BUSY_EXPIRATION_BATCH if self._throttle.has_active_clients() else EXPIRATION_BATCH
-            )
+            is_busy = self._throttle.has_active_clients()
+            size = BUSY_EXPIRATION_BATCH if is_busy else EXPIRATION_BATCH
             groups = [due[at : at + size] for at in range(0, len(due), size)]
-            done = await self._throttle.run_throttled(
-                groups,
-                lambda group: self._expire_batch(info.name, group),
-                concurrency=1,
-                until=until,
-            )
+            expire = partial(self._expire_batch, info.name)
+            done = await self._throttle.run_throttled(groups, expire, concurrency=1, until=until)
             if len(done) < len(groups):
                 return groups[len(done)][0].cursor
+            move = partial(self._transition_version, info.name)
             await self._throttle.run_throttled(
-                transitions,
-                partial(self._transition_version, info.name),
-                concurrency=TRANSITION_CONCURRENCY,
-                until=math.inf,
+                transitions, move, concurrency=TRANSITION_CONCURRENCY, until=math.inf
             )
             if not page.next_key:
                 return LifecycleCursor()
@@ -288,27 +279,18 @@ class LifecycleJob:
         self, rules: tuple[LifecycleRule, ...], version: ListedVersion, cursor: LifecycleCursor
     ) -> str:
         """Returns the storage class that the version is due to transition to, or ""."""
-        if (
-            version.is_delete_marker
-            or version.record.inline
-            or cold_location_of(version.record) is not None
-        ):
+        record = version.record
+        if version.is_delete_marker or record.inline or cold_location_of(record) is not None:
             return ""
         if not version.is_latest and cursor.key != version.key:
             return ""  # unknown when it became noncurrent
         since_ns, older = version.mtime_ns, None
         if not version.is_latest:
             since_ns, older = cursor.written_ns, cursor.older
-        now_ns = int(self._clock.now() * 1e9)
+        now_ns, day_ns = int(self._clock.now() * 1e9), self._day_ns
+        key, size, tags = version.key, version.size, version.tags
         return find_due_transition_class(
-            rules,
-            version.key,
-            version.size,
-            version.tags,
-            since_ns,
-            now_ns,
-            older=older,
-            day_ns=self._day_ns,
+            rules, key, size, tags, since_ns, now_ns, older=older, day_ns=day_ns
         )
 
     async def _transition_version(

@@ -143,15 +143,14 @@ class Replicator:
         try:
             await self._replicate_version(event, remote)
         except AmbiguousRemoteError as error:
-            await (
-                remote.check_connection()
-            )  # if the target itself is usable, only this key has to wait
+            # If the target itself is usable, only this key has to wait.
+            await remote.check_connection()
             raise CodedError("InvalidRequest", str(error)) from None
 
     async def mark_undeliverable(self, event: NotificationEvent) -> None:
+        failed = {event.target: ReplicationState.FAILED}
         await self._update_replication_status(
-            event,
-            lambda record: with_destination_states(record, {event.target: ReplicationState.FAILED}),
+            event, lambda record: with_destination_states(record, failed)
         )
 
     async def _update_replication_status(
@@ -214,9 +213,8 @@ class Replicator:
         except CodedError as error:
             if error.code not in _GONE:
                 raise
-            await self.mark_undeliverable(
-                event
-            )  # deleted at the destination; unblock newer versions
+            # It was deleted at the destination, and must not block newer versions.
+            await self.mark_undeliverable(event)
             return
         await self._update_replication_status(
             event, lambda now: mark_replicated_to(note_id(now), event.target, changes.count)
@@ -280,18 +278,15 @@ class Replicator:
         if record.kind == RecordKind.MARKER:
             await remote.send_or_raise("DELETE", event.key, headers=replica)
             return _RemoteVersion("", "")
-        headers = {
-            **replica,
-            **build_put_headers(record, await self._get_object_lock_state(event, record)),
-        }
+        protection = await self._get_object_lock_state(event, record)
+        headers = {**replica, **build_put_headers(record, protection)}
         if "-" in record.etag:
             return await self._send_multipart_upload(event, remote, record, headers)
         # The ETag of a migrated object need not be its MD5.
         md5 = record.parts[0].etag if record.parts else record.etag
         response = await self._send_object_or_part(event, remote, md5, record.checksums, headers)
-        return _RemoteVersion(
-            response.headers.get("etag", "").strip('"'), _response_version_id(response)
-        )
+        etag = response.headers.get("etag", "").strip('"')
+        return _RemoteVersion(etag, _response_version_id(response))
 
     async def _is_current_version(self, event: NotificationEvent) -> bool:
         current = await self._objects.find_version(
@@ -314,9 +309,8 @@ class Replicator:
             for one in page.versions:  # the newest first
                 if one.key != event.key or one.version_id == _event_version_id(event):
                     return False
-                arrived = (
-                    destination_states(one.record).get(event.target) is ReplicationState.COMPLETED
-                )
+                state = destination_states(one.record).get(event.target)
+                arrived = state is ReplicationState.COMPLETED
                 if arrived or event.target in pending_changes(one.record).behind:
                     return True
             if not page.next_key:
@@ -404,16 +398,11 @@ class Replicator:
     ) -> str:
         """Uploads one part and returns its element for CompleteMultipartUpload."""
         checksums = {algorithm: part.checksums[algorithm]} if algorithm in part.checksums else {}
+        query = (("partNumber", str(number)), *upload)
         for attempt in range(1, REPLICATION_PART_TRIES + 1):
             try:
                 response = await self._send_object_or_part(
-                    event,
-                    remote,
-                    part.etag,
-                    checksums,
-                    {},
-                    (("partNumber", str(number)), *upload),
-                    part.number,
+                    event, remote, part.etag, checksums, {}, query, part.number
                 )
                 break
             except TargetFailed:  # retry only this part

@@ -97,17 +97,11 @@ class BatchDeleter:
         }
         done: dict[int, DeleteResult] = {}
         if by_id:
-            done |= await self._run_with_locks(
-                by_id, info, self._versions.delete_by_version_id, view, deadline
-            )
-        if current and versioning:
-            done |= await self._run_with_locks(
-                current, info, self._versions.add_delete_markers, view, deadline
-            )
-        elif current:
-            done |= await self._run_with_locks(
-                current, info, self._delete_unversioned, view, deadline
-            )
+            remove = self._versions.delete_by_version_id
+            done |= await self._run_with_locks(by_id, info, remove, view, deadline)
+        if current:
+            remove = self._versions.add_delete_markers if versioning else self._delete_unversioned
+            done |= await self._run_with_locks(current, info, remove, view, deadline)
         return done
 
     async def _run_with_locks(

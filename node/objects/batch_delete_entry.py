@@ -29,10 +29,10 @@ class BatchDeleteEntry:
 Group = Mapping[int, BatchDeleteEntry]  # keyed by position in the response
 
 
-def is_record_safe_to_overwrite(lookup_result: LookupResult) -> bool:
+def is_record_safe_to_overwrite(found: LookupResult) -> bool:
     """Returns whether a write based on the highest epoch found replaces exactly the record found."""
-    highest, record = lookup_result.highest_epoch, lookup_result.record
+    highest, record = found.highest_epoch, found.record
     if highest == (record.epoch if record is not None else ep.ZERO):
         return True
-    agreeing = sum(state.highest >= highest for state in lookup_result.responses.values())
-    return agreeing >= lookup_result.view.read_quorum
+    agreeing = sum(state.highest >= highest for state in found.responses.values())
+    return agreeing >= found.view.read_quorum

@@ -110,11 +110,8 @@ class VersionBatchDeleter:
             if version is not None and _becomes_noncurrent(info, version):
                 kept[number] = _plan_noncurrent_copy(info.name, one.key, found, version)
             make = tombstone_factory(now_ns, info.generation, one.system)
-            markers[number] = PlannedWrite(
-                (info.name, one.key),
-                next_version_record_factory(make, info, one.key, version),
-                found.highest_epoch,
-            )
+            marker = next_version_record_factory(make, info, one.key, version)
+            markers[number] = PlannedWrite((info.name, one.key), marker, found.highest_epoch)
         copies = await self._group_committer.commit_omitting_conflicts(
             view, kept, deadline=deadline
         )
@@ -300,16 +297,14 @@ class VersionBatchDeleter:
                 is_object_or_delete_marker(current.record)
                 and version_id_or_null(current.record) == one.version
             ):
-                if not is_object_or_delete_marker(older.record) and is_record_safe_to_overwrite(
-                    current
-                ):
+                is_also_noncurrent = is_object_or_delete_marker(older.record)
+                if not is_also_noncurrent and is_record_safe_to_overwrite(current):
                     versions[number] = _VersionToDelete(current, current.record, True)
             elif is_object_or_delete_marker(older.record):
                 if CLAIMED not in older.record.system and is_record_safe_to_overwrite(older):
                     versions[number] = _VersionToDelete(older, older.record, False)
-            elif is_holdfast_version_id(
-                one.version
-            ):  # "null" and source ids do not give the sort key
+            # "null" and source ids do not give the sort key.
+            elif is_holdfast_version_id(one.version):
                 absent.add(number)
         return versions, absent
 
@@ -383,20 +378,13 @@ def _factory_for_record_copy(version: Record, **changes: Any) -> RecordFactory:
 def _plan_noncurrent_copy(
     bucket: str, key: str, found: LookupResult, version: Record
 ) -> PlannedWrite:
-    floor = max(state.floor for state in found.responses.values())
+    base = max(state.floor for state in found.responses.values())
     # Assume that the name was never written; otherwise the drives refuse (see node.quorum.epoch_cache).
-    base = (
-        ep.make_epoch(ep.epoch_number(floor) + 1, bytes(ep.ATTEMPT_BYTES))
-        if floor != ep.ZERO
-        else floor
-    )
+    if base != ep.ZERO:
+        base = ep.make_epoch(ep.epoch_number(base) + 1, bytes(ep.ATTEMPT_BYTES))
     name = SYSTEM_BUCKET, noncurrent_record_name(bucket, key, sort_key_of(version))
-    return PlannedWrite(
-        name,
-        _factory_for_record_copy(version, bucket_generation=0),
-        base,
-        (found.key, version.epoch),
-    )
+    make = _factory_for_record_copy(version, bucket_generation=0)
+    return PlannedWrite(name, make, base, (found.key, version.epoch))
 
 
 def _is_live_object(found: LookupResult) -> bool:

@@ -25,17 +25,17 @@ class MetadataCommitter:
         self._part_repairer = part_repairer
 
     async def commit(
-        self, lookup_result: LookupResult, key: bytes, commit: Commit, *, deadline: float
+        self, found: LookupResult, key: bytes, commit: Commit, *, deadline: float
     ) -> Record:
-        """Calls `commit(shards)` to write `key` with the data of `lookup_result`, including its inline shards."""
-        record, view = lookup_result.record, lookup_result.view
+        """Calls `commit(shards)` to write `key` with the data of `found`, including its inline shards."""
+        record, view = found.record, found.view
         assert record is not None
         shards: Shards | None = None
         parts = []
         if record.kind == RecordKind.OBJECT and not record.inline:
-            parts = [(lookup_result.key, part) for part in record.parts]
+            parts = [(found.key, part) for part in record.parts]
         elif record.kind == RecordKind.OBJECT:
-            data = await read_inline_object(self._lookup, lookup_result, deadline=deadline)
+            data = await read_inline_object(self._lookup, found, deadline=deadline)
             data_id = record.parts[0].data_id if record.parts else b""
             frames = stripes.encode_inline_shards(data, data_id, record.k, record.n)
             shards = {slot: frames[view.shard_at(slot, record.rotation)] for slot in range(view.n)}

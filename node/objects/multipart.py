@@ -12,6 +12,7 @@ import binascii
 import hashlib
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from itertools import pairwise
 
 from node.buckets.encryption import (
@@ -28,11 +29,7 @@ from node.errors import (
     NoSuchUpload,
     PreconditionFailed,
 )
-from node.limits import (
-    MAX_OBJECT_BYTES,
-    MIN_PART_BYTES,
-    PART_REPAIR_CONCURRENCY,
-)
+from node.limits import MAX_OBJECT_BYTES, MIN_PART_BYTES, PART_REPAIR_CONCURRENCY
 from node.model.buckets import BucketInfo
 from node.model.checksums import (
     ALGORITHMS,
@@ -179,10 +176,11 @@ class MultipartUploader:
         encrypting = None if data_key is None else self._encrypter.encrypt_body(body, data_key)
         view = self._cluster.set_for_key(bucket, key)
         geometry = view.geometry_for(bucket)
+        rotation = self._cluster.shard_rotation(view, bucket, key)
         stored = await self._body_writer.store(
             view,
             geometry,
-            self._cluster.shard_rotation(view, bucket, key),
+            rotation,
             encrypting or body,
             number=number,
             may_inline=False,
@@ -242,11 +240,12 @@ class MultipartUploader:
         customer_key: bytes = b"",
         deadline: float,
     ) -> Record:
-        view = self._cluster.set_for_key(info.name, key)
+        bucket = info.name
+        view = self._cluster.set_for_key(bucket, key)
         try:
-            upload = await self._uploads.find_upload(info.name, key, upload_id, deadline)
+            upload = await self._uploads.find_upload(bucket, key, upload_id, deadline)
         except NoSuchUpload:
-            return await self._find_completed_object(view, info.name, key, upload_id, deadline)
+            return await self._find_completed_object(view, bucket, key, upload_id, deadline)
         if customer_key:
             check_customer_key(upload, customer_key, writes=True)
         algorithm = upload.system.get("checksum_algorithm", "")
@@ -260,15 +259,15 @@ class MultipartUploader:
             existing = await self._uploads.read_part_records(upload_id, deadline)
             self._validate_parts(parts, existing, min_part_bytes)
             await self._move_parts_to_current_set(
-                view, info.name, key, upload_id, parts, existing, deadline
+                view, bucket, key, upload_id, parts, existing, deadline
             )
             found = self._validate_parts(parts, existing, min_part_bytes)
         except InvalidPart:
             # A repeated request may find the cleanup in progress, or interrupted by a power failure.
             with suppress(NoSuchUpload):
-                done = await self._find_completed_object(view, info.name, key, upload_id, deadline)
+                done = await self._find_completed_object(view, bucket, key, upload_id, deadline)
                 await self._uploads.delete_upload_deferring_parts(
-                    view, info.name, key, upload_id, deadline
+                    view, bucket, key, upload_id, deadline
                 )
                 return done
             raise
@@ -283,7 +282,7 @@ class MultipartUploader:
             )
             for part in found
         )
-        geometry = view.geometry_for(info.name)
+        geometry = view.geometry_for(bucket)
         now_ns = int(self._clock.now() * 1e9)
         etag = hashlib.md5(
             b"".join(binascii.unhexlify(part.etag) for part in found), usedforsecurity=False
@@ -298,7 +297,7 @@ class MultipartUploader:
                 bucket_generation=info.generation,
                 k=geometry.k,
                 n=geometry.n,
-                rotation=self._cluster.shard_rotation(view, info.name, key),
+                rotation=self._cluster.shard_rotation(view, bucket, key),
                 size=sum(part.size for part in found),
                 etag=f"{etag}-{len(found)}",
                 parts=kept,
@@ -315,35 +314,26 @@ class MultipartUploader:
                 },
             )
 
+        keyed_parts = [
+            (records.catalog_key(SYSTEM_BUCKET, part_record_name(upload_id, part.number)), part)
+            for part in found
+        ]
+        name = records.catalog_key(bucket, key)
+        commit = partial(write, view, make, deadline)
         try:
             written = await self._part_repairer.commit_with_repair(
-                view,
-                records.catalog_key(info.name, key),
-                geometry.k,
-                [
-                    (
-                        records.catalog_key(
-                            SYSTEM_BUCKET, part_record_name(upload_id, part.number)
-                        ),
-                        part,
-                    )
-                    for part in found
-                ],
-                lambda: write(view, make, deadline),
-                deadline=deadline,
+                view, name, geometry.k, keyed_parts, commit, deadline=deadline
             )
         except PreconditionFailed:
             # The conflicting object may be the result of an earlier attempt of this request.
             with suppress(NoSuchUpload):
-                written = await self._find_completed_object(
-                    view, info.name, key, upload_id, deadline
-                )
+                written = await self._find_completed_object(view, bucket, key, upload_id, deadline)
                 await self._uploads.delete_upload_deferring_parts(
-                    view, info.name, key, upload_id, deadline
+                    view, bucket, key, upload_id, deadline
                 )
                 return written
             raise
-        await self._uploads.delete_upload_deferring_parts(view, info.name, key, upload_id, deadline)
+        await self._uploads.delete_upload_deferring_parts(view, bucket, key, upload_id, deadline)
         return written
 
     async def _move_parts_to_current_set(
@@ -385,11 +375,9 @@ class MultipartUploader:
     async def _find_completed_object(
         self, view: SetView, bucket: str, key: str, upload_id: str, deadline: float
     ) -> Record:
+        name, former = records.catalog_key(bucket, key), view.previous_set_for_key(bucket, key)
         found = await self._lookup.find_in_current_or_previous_set(
-            view,
-            records.catalog_key(bucket, key),
-            view.previous_set_for_key(bucket, key),
-            deadline=deadline,
+            view, name, former, deadline=deadline
         )
         record = found.record
         if (

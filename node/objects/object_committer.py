@@ -52,6 +52,7 @@ class ObjectCommitter:
                         condition=condition,
                         deadline=deadline,
                     )
+                former = view.previous_set_for_key(info.name, key) if view.is_rebalancing else None
                 return await self._writer.write(
                     view,
                     (info.name, key),
@@ -60,9 +61,7 @@ class ObjectCommitter:
                     staged=staged,
                     condition=condition,
                     skip_absent=skip_absent,
-                    former=view.previous_set_for_key(info.name, key)
-                    if view.is_rebalancing
-                    else None,
+                    former=former,
                     deadline=deadline,
                 )
             except NoSuchBucket:

@@ -48,10 +48,8 @@ class ObjectLockManager:
     async def read_lock_state(
         self, bucket: str, key: str, record: Record, *, deadline: float
     ) -> ObjectLockState:
-        document = await self._documents.read(
-            object_lock_document_name(bucket, key, record), deadline=deadline
-        )
-        return _effective_lock_state(record, document)
+        name = object_lock_document_name(bucket, key, record)
+        return _effective_lock_state(record, await self._documents.read(name, deadline=deadline))
 
     async def find_with_updated_lock_state(
         self, lister: KeyLister, bucket: str, versions: Sequence[ListedVersion], *, deadline: float
@@ -90,12 +88,10 @@ class ObjectLockManager:
             name = object_lock_document_name(bucket, key, record)
             document = await self._documents.read(name, deadline=deadline)
             changed = change(_effective_lock_state(record, document))
+            data, expected = str(changed).encode(), document.version if document else 0
             try:
                 written = await self._documents.write(
-                    name,
-                    str(changed).encode(),
-                    expected=document.version if document else 0,
-                    deadline=deadline,
+                    name, data, expected=expected, deadline=deadline
                 )
             except DocumentConflict:
                 continue
@@ -119,6 +115,5 @@ class ObjectLockManager:
     async def delete_lock_state(
         self, bucket: str, key: str, record: Record, *, deadline: float
     ) -> None:
-        await self._documents.delete(
-            object_lock_document_name(bucket, key, record), expected=None, deadline=deadline
-        )
+        name = object_lock_document_name(bucket, key, record)
+        await self._documents.delete(name, expected=None, deadline=deadline)

@@ -105,11 +105,9 @@ class UploadCleanupJob:
         self, bucket: str, key: str, upload_id: str, deadline: float
     ) -> bool:
         view = self._cluster.set_for_key(bucket, key)
+        name, former = records.catalog_key(bucket, key), view.previous_set_for_key(bucket, key)
         found = await self._lookup.find_in_current_or_previous_set(
-            view,
-            records.catalog_key(bucket, key),
-            view.previous_set_for_key(bucket, key),
-            deadline=deadline,
+            view, name, former, deadline=deadline
         )
         record = found.record
         if record is not None and record.kind == RecordKind.OBJECT:

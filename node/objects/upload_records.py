@@ -53,12 +53,10 @@ class UploadRecords:
         if not _is_valid_upload_id(upload_id):
             raise NoSuchUpload(upload=upload_id)
         view = self._cluster.set_for_key(bucket, key)
-        name = upload_record_name(bucket, key, upload_id)
+        name = records.catalog_key(SYSTEM_BUCKET, upload_record_name(bucket, key, upload_id))
+        former = view.previous_set_for_key(bucket, key)
         found = await self._lookup.find_in_current_or_previous_set(
-            view,
-            records.catalog_key(SYSTEM_BUCKET, name),
-            view.previous_set_for_key(bucket, key),
-            deadline=deadline,
+            view, name, former, deadline=deadline
         )
         if found.record is None or found.record.kind != RecordKind.OBJECT:
             raise NoSuchUpload(upload=upload_id)
@@ -116,10 +114,9 @@ class UploadRecords:
     ) -> None:
         """Deletes the upload's record before returning, and its part records in the background."""
         previous_set = view.previous_set_for_key(bucket, key)
+        name = upload_record_name(bucket, key, upload_id)
         try:
-            await self._delete_record(
-                view, previous_set, upload_record_name(bucket, key, upload_id), deadline
-            )
+            await self._delete_record(view, previous_set, name, deadline)
         except BaseException:
             self._cluster.spawn_task(self.delete_parts_then_upload(view, bucket, key, upload_id))
             raise
@@ -132,9 +129,8 @@ class UploadRecords:
         previous_set = view.previous_set_for_key(bucket, key)
         if await self.delete_parts(view, previous_set, upload_id):
             name = upload_record_name(bucket, key, upload_id)
-            await self._delete_record(
-                view, previous_set, name, self._clock.monotonic() + SWEEP_DEADLINE_S
-            )
+            deadline = self._clock.monotonic() + SWEEP_DEADLINE_S
+            await self._delete_record(view, previous_set, name, deadline)
 
     async def delete_parts(
         self, view: SetView, previous_set: SetView | None, upload_id: str
@@ -144,13 +140,11 @@ class UploadRecords:
 
         async def delete(name: str) -> None:
             async with limit:
-                await self._delete_record(
-                    view, previous_set, name, self._clock.monotonic() + SWEEP_DEADLINE_S
-                )
+                deadline = self._clock.monotonic() + SWEEP_DEADLINE_S
+                await self._delete_record(view, previous_set, name, deadline)
 
-        existing = await self.read_part_records(
-            upload_id, self._clock.monotonic() + SWEEP_DEADLINE_S
-        )
+        deadline = self._clock.monotonic() + SWEEP_DEADLINE_S
+        existing = await self.read_part_records(upload_id, deadline)
         names = [part_record_name(upload_id, number) for number in existing]
         if previous_set is None and len(names) > SWEEP_CONCURRENCY:
             left = await self._group_committer.delete_without_locks(
@@ -203,14 +197,7 @@ class UploadRecords:
 
     # ---- lists ----------------------------------------------------------------------------------
     async def list_parts(
-        self,
-        bucket: str,
-        key: str,
-        upload_id: str,
-        *,
-        after: int,
-        limit: int,
-        deadline: float,
+        self, bucket: str, key: str, upload_id: str, *, after: int, limit: int, deadline: float
     ) -> PartListing:
         upload = await self.find_upload(bucket, key, upload_id, deadline)
         existing = await self.read_part_records(upload_id, deadline, after=after, limit=limit + 1)

@@ -62,121 +62,103 @@ class VersionReader:
         """Returns the current or the given version. Raises NoSuchKey, NoSuchVersion or IsDeleteMarker."""
         view = self._cluster.set_for_key(bucket, key)
         if version:
-            return await self._find_version(
-                KeyLocation(view, bucket, key), version, inline, deadline
-            )
+            placed = KeyLocation(view, bucket, key)
+            return await self._find_version(placed, version, inline, deadline)
         name = catalog_key(bucket, key)
         if not view.is_rebalancing:
-            lookup_result = await self._lookup.find(view, name, inline=inline, deadline=deadline)
+            found = await self._lookup.find(view, name, inline=inline, deadline=deadline)
         else:
             previous_set = view.previous_set_for_key(bucket, key)
-            lookup_result = await self._lookup.find_in_current_or_previous_set(
+            found = await self._lookup.find_in_current_or_previous_set(
                 view, name, previous_set, inline=inline, deadline=deadline
             )
-        record = lookup_result.record
+        record = found.record
         if record is not None and record.kind == RecordKind.MARKER:
             raise LatestIsDeleteMarker(key, client_visible_id(record))
         if record is None or record.kind != RecordKind.OBJECT:
             await self._buckets.get(bucket, deadline=deadline)  # raises NoSuchBucket
             raise NoSuchKey(key=key)
-        return lookup_result
+        return found
 
     async def _find_version(
         self, placed: KeyLocation, version: str, inline: bool, deadline: float
     ) -> LookupResult:
-        lookup_result = await self._versions.find(placed, version, inline=inline, deadline=deadline)
-        if lookup_result is None or lookup_result.record is None:
+        found = await self._versions.find(placed, version, inline=inline, deadline=deadline)
+        if found is None or found.record is None:
             await self._buckets.get(placed.bucket, deadline=deadline)  # raises NoSuchBucket
             raise NoSuchVersion(key=placed.key, VersionId=version)
-        if lookup_result.record.kind == RecordKind.MARKER:
+        if found.record.kind == RecordKind.MARKER:
             raise IsDeleteMarker(version)
-        return lookup_result
+        return found
 
     async def open(
-        self,
-        lookup_result: LookupResult,
-        start: int,
-        end: int,
-        customer_key: bytes,
-        *,
-        deadline: float,
+        self, found: LookupResult, start: int, end: int, customer_key: bytes, *, deadline: float
     ) -> ObjectReader:
         """Opens bytes [start, end) of the version, decrypted."""
-        record = lookup_result.record
+        record = found.record
         assert record is not None
         try:
             data_key = None
             if customer_key or METHOD in record.system:
                 data_key = await self._encrypter.unwrap_data_key(record, customer_key)
-            reading = await self._open_data(lookup_result, start, end, deadline)
+            reading = await self._open_data(found, start, end, deadline)
         except DataCorrupt as error:
-            self._report_corrupt(lookup_result, error)
+            self._report_corrupt(found, error)
             raise
         if data_key is not None:
             reading = DecryptingReader(reading, data_key)
         elif record.inline:
             return reading  # its bytes are in memory and verified
-        return CorruptionReportingReader(reading, partial(self._report_corrupt, lookup_result))
+        return CorruptionReportingReader(reading, partial(self._report_corrupt, found))
 
     async def open_without_decrypting(
-        self, lookup_result: LookupResult, start: int, end: int, *, deadline: float
+        self, found: LookupResult, start: int, end: int, *, deadline: float
     ) -> ObjectReader:
         """Opens bytes [start, end) of the version without decrypting them."""
         try:
-            reading = await self._open_data(lookup_result, start, end, deadline)
+            reading = await self._open_data(found, start, end, deadline)
         except DataCorrupt as error:
-            self._report_corrupt(lookup_result, error)
+            self._report_corrupt(found, error)
             raise
-        return CorruptionReportingReader(reading, partial(self._report_corrupt, lookup_result))
+        return CorruptionReportingReader(reading, partial(self._report_corrupt, found))
 
-    def _report_corrupt(self, lookup_result: LookupResult, error: DataCorrupt) -> None:
-        assert lookup_result.record is not None
+    def _report_corrupt(self, found: LookupResult, error: DataCorrupt) -> None:
+        assert found.record is not None
         self._observer.count_corrupt_read()
-        log_corrupt_object(lookup_result.key, lookup_result.record, error)
+        log_corrupt_object(found.key, found.record, error)
 
     async def _open_data(
-        self, lookup_result: LookupResult, start: int, end: int, deadline: float
+        self, found: LookupResult, start: int, end: int, deadline: float
     ) -> ObjectReader:
-        record = lookup_result.record
+        record = found.record
         assert record is not None
 
-        read_repair = partial(self._queue_read_repair, lookup_result)
+        read_repair = partial(self._queue_read_repair, found)
 
         if record.inline:
-            data = await read_inline_object(
-                self._lookup, lookup_result, read_repair, deadline=deadline
-            )
+            data = await read_inline_object(self._lookup, found, read_repair, deadline=deadline)
             return InMemoryReader(record, data, start, end)
         location = None if record.parts else cold_storage.cold_location_of(record)
         if location is not None:
-            return ColdObjectReader(
-                self._cold_data,
-                cold_storage.with_pre_transition_parts(record),
-                location,
-                start,
-                end,
-            )
-        return ShardedObjectReader(self._sources, lookup_result, start, end, read_repair)
+            original = cold_storage.with_pre_transition_parts(record)
+            return ColdObjectReader(self._cold_data, original, location, start, end)
+        return ShardedObjectReader(self._sources, found, start, end, read_repair)
 
-    def _queue_read_repair(self, lookup_result: LookupResult, slot: int, reason: str) -> None:
+    def _queue_read_repair(self, found: LookupResult, slot: int, reason: str) -> None:
         """Counts a shard that could not be read, and queues a durable repair if it is corrupt or missing."""
         self._observer.count_shard_read_fallback(reason)
-        record = lookup_result.record
+        record = found.record
         assert record is not None
         if reason not in ("rotten", "missing"):
             return
         if reason == "rotten":
-            location = lookup_result.view.slots[slot]
+            location = found.view.slots[slot]
             self._observer.count_corrupt_block(f"{location.node}{location.path}")
-        if slot in lookup_result.responses and slot not in lookup_result.holders:
+        if slot in found.responses and slot not in found.holders:
             return  # the drive never had the version, so the write has already queued a repair
-        entry = drive_ops.EnqueueRepair(lookup_result.key, record.epoch, (slot,))
-        self._cluster.send_one_way_ops(
-            lookup_result.view,
-            lookup_result.holders,
-            entry,
-            deadline=self._clock.monotonic() + 5.0,
-        )
+        entry = drive_ops.EnqueueRepair(found.key, record.epoch, (slot,))
+        deadline = self._clock.monotonic() + 5.0
+        self._cluster.send_one_way_ops(found.view, found.holders, entry, deadline=deadline)
 
 
 def resolve_range(

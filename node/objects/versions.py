@@ -238,18 +238,17 @@ class VersionStore:
         """
         async with self._lock_key(placed, deadline):
             found = await self._find_and_move_to_current_set(placed, deadline)
-            if not is_object_or_delete_marker(found.record) or version_id_or_null(
-                found.record
-            ) != version_id_or_null(old):
-                name = (
-                    SYSTEM_BUCKET,
-                    noncurrent_record_name(placed.bucket, placed.key, sort_key_of(old)),
+            stored, wanted = found.record, version_id_or_null(old)
+            if not is_object_or_delete_marker(stored) or version_id_or_null(stored) != wanted:
+                name = noncurrent_record_name(placed.bucket, placed.key, sort_key_of(old))
+                found = await self._find_and_move_to_current_set(
+                    placed, deadline, (SYSTEM_BUCKET, name)
                 )
-                found = await self._find_and_move_to_current_set(placed, deadline, name)
-            stored = found.record
-            if not is_object_or_delete_marker(stored) or (stored.mtime_ns, stored.etag) != (
-                old.mtime_ns,
-                old.etag,
+                stored = found.record
+            if (
+                not is_object_or_delete_marker(stored)
+                or stored.mtime_ns != old.mtime_ns
+                or stored.etag != old.etag
             ):
                 raise PreconditionFailed()
             try:
@@ -344,14 +343,8 @@ class VersionStore:
             return
         assert older.record is not None
         claim = {**older.record.system, CLAIMED: ""}
-        kept = await self._clone_record(
-            placed,
-            older,
-            older.key,
-            build_unchanged_condition(older.record),
-            deadline,
-            system=claim,
-        )
+        unchanged = build_unchanged_condition(older.record)
+        kept = await self._clone_record(placed, older, older.key, unchanged, deadline, system=claim)
         system = {name: text for name, text in claim.items() if name != CLAIMED}
         await self._clone_record(
             placed,
@@ -376,13 +369,10 @@ class VersionStore:
             return
         if version_id_or_null(found.record) == version_id_or_null(kept):
             raise ConcurrentWrite()
+        unchanged = build_unchanged_condition(found.record)
+        generation = found.record.bucket_generation
         await self._clone_record(
-            placed,
-            found,
-            placed.catalog_key,
-            build_unchanged_condition(found.record),
-            deadline,
-            bucket_generation=found.record.bucket_generation,
+            placed, found, placed.catalog_key, unchanged, deadline, bucket_generation=generation
         )
 
     async def _clone_record(
@@ -447,13 +437,8 @@ class VersionStore:
     ) -> None:
         """Saves the current version as a noncurrent record. Idempotent."""
         assert found.record is not None
-        await self._clone_record(
-            placed,
-            found,
-            _noncurrent_catalog_key(placed, sort_key_of(found.record)),
-            None,
-            deadline,
-        )
+        key = _noncurrent_catalog_key(placed, sort_key_of(found.record))
+        await self._clone_record(placed, found, key, None, deadline)
 
     async def _delete_record(
         self, placed: KeyLocation, key: bytes, deadline: float, condition: Condition | None = None
@@ -481,12 +466,9 @@ class VersionStore:
     ) -> LookupResult | None:
         """Returns the current or noncurrent version with this id, or None."""
         for _pass in range(2):
+            view, former = placed.view, placed.previous_erasure_set
             found = await self._lookup.find_in_current_or_previous_set(
-                placed.view,
-                placed.catalog_key,
-                placed.previous_erasure_set,
-                inline=inline,
-                deadline=deadline,
+                view, placed.catalog_key, former, inline=inline, deadline=deadline
             )
             existing = found.record
             if is_object_or_delete_marker(existing) and matches_version_id(existing, version_id):
@@ -518,11 +500,9 @@ class VersionStore:
             found = sort_key and await self._find_noncurrent(
                 placed, sort_key, inline=inline, deadline=deadline
             )
-            return (
-                found
-                if found and found.record and matches_version_id(found.record, source_id)
-                else None
-            )
+            if found and found.record and matches_version_id(found.record, source_id):
+                return found
+            return None
 
         prefix = noncurrent_record_name(placed.bucket, placed.key, "")
         return await at(self._source_ids.get_cached_sort_key(prefix, source_id)) or await at(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 
 from node.errors import (
     ClientError,
@@ -61,13 +62,9 @@ class ColdStorageOperations(MetadataOperations):
         staged: frozenset[int] | None = None,
     ) -> Record:
         """Replaces the version's record with `change(record)`. Errors of `change` reach the caller."""
+        find = partial(self._find_version, bucket, key, version, deadline)
         return await self.update_without_replicating(
-            bucket,
-            key,
-            lambda: self._find_version(bucket, key, version, deadline),
-            change,
-            staged=staged,
-            deadline=deadline,
+            bucket, key, find, change, staged=staged, deadline=deadline
         )
 
     async def request_restore(
@@ -81,33 +78,25 @@ class ColdStorageOperations(MetadataOperations):
                 "InvalidObjectState",
                 "Restore is not allowed for the object's current storage class",
             )
-        record = await self.update_version_record(
-            bucket,
-            key,
-            version,
-            lambda now: cold_storage.with_restore_expiry(now, until_s),
-            deadline=deadline,
-        )
+        restore = partial(cold_storage.with_restore_expiry, until_s=until_s)
+        record = await self.update_version_record(bucket, key, version, restore, deadline=deadline)
         # If this node fails, node.object_jobs.cold_storage finishes the restore.
         if cold_storage.is_remote_only(record):
             self.deps.cluster.spawn_task(self._restore_in_background(bucket, key, version))
         return not cold_storage.is_remote_only(record)
 
     async def _restore_in_background(self, bucket: str, key: str, version: str) -> None:
+        deadline = self.deps.cluster.clock.monotonic() + SYNC_BUDGET_S
         with suppress(HoldfastError):
-            await self.restore_data(
-                bucket, key, version, deadline=self.deps.cluster.clock.monotonic() + SYNC_BUDGET_S
-            )
+            await self.restore_data(bucket, key, version, deadline=deadline)
 
     async def restore_data(self, bucket: str, key: str, version: str, *, deadline: float) -> None:
         """Copies the data from cold storage. Raises PreconditionFailed unless a restore is pending."""
         found = await self._find_version(bucket, key, version, deadline)
         assert found.record is not None
         remote = found.record
-        location, until_s = (
-            cold_storage.cold_location_of(remote),
-            cold_storage.restore_expiry(remote),
-        )
+        location = cold_storage.cold_location_of(remote)
+        until_s = cold_storage.restore_expiry(remote)
         if location is None or until_s is None or not cold_storage.is_remote_only(remote):
             raise PreconditionFailed()
         view = self.deps.cluster.set_for_key(bucket, key)
@@ -154,14 +143,11 @@ class ColdStorageOperations(MetadataOperations):
             return cold_storage.with_restore_expiry(here, until_s)
 
         slots = [one.staged for one in stored if one.staged is not None]
+        staged = frozenset.intersection(*slots) if slots else None
+        deadline = self.deps.cluster.clock.monotonic() + SYNC_BUDGET_S
         try:
             await self.update_version_record(
-                bucket,
-                key,
-                version,
-                here,
-                staged=frozenset.intersection(*slots) if slots else None,
-                deadline=self.deps.cluster.clock.monotonic() + SYNC_BUDGET_S,
+                bucket, key, version, here, staged=staged, deadline=deadline
             )
         except (ClientError, LockContended, QuorumLost, Undecided):  # no record references them
             self._discard_staged_shards(view, stored)

@@ -72,12 +72,13 @@ class DeleteOperations(StoreOperations):
             gone = records.new_tombstone(epoch, base, now_ns, info.generation)
             return records.replace(gone, system=dict(system)) if system else gone
 
+        condition = build_write_condition(conditions)
         return await self.deps.commits.commit(
             view,
             info,
             key,
             make,
-            condition=build_write_condition(conditions),
+            condition=condition,
             skip_absent=not conditions,
             deadline=deadline,
         )
@@ -104,15 +105,12 @@ class DeleteOperations(StoreOperations):
             if existing is None or not is_still_due(existing, True):
                 raise PreconditionFailed()
 
+        def make(epoch: bytes, base: bytes) -> Record:
+            gone = records.new_tombstone(epoch, base, now_ns, info.generation)
+            return records.replace(gone, system=LOCAL_ONLY)
+
         await self.deps.commits.commit(
-            view,
-            info,
-            key,
-            lambda epoch, base: records.replace(
-                records.new_tombstone(epoch, base, now_ns, info.generation), system=LOCAL_ONLY
-            ),
-            condition=condition,
-            deadline=deadline,
+            view, info, key, make, condition=condition, deadline=deadline
         )
         return True
 

@@ -36,9 +36,8 @@ class EventOperations(MetadataOperations):
         known: BucketInfo | None = None,
     ) -> None:
         """Durably queues the notifications and replication that the bucket requests, or raises Unavailable."""
-        is_old = is_permanent_version_delete(
-            event, record
-        )  # written long ago, so its generation is old
+        # A version that is being deleted was written long ago, so its generation is old.
+        is_old = is_permanent_version_delete(event, record)
         if not is_old and REPLICATION in record.system:
             await self.deps.replication.add_best_effort(bucket, key, record)
         info = known

@@ -55,9 +55,8 @@ class MetadataOperations(StoreOperations):
 
         def replicated(existing: Record) -> Record:
             new = change(existing)
-            return mark_subresources_changed(
-                new, changed_subresources(existing, new) | set(subresources), info.settings
-            )
+            changed = changed_subresources(existing, new) | set(subresources)
+            return mark_subresources_changed(new, changed, info.settings)
 
         record = await self.update_without_replicating(
             bucket, key, find, replicated, deadline=deadline

@@ -72,14 +72,9 @@ class MultipartOperations(StoreOperations):
             found, start, end, source_customer_key, deadline=deadline
         )
         try:
+            body = CopySourceBody(reading)
             part = await self.upload_part(
-                bucket,
-                key,
-                upload_id,
-                number,
-                CopySourceBody(reading),
-                customer_key=customer_key,
-                deadline=deadline,
+                bucket, key, upload_id, number, body, customer_key=customer_key, deadline=deadline
             )
         finally:
             await reading.close()
@@ -116,13 +111,9 @@ class MultipartOperations(StoreOperations):
         ) -> Record:
             counts = make(ep.ZERO, ep.ZERO).size  # parts count towards the quota from now on
             await self.deps.quotas.admit_write(info, counts, deadline=deadline)
+            condition = once if VERSIONING in info.settings else wanted
             written = await self.deps.commits.commit(
-                view,
-                info,
-                key,
-                make,
-                condition=once if VERSIONING in info.settings else wanted,
-                deadline=deadline,
+                view, info, key, make, condition=condition, deadline=deadline
             )
             assert written is not None
             return written

@@ -58,14 +58,8 @@ class ReadOperations(StoreOperations):
             located = await self.deps.lookup.find_in_current_or_previous_set(
                 placed.view, placed.catalog_key, placed.previous_erasure_set, deadline=deadline
             )
-            return (
-                with_pre_transition_parts(located.record)
-                if is_object_or_delete_marker(located.record)
-                else None
-            )
-        found = await self.deps.versions.find(placed, version, inline=False, deadline=deadline)
-        return (
-            None
-            if found is None or found.record is None
-            else with_pre_transition_parts(found.record)
-        )
+            record = located.record if is_object_or_delete_marker(located.record) else None
+        else:
+            found = await self.deps.versions.find(placed, version, inline=False, deadline=deadline)
+            record = None if found is None else found.record
+        return None if record is None else with_pre_transition_parts(record)

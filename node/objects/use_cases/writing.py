@@ -133,10 +133,9 @@ class WriteOperations(StoreOperations):
 
     def _choose_checksum_algorithm(self, algorithm: str) -> str:
         """Returns the requested checksum algorithm, or the default if none was requested or not every node has it."""
-        known = bool(algorithm) and self.deps.cluster.supports_feature_level(
-            ALGORITHMS[algorithm].level
-        )
-        return algorithm if known else DEFAULT
+        if algorithm and self.deps.cluster.supports_feature_level(ALGORITHMS[algorithm].level):
+            return algorithm
+        return DEFAULT
 
     async def _store_and_commit(
         self,
@@ -148,15 +147,13 @@ class WriteOperations(StoreOperations):
         conditions: Conditions,
         budget_s: float,
     ) -> Record:
-        body_writer = self.deps.body_writer
-        view = self.deps.cluster.set_for_key(info.name, key)
+        body_writer, cluster = self.deps.body_writer, self.deps.cluster
+        view = cluster.set_for_key(info.name, key)
         encrypting = None if data_key is None else self.deps.encrypter.encrypt_body(body, data_key)
+        geometry = view.geometry_for(info.name)
+        rotation = cluster.shard_rotation(view, info.name, key)
         stored = await body_writer.store(
-            view,
-            view.geometry_for(info.name),
-            self.deps.cluster.shard_rotation(view, info.name, key),
-            encrypting or body,
-            budget_s=budget_s,
+            view, geometry, rotation, encrypting or body, budget_s=budget_s
         )
         system = new.system
         if encrypting is not None and data_key is not None:
@@ -172,7 +169,7 @@ class WriteOperations(StoreOperations):
             checksums = {
                 name: found[name] for name in found if self._choose_checksum_algorithm(name) == name
             }
-        mtime_ns = int(self.deps.cluster.clock.now() * 1e9)
+        mtime_ns = int(cluster.clock.now() * 1e9)
 
         def make(epoch: bytes, base: bytes) -> Record:
             return Record(
@@ -197,6 +194,7 @@ class WriteOperations(StoreOperations):
             )
 
         try:
+            condition = None if conditions is NO_CONDITIONS else build_write_condition(conditions)
             written = await self.deps.commits.commit(
                 view,
                 info,
@@ -204,11 +202,9 @@ class WriteOperations(StoreOperations):
                 make,
                 shards=stored.shards,
                 staged=stored.staged,
-                condition=None
-                if conditions is NO_CONDITIONS
-                else build_write_condition(conditions),
+                condition=condition,
                 # Receiving the body does not count against the commit's time budget.
-                deadline=self.deps.cluster.clock.monotonic() + budget_s,
+                deadline=cluster.clock.monotonic() + budget_s,
             )
         except (ClientError, LockContended, QuorumLost, Undecided):
             # No attempt can still commit. After OutcomeUnknown one can, so the shards must be kept.
