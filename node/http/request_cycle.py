@@ -202,9 +202,8 @@ class RequestResponseCycle:
             return filled
         if self._body_reader is None:
             self._body_reader = self._connection.open_body_reader(self._wake_waiter)
-        return filled + await self._read_from_socket(
-            self._body_reader, view[filled : filled + space]
-        )
+        rest = view[filled : filled + space]
+        return filled + await self._read_from_socket(self._body_reader, rest)
 
     def _copy_buffered_body(self, view: memoryview) -> int:
         filled = 0

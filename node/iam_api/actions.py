@@ -59,51 +59,25 @@ def _define_action(
 
 
 def _define_policy_actions(kind: str) -> tuple[ActionSpec, ...]:
-    target_parameter = f"{kind}Name"
-    return (
-        _define_action(
-            f"Attach{kind}Policy", policies.attach_policy, f"{target_parameter}! PolicyArn!"
-        ),
-        _define_action(
-            f"Detach{kind}Policy", policies.detach_policy, f"{target_parameter}! PolicyArn!"
-        ),
-        _define_action(
-            f"ListAttached{kind}Policies",
-            policies.list_attached_policies,
-            f"{target_parameter}! PathPrefix" + _PAGE,
-        ),
-        _define_action(
-            f"Put{kind}Policy",
-            inline_policies.put_inline_policy,
-            f"{target_parameter}! PolicyName! PolicyDocument!",
-        ),
-        _define_action(
-            f"Get{kind}Policy",
-            inline_policies.get_inline_policy,
-            f"{target_parameter}! PolicyName!",
-        ),
-        _define_action(
-            f"Delete{kind}Policy",
-            inline_policies.delete_inline_policy,
-            f"{target_parameter}! PolicyName!",
-        ),
-        _define_action(
-            f"List{kind}Policies", inline_policies.list_policy_names, f"{target_parameter}!" + _PAGE
-        ),
+    holder = f"{kind}Name!"
+    managed, inline = f"{holder} PolicyArn!", f"{holder} PolicyName!"
+    actions: tuple[tuple[str, Handler, str], ...] = (
+        ("Attach%sPolicy", policies.attach_policy, managed),
+        ("Detach%sPolicy", policies.detach_policy, managed),
+        ("ListAttached%sPolicies", policies.list_attached_policies, f"{holder} PathPrefix" + _PAGE),
+        ("Put%sPolicy", inline_policies.put_inline_policy, f"{inline} PolicyDocument!"),
+        ("Get%sPolicy", inline_policies.get_inline_policy, inline),
+        ("Delete%sPolicy", inline_policies.delete_inline_policy, inline),
+        ("List%sPolicies", inline_policies.list_policy_names, holder + _PAGE),
     )
+    return tuple(_define_action(name % kind, handler, names) for name, handler, names in actions)
 
 
 def _define_boundary_actions(kind: str) -> tuple[ActionSpec, ...]:
-    target_parameter = f"{kind}Name"
+    name, holder = f"{kind}PermissionsBoundary", f"{kind}Name!"
     return (
-        _define_action(
-            f"Put{kind}PermissionsBoundary",
-            boundaries.set_boundary,
-            f"{target_parameter}! PermissionsBoundary!",
-        ),
-        _define_action(
-            f"Delete{kind}PermissionsBoundary", boundaries.set_boundary, f"{target_parameter}!"
-        ),
+        _define_action(f"Put{name}", boundaries.set_boundary, f"{holder} PermissionsBoundary!"),
+        _define_action(f"Delete{name}", boundaries.set_boundary, holder),
     )
 
 

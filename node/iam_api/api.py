@@ -134,12 +134,9 @@ class IamApi:
         if len(body) > limits.QUERY_BODY_BYTES:
             message = f"The request body must not exceed {limits.QUERY_BODY_BYTES} bytes."
             raise IamApiError("ValidationError", message)
-        query = b"&".join(
-            part
-            for part in scope["query_string"].split(b"&")
-            if part and not part.startswith(b"X-Amz-")
-        )
-        both = b"&".join(part for part in (body, query) if part)
+        pairs = scope["query_string"].split(b"&")
+        query = [part for part in pairs if not part.startswith(b"X-Amz-")]
+        both = b"&".join(part for part in (body, *query) if part)
         return parameters.parse_nested_form(both), body
 
     async def _handle_request(
@@ -155,19 +152,17 @@ class IamApi:
         directory = await self._identity().get_directory(deadline=deadline)
         given = parameters.parse_parameters(form, spec.parameters, spec.unsupported)
         audit.record_action(f"{spec.service}:{spec.name}", given)
+        identities = directory.directories_by_account.get(caller.principal.account)
+        now_s = self._clock.now()
         call = IamRequest(
             caller=caller,
-            params=_use_stored_name_case(
-                given, directory.directories_by_account.get(caller.principal.account)
-            ),
+            params=_use_stored_name_case(given, identities),
             identity=self._identity(),
             issuers=self._issuers,
             directory=directory,
             deadline=deadline,
-            now_s=self._clock.now(),
-            context=authorization.global_condition_keys(
-                scope, self._trusted_proxies, self._clock.now()
-            ),
+            now_s=now_s,
+            context=authorization.global_condition_keys(scope, self._trusted_proxies, now_s),
         )
         if not spec.skips_authorization:
             self._authorize(call, spec)
@@ -178,11 +173,9 @@ class IamApi:
     ) -> Caller:
         digest = hashlib.sha256(body).hexdigest()
         parts = RequestParts("POST", scope["raw_path"], scope["query_string"], scope["headers"])
+        signing_scope = SigningScope(services=(spec.service,), regions=_REGIONS)
         found = await self._identity().authenticate(
-            parts,
-            deadline=deadline,
-            scope=SigningScope(services=(spec.service,), regions=_REGIONS),
-            payload_sha256=digest,
+            parts, deadline=deadline, scope=signing_scope, payload_sha256=digest
         )
         if found.auth.kind is not AuthKind.HEADER:
             raise IamApiError(

@@ -63,9 +63,8 @@ def global_condition_keys(
 def find_denied_permission(call: IamRequest, spec: ActionSpec) -> Permission | None:
     context = {**call.context, **action_condition_keys(call, spec)}
     for permission in required_permissions(call, spec):
-        if not call.identity.is_allowed(
-            call.caller, permission.action, permission.resource, context
-        ):
+        action, resource = permission
+        if not call.identity.is_allowed(call.caller, action, resource, context):
             return permission
     return None
 
@@ -94,13 +93,12 @@ def action_condition_keys(call: IamRequest, spec: ActionSpec) -> dict[str, Any]:
     if call.get("TagKeys"):
         found["aws:TagKeys"] = call["TagKeys"]
     kind = spec.resource.removesuffix("Name").lower()
-    entity = find_identity(call.account_directory, kind, call.get(spec.resource))
+    directory = call.account_directory
+    entity = find_identity(directory, kind, call.get(spec.resource))
     if entity is not None and not isinstance(entity, Group):
         found |= resource_tag_condition_keys(entity.tags)
         if entity.boundary:
-            found["iam:PermissionsBoundary"] = responses.boundary_arn(
-                call.account_directory, entity
-            )
+            found["iam:PermissionsBoundary"] = responses.boundary_arn(directory, entity)
     if call.get("PermissionsBoundary"):
         found["iam:PermissionsBoundary"] = call["PermissionsBoundary"]
     return found

@@ -107,10 +107,9 @@ class LocalIamClient:
         """Authorizes and runs an IAM action and returns its result. A (kind, name) value is replaced by its ARN."""
         call = await self._build_request(scope, caller, deadline)
         row = ACTIONS[action.removeprefix("iam:")]
+        directory = call.account_directory
         given = {
-            name: _identity_arn(call.account_directory, *value)
-            if isinstance(value, tuple)
-            else value
+            name: _identity_arn(directory, *value) if isinstance(value, tuple) else value
             for name, value in given.items()
         }
         if not _is_action_allowed(call, action, given):

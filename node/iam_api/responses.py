@@ -127,18 +127,16 @@ def policy_arn(directory: Directory, entity: Policy) -> str:
 
 
 def render_policy(directory: Directory, entity: Policy) -> Element:
+    holders = directory.policy_holders
     return {
         "PolicyName": entity.name,
         "PolicyId": derive_unique_id("ANPA", directory.account, entity.name, entity.created_s),
         "Arn": policy_arn(directory, entity),
         "Path": entity.path,
         "DefaultVersionId": f"v{entity.number}",
-        "AttachmentCount": sum(
-            entity.name in holder.policies for holder in directory.policy_holders
-        ),
+        "AttachmentCount": sum(entity.name in holder.policies for holder in holders),
         "PermissionsBoundaryUsageCount": sum(
-            not isinstance(holder, Group) and holder.boundary == entity.name
-            for holder in directory.policy_holders
+            not isinstance(holder, Group) and holder.boundary == entity.name for holder in holders
         ),
         "IsAttachable": True,
         "Description": entity.description or None,

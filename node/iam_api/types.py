@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from iam.model import Directory, Holder, Policy, PrincipalKind, Tags
 from node.iam_api.errors import IamApiError
@@ -14,6 +14,7 @@ from node.identity.openid import IdTokenVerifier
 from node.identity.service import IdentityService
 from node.s3.messages import codec
 
+P = ParamSpec("P")
 T = TypeVar("T")
 Named = TypeVar("Named", bound=Holder | Policy)
 
@@ -44,9 +45,8 @@ class IamRequest:
     @property
     def account_directory(self) -> Directory:
         """The identities of the caller's account when the request arrived."""
-        return self.directory.directories_by_account.get(self.account_id) or Directory(
-            account=self.account_id
-        )
+        found = self.directory.directories_by_account.get(self.account_id)
+        return found or Directory(account=self.account_id)
 
     @property
     def tags(self) -> Tags:
@@ -76,9 +76,15 @@ class IamRequest:
         matching = (item for item in items if item.path.startswith(prefix))
         return self.paginate(matching, lambda item: item.name)
 
-    async def update_directory(self, modify: Callable[[Directory], Directory]) -> Directory:
+    async def update_directory(
+        self,
+        modify: Callable[Concatenate[Directory, P], Directory],
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> Directory:
+        """Commits `modify(directory, *args, **kwargs)` to the identities of the caller's account."""
         return await self.identity.directory_writer.modify_account(
-            self.account_id, modify, deadline=self.deadline
+            self.account_id, lambda old: modify(old, *args, **kwargs), deadline=self.deadline
         )
 
     @property

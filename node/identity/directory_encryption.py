@@ -160,8 +160,7 @@ class DirectoryCipher:
         nonce = self._rng.bytes
         wraps = tuple(
             _WrappedKey(
-                name,
-                wrap_key(kek, data_key, nonce(NONCE_BYTES), cluster_id=self._cluster_id),
+                name, wrap_key(kek, data_key, nonce(NONCE_BYTES), cluster_id=self._cluster_id)
             )
             for name, kek in self._own.items()
         )

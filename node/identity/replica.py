@@ -335,11 +335,7 @@ class DirectoryReplica:
         )
 
     async def _compare_and_swap(
-        self,
-        modify: Callable[[Directory], Directory],
-        deadline: float,
-        *,
-        rewrap: bool = False,
+        self, modify: Callable[[Directory], Directory], deadline: float, *, rewrap: bool = False
     ) -> Directory:
         async with self._changing:
             while self._clock.monotonic() < deadline:

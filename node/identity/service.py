@@ -68,13 +68,8 @@ class IdentityService:
         self.directory_writer = DirectoryWriter(root_user, replica, clock, rng)
         self.mfa_verifier = MfaVerifier(replica, clock)
         self.service_roles = ServiceRoleProvider(replica)
-        self.token_service = SessionTokenService(
-            self.derive_session_keys("temporary credentials"),
-            self.get_credential,
-            replica,
-            clock,
-            rng,
-        )
+        keys = self.derive_session_keys("temporary credentials")
+        self.token_service = SessionTokenService(keys, self.get_credential, replica, clock, rng)
 
     # ---- lifecycle ------------------------------------------------------------------------------------
     def start(self) -> None:
@@ -158,9 +153,8 @@ class IdentityService:
         found = self._find_credential(snapshot, access_key)
         if found is None or self._is_expired(found):
             # Another node may have just created the key, so only a fresh read can reject it.
-            found = self._find_credential(
-                await self.replica.read_fresh_snapshot(deadline=deadline), access_key
-            )
+            snapshot = await self.replica.read_fresh_snapshot(deadline=deadline)
+            found = self._find_credential(snapshot, access_key)
         if found is None or self._is_expired(found):
             raise AuthError(
                 "InvalidAccessKeyId",
@@ -200,9 +194,8 @@ class IdentityService:
                 return None
             principal = credential.principal
             caller = Caller(access_key=access_key, name=principal.name, principal=principal)
-            found = self._callers[access_key] = Credential(
-                caller, credential.secret, credential.expires_s
-            )
+            found = Credential(caller, credential.secret, credential.expires_s)
+            self._callers[access_key] = found
         return found
 
     # ---- authorization --------------------------------------------------------------------------------
@@ -223,12 +216,9 @@ class IdentityService:
             return Decision.ALLOW
         if caller.access_key != caller.principal.name:
             context = {**context, SERVICE_ACCOUNT: "true"}
+        request = Request(action, resource_arn, context)
         return decide.authorize(
-            self._directory,
-            caller.principal,
-            Request(action, resource_arn, context),
-            resource_policy=resource_policy,
-            owner=owner,
+            self._directory, caller.principal, request, resource_policy=resource_policy, owner=owner
         )
 
     def has_minio_policy(self, caller: Caller) -> bool:
@@ -354,13 +344,5 @@ def create_identity_service(
         below,
     )
     uses = KeyUsageTracker(documents, clock)
-    return IdentityService(
-        settings.root_user,
-        settings.root_password.value,
-        settings.region,
-        replica,
-        keks,
-        clock,
-        rng,
-        uses,
-    )
+    user, password = settings.root_user, settings.root_password.value
+    return IdentityService(user, password, settings.region, replica, keks, clock, rng, uses)

@@ -138,9 +138,8 @@ class SessionTokenService:
             parent = await self._find(session.parent, deadline=deadline)
         except AuthError:
             raise _invalid_token_error() from None
-        if not hmac.compare_digest(
-            session.proof, compute_parent_key_mac(parent.secret, session.access_key_id)
-        ):
+        expected = compute_parent_key_mac(parent.secret, session.access_key_id)
+        if not hmac.compare_digest(session.proof, expected):
             raise _invalid_token_error()
         principal = msgspec.structs.replace(
             parent.caller.principal, session=session, mfa_s=session.mfa_s

@@ -48,11 +48,9 @@ class _UpdateKeyRequest(msgspec.Struct, rename="camel"):
 def _parse_key_policy(raw: msgspec.Raw) -> str:
     """Returns "" for a key without a policy: Terraform's provider sends one without statements then."""
     source = bytes(raw)
-    return (
-        ""
-        if not source or inherits_user_policy(msgspec.json.decode(source))
-        else from_minio_document(source)
-    )
+    if not source or inherits_user_policy(msgspec.json.decode(source)):
+        return ""
+    return from_minio_document(source)
 
 
 def _parse_expiration(when: datetime | None) -> float:
@@ -82,13 +80,8 @@ async def add_key(call: MinioAdminRequest) -> Any:
         description=wanted.description or wanted.comment,
     )
     await allowed.update(lambda directory: ops.add_access_key(directory, owner, key))
-    return {
-        "credentials": {
-            "accessKey": key.id,
-            "secretKey": key.secret,
-            "expiration": format_iso_date(key.expires_s),
-        }
-    }
+    expiration = format_iso_date(key.expires_s)
+    return {"credentials": {"accessKey": key.id, "secretKey": key.secret, "expiration": expiration}}
 
 
 async def update_key(call: MinioAdminRequest) -> None:

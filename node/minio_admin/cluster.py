@@ -75,10 +75,9 @@ def _uptime_s(node: models.Node, now_s: float) -> int:
 
 async def _fetch_usage_totals(call: MinioAdminRequest, buckets: list[str]) -> dict[str, Any]:
     """Returns usage totals. A failure is reported inline, because node status matters most in an outage."""
+    store = call.services.store
     try:
-        found = (
-            await call.services.store.get_usage(buckets, deadline=call.deadline) if buckets else {}
-        )
+        found = await store.get_usage(buckets, deadline=call.deadline) if buckets else {}
     except Unavailable as error:
         return {member: {"error": str(error)} for member in ("objects", "versions", "usage")}
     objects = sum(each.objects for each in found.values())

@@ -34,11 +34,9 @@ def from_minio_document(source: bytes) -> str:
 
 
 def to_minio_document(policy: Policy) -> str:
-    return (
-        render_built_in_policy(policy.document)
-        if policy.built_in
-        else strip_dialect_marker(policy.document)
-    )
+    if policy.built_in:
+        return render_built_in_policy(policy.document)
+    return strip_dialect_marker(policy.document)
 
 
 # ---- documents --------------------------------------------------------------------------------------
@@ -53,10 +51,9 @@ async def list_policies(call: MinioAdminRequest) -> Any:
 
 async def get_policy(call: MinioAdminRequest) -> Any:
     name = call["name"]
-    allowed = await call.authorize_iam_action(
-        "iam:GetPolicyVersion", PolicyName=policy_names.from_minio(name)
-    )
-    found = allowed.directory.policy_index.get(policy_names.from_minio(name))
+    stored_name = policy_names.from_minio(name)
+    allowed = await call.authorize_iam_action("iam:GetPolicyVersion", PolicyName=stored_name)
+    found = allowed.directory.policy_index.get(stored_name)
     if found is None:
         raise NoSuchPolicy(name)
     document = msgspec.Raw(to_minio_document(found).encode())
@@ -80,9 +77,8 @@ async def put_policy(call: MinioAdminRequest) -> None:
         if action(current) != authorized:  # created or deleted concurrently
             raise PolicyExists(name)
         if name not in current.policy_index:
-            return ops.add_policy(
-                current, Policy(name=name, document=text, created_s=allowed.now_s)
-            )
+            new = Policy(name=name, document=text, created_s=allowed.now_s)
+            return ops.add_policy(current, new)
         old = ops.get_custom_policy(current, name)
         new = msgspec.structs.replace(old, document=text, changed_s=allowed.now_s)
         return ops.replace_policy(current, new)
@@ -99,13 +95,9 @@ async def remove_policy(call: MinioAdminRequest) -> None:
 # ---- attachments ---------------------------------------------------------------------------------
 async def replace_attached_policies(call: MinioAdminRequest) -> None:
     kind = "Group" if call.get_parameter("isGroup") == "true" else "User"
-    await _update_attached_policies(
-        call,
-        kind,
-        call["userOrGroup"],
-        policy_names.parse_minio_name_list(call.get_parameter("policyName")),
-        None,
-    )
+    name = call["userOrGroup"]
+    policies = policy_names.parse_minio_name_list(call.get_parameter("policyName"))
+    await _update_attached_policies(call, kind, name, policies, None)
 
 
 async def attach_policies(call: MinioAdminRequest) -> Any:
@@ -120,11 +112,9 @@ async def _handle_attachment_request(call: MinioAdminRequest, *, attaches: bool)
     wanted = call.parse_body(_AttachmentRequest)
     if bool(wanted.user) == bool(wanted.group):
         raise invalid_argument_error("specify either a user or a group")
-    kind = "User" if wanted.user else "Group"
+    kind, holder = ("User", wanted.user) if wanted.user else ("Group", wanted.group)
     policies = policy_names.parse_minio_name_list(",".join(wanted.policies))
-    changed = await _update_attached_policies(
-        call, kind, wanted.user or wanted.group, policies, attaches
-    )
+    changed = await _update_attached_policies(call, kind, holder, policies, attaches)
     if not changed:
         raise MinioAdminError(
             "XMinioAdminPolicyChangeAlreadyApplied",

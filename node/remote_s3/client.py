@@ -88,11 +88,8 @@ def error_from_response(response: HttpResponse, query: Pairs = ()) -> TargetFail
         return CodedError(code, text)  # the key may still be allowed to write objects
     if code in _AMBIGUOUS_ERRORS:
         return AmbiguousRemoteError(text)
-    if (
-        code in _TARGET_ERRORS
-        or not 400 <= response.status < 500
-        or response.status in (401, 407, 408, 429)
-    ):
+    status = response.status
+    if code in _TARGET_ERRORS or not 400 <= status < 500 or status in (401, 407, 408, 429):
         return TargetFailed(text)
     return CodedError(code or "InvalidRequest", text)
 

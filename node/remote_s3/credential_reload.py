@@ -41,10 +41,8 @@ class CredentialReloader:
     async def _reload_file(self) -> None:
         try:
             (data,) = await self._file.read()
-            self._remotes = {
-                **self._remotes,
-                **BY_NAME["replication_targets"].parse(text_files.decode(data)),
-            }
+            reloaded = BY_NAME["replication_targets"].parse(text_files.decode(data))
+            self._remotes = {**self._remotes, **reloaded}
         except (OSError, ValueError) as error:
             if str(error) != self._problem:
                 self._log.warning("targets file not reloaded", path=self._path, reason=str(error))

@@ -33,13 +33,9 @@ def without_expired_retention(protection: ObjectLockState, now_s: float) -> Obje
 
 def build_put_headers(record: Record, protection: ObjectLockState) -> dict[str, str]:
     """Returns the headers for a PUT of the object. The ACL is omitted, because a target without ACLs rejects it."""
-    found = {
-        name: decode_stored_header(value)
-        for name, value in headers_without_class_and_restore(record).items()
-    }
-    found |= {
-        f"x-amz-meta-{name}": decode_stored_header(value) for name, value in record.metadata.items()
-    }
+    metadata = {f"x-amz-meta-{name}": value for name, value in record.metadata.items()}
+    stored = {**headers_without_class_and_restore(record), **metadata}
+    found = {name: decode_stored_header(value) for name, value in stored.items()}
     if record.tags:
         found["x-amz-tagging"] = urlencode(record.tags)
     if protection.mode is not None:
@@ -80,14 +76,12 @@ class RemoteMetadataWriter:
             await self._put_retention(protection)
         if Subresource.LEGAL_HOLD in subresources and protection.legal_hold is not None:
             status = "ON" if protection.legal_hold else "OFF"
-            await self._put_subresource(
-                Subresource.LEGAL_HOLD, elements(LegalHold=elements(Status=status))
-            )
+            document = elements(LegalHold=elements(Status=status))
+            await self._put_subresource(Subresource.LEGAL_HOLD, document)
         if Subresource.ACL in subresources:
+            headers = {"x-amz-acl": canned(record.system.get(ACL, ""))}
             try:
-                await self._put_subresource(
-                    Subresource.ACL, EMPTY, {"x-amz-acl": canned(record.system.get(ACL, ""))}
-                )
+                await self._put_subresource(Subresource.ACL, EMPTY, headers)
             except CodedError as error:
                 if error.code not in _NO_ACLS:
                     raise
@@ -110,23 +104,17 @@ class RemoteMetadataWriter:
             if error.code not in ("AccessDenied", "InvalidRequest"):  # the codes of AWS and MinIO
                 raise
             # An authorized user has weakened a GOVERNANCE retention locally.
-            await self._put_subresource(
-                Subresource.RETENTION, document, {"x-amz-bypass-governance-retention": "true"}
-            )
+            bypass = {"x-amz-bypass-governance-retention": "true"}
+            await self._put_subresource(Subresource.RETENTION, document, bypass)
 
     async def _put_subresource(
         self, subresource: Subresource, document: Xml, headers: Mapping[str, str] | None = None
     ) -> None:
         data = document.encode("")
         digest = base64.b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
-        await self._bucket.send_or_raise(
-            "PUT",
-            self._key,
-            ((subresource, ""), *self._version),
-            {"content-md5": digest, **(headers or {})},
-            data,
-            len(data),
-        )
+        query = ((subresource, ""), *self._version)
+        headers = {"content-md5": digest, **(headers or {})}
+        await self._bucket.send_or_raise("PUT", self._key, query, headers, data, len(data))
 
 
 def _format_date(time_ns: int) -> str:

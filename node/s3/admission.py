@@ -258,11 +258,9 @@ class AdmissionQueue:
         if self.traffic in _TRANSFERS:
             if any(client.can_return for client in self.clients):
                 return 0.0  # lent memory is being returned
-            return (
-                self._wait_at_current_rates_s(position, now)
-                if is_known
-                else self._wait_at_peak_rate_s(position)
-            )
+            if is_known:
+                return self._wait_at_current_rates_s(position, now)
+            return self._wait_at_peak_rate_s(position)
         if not is_known:
             return 0.0
         freed = self.freed - before

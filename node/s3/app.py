@@ -124,14 +124,10 @@ class S3App(FastAPI):
 def _has_aws_signature(scope: Scope) -> bool:
     """Returns whether the request has an AWS signature. The credentials of monitoring systems do not count."""
     query = scope["query_string"]
-    return (
-        b"X-Amz-" in query
-        or b"AWSAccessKeyId=" in query
-        or any(
-            name == b"authorization" and value.startswith(b"AWS")
-            for name, value in scope["headers"]
-        )
-    )
+    if b"X-Amz-" in query or b"AWSAccessKeyId=" in query:
+        return True
+    headers = scope["headers"]
+    return any(name == b"authorization" and value.startswith(b"AWS") for name, value in headers)
 
 
 def create_app(
@@ -155,10 +151,8 @@ def create_app(
 
     `request_bytes` is this process's share of the request memory, if the node has several processes.
     """
-    missing, unknown = (
-        timeout_policy_names() - S3_OPERATIONS.keys(),
-        S3_OPERATIONS.keys() - timeout_policy_names(),
-    )
+    missing = timeout_policy_names() - S3_OPERATIONS.keys()
+    unknown = S3_OPERATIONS.keys() - timeout_policy_names()
     assert not missing and not unknown, f"S3_OPERATIONS: missing {missing}, unknown {unknown}"
     domain, website_domain = settings.domain or "", settings.website_domain or ""
     services = S3Services(
@@ -178,19 +172,12 @@ def create_app(
         trusted_proxies=settings.trusted_proxies,
     )
     router = Router((*OPERATIONS, *PAGES, *CONTROL), domain, website_domain)
+    request_bytes = request_bytes or split_memory_limit(settings.memory_limit_bytes).request_bytes
     pipeline = S3Pipeline(
-        services,
-        router,
-        guard,
-        S3_OPERATIONS,
-        metrics,
-        request_bytes or split_memory_limit(settings.memory_limit_bytes).request_bytes,
-        log,
-        trace,
+        services, router, guard, S3_OPERATIONS, metrics, request_bytes, log, trace
     )
-    return S3App(
-        services, pipeline, health, metrics, (domain, website_domain), query, madmin, relay
-    )
+    domains = (domain, website_domain)
+    return S3App(services, pipeline, health, metrics, domains, query, madmin, relay)
 
 
 def _add_health_routes(app: FastAPI, health: HealthChecks) -> None:

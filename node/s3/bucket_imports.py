@@ -199,9 +199,8 @@ class BucketImporter:
     async def stage(self, archive: bytes) -> None:
         """Applies the archive to the draft. Raises InvalidArchive, or AuthError if a permission is missing."""
         buckets = read_bucket_settings(archive)
-        ambiguous = (
-            set() if self._options.all_locked else _buckets_with_unknown_object_lock(buckets)
-        )
+        all_locked = self._options.all_locked
+        ambiguous = set() if all_locked else _buckets_with_unknown_object_lock(buckets)
         for bucket, files in buckets.items():
             await self._ensure_bucket(bucket)
             kept = self._without_object_lock_files(bucket, files) if bucket in ambiguous else files
@@ -229,21 +228,18 @@ class BucketImporter:
         return {name: text for name, text in files.items() if name not in (_VERSIONING, _LOCK)}
 
     async def _stage_setting_files(self, bucket: str, files: Mapping[str, str]) -> None:
+        of_minio = _OF_OBJECTS not in files
         for name, setting, title in _SETTINGS:
             if name not in files:
                 continue
+            description = f"{title} of {bucket}"
             if files[name].strip():
-                work = self._apply_setting(
-                    bucket, setting, files[name].encode(), _OF_OBJECTS not in files
-                )
-                await self._apply_and_record_result(f"{title} of {bucket}", bucket, work)
+                work = self._apply_setting(bucket, setting, files[name].encode(), of_minio)
+                await self._apply_and_record_result(description, bucket, work)
             else:
-                self.lost.append(
-                    f"{title} of {bucket}: {name} is empty; the export probably failed"
-                )
-        await self._apply_and_record_result(
-            f"quota of {bucket}", bucket, self._apply_quota(bucket, files)
-        )
+                self.lost.append(f"{description}: {name} is empty; the export probably failed")
+        work = self._apply_quota(bucket, files)
+        await self._apply_and_record_result(f"quota of {bucket}", bucket, work)
         self.lost += [
             f"{name} of {bucket}: Holdfast does not recognize this file"
             for name in files
@@ -268,24 +264,17 @@ class BucketImporter:
     async def _apply_setting(
         self, bucket: str, setting: SettingKind, text: bytes, of_minio: bool
     ) -> list[UnsupportedSetting]:
+        run = partial(self._draft.client.run_operation, self._scope, self._caller)
+
         async def put(operation: str, document: bytes) -> None:
-            await self._draft.client.run_operation(
-                self._scope,
-                self._caller,
-                operation,
-                bucket,
-                document=document,
-                deadline=self._deadline,
-            )
+            await run(operation, bucket, document=document, deadline=self._deadline)
 
         if setting is foreign.POLICY:
             return await foreign.apply_policy(text, put, bucket, bucket, of_minio=of_minio)
         root = foreign.parse_xml(text)
-        losses = (
-            await foreign.apply_setting(setting, root, put)
-            if foreign.document_has_settings(setting, root)
-            else []
-        )
+        losses = []
+        if foreign.document_has_settings(setting, root):
+            losses = await foreign.apply_setting(setting, root, put)
         if setting is foreign.ENCRYPTION and not losses:
             self._stage_missing_master_key(bucket)
         return losses

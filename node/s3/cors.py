@@ -66,9 +66,7 @@ def presigned_url_allows_origin(query: Mapping[str, str], origin: str | None) ->
 
 def parse_cors_rules(document: Element) -> tuple[CorsRule, ...]:
     """Returns the rules of a CORSConfiguration that matches GRAMMAR. Raises InvalidRequest or MalformedXML."""
-    found = tuple(
-        _parse_rule(element) for element in xml_bodies.find_children(document, "CORSRule")
-    )
+    found = tuple(map(_parse_rule, xml_bodies.find_children(document, "CORSRule")))
     if len(found) > MAX_RULES:
         raise CodedError("InvalidRequest", f"There cannot be more than {MAX_RULES} CORS rules")
     return found
@@ -78,14 +76,10 @@ def _parse_rule(element: Element) -> CorsRule:
     methods = xml_schema.child_texts(element, "AllowedMethod")
     for method in methods:
         if method not in METHODS:
-            raise CodedError(
-                "InvalidRequest",
-                "Found unsupported HTTP method in CORS config. Unsupported method is "
-                + method[:100],
-            )
-    origins, headers = (
-        xml_schema.child_texts(element, f"Allowed{name}") for name in ("Origin", "Header")
-    )
+            message = "Found unsupported HTTP method in CORS config. Unsupported method is "
+            raise CodedError("InvalidRequest", message + method[:100])
+    origins = xml_schema.child_texts(element, "AllowedOrigin")
+    headers = xml_schema.child_texts(element, "AllowedHeader")
     for pattern in (*origins, *headers):
         if pattern.count("*") > 1:
             raise CodedError(

@@ -96,11 +96,7 @@ _UNAVAILABLE: tuple[tuple[type[node_errors.Unavailable], str, str], ...] = (
         "ServiceUnavailable",
         "Too few drives are reachable for this operation. Nothing was acknowledged. Please retry.",
     ),
-    (
-        node_errors.DeadlineExceeded,
-        "ServiceUnavailable",
-        "The operation timed out. Please retry.",
-    ),
+    (node_errors.DeadlineExceeded, "ServiceUnavailable", "The operation timed out. Please retry."),
     (
         node_errors.Unavailable,
         "ServiceUnavailable",
@@ -152,19 +148,12 @@ def known_error_codes() -> frozenset[str]:
 def to_error_response(error: BaseException) -> ErrorResponse:
     """Returns the client's view of `error`. An unexpected exception becomes InternalError, without details."""
     if isinstance(error, node_errors.ClientError):
-        return ErrorResponse(
-            code=error.code,
-            status=http_status_for(error.code),
-            message=str(error),
-            details={_ELEMENTS.get(name, name): value for name, value in error.data.items()},
-        )
+        status = http_status_for(error.code)
+        details = {_ELEMENTS.get(name, name): value for name, value in error.data.items()}
+        return ErrorResponse(code=error.code, status=status, message=str(error), details=details)
     if isinstance(error, AuthError):
-        return ErrorResponse(
-            code=error.code,
-            status=http_status_for(error.code),
-            message=error.message,
-            details=error.details,
-        )
+        code, status = error.code, http_status_for(error.code)
+        return ErrorResponse(code=code, status=status, message=error.message, details=error.details)
     if isinstance(error, node_errors.Unavailable) and error.drives_full:
         return replace(_FULL, reason=str(error))
     if isinstance(error, node_errors.VaultUnavailable):
@@ -209,18 +198,15 @@ def render_s3_control_error(fault: ErrorResponse, *, request_id: str, host_id: s
 
 def render_error(fault: ErrorResponse, *, resource: str, request_id: str, host_id: str) -> bytes:
     """Returns an S3 error document. Code and Message come before the details."""
-    return element(
-        "Error",
-        elements(Code=fault.code, Message=replace_illegal_characters(fault.message)),
-        [
-            element(name, replace_illegal_characters(text))
-            for name, text in fault.details.items()
-            if name.isidentifier()
-        ],
-        elements(
-            Resource=replace_illegal_characters(resource), RequestId=request_id, HostId=host_id
-        ),
-    ).encode()
+    summary = elements(Code=fault.code, Message=replace_illegal_characters(fault.message))
+    details = [
+        element(name, replace_illegal_characters(text))
+        for name, text in fault.details.items()
+        if name.isidentifier()
+    ]
+    resource = replace_illegal_characters(resource)
+    origin = elements(Resource=resource, RequestId=request_id, HostId=host_id)
+    return element("Error", summary, details, origin).encode()
 
 
 def bad_request_response(error: node_errors.HoldfastError) -> tuple[int, Headers, bytes]:

@@ -7,6 +7,7 @@ through the S3 operations, so the same code authorizes and validates them as for
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from xml.etree.ElementTree import Element, ParseError
 
@@ -228,13 +229,8 @@ async def _apply_versioning(root: Element, put: Put) -> list[UnsupportedSetting]
         reason = f"versioning in Holdfast also applies to {', '.join(excluded)}"
         losses.append(UnsupportedSetting(EXCLUSIONS, "versioning exclusions", reason))
     if "Enabled" in (root.findtext("MfaDelete"), root.findtext("MFADelete")):
-        losses.append(
-            UnsupportedSetting(
-                MFA_DELETE,
-                "MFA delete",
-                "Holdfast does not require an MFA code to delete a version",
-            )
-        )
+        reason = "Holdfast does not require an MFA code to delete a version"
+        losses.append(UnsupportedSetting(MFA_DELETE, "MFA delete", reason))
     return losses
 
 
@@ -243,11 +239,8 @@ async def _apply_supported_rules(
 ) -> list[UnsupportedSetting]:
     """Applies the rules that are valid here, so that one unsupported rule does not cost the others."""
     rules = [rule for rule in root if rule.tag != "ExpiryUpdatedAt"]  # MinIO's bookkeeping
-    try:
+    with suppress(ClientError):
         await put(setting.operation, _serialize_document(setting, rules))
-    except ClientError:
-        pass
-    else:
         return []
     kept, losses = [], []
     for number, rule in enumerate(rules, start=1):
@@ -261,9 +254,8 @@ async def _apply_supported_rules(
         try:
             await put(setting.operation, _serialize_document(setting, kept))
         except ClientError as error:
-            losses.append(
-                describe_unsupported(setting, f"only the last valid rule is kept: {error}")
-            )
+            reason = f"only the last valid rule is kept: {error}"
+            losses.append(describe_unsupported(setting, reason))
     return losses
 
 

@@ -118,13 +118,11 @@ class LocalS3Client:
         self, scope: Scope, caller: Caller, bucket: str, key_id: str, *, deadline: float
     ) -> None:
         """Raises the error that uploads would get if this master key were the bucket's default."""
-        request = self._build_request(
-            "PutBucketEncryption", scope, caller, bucket, deadline=deadline
-        )
-        await authorize_operation(request, _OPERATIONS["PutBucketEncryption"])
-        await request.store.check_master_key_usable(
-            await request.load_bucket_info(), master_key_name(key_id)
-        )
+        operation = "PutBucketEncryption"
+        request = self._build_request(operation, scope, caller, bucket, deadline=deadline)
+        await authorize_operation(request, _OPERATIONS[operation])
+        info = await request.load_bucket_info()
+        await request.store.check_master_key_usable(info, master_key_name(key_id))
 
     async def run_operation(
         self,
@@ -141,12 +139,8 @@ class LocalS3Client:
     ) -> Reply:
         """Runs any bucket or object operation whose request and response bodies are small documents."""
         row = _OPERATIONS.get(operation)
-        if (
-            row is None
-            or row.level not in _OF_BUCKETS
-            or row.body not in _SMALL
-            or not row.implemented
-        ):
+        is_small = row is not None and row.level in _OF_BUCKETS and row.body in _SMALL
+        if row is None or not is_small or not row.implemented:
             raise CodedError(
                 "InvalidRequest", f"{operation[:100]} is not available through this API"
             )

@@ -71,11 +71,7 @@ class ResponseWriter:
     async def send_headers(self, status: int, headers: Headers) -> None:
         self.status = status
         await self._send(
-            {
-                "type": "http.response.start",
-                "status": status,
-                "headers": [*self._common, *headers],
-            }
+            {"type": "http.response.start", "status": status, "headers": [*self._common, *headers]}
         )
 
     async def send_chunk(self, data: bytes | memoryview, *, more: bool) -> None:

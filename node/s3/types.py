@@ -44,7 +44,7 @@ class BodyKind(StrEnum):
 class Authorizer(Protocol):
     """Authorizes S3 requests. The package node.s3.authorization implements it."""
 
-    async def load_access_rules(self, bucket: str, *, deadline: float) -> BucketAccessRules: ...
+    async def load_access_rules(self, request: Request) -> BucketAccessRules: ...
     async def access_rules_from_info(
         self, info: BucketInfo, *, deadline: float
     ) -> BucketAccessRules: ...
@@ -120,9 +120,7 @@ class Request:
     caller: Caller | None = None
     document: bytes = b""
     context: dict[str, Any] = field(default_factory=dict)
-    common_headers: Headers = field(
-        default_factory=list
-    )  # headers for any response, including errors
+    common_headers: Headers = field(default_factory=list)  # for any response, including errors
 
     @property
     def owner(self) -> str:

@@ -28,7 +28,7 @@ async def create_key(call: IamRequest) -> Element:
         )
     else:
         name = call.target_user_name
-        await call.update_directory(lambda directory: ops.add_access_key(directory, name, key))
+        await call.update_directory(ops.add_access_key, name, key)
     return {"AccessKey": {**_render_key(name, key), "SecretAccessKey": key.secret}}
 
 
@@ -53,15 +53,10 @@ async def get_key_last_used(call: IamRequest) -> Element:
     if wanted not in names:
         raise NoSuchAccessKey(wanted)
     use = (await call.identity.key_usage.read_last_used(deadline=call.deadline)).get(wanted)
-    usage: Element = (
-        {"ServiceName": "N/A", "Region": "N/A"}
-        if use is None
-        else {
-            "LastUsedDate": responses.format_timestamp(use.at_s),
-            "ServiceName": use.service,
-            "Region": use.region,
-        }
-    )
+    usage = {"ServiceName": "N/A", "Region": "N/A"}
+    if use is not None:
+        date = responses.format_timestamp(use.at_s)
+        usage = {"LastUsedDate": date, "ServiceName": use.service, "Region": use.region}
     return {"UserName": names[wanted], "AccessKeyLastUsed": usage}
 
 
@@ -84,13 +79,14 @@ async def _change_user_or_account_key(
     change_account_key: Callable[[AccessKey], tuple[AccessKey, ...]],
 ) -> None:
     wanted = call["AccessKeyId"]
+
+    def change_user(directory: Directory, user: str) -> Directory:
+        if all(key.id != wanted for key in ops.get_user(directory, user).access_keys):
+            raise NoSuchAccessKey(wanted)
+        return change_user_key(directory, wanted)
+
     if not _targets_account_keys(call):
-        name = call.target_user_name
-        await call.update_directory(
-            lambda directory: change_user_key(
-                directory, _require_key_belongs_to_user(directory, name, wanted)
-            )
-        )
+        await call.update_directory(change_user, call.target_user_name)
         return
 
     def change(keys: tuple[AccessKey, ...]) -> tuple[AccessKey, ...]:
@@ -112,10 +108,3 @@ def _render_key(user: str, key: AccessKey) -> Element:
         "Status": key.status.value,
         "CreateDate": responses.format_timestamp(key.created_s),
     }
-
-
-def _require_key_belongs_to_user(directory: Directory, user: str, key: str) -> str:
-    """Returns the key's id. Raises NoSuchAccessKey unless it belongs to the user."""
-    if all(each.id != key for each in ops.get_user(directory, user).access_keys):
-        raise NoSuchAccessKey(key)
-    return key

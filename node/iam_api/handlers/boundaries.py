@@ -16,13 +16,14 @@ def get_requested_boundary_name(call: IamRequest, directory: Directory) -> str:
 
 async def set_boundary(call: IamRequest) -> None:
     """Sets the boundary, or removes it for the Delete actions, which have no PermissionsBoundary parameter."""
-    await call.update_directory(
-        lambda directory: policies.set_boundary(
-            directory,
-            get_user_or_role(call, directory),
-            get_requested_boundary_name(call, directory),
+
+    def change(directory: Directory) -> Directory:
+        holder = get_user_or_role(call, directory)
+        return policies.set_boundary(
+            directory, holder, get_requested_boundary_name(call, directory)
         )
-    )
+
+    await call.update_directory(change)
 
 
 def get_user_or_role(call: IamRequest, directory: Directory) -> User | Role:

@@ -11,12 +11,8 @@ from node.iam_api.types import IamRequest
 
 
 async def create_group(call: IamRequest) -> Element:
-    name = call["GroupName"]
-    made = await call.update_directory(
-        lambda directory: ops.add_group(
-            directory, name, now_s=call.now_s, path=call.get("Path", "/")
-        )
-    )
+    name, path = call["GroupName"], call.get("Path", "/")
+    made = await call.update_directory(ops.add_group, name, now_s=call.now_s, path=path)
     return {"Group": responses.render_group(made, made.group_index[name])}
 
 
@@ -39,22 +35,16 @@ async def list_groups_for_user(call: IamRequest) -> Element:
 
 def _render_group_page(call: IamRequest, groups: tuple[Group, ...]) -> Element:
     found, rest = call.paginate_by_path(groups)
-    return {
-        "Groups": [responses.render_group(call.account_directory, group) for group in found],
-        **rest,
-    }
+    listed = [responses.render_group(call.account_directory, group) for group in found]
+    return {"Groups": listed, **rest}
 
 
 async def add_user_to_group(call: IamRequest) -> None:
-    await call.update_directory(
-        lambda directory: ops.add_member(directory, call["GroupName"], call["UserName"])
-    )
+    await call.update_directory(ops.add_member, call["GroupName"], call["UserName"])
 
 
 async def remove_user_from_group(call: IamRequest) -> None:
-    await call.update_directory(
-        lambda directory: ops.remove_member(directory, call["GroupName"], call["UserName"])
-    )
+    await call.update_directory(ops.remove_member, call["GroupName"], call["UserName"])
 
 
 async def update_group(call: IamRequest) -> None:

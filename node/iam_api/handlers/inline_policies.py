@@ -23,13 +23,9 @@ def get_target_identity(call: IamRequest, directory: Directory) -> Holder:
 
 
 async def put_inline_policy(call: IamRequest) -> None:
+    name, text = call["PolicyName"], call["PolicyDocument"]
     await call.update_directory(
-        lambda directory: policies.put_inline_policy(
-            directory,
-            get_target_identity(call, directory),
-            call["PolicyName"],
-            call["PolicyDocument"],
-        )
+        lambda old: policies.put_inline_policy(old, get_target_identity(call, old), name, text)
     )
 
 
@@ -44,15 +40,13 @@ async def get_inline_policy(call: IamRequest) -> Element:
 
 
 async def delete_inline_policy(call: IamRequest) -> None:
+    name = call["PolicyName"]
     await call.update_directory(
-        lambda directory: policies.remove_inline_policy(
-            directory, get_target_identity(call, directory), call["PolicyName"]
-        )
+        lambda old: policies.remove_inline_policy(old, get_target_identity(call, old), name)
     )
 
 
 async def list_policy_names(call: IamRequest) -> Element:
-    found, rest = call.paginate(
-        (policy.name for policy in get_target_identity(call, call.account_directory).inline), str
-    )
+    holder = get_target_identity(call, call.account_directory)
+    found, rest = call.paginate((policy.name for policy in holder.inline), str)
     return {"PolicyNames": found, **rest}

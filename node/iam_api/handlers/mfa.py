@@ -36,22 +36,19 @@ async def create_device(call: IamRequest) -> Element:
         created_s=call.now_s,
         tags=call.tags,
     )
-    made = await call.update_directory(lambda directory: mfa.add_device(directory, device))
+    made = await call.update_directory(mfa.add_device, device)
     seed = base64.b64encode(base64.b32encode(device.secret)).decode()
     return {"VirtualMFADevice": {**_render_device(made, device), "Base32StringSeed": seed}}
 
 
 async def delete_device(call: IamRequest) -> None:
-    name = get_device_name(call)
-    await call.update_directory(lambda directory: mfa.remove_device(directory, name))
+    await call.update_directory(mfa.remove_device, get_device_name(call))
 
 
 async def _update_device_with_codes(call: IamRequest, operation: Callable[..., Directory]) -> None:
     name, user = get_device_name(call), call["UserName"]
     codes = call["AuthenticationCode1"], call["AuthenticationCode2"]
-    await call.update_directory(
-        lambda directory: operation(directory, name, user, codes, now_s=call.now_s)
-    )
+    await call.update_directory(operation, name, user, codes, now_s=call.now_s)
 
 
 async def enable_device(call: IamRequest) -> None:
@@ -73,18 +70,10 @@ async def list_user_devices(call: IamRequest) -> Element:
     """Lists the devices of a user, by default the caller. Root and account owners have none."""
     above = call.caller.principal.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER)
     name = None if above and "UserName" not in call.params else call.target_user_name
-    found, rest = call.paginate(
-        (
-            device
-            for device in call.account_directory.mfa_devices
-            if device.user and device.user == name
-        ),
-        lambda device: device.name,
-    )
-    return {
-        "MFADevices": [_render_assigned_device(call.account_directory, device) for device in found],
-        **rest,
-    }
+    directory = call.account_directory
+    devices = [device for device in directory.mfa_devices if device.user and device.user == name]
+    found, rest = call.paginate(devices, lambda device: device.name)
+    return {"MFADevices": [_render_assigned_device(directory, device) for device in found], **rest}
 
 
 def _render_assigned_device(directory: Directory, device: MfaDevice) -> Element:
@@ -96,19 +85,14 @@ def _render_assigned_device(directory: Directory, device: MfaDevice) -> Element:
 
 
 async def list_devices(call: IamRequest) -> Element:
-    status = call.get("AssignmentStatus", "Any")
-    found, rest = call.paginate(
-        (
-            device
-            for device in call.account_directory.mfa_devices
-            if status in ("Any", "Assigned" if device.user else "Unassigned")
-        ),
-        lambda device: device.name,
-    )
-    return {
-        "VirtualMFADevices": [_render_device(call.account_directory, device) for device in found],
-        **rest,
-    }
+    directory, status = call.account_directory, call.get("AssignmentStatus", "Any")
+    devices = [
+        device
+        for device in directory.mfa_devices
+        if status in ("Any", "Assigned" if device.user else "Unassigned")
+    ]
+    found, rest = call.paginate(devices, lambda device: device.name)
+    return {"VirtualMFADevices": [_render_device(directory, device) for device in found], **rest}
 
 
 def _render_device(directory: Directory, device: MfaDevice) -> Element:
@@ -133,12 +117,9 @@ async def verify_code(call: IamRequest) -> float:
             "ValidationError", "SerialNumber and TokenCode must be specified together."
         )
     try:
+        device = get_device_name(call)
         return await call.identity.mfa_verifier.verify(
-            call.account_id,
-            principal.name,
-            get_device_name(call),
-            call["TokenCode"],
-            deadline=call.deadline,
+            call.account_id, principal.name, device, call["TokenCode"], deadline=call.deadline
         )
     except (IamApiError, WrongCode, NoSuchMfaDevice):
         raise IamApiError(

@@ -33,7 +33,7 @@ async def create_provider(call: IamRequest) -> Element:
         thumbprints=call.get("ThumbprintList", ()),
         created_s=call.now_s,
     )
-    await call.update_directory(lambda directory: accounts.add_provider(directory, provider))
+    await call.update_directory(accounts.add_provider, provider)
     return {"OpenIDConnectProviderArn": provider_arn(call.account_id, provider)}
 
 
@@ -48,9 +48,8 @@ async def get_provider(call: IamRequest) -> Element:
 
 
 async def list_providers(call: IamRequest) -> Element:
-    arns = [
-        {"Arn": provider_arn(call.account_id, each)} for each in call.account_directory.providers
-    ]
+    providers = call.account_directory.providers
+    arns = [{"Arn": provider_arn(call.account_id, each)} for each in providers]
     return {"OpenIDConnectProviderList": arns}
 
 

@@ -33,7 +33,7 @@ async def create_policy(call: IamRequest) -> Element:
         description=call.get("Description"),
         tags=call.tags,
     )
-    made = await call.update_directory(lambda directory: policies.add_policy(directory, policy))
+    made = await call.update_directory(policies.add_policy, policy)
     return {"Policy": responses.render_policy(made, policy)}
 
 
@@ -51,11 +51,8 @@ async def list_policies(call: IamRequest) -> Element:
     ]
     usage = call.get("PolicyUsageFilter")
     if usage or call.get("OnlyAttached", False):
-        used = {
-            name
-            for each in directory.policy_holders
-            for name in _policy_names_for_usage(each, usage)
-        }
+        holders = directory.policy_holders
+        used = {name for each in holders for name in _policy_names_for_usage(each, usage)}
         listed = [policy for policy in listed if policy.name in used]
     found, rest = call.paginate_by_path(listed)
     return {"Policies": [responses.render_policy(directory, policy) for policy in found], **rest}
@@ -102,12 +99,11 @@ def _render_version(policy: Policy, version: PolicyVersion, *, with_document: bo
 
 
 async def _update_policy(call: IamRequest, change: Callable[[Policy], Policy]) -> Policy:
+    arn = call["PolicyArn"]
     made = await call.update_directory(
-        lambda directory: policies.replace_policy(
-            directory, change(policy_by_arn(directory, call["PolicyArn"]))
-        )
+        lambda old: policies.replace_policy(old, change(policy_by_arn(old, arn)))
     )
-    return policy_by_arn(made, call["PolicyArn"])
+    return policy_by_arn(made, arn)
 
 
 async def create_version(call: IamRequest) -> Element:
@@ -141,9 +137,9 @@ def _with_default_version(policy: Policy, version: PolicyVersion) -> Policy:
 
 
 async def set_default_version(call: IamRequest) -> None:
+    version = call["VersionId"]
     await _update_policy(
-        call,
-        lambda policy: _with_default_version(policy, _require_version(policy, call["VersionId"])),
+        call, lambda old: _with_default_version(old, _require_version(old, version))
     )
 
 
@@ -166,13 +162,10 @@ async def get_version(call: IamRequest) -> Element:
 
 async def list_versions(call: IamRequest) -> Element:
     policy = policy_by_arn(call.account_directory, call["PolicyArn"])
-    found, rest = call.paginate(
-        _versions_by_number(policy).values(), lambda version: f"{version.number:09}"
-    )
-    return {
-        "Versions": [_render_version(policy, each, with_document=False) for each in found],
-        **rest,
-    }
+    versions = _versions_by_number(policy).values()
+    found, rest = call.paginate(versions, lambda version: f"{version.number:09}")
+    listed = [_render_version(policy, each, with_document=False) for each in found]
+    return {"Versions": listed, **rest}
 
 
 # ---- attachments ---------------------------------------------------------------------------------

@@ -23,12 +23,12 @@ async def create_role(call: IamRequest) -> Element:
         max_session_s=call.get("MaxSessionDuration", 3600),
         tags=call.tags,
     )
-    made = await call.update_directory(
-        lambda directory: ops.add_role(
-            directory,
-            msgspec.structs.replace(role, boundary=get_requested_boundary_name(call, directory)),
-        )
-    )
+
+    def add(directory: Directory) -> Directory:
+        boundary = get_requested_boundary_name(call, directory)
+        return ops.add_role(directory, msgspec.structs.replace(role, boundary=boundary))
+
+    made = await call.update_directory(add)
     return _render_role_result(call, made, role.name)
 
 

@@ -70,9 +70,8 @@ async def assume_role(call: IamRequest) -> Element:
             f"{call['RoleArn']}",
         )
     longest_s = _HOUR_S if principal.session else role.max_session_s
-    return _issue_role_session(
-        call, account, role, longest_s, _principal_tag_condition_keys(tags), mfa_s, transitive
-    )
+    claims = _principal_tag_condition_keys(tags)
+    return _issue_role_session(call, account, role, longest_s, claims, mfa_s, transitive)
 
 
 async def assume_role_with_web_identity(call: IamRequest) -> Element:
@@ -140,12 +139,11 @@ def _merge_session_tags(call: IamRequest) -> tuple[Claims, tuple[str, ...]]:
     inherited_keys = () if session is None else session.transitive
     inherited = {} if session is None else {n: session.claims[_TAG + n] for n in inherited_keys}
     given: Claims = dict(call.tags)
-    if taken := sorted(
-        {name.lower() for name in given} & {name.lower() for name in inherited_keys}
-    ):
+    taken = {name.lower() for name in given} & {name.lower() for name in inherited_keys}
+    if taken:
         raise IamApiError(
             "InvalidParameterValue",
-            f"Inherited transitive tags cannot be overridden: {', '.join(taken)}",
+            f"Inherited transitive tags cannot be overridden: {', '.join(sorted(taken))}",
         )
     wanted: tuple[str, ...] = call.get("TransitiveTagKeys") or ()
     if missing := sorted({*wanted} - {*given, *inherited_keys}):

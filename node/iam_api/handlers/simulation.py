@@ -27,13 +27,10 @@ async def simulate_principal_policy(call: IamRequest) -> Element:
         return _run_simulation(call, policies, {}, "")
     own = {"aws:PrincipalArn": arn, "aws:PrincipalAccount": directory.account}
     if holder.name in directory.user_index and ":user/" in arn:
-        own |= {
-            "aws:username": holder.name,
-            "aws:userid": principal_id(directory.account, holder),
-        }
-    boundary = (
-        [load_policy(directory.policy_index[holder.boundary].document)] if holder.boundary else []
-    )
+        own |= {"aws:username": holder.name, "aws:userid": principal_id(directory.account, holder)}
+    boundary = []
+    if holder.boundary:
+        boundary = [load_policy(directory.policy_index[holder.boundary].document)]
     return _run_simulation(call, directory.compiled_policies(holder), own, arn, boundary)
 
 

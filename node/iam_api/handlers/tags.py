@@ -37,7 +37,6 @@ async def remove_tags(call: IamRequest) -> None:
 
 
 async def list_tags(call: IamRequest) -> Element:
-    found, rest = call.paginate(
-        _get_tag_target(call, call.account_directory).tags, lambda pair: pair[0]
-    )
+    entity = _get_tag_target(call, call.account_directory)
+    found, rest = call.paginate(entity.tags, lambda pair: pair[0])
     return {"Tags": responses.render_tags(tuple(found)), **rest}

@@ -28,10 +28,8 @@ async def create_user(call: IamRequest) -> Element:
 
 async def get_user(call: IamRequest) -> Element:
     principal = call.caller.principal
-    if "UserName" not in call.params and principal.kind in (
-        PrincipalKind.ROOT,
-        PrincipalKind.OWNER,
-    ):
+    is_account_owner = principal.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER)
+    if is_account_owner and "UserName" not in call.params:
         return {
             "User": {
                 "Path": "/",
@@ -46,11 +44,9 @@ async def get_user(call: IamRequest) -> Element:
 
 
 async def list_users(call: IamRequest) -> Element:
-    found, rest = call.paginate_by_path(call.account_directory.users)
-    return {
-        "Users": [responses.render_user(call.account_directory, user) for user in found],
-        **rest,
-    }
+    directory = call.account_directory
+    found, rest = call.paginate_by_path(directory.users)
+    return {"Users": [responses.render_user(directory, user) for user in found], **rest}
 
 
 async def update_user(call: IamRequest) -> None:
@@ -78,10 +74,8 @@ async def delete_user(call: IamRequest) -> None:
                 ("MFA devices", any(device.user == name for device in directory.mfa_devices)),
             ):
                 if there:
-                    raise IamApiError(
-                        "DeleteConflict",
-                        f"Cannot delete entity, must remove its {what} first: {name}",
-                    )
+                    message = f"Cannot delete entity, must remove its {what} first: {name}"
+                    raise IamApiError("DeleteConflict", message)
         return ops.remove_user(directory, name)
 
     await call.update_directory(remove)

@@ -60,11 +60,8 @@ def is_public_acl(text: str) -> bool:
 
 def closest_canned_acl(text: str) -> str:
     """Returns the canned ACL that gives the same groups read access. Grants to individual users are dropped."""
-    readers = {
-        grant.grantee
-        for grant in parse_grants(text, "")
-        if grant.permission in ("READ", "FULL_CONTROL")
-    }
+    grants = parse_grants(text, "")
+    readers = {grant.grantee for grant in grants if grant.permission in ("READ", "FULL_CONTROL")}
     if ALL_USERS in readers:
         return "public-read"
     return "authenticated-read" if AUTHENTICATED_USERS in readers else "private"
@@ -95,9 +92,8 @@ def _expand_canned_acl(name: str, owner_id: str, bucket_owner_id: str) -> tuple[
     mine = Grant("FULL_CONTROL", owner_id)
     if name in ("bucket-owner-read", "bucket-owner-full-control"):
         permission = "READ" if name == "bucket-owner-read" else "FULL_CONTROL"
-        return (
-            (mine,) if owner_id == bucket_owner_id else (mine, Grant(permission, bucket_owner_id))
-        )
+        theirs = Grant(permission, bucket_owner_id)
+        return (mine,) if owner_id == bucket_owner_id else (mine, theirs)
     if name not in _CANNED:
         raise CodedError("InvalidArgument", "", ArgumentName="x-amz-acl", ArgumentValue=name[:100])
     return (mine, *(Grant(*grant) for grant in _CANNED[name]))

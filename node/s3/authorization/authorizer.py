@@ -101,9 +101,9 @@ class S3Authorizer:
         self._identity = identity
         self._rules: dict[str, BucketAccessRules] = {}
 
-    async def load_access_rules(self, bucket: str, *, deadline: float) -> BucketAccessRules:
-        info = await self._store.get_cached_bucket(bucket, deadline=deadline)
-        return await self.access_rules_from_info(info, deadline=deadline)
+    async def load_access_rules(self, request: Request) -> BucketAccessRules:
+        info = await self._store.get_cached_bucket(request.bucket, deadline=request.deadline)
+        return await self.access_rules_from_info(info, deadline=request.deadline)
 
     async def access_rules_from_info(
         self, info: BucketInfo, *, deadline: float
@@ -146,7 +146,7 @@ class S3Authorizer:
         origin = request.headers["origin"]
         if cors.presigned_url_allows_origin(request.query, origin):
             return cors.PRESIGNED_RULE.response_headers(origin, ())
-        rules = await self.load_access_rules(request.bucket, deadline=request.deadline)
+        rules = await self.load_access_rules(request)
         method = request.headers.get("access-control-request-method") or request.method
         requested = cors.parse_requested_headers(request.headers)
         rule = cors.find_matching_rule(rules.cors_rules, origin, method, requested)
@@ -163,12 +163,12 @@ class S3Authorizer:
             version = parse_version_id(request.query.get("versionId"))
         target = TargetResource(bucket, key, version)
         rules = NO_RULES
-        if action not in _WITHOUT_BUCKET and bucket == request.bucket:
-            rules = await self.access_rules_from_info(
-                await request.load_bucket_info(), deadline=request.deadline
-            )
-        elif action not in _WITHOUT_BUCKET:
-            rules = await self.load_access_rules(bucket, deadline=request.deadline)
+        if action not in _WITHOUT_BUCKET:
+            if bucket == request.bucket:
+                info = await request.load_bucket_info()
+            else:
+                info = await self._store.get_cached_bucket(bucket, deadline=request.deadline)
+            rules = await self.access_rules_from_info(info, deadline=request.deadline)
         charged = (
             rules.requester_pays
             and requester_pays.is_chargeable(request, key)
@@ -221,7 +221,7 @@ class S3Authorizer:
         """Raises AuthError unless the caller belongs to the bucket owner's account, regardless of policies."""
         caller = request.caller
         assert caller is not None
-        rules = await self.load_access_rules(request.bucket, deadline=request.deadline)
+        rules = await self.load_access_rules(request)
         if not caller.is_root and self._is_outside_owner_account(caller, rules.owner):
             raise AuthError("AccessDenied", "Access Denied")
 
@@ -244,16 +244,13 @@ class S3Authorizer:
         if decision is Decision.ALLOW:
             restricted = rules.policy_is_public and "RestrictPublicBuckets" in rules.blocked
             return not (restricted and self._is_outside_owner_account(caller, rules.owner))
-        return (
-            decision is Decision.IMPLICIT_DENY
-            and acls_enabled
-            and await self._is_granted_by_acl(request, rules, action, target)
-            # Permissions boundaries and session policies also limit ACL grants.
-            and await self._evaluate_policies(
-                request, replace(rules, policy=_ACL_AS_POLICY), action, target, ""
-            )
-            is Decision.ALLOW
-        )
+        if decision is not Decision.IMPLICIT_DENY or not acls_enabled:
+            return False
+        if not await self._is_granted_by_acl(request, rules, action, target):
+            return False
+        # Permissions boundaries and session policies also limit ACL grants.
+        granted = replace(rules, policy=_ACL_AS_POLICY)
+        return await self._evaluate_policies(request, granted, action, target, "") is Decision.ALLOW
 
     def _is_outside_owner_account(self, caller: Caller, owner: str) -> bool:
         """Returns whether the caller is anonymous or belongs to an account other than the owner's."""
@@ -279,26 +276,18 @@ class S3Authorizer:
             default = default_encryption(await request.load_bucket_info())
             context[DEFAULT_ENCRYPTION] = () if default is None else default.method
 
-        def decide() -> Decision:
-            assert request.caller is not None
-            return self._identity.evaluate_policies(
-                request.caller,
-                action,
-                target.arn,
-                context,
-                resource_policy=rules.policy,
-                owner=owner,
-            )
-
+        caller, arn, policy = request.caller, target.arn, rules.policy
+        assert caller is not None
+        evaluate = self._identity.evaluate_policies
         try:
-            return decide()
+            return evaluate(caller, action, arn, context, resource_policy=policy, owner=owner)
         except ObjectTagsNeeded:
             del context[OBJECT_TAGS]
             record = await self._find_object_record(target, request.deadline)
             tags = {} if record is None else record.tags
             context |= {f"s3:ExistingObjectTag/{name}": value for name, value in tags.items()}
             context[STORED_TAG_KEYS] = list(tags)
-            return decide()
+        return evaluate(caller, action, arn, context, resource_policy=policy, owner=owner)
 
     async def _is_granted_by_acl(
         self, request: Request, rules: BucketAccessRules, action: str, target: TargetResource

@@ -99,9 +99,8 @@ def _normalize_copy_source(text: str) -> str:
 
 def object_lock_condition_keys(mode: str, until: str, hold: str, now_s: float) -> dict[str, str]:
     """Returns the condition keys for the retention and legal hold that a request sets. "" means not set."""
-    found = dict(
-        zip((f"s3:object-lock-{name}" for name in _LOCK), (mode, until, hold), strict=True)
-    )
+    names = (f"s3:object-lock-{name}" for name in _LOCK)
+    found = dict(zip(names, (mode, until, hold), strict=True))
     with suppress(ValueError, OverflowError):  # the handler reports the error
         # Round up, so that a period does not lose a day while the request is in transit.
         days = math.ceil((parse_date(until.strip()) - now_s) / _DAY_S)

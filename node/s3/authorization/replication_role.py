@@ -49,7 +49,8 @@ class ReplicationRoleAuthorizer:
         caller = await self._identity.service_roles.assume_role(role_id, deadline=deadline)
         if caller is None:
             return False
-        rules = await self._access.load_access_rules(bucket, deadline=deadline)
+        current = await self._store.get_cached_bucket(bucket, deadline=deadline)
+        rules = await self._access.access_rules_from_info(current, deadline=deadline)
         now_s = self._clock.now()
         context: dict[str, Any] = {
             "aws:EpochTime": str(int(now_s)),
@@ -60,10 +61,8 @@ class ReplicationRoleAuthorizer:
 
         def may(action: str, where: str, **more: Any) -> bool:
             arn = f"arn:aws:s3:::{where}/{key}"
-            return (
-                self._identity.evaluate_policies(caller, action, arn, context, **more)
-                is Decision.ALLOW
-            )
+            decision = self._identity.evaluate_policies(caller, action, arn, context, **more)
+            return decision is Decision.ALLOW
 
         if record.kind == RecordKind.MARKER:
             return may("s3:ReplicateDelete", destination)

@@ -50,8 +50,6 @@ def require_payer_header(request: Request) -> None:
 def add_request_charged_header(request: Request) -> None:
     """Adds x-amz-request-charged to the response once, however many permissions the request needs."""
     assert request.operation is not None
-    if (
-        request.operation.name not in WITHOUT_CHARGED_HEADER
-        and _CHARGED not in request.common_headers
-    ):
-        request.common_headers.append(_CHARGED)
+    headers = request.common_headers
+    if request.operation.name not in WITHOUT_CHARGED_HEADER and _CHARGED not in headers:
+        headers.append(_CHARGED)

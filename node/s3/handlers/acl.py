@@ -26,12 +26,9 @@ async def get_bucket_acl(request: Request) -> Reply:
 
 async def put_bucket_acl(request: Request) -> Reply:
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
-    rules = await request.services.authorizer.load_access_rules(
-        request.bucket, deadline=request.deadline
-    )
-    await _store_bucket_acl(
-        request, await _parse_requested_acl(request, rules, info.owner, info.owner)
-    )
+    rules = await request.services.authorizer.load_access_rules(request)
+    text = await _parse_requested_acl(request, rules, info.owner, info.owner)
+    await _store_bucket_acl(request, text)
     return Reply()
 
 
@@ -48,9 +45,7 @@ async def _store_bucket_acl(request: Request, text: str) -> None:
 async def replace_recreated_bucket_acl(request: Request, text: str) -> None:
     """Replaces the ACL when the owner creates an existing bucket again, as S3 does in us-east-1."""
     if text:
-        rules = await request.services.authorizer.load_access_rules(
-            request.bucket, deadline=request.deadline
-        )
+        rules = await request.services.authorizer.load_access_rules(request)
         await _validate_acl(request, rules, text, request.owner)
         await request.authorize("s3:PutBucketAcl", request.bucket)
     await _store_bucket_acl(request, text)
@@ -65,9 +60,7 @@ async def get_object_acl(request: Request) -> Reply:
 async def put_object_acl(request: Request) -> Reply:
     record = await read_object_record(request)
     info = await request.load_bucket_info()
-    rules = await request.services.authorizer.load_access_rules(
-        request.bucket, deadline=request.deadline
-    )
+    rules = await request.services.authorizer.load_access_rules(request)
     text = await _parse_requested_acl(request, rules, record.owner or info.owner, info.owner)
 
     def change(record: Record) -> Record:
@@ -79,14 +72,10 @@ async def put_object_acl(request: Request) -> Reply:
 
 
 async def _build_acl_reply(request: Request, text: str, owner: str) -> Reply:
-    grants = [
-        element(
-            "Grant",
-            await _render_grantee(request, grant.grantee),
-            elements(Permission=grant.permission),
-        )
-        for grant in parse_grants(text, canonical_id(owner))
-    ]
+    grants = []
+    for grant in parse_grants(text, canonical_id(owner)):
+        grantee = await _render_grantee(request, grant.grantee)
+        grants.append(element("Grant", grantee, elements(Permission=grant.permission)))
     return xml_reply("AccessControlPolicy", render_owner(owner), elements(AccessControlList=grants))
 
 
@@ -164,7 +153,7 @@ def parse_bucket_acl_headers(request: Request) -> dict[str, str]:
     text = acl.parse_acl_headers(headers, owner_id, owner_id)
     if text and ownership in ("", ENFORCED):
         raise bucket_configuration.acls_disabled_error()
-    settings = (
-        {OWNERSHIP: bucket_configuration.render_ownership_controls(ownership)} if ownership else {}
-    )
+    settings = {}
+    if ownership:
+        settings[OWNERSHIP] = bucket_configuration.render_ownership_controls(ownership)
     return settings | ({ACL: text} if text else {})

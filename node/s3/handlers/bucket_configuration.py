@@ -101,12 +101,11 @@ class BucketSubresource:
         return Reply(status=self.put_status)
 
     async def delete(self, request: Request) -> Reply:
+        def clear(settings: dict[str, str]) -> None:
+            settings[self.setting] = ""
+
         if self.missing[0] and self.default:
-            await request.store.configure_bucket(
-                request.bucket,
-                lambda settings: settings.update({self.setting: ""}),
-                deadline=request.deadline,
-            )
+            await request.store.configure_bucket(request.bucket, clear, deadline=request.deadline)
         else:
             await remove_bucket_setting(request, self.setting)
         return Reply(status=204)
@@ -190,10 +189,7 @@ OWNERSHIP = BucketSubresource(
     root="OwnershipControls",
     grammar={"OwnershipControls": "Rule+", "Rule": "ObjectOwnership"},
     check=_validate_ownership_controls,
-    missing=(
-        "OwnershipControlsNotFoundError",
-        "The bucket ownership controls were not found",
-    ),
+    missing=("OwnershipControlsNotFoundError", "The bucket ownership controls were not found"),
     default=elements(Rule=elements(ObjectOwnership=rules.ENFORCED)),
     check_conflicts=_reject_acl_if_disabled,
 )
@@ -244,14 +240,10 @@ async def get_lifecycle(request: Request) -> Reply:
 async def put_lifecycle(request: Request) -> Reply:
     minimum = request.headers.get(_MINIMUM, _MINIMA[0])
     if minimum not in _MINIMA:
-        raise CodedError(
-            "InvalidArgument",
-            f"{_MINIMUM} must be one of {', '.join(_MINIMA)}",
-            ArgumentName=_MINIMUM,
-        )
-    rules = lifecycle_rules.parse_rules(
-        xml_schema.parse_and_validate(request.document, LIFECYCLE.root, LIFECYCLE.grammar)
-    )
+        message = f"{_MINIMUM} must be one of {', '.join(_MINIMA)}"
+        raise CodedError("InvalidArgument", message, ArgumentName=_MINIMUM)
+    document = xml_schema.parse_and_validate(request.document, LIFECYCLE.root, LIFECYCLE.grammar)
+    rules = lifecycle_rules.parse_rules(document)
     for name in {each.storage_class for rule in rules if rule for each in rule.transitions}:
         if name not in request.services.storage_classes:
             raise CodedError(
@@ -320,11 +312,8 @@ def _parse_log_destination(document: Element) -> LogDestination | None:
                 f"PartitionDateSource must be one of {', '.join(PartitionDateSource)}"
             )
         dates = PartitionDateSource(source)
-    return LogDestination(
-        xml_schema.first_child_text(enabled, "TargetBucket"),
-        xml_schema.first_child_text(enabled, "TargetPrefix"),
-        dates,
-    )
+    bucket = xml_schema.first_child_text(enabled, "TargetBucket")
+    return LogDestination(bucket, xml_schema.first_child_text(enabled, "TargetPrefix"), dates)
 
 
 LOGGING = BucketSubresource(

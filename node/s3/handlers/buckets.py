@@ -38,12 +38,9 @@ async def list_buckets(request: Request) -> Reply:
     prefix = query.get("prefix", "")
     limit = limits.MAX_BUCKETS_LISTED
     if "max-buckets" in query:
-        limit = codec.parse_integer(
-            query["max-buckets"], "max-buckets", 1, limits.MAX_BUCKETS_LISTED
-        )
-    after = (
-        codec.parse_continuation_token(token) if (token := query.get("continuation-token")) else ""
-    )
+        limit = codec.parse_integer(query["max-buckets"], "max-buckets", 1, limit)
+    token = query.get("continuation-token")
+    after = codec.parse_continuation_token(token) if token else ""
     region = query.get("bucket-region")
     found = sorted(
         (bucket for bucket in visible if bucket.name > after and bucket.name.startswith(prefix)),
@@ -102,9 +99,8 @@ def make_same_account_predicate(request: Request) -> Callable[[str], bool]:
 
 async def create_bucket(request: Request) -> Reply:
     wire.require_standard_storage_class(request.headers)
-    _check_location_constraint(
-        xml_bodies.parse_location_constraint(request.document), request.services.region
-    )
+    constraint = xml_bodies.parse_location_constraint(request.document)
+    _check_location_constraint(constraint, request.services.region)
     store, bucket, owner = request.store, request.bucket, request.owner
     settings = parse_bucket_acl_headers(request)
     settings |= object_lock.parse_bucket_lock_header(request.headers)
@@ -188,21 +184,15 @@ async def get_versioning(request: Request) -> Reply:
 
 
 async def put_versioning(request: Request) -> Reply:
-    document = xml_schema.parse_and_validate(
-        request.document,
-        "VersioningConfiguration",
-        {"VersioningConfiguration": "Status? MfaDelete?"},
-    )
-    values = {
-        xml_bodies.strip_namespace(child.tag): (child.text or "").strip() for child in document
-    }
-    state = values.get("Status", "")
+    root = "VersioningConfiguration"
+    document = xml_schema.parse_and_validate(request.document, root, {root: "Status? MfaDelete?"})
+    state = xml_schema.first_child_text(document, "Status").strip()
     if state not in (ENABLED, SUSPENDED):
         raise CodedError(
             "IllegalVersioningConfigurationException",
             "The Versioning element must be specified, as Enabled or Suspended",
         )
-    if values.get("MfaDelete", "Disabled") != "Disabled":
+    if xml_schema.first_child_text(document, "MfaDelete", "Disabled").strip() != "Disabled":
         raise CodedError("NotImplemented", "MFA delete is not implemented.")
 
     def change(settings: dict[str, str]) -> None:

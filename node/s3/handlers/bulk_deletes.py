@@ -33,15 +33,11 @@ async def delete_objects(request: Request) -> Reply:
         request.bucket, tuple(allowed.values()), deadline=request.deadline
     )
     outcomes |= zip(allowed, gone, strict=True)
-    events = {
-        number: (
-            entries[number].key,
-            removal_event_name(record, entries[number].version_id),
-            record,
-        )
-        for number, record in outcomes.items()
-        if isinstance(record, Record)
-    }
+    events = {}
+    for number, outcome in outcomes.items():
+        if isinstance(outcome, Record):
+            entry = entries[number]
+            events[number] = entry.key, removal_event_name(outcome, entry.version_id), outcome
     outcomes |= await queue_removal_events(request, events)
     results = [
         _render_result(entry, outcomes[number], quiet) for number, entry in enumerate(entries)
@@ -77,7 +73,6 @@ def _render_result(
     if quiet:
         return EMPTY
     if outcome is not None and outcome.kind == RecordKind.MARKER:
-        name = join(
-            name, elements(DeleteMarker=True, DeleteMarkerVersionId=client_visible_id(outcome))
-        )
+        marker = elements(DeleteMarker=True, DeleteMarkerVersionId=client_visible_id(outcome))
+        name = join(name, marker)
     return element("Deleted", name)

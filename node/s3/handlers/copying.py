@@ -160,11 +160,8 @@ async def copy_part(request: Request) -> Reply:
     except IsDeleteMarker as error:
         raise _source_is_delete_marker_error() from error
     content = elements(LastModified=codec.format_iso_date(part.mtime_ns), ETag=f'"{part.etag}"')
-    reply = xml_reply(
-        "CopyPartResult", content, render_checksum_values(part.checksums, with_type=False)
-    )
-    reply.headers += [
-        *encryption.encryption_headers(part.encryption),
-        *_source_version_header(part.source_version or version),
-    ]
+    checksums = render_checksum_values(part.checksums, with_type=False)
+    reply = xml_reply("CopyPartResult", content, checksums)
+    reply.headers += encryption.encryption_headers(part.encryption)
+    reply.headers += _source_version_header(part.source_version or version)
     return reply

@@ -15,19 +15,13 @@ async def handle_preflight(request: Request) -> Reply:
         raise CodedError("BadRequest", "Insufficient information. Origin request header needed.")
     if not method:
         raise CodedError("BadRequest", "Invalid Access-Control-Request-Method: null")
+    requested = cors.parse_requested_headers(headers)
     if cors.presigned_url_allows_origin(request.query, origin):
         await _verify_presigned_url(request, method)
-        return Reply(
-            headers=cors.PRESIGNED_RULE.response_headers(
-                origin, cors.parse_requested_headers(headers)
-            )
-        )
-    rules = await request.services.authorizer.load_access_rules(
-        request.bucket, deadline=request.deadline
-    )
+        return Reply(headers=cors.PRESIGNED_RULE.response_headers(origin, requested))
+    rules = await request.services.authorizer.load_access_rules(request)
     if not rules.cors_rules:
         raise CodedError("AccessForbidden", "CORSResponse: CORS is not enabled for this bucket.")
-    requested = cors.parse_requested_headers(headers)
     rule = cors.find_matching_rule(rules.cors_rules, origin, method, requested)
     if rule is None:
         raise CodedError(
@@ -41,11 +35,6 @@ async def handle_preflight(request: Request) -> Reply:
 
 async def _verify_presigned_url(request: Request, method: str) -> None:
     """Verifies the presigned URL for the request that will follow the preflight. Raises AuthError."""
-    parts = RequestParts(
-        method,
-        request.raw_path,
-        request.raw_query,
-        request.header_list,
-        request.bucket if request.virtual_host else "",
-    )
+    bucket = request.bucket if request.virtual_host else ""
+    parts = RequestParts(method, request.raw_path, request.raw_query, request.header_list, bucket)
     await request.services.identity.authenticate(parts, deadline=request.deadline)

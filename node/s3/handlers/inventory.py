@@ -50,13 +50,11 @@ async def list_inventories(request: Request) -> Reply:
     page = left[: limits.INVENTORIES_LISTED]
     more = len(left) > len(page)
     following = codec.encode_continuation_token(page[-1]) if more else None
-    return xml_reply(
-        "ListInventoryConfigurationsResult",
-        [Xml(documents[name]) for name in page],
-        elements(
-            IsTruncated=more, ContinuationToken=token or None, NextContinuationToken=following
-        ),
+    listed = [Xml(documents[name]) for name in page]
+    summary = elements(
+        IsTruncated=more, ContinuationToken=token or None, NextContinuationToken=following
     )
+    return xml_reply("ListInventoryConfigurationsResult", listed, summary)
 
 
 def _parse_continuation_token(token: str) -> str:
@@ -78,9 +76,8 @@ async def put_inventory(request: Request) -> Reply:
     text = xml_schema.serialize_document(document)
 
     def change(settings: dict[str, str]) -> None:
-        write_inventory_documents(
-            settings, read_inventory_documents(settings) | {inventory.inventory_id: text}
-        )
+        documents = read_inventory_documents(settings) | {inventory.inventory_id: text}
+        write_inventory_documents(settings, documents)
 
     await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
     return Reply()
@@ -96,9 +93,8 @@ async def _check_destination_bucket(request: Request, inventory: InventoryConfig
             "The destination bucket does not exist or has another owner.",
             DestinationBucket=inventory.bucket,
         )
-    await request.authorize(
-        "s3:PutObject", inventory.bucket, data_file_key(source.name, inventory, "x")
-    )
+    key = data_file_key(source.name, inventory, "x")
+    await request.authorize("s3:PutObject", inventory.bucket, key)
 
 
 async def delete_inventory(request: Request) -> Reply:

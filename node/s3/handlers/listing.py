@@ -109,9 +109,8 @@ async def list_objects(request: Request) -> Reply:
         IsTruncated=after is not None,
     )
     contents = _render_object_entries(page.objects, params, owner=True)
-    return xml_reply(
-        "ListBucketResult", summary, contents, params.render_prefixes(page.common_prefixes)
-    )
+    prefixes = params.render_prefixes(page.common_prefixes)
+    return xml_reply("ListBucketResult", summary, contents, prefixes)
 
 
 async def list_objects_v2(request: Request) -> Reply:
@@ -121,9 +120,8 @@ async def list_objects_v2(request: Request) -> Reply:
     token = query.get("continuation-token")
     after = codec.parse_continuation_token(token) if token is not None else start_after
     page = await _fetch_page(request, params, after)
-    next_token = (
-        None if page.next_after is None else codec.encode_continuation_token(page.next_after)
-    )
+    last = page.next_after
+    next_token = None if last is None else codec.encode_continuation_token(last)
     summary = elements(
         Name=request.bucket,
         Prefix=params.encode(params.prefix),
@@ -136,12 +134,10 @@ async def list_objects_v2(request: Request) -> Reply:
         MaxKeys=params.limit,
         IsTruncated=next_token is not None,
     )
-    contents = _render_object_entries(
-        page.objects, params, owner=query.get("fetch-owner", "").lower() == "true"
-    )
-    return xml_reply(
-        "ListBucketResult", summary, contents, params.render_prefixes(page.common_prefixes)
-    )
+    fetch_owner = query.get("fetch-owner", "").lower() == "true"
+    contents = _render_object_entries(page.objects, params, owner=fetch_owner)
+    prefixes = params.render_prefixes(page.common_prefixes)
+    return xml_reply("ListBucketResult", summary, contents, prefixes)
 
 
 async def list_versions(request: Request) -> Reply:
@@ -176,9 +172,8 @@ async def list_versions(request: Request) -> Reply:
         IsTruncated=next_key is not None,
     )
     versions = _render_versions(page.versions, params, info.owner)
-    return xml_reply(
-        "ListVersionsResult", summary, versions, params.render_prefixes(page.common_prefixes)
-    )
+    prefixes = params.render_prefixes(page.common_prefixes)
+    return xml_reply("ListVersionsResult", summary, versions, prefixes)
 
 
 def _render_versions(

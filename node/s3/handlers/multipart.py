@@ -94,10 +94,8 @@ async def complete_upload(request: Request) -> Reply:
         elements(ETag=f'"{record.etag}"'),
         render_checksum_values(record.checksums),
     )
-    reply.headers += [
-        *version_and_encryption_headers(record),
-        *await build_object_status_headers(request, record),
-    ]
+    reply.headers += version_and_encryption_headers(record)
+    reply.headers += await build_object_status_headers(request, record)
     return reply
 
 
@@ -205,19 +203,14 @@ async def list_uploads(request: Request) -> Reply:
         MaxUploads=params.limit,
         IsTruncated=more,
     )
-    return xml_reply(
-        "ListMultipartUploadsResult",
-        summary,
-        render_rows(
-            "<Upload><Key>%s</Key><UploadId>%s</UploadId>%s<Initiated>%s</Initiated>%s</Upload>",
-            [*map(params.encode, [one.key for one in page.uploads])],
-            [one.upload_id for one in page.uploads],
-            [_render_owner(one.owner) for one in page.uploads],
-            [codec.format_iso_date(round(one.initiated_s * 1e9)) for one in page.uploads],
-            [
-                _render_checksum_type(one.checksum_algorithm, one.checksum_type)
-                for one in page.uploads
-            ],
-        ),
-        params.render_prefixes(page.common_prefixes),
+    uploads = page.uploads
+    rows = render_rows(
+        "<Upload><Key>%s</Key><UploadId>%s</UploadId>%s<Initiated>%s</Initiated>%s</Upload>",
+        [*map(params.encode, [one.key for one in uploads])],
+        [one.upload_id for one in uploads],
+        [_render_owner(one.owner) for one in uploads],
+        [codec.format_iso_date(round(one.initiated_s * 1e9)) for one in uploads],
+        [_render_checksum_type(one.checksum_algorithm, one.checksum_type) for one in uploads],
     )
+    prefixes = params.render_prefixes(page.common_prefixes)
+    return xml_reply("ListMultipartUploadsResult", summary, rows, prefixes)

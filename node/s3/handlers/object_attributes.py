@@ -23,31 +23,24 @@ _KNOWN = ("ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize")
 async def get_object_attributes(request: Request) -> Reply:
     version = "Version" if "versionId" in request.query else ""
     await request.authorize(f"s3:GetObject{version}", request.bucket, request.key)
-    wanted = [
-        name
-        for item in request.headers.get("x-amz-object-attributes", "").split(",")
-        if (name := item.strip())
-    ]
-    if not wanted or any(name not in _KNOWN for name in wanted):
-        raise CodedError(
-            "InvalidArgument",
-            "Invalid attribute name specified."
-            if wanted
-            else "The x-amz-object-attributes header specifying the attributes to be retrieved is "
-            "either missing or empty",
-            ArgumentName="x-amz-object-attributes",
-        )
+    header = "x-amz-object-attributes"
+    wanted = [name for item in request.headers.get(header, "").split(",") if (name := item.strip())]
+    if not wanted:
+        message = f"The {header} header specifying the attributes to be retrieved is either missing or empty"
+        raise CodedError("InvalidArgument", message, ArgumentName=header)
+    if any(name not in _KNOWN for name in wanted):
+        message = "Invalid attribute name specified."
+        raise CodedError("InvalidArgument", message, ArgumentName=header)
     record = await read_object_record(request)
     check_customer_key(record, encryption.parse_customer_key(request.headers))
     # Omit the part count suffix, which ObjectParts reports.
     sums = {name: value.partition("-")[0] for name, value in record.checksums.items()}
     kind = elements(ChecksumType=detect_checksum_type(record.checksums))
+    with_parts = "ObjectParts" in wanted and "-" in record.etag
     values: dict[str, Content] = {
         "ETag": record.etag,
         "Checksum": join(render_checksum_values(sums, with_type=False), kind) if sums else None,
-        "ObjectParts": _render_parts(request, record)
-        if "ObjectParts" in wanted and "-" in record.etag
-        else None,
+        "ObjectParts": _render_parts(request, record) if with_parts else None,
         "StorageClass": storage_class(record),
         "ObjectSize": record.size,
     }

@@ -74,13 +74,10 @@ async def put_lock_configuration(request: Request) -> Reply:
         ]
         if len(periods) != 1:
             raise malformed_xml_error("DefaultRetention needs either Days or Years")
-        mode, (unit, text) = (
-            _parse_retention_mode(xml_schema.first_child_text(retention, "Mode")),
-            periods[0],
-        )
-        default = str(
-            DefaultRetention(mode=mode, count=_parse_retention_period(unit, text), unit=unit)
-        )
+        unit, text = periods[0]
+        mode = _parse_retention_mode(xml_schema.first_child_text(retention, "Mode"))
+        count = _parse_retention_period(unit, text)
+        default = str(DefaultRetention(mode=mode, count=count, unit=unit))
 
     def change(settings: dict[str, str]) -> None:
         if settings.get(VERSIONING) != ENABLED:
@@ -138,9 +135,8 @@ async def put_retention(request: Request) -> Reply:
     mode, until_ns = None, 0
     if len(document):
         mode = _parse_retention_mode(xml_schema.first_child_text(document, "Mode"))
-        until_ns = _parse_retain_until(
-            xml_schema.first_child_text(document, "RetainUntilDate"), now_ns
-        )
+        until = xml_schema.first_child_text(document, "RetainUntilDate")
+        until_ns = _parse_retain_until(until, now_ns)
     bypass = await bypasses_governance(request, request.key)
     await _update_lock_state(
         request,
@@ -181,13 +177,9 @@ async def _update_lock_state(
     request: Request, change: Callable[[ObjectLockState], ObjectLockState], aspect: Subresource
 ) -> None:
     version = parse_version_id(request.query.get("versionId"))
+    bucket, key = request.bucket, request.key
     await request.store.update_object_lock_state(
-        request.bucket,
-        request.key,
-        change,
-        aspect=aspect,
-        version=version,
-        deadline=request.deadline,
+        bucket, key, change, aspect=aspect, version=version, deadline=request.deadline
     )
 
 

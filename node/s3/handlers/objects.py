@@ -36,9 +36,8 @@ async def parse_new_object_attributes(request: Request) -> NewObjectMetadata:
     if are_all_basic(headers) and not (info := await request.load_bucket_info()).settings:
         return NewObjectMetadata(headers=wire.select_headers_to_store(headers), owner=info.owner)
     wire.require_standard_storage_class(headers)
-    tags = (
-        wire.parse_tagging_header(headers["x-amz-tagging"]) if headers.get("x-amz-tagging") else {}
-    )
+    tagging = headers.get("x-amz-tagging")
+    tags = wire.parse_tagging_header(tagging) if tagging else {}
     if tags:
         await request.authorize("s3:PutObjectTagging", request.bucket, request.key)
     protection = await object_lock.parse_lock_headers(request)
@@ -87,17 +86,11 @@ async def put_object(request: Request) -> Reply:
     reply = Reply(headers=[etag_header(record.etag), *checksum_headers(record.checksums)])
     info = request.cached_bucket
     # Events, replication, versions and expiration all depend on the bucket's settings at the time of the write.
-    if (
-        info is None
-        or info.settings
-        or info.generation != record.bucket_generation
-        or record.system
-    ):
+    may_have_settings = info is None or info.settings or info.generation != record.bucket_generation
+    if may_have_settings or record.system:
         await queue_event_notification(request, "ObjectCreated:Put", record)
-        reply.headers += [
-            *version_and_encryption_headers(record),
-            *await build_object_status_headers(request, record),
-        ]
+        reply.headers += version_and_encryption_headers(record)
+        reply.headers += await build_object_status_headers(request, record)
     return reply
 
 
@@ -126,19 +119,17 @@ async def get_object(request: Request) -> Reply:
     try:
         record = reading.record
         length = reading.end - reading.start
-        partial = part_number is not None or byte_range is not None
+        partial = (part_number is not None or byte_range is not None) and length > 0
         headers = build_object_headers(request, record)
         headers += await build_object_status_headers(request, record, read=True)
         headers.append((b"Content-Length", str(length).encode()))
-        if partial and length:
+        if partial:
             headers.append(_content_range_header(reading.start, reading.end, record.size))
-        headers.extend(
-            _part_and_checksum_headers(request, record, part_number, partial and length > 0)
-        )
+        headers.extend(_part_and_checksum_headers(request, record, part_number, partial))
     except BaseException:
         await reading.close()
         raise
-    return Reply(status=206 if partial and length else 200, headers=headers, reading=reading)
+    return Reply(status=206 if partial else 200, headers=headers, reading=reading)
 
 
 def _parse_range_or_part(request: Request) -> tuple[ByteRange | None, int | None]:
@@ -156,11 +147,9 @@ def _parse_range_or_part(request: Request) -> tuple[ByteRange | None, int | None
 async def _evaluate_if_range_header(request: Request, byte_range: ByteRange) -> ByteRange | None:
     """Returns the range if If-Range matches, or else None for the whole object (RFC 9110, 13.1.5)."""
     text = request.headers["if-range"]
+    version = parse_version_id(request.query.get("versionId"))
     record = await request.store.head(
-        request.bucket,
-        request.key,
-        version=parse_version_id(request.query.get("versionId")),
-        deadline=request.deadline,
+        request.bucket, request.key, version=version, deadline=request.deadline
     )
     if '"' in text:
         same = text.strip() == f'"{record.etag}"'

@@ -32,15 +32,12 @@ async def get_policy(request: Request) -> Reply:
 
 
 async def put_policy(request: Request) -> Reply:
+    identity, bucket = request.services.identity, request.bucket
     try:
-        document = parse_submitted_policy(
-            request.document, PolicyKind.RESOURCE, bucket=request.bucket
-        )
+        document = parse_submitted_policy(request.document, PolicyKind.RESOURCE, bucket=bucket)
         if document.minio:
-            request.services.identity.require_minio_policy_support()
-        named = await request.services.identity.resolve_principals(
-            document, deadline=request.deadline
-        )
+            identity.require_minio_policy_support()
+        named = await identity.resolve_principals(document, deadline=request.deadline)
         if named.missing:
             raise invalid_principal_error(named.missing[0])
     except MalformedPolicy as error:
@@ -57,9 +54,9 @@ async def put_policy(request: Request) -> Reply:
             )
         principal_ids.set_policy_and_ids(settings, document, named.ids)
 
-    await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
+    await request.store.configure_bucket(bucket, change, deadline=request.deadline)
     if warnings := policy_warnings(document):
-        _log.warning("bucket policy has warnings", bucket=request.bucket, doubts=warnings)
+        _log.warning("bucket policy has warnings", bucket=bucket, doubts=warnings)
     return Reply(status=204)
 
 
@@ -70,8 +67,6 @@ async def delete_policy(request: Request) -> Reply:
 
 async def get_policy_status(request: Request) -> Reply:
     await request.store.head_bucket(request.bucket, deadline=request.deadline)
-    rules = await request.services.authorizer.load_access_rules(
-        request.bucket, deadline=request.deadline
-    )
+    rules = await request.services.authorizer.load_access_rules(request)
     by_list = rules.acls_enabled and acl.is_public_acl(rules.acl)
     return xml_reply("PolicyStatus", elements(IsPublic=rules.policy_is_public or by_list))

@@ -84,9 +84,8 @@ async def _authorize_form(
     )
     request.caller = request.auth.caller
     kept = ("content-length", "referer", "user-agent")
-    request.headers = {
-        n: v for n, v in request.headers.items() if n in kept
-    } | _form_to_put_headers(fields)
+    headers = {name: value for name, value in request.headers.items() if name in kept}
+    request.headers = headers | _form_to_put_headers(fields)
     header_support.reject_unsupported_headers(request.headers)
     if not request.caller.is_root:
         request.context = build_condition_keys(request)
@@ -129,30 +128,17 @@ async def _store_uploaded_file(
         raise Shed("timed out waiting for a form upload permit") from None
     try:
         chunk = await form.read_file_chunk(_PART_BYTES)
-        if len(chunk) < _PART_BYTES:
-            return await _put_single_part(request, form, policy, new, chunk)
-        return await _put_in_parts(request, form, policy, new, chunk)
+        if len(chunk) >= _PART_BYTES:
+            return await _put_in_parts(request, form, policy, new, chunk)
+        await form.finish()
+        if policy is not None:
+            policy.check_size(len(chunk))
+        body = _make_checksum_verifying_body(request, chunk)
+        return await request.store.put(
+            request.bucket, request.key, body, new, deadline=request.deadline
+        )
     finally:
         permits.release()
-
-
-async def _put_single_part(
-    request: Request,
-    form: FormParser,
-    policy: PostPolicy | None,
-    new: NewObjectMetadata,
-    data: bytes,
-) -> Record:
-    await form.finish()
-    if policy is not None:
-        policy.check_size(len(data))
-    return await request.store.put(
-        request.bucket,
-        request.key,
-        _make_checksum_verifying_body(request, data),
-        new,
-        deadline=request.deadline,
-    )
 
 
 class _PartBody(BytesBody):
@@ -239,18 +225,14 @@ async def _put_in_parts(
 def _build_reply(request: Request, fields: dict[str, str], record: Record) -> Reply:
     etag = f'"{record.etag}"'
     location = object_url(request)
-    headers = [
-        etag_header(record.etag),
-        *version_and_encryption_headers(record),
-        *checksum_headers(record.checksums),
-    ]
+    headers = [etag_header(record.etag), *version_and_encryption_headers(record)]
+    headers += checksum_headers(record.checksums)
     target = fields.get("success_action_redirect") or fields.get("redirect", "")
     if target and urlsplit(target).scheme in ("http", "https"):
         parts = urlsplit(target)
         result = [("bucket", request.bucket), ("key", request.key), ("etag", etag)]
-        query = urlencode(
-            [*parse_qsl(parts.query, keep_blank_values=True), *result], quote_via=quote
-        )
+        given = parse_qsl(parts.query, keep_blank_values=True)
+        query = urlencode(given + result, quote_via=quote)
         headers.append(encode_header(b"Location", parts._replace(query=query).geturl()))
         return Reply(status=303, headers=headers)
     headers.append(encode_header(b"Location", location))

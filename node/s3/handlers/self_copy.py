@@ -37,12 +37,10 @@ async def build_copy_headers(
     """Returns the headers of a CopyObject request that reproduces `source`, with `edit` applied."""
     check_customer_key(source, b"")
     path = codec.percent_encode(f"/{request.bucket}/{request.key}")
+    metadata = _apply_metadata_edit(source, edit)
     headers = {
         **cold_storage.headers_without_class_and_restore(source),
-        **{
-            f"x-amz-meta-{name}": value
-            for name, value in _apply_metadata_edit(source, edit).items()
-        },
+        **{f"x-amz-meta-{name}": value for name, value in metadata.items()},
         **_encryption_headers(source),
         **await _object_lock_headers(request, source),
         **await _build_acl_grant_headers(request, source),
@@ -147,9 +145,7 @@ async def _object_lock_headers(request: Request, source: Record) -> dict[str, st
 
 
 async def _build_acl_grant_headers(request: Request, source: Record) -> dict[str, str]:
-    rules = await request.services.authorizer.load_access_rules(
-        request.bucket, deadline=request.deadline
-    )
+    rules = await request.services.authorizer.load_access_rules(request)
     if not rules.acls_enabled or ACL not in source.system:
         return {}
     grantees: dict[str, list[str]] = {}

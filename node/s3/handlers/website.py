@@ -86,9 +86,8 @@ async def _serve_object_or_redirect(request: Request, key: str) -> Reply:
     check_object_key(key)  # the index suffix may make the key too long
     request.key = key
     await request.authorize("s3:GetObject", request.bucket, key)
-    reply = await run_handler(
-        request, objects.head_object if request.method == "HEAD" else objects.get_object
-    )
+    handler = objects.head_object if request.method == "HEAD" else objects.get_object
+    reply = await run_handler(request, handler)
     location = dict(reply.headers).get(wire.REDIRECT_LOCATION.encode())
     if location is None:
         return reply
@@ -132,17 +131,15 @@ def _render_error_page(request: Request, fault: ErrorResponse) -> Reply:
     items = [element("li", replace_illegal_characters(line)) for line in details]
     html = element("html", elements(head=elements(title=title), body=elements(h1=title, ul=items)))
     headers: Headers = [(b"Content-Type", b"text/html; charset=utf-8")]
-    return Reply(
-        status=fault.status, headers=headers, body=html.encode("<!DOCTYPE html>\n") + b"\n"
-    )
+    body = html.encode("<!DOCTYPE html>\n") + b"\n"
+    return Reply(status=fault.status, headers=headers, body=body)
 
 
 def _reply_for_redirect_rule(
     request: Request, redirect: website.Redirect, key: str, matched_prefix: str = ""
 ) -> Reply:
-    return _redirect_reply(
-        redirect.build_location(key, matched_prefix, request.host), redirect.status
-    )
+    location = redirect.build_location(key, matched_prefix, request.host)
+    return _redirect_reply(location, redirect.status)
 
 
 def _redirect_reply(location: str, status: int) -> Reply:

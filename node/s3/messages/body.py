@@ -208,8 +208,7 @@ def verify_checksums(claimed: Mapping[str, str], found: Mapping[str, str]) -> No
     for algorithm, value in claimed.items():
         if value != found[algorithm]:
             raise CodedError(
-                "BadDigest",
-                f"The {algorithm} you specified did not match the calculated checksum.",
+                "BadDigest", f"The {algorithm} you specified did not match the calculated checksum."
             )
 
 
@@ -263,9 +262,8 @@ def open_body(
             MaxSizeAllowed=str(max_bytes),
         )
     claimed = wire.parse_checksums(headers)
-    trailer_names = tuple(
-        filter(None, map(str.strip, headers.get("x-amz-trailer", "").lower().split(",")))
-    )
+    listed = headers.get("x-amz-trailer", "").lower().split(",")
+    trailer_names = tuple(filter(None, map(str.strip, listed)))
     trailer_algorithm = _parse_trailer_algorithm(trailer_names) if streaming else ""
     if trailer_algorithm and claimed:
         raise CodedError(

@@ -73,12 +73,9 @@ def parse_range(text: str) -> ByteRange | None:
         return None
     first, dash, last = spec.strip().partition("-")
     first, last = first.strip(), last.strip()
-    if (
-        not dash
-        or not _is_valid_range_offset(first)
-        or not _is_valid_range_offset(last)
-        or not (first or last)
-    ):
+    if not dash or not (first or last):
+        return None
+    if not _is_valid_range_offset(first) or not _is_valid_range_offset(last):
         return None
     if not first:
         return ByteRange(first=None, last=int(last))
@@ -117,9 +114,7 @@ def resolve_range(byte_range: ByteRange, size: int) -> tuple[int, int]:
         satisfiable = start < size
     if not satisfiable:
         raise CodedError(
-            "InvalidRange",
-            "The requested range is not satisfiable",
-            ActualObjectSize=str(size),
+            "InvalidRange", "The requested range is not satisfiable", ActualObjectSize=str(size)
         )
     return start, end
 

@@ -136,11 +136,8 @@ def parse_delete_entries(data: bytes) -> tuple[bool, list[DeleteObjectsEntry]]:
         key = fields.get("Key", "")
         if not key:
             raise malformed_xml_error()
-        entries.append(
-            DeleteObjectsEntry(
-                key, fields.get("VersionId", "").strip(), codec.unquote_etag(fields.get("ETag", ""))
-            )
-        )
+        etag = codec.unquote_etag(fields.get("ETag", ""))
+        entries.append(DeleteObjectsEntry(key, fields.get("VersionId", "").strip(), etag))
     if not 1 <= len(entries) <= limits.MAX_DELETE_KEYS:
         raise malformed_xml_error()
     return quiet, entries
@@ -153,9 +150,8 @@ def parse_completed_parts(data: bytes) -> tuple[CompletedPart, ...]:
     for child in find_children(root, "Part"):
         fields = _child_texts_by_name(child)
         _reject_unknown_elements({name for name in fields if name.startswith("Checksum")}, _OF_PART)
-        number = codec.parse_integer(
-            fields.get("PartNumber", "").strip(), "PartNumber", 1, limits.MAX_PARTS
-        )
+        digits = fields.get("PartNumber", "").strip()
+        number = codec.parse_integer(digits, "PartNumber", 1, limits.MAX_PARTS)
         if parts and number <= parts[-1].number:
             raise CodedError(
                 "InvalidPartOrder",

@@ -67,9 +67,8 @@ def _serialize_element(element: Element, attributes: dict[str, str]) -> Xml:
     if _TYPE in element.attrib:
         attributes |= {"xmlns:xsi": XSI, "xsi:type": element.attrib[_TYPE]}
     content = [_serialize_element(child, {}) for child in element] or element.text
-    return xml_writer.element(
-        xml_bodies.strip_namespace(element.tag), content, attributes=attributes
-    )
+    name = xml_bodies.strip_namespace(element.tag)
+    return xml_writer.element(name, content, attributes=attributes)
 
 
 def child_texts(element: Element, name: str) -> list[str]:

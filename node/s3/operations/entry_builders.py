@@ -97,13 +97,12 @@ def define_get_put_delete(
 ) -> tuple[Operation, ...]:
     """Returns the Get, Put and Delete entries of a bucket configuration. Delete requires the Put permission."""
     target = f"/bucket?{query}"
-    entries = (
+    entries = [
         define_subresource(f"Get{name}", f"GET {target}", get, action % "Get"),
         define_subresource(f"Put{name}", f"PUT {target}", put, action % "Put", note=note),
-    )
-    if delete is None:
-        return entries
-    return (
-        *entries,
-        define_subresource(f"Delete{name}", f"DELETE {target}", delete, action % "Put"),
-    )
+    ]
+    if delete is not None:
+        entries.append(
+            define_subresource(f"Delete{name}", f"DELETE {target}", delete, action % "Put")
+        )
+    return tuple(entries)

@@ -16,27 +16,20 @@ from node.s3.operations.entry_builders import DEFAULT_POLICY, define_operation, 
 from node.s3.operations.objects import OBJECTS
 from node.s3.types import BodyKind, Operation, ResourceLevel
 
-_PREFLIGHT = "CORS preflight; needs no credentials"
+_PREFLIGHT_NOTE = "CORS preflight; needs no credentials"
+
+
+def _define_preflight(name: str, path: str, note: str = "") -> Operation:
+    return define_operation(
+        name, f"OPTIONS {path}", handle_preflight, "", policy=DEFAULT_POLICY, note=note
+    )
+
 
 IMPLEMENTED: tuple[Operation, ...] = (
     *BUCKETS,
     *BUCKET_SUBRESOURCES,
-    define_operation(
-        "OptionsBucket",
-        "OPTIONS /bucket",
-        handle_preflight,
-        "",
-        policy=DEFAULT_POLICY,
-        note=_PREFLIGHT,
-    ),
-    define_operation(
-        "OptionsObject",
-        "OPTIONS /bucket/key",
-        handle_preflight,
-        "",
-        policy=DEFAULT_POLICY,
-        note=_PREFLIGHT,
-    ),
+    _define_preflight("OptionsBucket", "/bucket", _PREFLIGHT_NOTE),
+    _define_preflight("OptionsObject", "/bucket/key", _PREFLIGHT_NOTE),
     *OBJECTS,
 )
 
@@ -85,7 +78,7 @@ PAGES: tuple[Operation, ...] = (
         policy="HeadObject",
         authorizes_itself=True,
     ),
-    define_operation("PreflightPage", "OPTIONS /page", handle_preflight, "", policy=DEFAULT_POLICY),
+    _define_preflight("PreflightPage", "/page"),
 )
 
 # S3 Control, the account-level API, which Terraform uses for bucket tags.
