@@ -104,11 +104,8 @@ class AccessControl:
         """Sets the session cookies, or deletes them if `token` is empty."""
         scheme = self.get_client_url_scheme(request)
         stale = {name: "" for name in session.all_cookie_names(scheme) if name in request.cookies}
-        cookies = (
-            {session.first_cookie_name(scheme): ""}
-            | stale
-            | session.split_into_cookies(scheme, token)
-        )
+        cookies = {session.first_cookie_name(scheme): ""} | stale
+        cookies |= session.split_into_cookies(scheme, token)
         for name, value in cookies.items():
             response.set_cookie(
                 name,
@@ -146,12 +143,8 @@ class AccessControl:
             credential = await self._lookup_credential(claims, self._get_identity_deadline(request))
         except AuthError:
             raise NotLoggedIn from None
-        csrf = session.verify_session(
-            claims,
-            services.identity.derive_session_keys(session.PURPOSE),
-            credential.secret,
-            now_s=services.clock.now(),
-        )
+        keys = services.identity.derive_session_keys(session.PURPOSE)
+        csrf = session.verify_session(claims, keys, credential.secret, now_s=services.clock.now())
         if csrf is None or await services.revoked_sessions.is_revoked(
             claims.session_id, claims.expires_s, deadline=self._get_identity_deadline(request)
         ):
@@ -199,15 +192,10 @@ class AccessControl:
     async def _authenticate_sigv4(self, request: Request) -> Requester:
         """Authenticates a SigV4 request as the S3 port does. The signature must cover the body."""
         scope = request.scope
-        parts = RequestParts(
-            request.method,
-            scope.get("raw_path") or scope["path"].encode(),
-            scope["query_string"],
-            scope["headers"],
-        )
-        found = await self._services.identity.authenticate(
-            parts, deadline=self._get_identity_deadline(request)
-        )
+        path = scope.get("raw_path") or scope["path"].encode()
+        parts = RequestParts(request.method, path, scope["query_string"], scope["headers"])
+        deadline = self._get_identity_deadline(request)
+        found = await self._services.identity.authenticate(parts, deadline=deadline)
         if found.auth.kind is not AuthKind.HEADER:
             raise AuthError("AccessDenied", "Access Denied")
         body = b"" if _is_object_upload(request) else await request.body()

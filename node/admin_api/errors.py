@@ -96,7 +96,7 @@ _ADVICE = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
 class HttpErrorDetails:
     status: int
     code: str
@@ -115,39 +115,24 @@ class HttpErrorDetails:
 def translate_error(error: BaseException) -> HttpErrorDetails | None:
     """Returns the response for an expected error, or None for one that must be logged and reported as a 500."""
     if isinstance(error, NotLoggedIn | LoginRefused):
-        return HttpErrorDetails(
-            status=401, code=type(error).__name__, message=_error_message(error)
-        )
+        return HttpErrorDetails(401, type(error).__name__, _error_message(error))
     if isinstance(error, TooManyAttempts):
-        return HttpErrorDetails(
-            status=429,
-            code="TooManyAttempts",
-            message=str(error),
-            retry_after_s=error.retry_after_s,
-        )
+        return HttpErrorDetails(429, "TooManyAttempts", str(error), error.retry_after_s)
     if isinstance(error, errors.Unavailable):
         busy = isinstance(error, errors.Shed | errors.LockContended)
-        return HttpErrorDetails(
-            status=503,
-            code="SlowDown" if busy else "ServiceUnavailable",
-            message=_error_message(error),
-            retry_after_s=max(1, error.retry_after_s),
-        )
+        code = "SlowDown" if busy else "ServiceUnavailable"
+        return HttpErrorDetails(503, code, _error_message(error), max(1, error.retry_after_s))
     if isinstance(error, errors.ClientError):
-        return HttpErrorDetails(
-            status=_status_for_code(error.code), code=error.code, message=_error_message(error)
-        )
+        return HttpErrorDetails(_status_for_code(error.code), error.code, _error_message(error))
     if isinstance(error, iam.AuthError):
-        return HttpErrorDetails(
-            status=_STATUS.get(error.code, 400), code=error.code, message=error.message
-        )
+        return HttpErrorDetails(_STATUS.get(error.code, 400), error.code, error.message)
     if isinstance(error, iam.DirectoryError):
         status = (
             404 if isinstance(error, _ABSENT) else 409 if isinstance(error, _CONFLICTS) else 400
         )
-        return HttpErrorDetails(status=status, code=type(error).__name__, message=error.message)
+        return HttpErrorDetails(status, type(error).__name__, error.message)
     if isinstance(error, iam.MalformedPolicy):
-        return HttpErrorDetails(status=400, code="MalformedPolicy", message=str(error))
+        return HttpErrorDetails(400, "MalformedPolicy", str(error))
     return None
 
 

@@ -48,11 +48,8 @@ def build_audit_log(
             destination = AuditOutbox(Path(settings.audit_outbox))
         except OSError as error:
             raise ConfigError(f"HOLDFAST_AUDIT_OUTBOX cannot be used: {error}") from error
-        send = (
-            create_syslog_sender(address)
-            if address.startswith("syslog:")
-            else create_webhook_sender(address, post)
-        )
+        is_syslog = address.startswith("syslog:")
+        send = create_syslog_sender(address) if is_syslog else create_webhook_sender(address, post)
     return AuditLog(
         destination,
         send,
@@ -117,9 +114,8 @@ class AuditMiddleware:
             if audit.should_log(record):
                 record.seconds = round(self._clock.monotonic() - began, 6)
                 if not record.who:
-                    claim = _CLAIM.search(
-                        headers.get(b"authorization", b"") or scope["query_string"]
-                    )
+                    signed = headers.get(b"authorization", b"") or scope["query_string"]
+                    claim = _CLAIM.search(signed)
                     record.key, record.claimed = (claim[1].decode(), True) if claim else ("", False)
                 self._log.append(audit.encode_line(record))
 

@@ -66,9 +66,6 @@ class CertificateMonitor:
                     found[peer] = f"cannot connect to {peer}: {why}"
         for node, fault in found.items():
             if self.faults.get(node) != fault:
-                self._log.error(
-                    "certificate prevents peer connections",
-                    reason=fault,
-                    mine=mine.files.certificate,
-                )
+                path = mine.files.certificate
+                self._log.error("certificate prevents peer connections", reason=fault, mine=path)
         self.faults = found

@@ -45,11 +45,7 @@ from node.identity.local_copies import LocalDirectoryCopies
 from node.identity.master_keys import MasterKeyRing
 from node.identity.replica import VERSION_NAME
 from node.identity.service import create_identity_service
-from node.limits import (
-    IDENTITY_CATCH_UP_TIMEOUT_S,
-    UNLOCK_FLUSH_S,
-    WATERMARK_STARTUP_INTERVAL_S,
-)
+from node.limits import IDENTITY_CATCH_UP_TIMEOUT_S, UNLOCK_FLUSH_S, WATERMARK_STARTUP_INTERVAL_S
 from node.migration.service import MigrationService
 from node.object_jobs.replicator import Replicator
 from node.objects.upload_cleanup import UploadCleanupJob
@@ -178,6 +174,7 @@ class NodeEngine:
     @property
     def rpc_handlers(self) -> dict[RpcMethod, Handler]:
         storage, has_workers = self.storage, self._node.notify_bucket_change is not None
+        on_bucket = self._on_bucket_change if has_workers else self.buckets.handle_invalidation
         return {
             RpcMethod.PREPARE: storage.handle_prepare,
             RpcMethod.COMMIT: storage.handle_commit,
@@ -185,9 +182,7 @@ class NodeEngine:
             RpcMethod.DRIVE_OPS: storage.handle_drive_ops,
             RpcMethod.LOCK: storage.handle_lock_request,
             RpcMethod.IDENTITY: self._on_identity_change,
-            RpcMethod.BUCKET: self._on_bucket_change
-            if has_workers
-            else self.buckets.handle_invalidation,
+            RpcMethod.BUCKET: on_bucket,
         }
 
     def start(self, jobs: Iterable[PeriodicJob]) -> None:
@@ -200,15 +195,8 @@ class NodeEngine:
 
     # ---- overridden in workers (node.app.worker) ------------------------------------------------
     def _build_lock_server(self) -> LockServer:
-        node, topology = self._node, self.topology
-        return LockServer(
-            topology.me,
-            topology.lock_servers,
-            node.incarnation,
-            node.clock,
-            node.membership,
-            node.peers,
-        )
+        node, me, servers = self._node, self.topology.me, self.topology.lock_servers
+        return LockServer(me, servers, node.incarnation, node.clock, node.membership, node.peers)
 
     def _start_node_wide_services(self) -> None:
         """Starts the rollback check and the lock server, which other nodes wait for."""

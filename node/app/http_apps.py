@@ -41,13 +41,12 @@ def build_console_app(node: HttpAppDependencies, s3: S3App) -> App:
     from node.status.cluster_view import ClusterAdminService
 
     logins, request = node.settings.openid_logins, node.machine.request
+    login_flow = OpenIdLoginFlow(logins, node.issuers, request, node.guard, node.clock, node.rng)
     return create_console(
         lambda: node.require_engine().migration.store,
         lambda: node.require_engine(explain=True).identity,
         s3.local_client,
-        _build_iam_client(
-            node, OpenIdLoginFlow(logins, node.issuers, request, node.guard, node.clock, node.rng)
-        ),
+        _build_iam_client(node, login_flow),
         lambda: node.require_engine().data_path.documents,
         ClusterAdminService(node, node.status_exchange),
         cache(partial(_build_migration_admin_api, node, s3)),

@@ -45,6 +45,8 @@ JobRun = Callable[[], Awaitable[object]]
 def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[PeriodicJob, ...]:
     backfill = PrincipalIdBackfill(engine.objects, engine.identity)
     pause, now, token = engine.pause, node.clock.monotonic, engine.vault_token
+    exchange, pools = node.status_exchange, engine.pools
+    events, replication = engine.delivery, engine.replication
 
     async def repair() -> None:
         if not pause.known:
@@ -89,21 +91,16 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
     async def gauges() -> None:
         engine.publish_heartbeat_values()
         node.history.close_finished_intervals()
-        node.alerts.evaluate_if_due(node.status_exchange.median_peer_wall_clock)
+        node.alerts.evaluate_if_due(exchange.median_peer_wall_clock)
 
     return (
         # cluster
         make_periodic_job("gauges", GAUGES_INTERVAL_S, gauges),
         PeriodicJob(
-            "peer_facts",
-            STATUS_REPORT_INTERVAL_S,
-            node.status_exchange.poll_peers,
-            node.status_exchange.is_poll_due,
+            "peer_facts", STATUS_REPORT_INTERVAL_S, exchange.poll_peers, exchange.is_poll_due
         ),
         make_periodic_job("drive_review", BOOTSTRAP_REPORT_S, node.bootstrap.recheck_drives),
-        make_periodic_job(
-            "pools", POOLS_STEP_S, engine.pools.run_once, engine.pools.has_pending_pool_addition
-        ),
+        make_periodic_job("pools", POOLS_STEP_S, pools.run_once, pools.has_pending_pool_addition),
         make_periodic_job("smart", SMART_INTERVAL_S, smart),
         *([make_periodic_job("vault_token", VAULT_TOKEN_READ_S, token.run_once)] if token else []),
         # repair
@@ -134,16 +131,13 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
             "inventory", INVENTORY_RUN_INTERVAL_S, engine.inventories.run_once, once_serving()
         ),
         make_periodic_job(
-            "events",
-            EVENTS_INTERVAL_S,
-            engine.delivery.run_once,
-            once_serving(engine.delivery.should_poll_now),
+            "events", EVENTS_INTERVAL_S, events.run_once, once_serving(events.should_poll_now)
         ),
         make_periodic_job(
             "replication",
             EVENTS_INTERVAL_S,
-            engine.replication.run_once,
-            once_serving(engine.replication.should_poll_now),
+            replication.run_once,
+            once_serving(replication.should_poll_now),
         ),
         make_periodic_job("resync", RESYNC_INTERVAL_S, engine.resync.run_once, once_serving()),
         make_periodic_job("migrate", MIGRATION_INTERVAL_S, engine.migration.worker.run_once),
@@ -156,12 +150,10 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
 
 def build_per_process_jobs(engine: NodeEngine) -> tuple[PeriodicJob, ...]:
     """Returns the jobs that every process runs for the requests that it has served."""
+    reads = engine.data_path.sources.active_reads
     return (
         PeriodicJob(
-            "readings",
-            SHARD_KEEP_INTERVAL_S,
-            engine.data_path.sources.active_reads.renew_shard_pins,
-            engine.data_path.sources.active_reads.needs_pin_renewal,
+            "readings", SHARD_KEEP_INTERVAL_S, reads.renew_shard_pins, reads.needs_pin_renewal
         ),
         make_periodic_job("access_log", ACCESS_LOG_INTERVAL_S, engine.objects.access_log.flush),
         PeriodicJob(

@@ -210,9 +210,7 @@ class Node:
         self.s3 = self._build_s3_app()
         self.console = LazyConsole(self.build_console, self.cpu)
         self.audit = self._build_audit_log()
-        on_beat = (
-            self.membership.handle_heartbeat if self.supervisor is None else self._on_heartbeat
-        )
+        on_beat = self._on_heartbeat if self.supervisor else self.membership.handle_heartbeat
         self.peer_server = machine.peer_server(self.inbound.accept, on_beat)
         self.certificate_monitor: CertificateMonitor | None = None
         if machine.certificates is not None:
@@ -295,9 +293,8 @@ class Node:
         self.engine = engine = NodeEngine(self, topology, keks)
         self.guard.requests.on_latency = engine.throttle.client_impact.record_request
         self.inbound.handlers |= engine.rpc_handlers
-        self.bootstrap.add_format_listener(
-            self._on_cluster_format_change
-        )  # also applies changes made during key derivation
+        # This also applies changes made during key derivation.
+        self.bootstrap.add_format_listener(self._on_cluster_format_change)
         engine.start(build_main_process_jobs(self, engine))
         self.log.info(
             "node serving",
@@ -401,12 +398,8 @@ class Node:
         if drive.state is DriveState.UNFORMATTED and self.engine is None:
             return  # healthy drives also look unformatted until bootstrap identifies them
         log = self.log.warning if drive.state not in _NORMAL_STATES else self.log.info
-        log(
-            "drive state changed",
-            drive=drive.path,
-            now=drive.state.name.lower(),
-            reason=drive.detail,
-        )
+        state = drive.state.name.lower()
+        log("drive state changed", drive=drive.path, now=state, reason=drive.detail)
 
     def _log_drive_fullness_change(self, drive: LocalDriveStatus) -> None:
         assert drive.usage is not None

@@ -17,18 +17,14 @@ HANDSHAKE_INTERVAL_S = 5.0  # between handshakes with each peer
 
 async def run_topology_sync_loop(node: NodeComponents, supervisor: WorkerSupervisor | None) -> None:
     """Runs handshakes periodically, and immediately with a peer whose heartbeats show a newer topology."""
-    last_handshake_at: dict[str, float] = {}
+    synced_at: dict[str, float] = {}
     while True:
         now, alive = node.clock.monotonic(), node.membership.online_peers()
-        due = [
-            p
-            for p in alive
-            if now - last_handshake_at.get(p, -HANDSHAKE_INTERVAL_S) >= HANDSHAKE_INTERVAL_S
-        ]
-        due += [peer for peer in alive if peer not in due and _peer_has_newer_topology(node, peer)][
-            :1
-        ]
-        last_handshake_at.update(dict.fromkeys(due, now))
+        never = -HANDSHAKE_INTERVAL_S
+        due = [peer for peer in alive if now - synced_at.get(peer, never) >= HANDSHAKE_INTERVAL_S]
+        ahead = [peer for peer in alive if peer not in due and _peer_has_newer_topology(node, peer)]
+        due += ahead[:1]
+        synced_at.update(dict.fromkeys(due, now))
         if due:
             await _handshake_with_peers(node, due, now + HANDSHAKE_REQUEST_TIMEOUT_S)
         cluster = node.bootstrap.cluster
@@ -42,10 +38,9 @@ async def run_topology_sync_loop(node: NodeComponents, supervisor: WorkerSupervi
         if due or not node.membership.local_heartbeat_value(CAPACITY):
             usages = [drive.usage for drive in node.gate.local_drives() if drive.usage]
             total_bytes = sum(usage.total_bytes for usage in usages)
+            free_bytes = sum(usage.free_bytes for usage in usages)
             node.membership.set_heartbeat_value(CAPACITY, total_bytes // GIB)
-            node.membership.set_heartbeat_value(
-                FREE, sum(usage.free_bytes for usage in usages) // GIB
-            )
+            node.membership.set_heartbeat_value(FREE, free_bytes // GIB)
         await node.clock.sleep(align_delay_to_tick(node.clock.monotonic(), REVISION_INTERVAL_S))
 
 

@@ -236,9 +236,7 @@ class S3Worker(Node):
             took=tuple(self._latencies),
             revision=NO_REVISION if cluster is None else cluster.revision,
             view=NO_REVISION if engine is None else engine.cluster.replacements_known_to_process,
-            placement=NO_REVISION
-            if engine is None
-            else engine.cluster.oldest_placement_revision_in_use(),
+            placement=engine.cluster.oldest_placement_revision_in_use() if engine else NO_REVISION,
             share=self._metric_sender.build_report(),
             lines=lines,
             requests=requests[-kept:],
@@ -281,13 +279,9 @@ class ForwardedLockServer(LockServer):
     """Sends lock requests to the main process's lock server. Its own table stays empty."""
 
     def __init__(self, worker: S3Worker, topology: Topology) -> None:
+        me, servers = topology.me, topology.lock_servers
         super().__init__(
-            topology.me,
-            topology.lock_servers,
-            worker.incarnation,
-            worker.clock,
-            worker.membership,
-            worker.peers,
+            me, servers, worker.incarnation, worker.clock, worker.membership, worker.peers
         )
         self._worker = worker
 

@@ -96,13 +96,8 @@ def _add_account(api: AdminApi, name: str, as_json: AsJson = False) -> None:
     if as_json:
         print_json(response)
         return
-    for title, member in (
-        ("canonical id", "id"),
-        ("account id", "account_id"),
-        ("display name", "display_name"),
-        ("access key", "access_key"),
-        ("secret key", "secret_key"),
-    ):
+    for member in ("id", "account_id", "display_name", "access_key", "secret_key"):
+        title = "canonical id" if member == "id" else member.replace("_", " ")
         typer.echo(f"{title:<13} {response.get(member)}")
 
 
@@ -136,14 +131,10 @@ def _remove_user(api: AdminApi, name: str) -> None:
 def _list_access_keys(api: AdminApi, user: str, as_json: AsJson = False) -> None:
     """List a user's access keys and when each was last used (accurate to 15 minutes)."""
     response = api.request("GET", f"/users/{quote_path_segment(user)}/keys")
-    rows = [
-        {
-            **row,
-            "created": _format_time(row.get("created_s")),
-            "last used": _format_time(row.get("used_s")),
-        }
-        for row in get_response_list(response, "keys")
-    ]
+    rows = []
+    for row in get_response_list(response, "keys"):
+        created, used = _format_time(row.get("created_s")), _format_time(row.get("used_s"))
+        rows.append({**row, "created": created, "last used": used})
     columns = ("access_key", "enabled", "created", "last used")
     _print_rows(response if as_json else None, columns, rows)
 

@@ -10,10 +10,7 @@ from node.cli import admin_commands, chaos, dev, local_commands
 from node.cli.help_examples import add_examples
 
 app = typer.Typer(
-    name="holdfast",
-    no_args_is_help=True,
-    add_completion=False,
-    pretty_exceptions_enable=False,
+    name="holdfast", no_args_is_help=True, add_completion=False, pretty_exceptions_enable=False
 )
 
 

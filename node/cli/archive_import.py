@@ -20,13 +20,7 @@ Partial = Annotated[
 
 
 def import_archive(
-    api: AdminApi,
-    path: str,
-    archive: Path,
-    query: Query = (),
-    *,
-    dry_run: bool,
-    partial: bool,
+    api: AdminApi, path: str, archive: Path, query: Query = (), *, dry_run: bool, partial: bool
 ) -> None:
     """Imports an archive after a dry run, so that every omission is reported before anything changes."""
     data = read_archive(archive)

@@ -53,9 +53,7 @@ def list_scenarios() -> None:
     typer.echo("\nFault types for scenario files:")
     for kind, text in FAULTS.items():
         supported = [
-            against.value
-            for against, environment in _ENVIRONMENTS.items()
-            if kind in ACTIONS[environment]
+            against.value for against, each in _ENVIRONMENTS.items() if kind in ACTIONS[each]
         ]
         typer.echo(f"{kind:<20} {text} ({', '.join(supported)})")
 
@@ -98,10 +96,9 @@ def run_chaos_tests(
         raise ConfigError("--dir refers to a `holdfast dev` cluster; use it with --against dev")
     environment_type = _ENVIRONMENTS[against] if directory is None else RunningDevCluster
     if scenario == ["all"]:
+        every = _load_scenarios(scenarios.builtin_scenario_names())
         chosen = [
-            each
-            for each in _load_scenarios(scenarios.builtin_scenario_names())
-            if not find_unsupported_faults(environment_type, each[1].fault)
+            each for each in every if not find_unsupported_faults(environment_type, each[1].fault)
         ]
     else:
         chosen = _load_scenarios(scenario)

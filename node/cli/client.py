@@ -103,12 +103,7 @@ class AdminClient:
         self._config = config
 
     def request(
-        self,
-        method: str,
-        path: str,
-        *,
-        query: Sequence[tuple[str, str]] = (),
-        body: object = None,
+        self, method: str, path: str, *, query: Sequence[tuple[str, str]] = (), body: object = None
     ) -> Any:
         """Returns the decoded JSON response, or None if it is empty. Raises RequestFailed with the node's error.
 

@@ -167,12 +167,11 @@ def resolve_credentials(directory: Path, environ: Mapping[str, str]) -> Credenti
     }
     if made != kept:
         _write_private_file(path, json.dumps(made, indent=1) + "\n")
+    password, secret = given["root_password"], given["cluster_secret"]
     return Credentials(
         user=given["root_user"] or made["user"],
-        password=given["root_password"].value if given["root_password"] else made["password"],
-        cluster_secret=given["cluster_secret"].value
-        if given["cluster_secret"]
-        else made["cluster_secret"],
+        password=password.value if password else made["password"],
+        cluster_secret=secret.value if secret else made["cluster_secret"],
     )
 
 

@@ -68,16 +68,14 @@ def _run_subcommand_from_flags(
         return
     if scan + pause + resume > 1:
         raise typer.BadParameter("use only one of --scan, --pause and --resume")
-    command = (
-        _run_redundancy_scan
-        if scan
-        else _pause_repair
-        if pause
-        else _resume_repair
-        if resume
-        else _show_repair_status
-    )
-    command(api, as_json)
+    if scan:
+        _run_redundancy_scan(api, as_json)
+    elif pause:
+        _pause_repair(api, as_json)
+    elif resume:
+        _resume_repair(api, as_json)
+    else:
+        _show_repair_status(api, as_json)
 
 
 def _show_repair_status(api: AdminApi, as_json: AsJson = False) -> None:
@@ -128,9 +126,8 @@ def _wait_for_redundancy_scan(api: AdminApi, before: dict[str, Any]) -> dict[str
         task = progress.add_task("census", total=None, rate=0.0, problem="")
         while True:
             response: dict[str, Any] = api.request("GET", "/heal/census/progress")
-            if not response.get("running") and response.get("finished_s") != before.get(
-                "finished_s"
-            ):
+            running = response.get("running")
+            if not running and response.get("finished_s") != before.get("finished_s"):
                 return response
             problem = str(response.get("problem", ""))
             progress.update(
@@ -141,9 +138,7 @@ def _wait_for_redundancy_scan(api: AdminApi, before: dict[str, Any]) -> dict[str
                 problem=problem,
             )
             now = time.monotonic()
-            stalled_since = (
-                (stalled_since or now) if problem or not response.get("running") else None
-            )
+            stalled_since = (stalled_since or now) if problem or not running else None
             if stalled_since is not None and now - stalled_since > SCAN_STALL_TIMEOUT_S:
                 raise RequestFailed(
                     f"the redundancy scan is not making progress: {problem or 'the node was restarted'}"

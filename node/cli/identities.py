@@ -15,8 +15,7 @@ from node.cli.policy_corrections import extract_bucket_policies, fix_imported_bu
 def _import_identities(
     api: AdminApi,
     archive: Annotated[
-        Path,
-        typer.Argument(help="Zip file written by `mc admin cluster iam export`."),
+        Path, typer.Argument(help="Zip file written by `mc admin cluster iam export`.")
     ],
     dry_run: DryRun = False,
     root: Annotated[

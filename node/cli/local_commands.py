@@ -116,11 +116,8 @@ def show_config(
         problem = error
     shown = make_table("name", "value", "origin")
     for value in resolved.values.values():
-        shown.add_row(
-            value.option.env_variable,
-            value.display_value,
-            value.origin if value.text else "not set",
-        )
+        origin = value.origin if value.text else "not set"
+        shown.add_row(value.option.env_variable, value.display_value, origin)
     make_plain_console().print(shown)
     for warning in resolved.warnings:
         typer.echo(f"warning: {warning}", err=True)
@@ -168,7 +165,10 @@ def plan_capacity(
         heads.insert(-1, "after a site failure")
     shown = make_table(*heads)
     for row in rows:
-        m = row.geometry.m
+        m, after_site_loss = row.geometry.m, []
+        if node_sites:
+            losses = compute_site_losses(row.geometry, drives, node_sites)
+            after_site_loss.append(_format_operations_after_site_loss(losses))
         shown.add_row(
             f"{row.geometry.k}+{m}",
             f"{format_bytes(row.usable_bytes(raw))} ({row.usable_fraction:.0%})",
@@ -178,15 +178,7 @@ def plan_capacity(
             _format_fault_tolerance(
                 row.write_nodes_dark, row.write_spare_drives, row.max_offline_drives_for_writes
             ),
-            *(
-                [
-                    _format_operations_after_site_loss(
-                        compute_site_losses(row.geometry, drives, node_sites)
-                    )
-                ]
-                if node_sites
-                else []
-            ),
+            *after_site_loss,
             "default" if m == default.geometry.m else f"HOLDFAST_PARITY={m}",
         )
     make_plain_console().print(shown)
@@ -259,13 +251,12 @@ def _describe_site_losses(losses: tuple[SiteLoss, ...]) -> list[str]:
     """Describes the effect of each site's failure, with one line for sites that have the same effect."""
     alike: dict[tuple[str, int], list[str]] = {}
     for loss in losses:
-        outcome = (
-            "reads and writes continue"
-            if loss.writable
-            else "reads continue, writes fail until it returns"
-            if loss.readable
-            else "reads and writes fail"
-        )
+        if loss.writable:
+            outcome = "reads and writes continue"
+        elif loss.readable:
+            outcome = "reads continue, writes fail until it returns"
+        else:
+            outcome = "reads and writes fail"
         alike.setdefault((outcome, loss.drives), []).append(loss.site)
     return [
         f"without {' or '.join(names)} ({_format_count(drives, 'drive')} per erasure set): {outcome}"

@@ -44,16 +44,12 @@ def show_logs(
 
     def show(answer: Any) -> None:
         for line in get_response_list(answer, "lines"):
-            more = (
-                f"{key}={_format_log_field(value)}"
-                for key, value in line.items()
-                if key not in _COMMON_FIELDS
-            )
+            extra = (key for key in line if key not in _COMMON_FIELDS)
+            more = (f"{key}={_format_log_field(line[key])}" for key in extra)
             head = (_format_log_field(line.get(key, "-")) for key in _COMMON_FIELDS[:3])
             event = str(line.get("event", ""))
-            typer.echo(
-                " ".join((*head, event if event.isprintable() else _format_log_field(event), *more))
-            )
+            shown = event if event.isprintable() else _format_log_field(event)
+            typer.echo(" ".join((*head, shown, *more)))
 
     query = (("level", str(level)), ("node", node))
     for response in _poll_recent_entries(api, "/logs", "lines", query, follow):
@@ -72,13 +68,10 @@ def show_recent_requests(
 
     def show(answer: Any) -> None:
         for row in get_response_list(answer, "requests"):
-            ended = datetime.fromtimestamp(row["finished_s"], UTC).isoformat(
-                timespec="milliseconds"
-            )
-            words = (
-                _format_log_field(row[name] or "-")
-                for name in ("bucket", "code", "client", "request_id")
-            )
+            finished = datetime.fromtimestamp(row["finished_s"], UTC)
+            ended = finished.isoformat(timespec="milliseconds")
+            fields = ("bucket", "code", "client", "request_id")
+            words = (_format_log_field(row[name] or "-") for name in fields)
             typer.echo(
                 f"{ended} {row['status'] or '-':>3} {row['seconds']:8.3f} s {row['operation']} "
                 + " ".join(words)

@@ -276,11 +276,8 @@ def verify_migration(
 ) -> None:
     """Compare the settings and every version on both sides. Exit code 1 if there is a difference."""
     target, _, name = source.partition("/")
-    options = {
-        "accept_losses": _split_accept_loss_options(accept_loss),
-        "target": target,
-        "source_bucket": name,
-    }
+    accepted = _split_accept_loss_options(accept_loss)
+    options = {"accept_losses": accepted, "target": target, "source_bucket": name}
     report = _run_migration_task(api, bucket, "content" if content else "verify", options)
     raise typer.Exit(1 if report["different"] or report["failed"] else 0)
 

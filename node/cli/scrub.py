@@ -46,7 +46,8 @@ def _wait_for_scrub(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
         tasks: dict[str, TaskID] = {}
         while True:
             response: dict[str, Any] = api.request("GET", "/heal/scrub")
-            for drive in response["drives"]:
+            drives = response["drives"]
+            for drive in drives:
                 name, keys = drive["drive"], drive.get("keys", 0)
                 if name not in tasks:
                     tasks[name] = progress.add_task(name, total=None, read="")
@@ -55,15 +56,13 @@ def _wait_for_scrub(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
                 progress.update(tasks[name], completed=keys, total=total, read=read)
             left = [
                 drive["drive"]
-                for drive in response["drives"]
+                for drive in drives
                 if drive.get("running")
                 or (drive.get("online") and drive.get("finished_s") == ended.get(drive["drive"]))
             ]
             if not left:
                 return response
-            done = sum(
-                drive.get("size_bytes", 0) + drive.get("keys", 0) for drive in response["drives"]
-            )
+            done = sum(drive.get("size_bytes", 0) + drive.get("keys", 0) for drive in drives)
             if done != seen:
                 moved_at, seen = time.monotonic(), done
             if time.monotonic() - moved_at > SCRUB_STALL_TIMEOUT_S:

@@ -47,14 +47,10 @@ def _print_lifecycle_progress(lifecycle: dict[str, Any], console: Console) -> No
 
 
 def _print_summary(response: dict[str, Any], console: Console) -> None:
-    writes, reads = response.get("write_ready"), response.get("ready")
-    state = (
-        "ready for reads and writes"
-        if writes
-        else "read-only, writes are rejected"
-        if reads
-        else "not ready"
-    )
+    if response.get("write_ready"):
+        state = "ready for reads and writes"
+    else:
+        state = "read-only, writes are rejected" if response.get("ready") else "not ready"
     console.print(
         f"cluster {response.get('cluster_id', '?')} as seen by {response.get('node', '?')}: {state}"
         f" (parity {response.get('parity', '?')}, durability {response.get('durability', '?')})"
@@ -71,11 +67,10 @@ def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
         drives = node.get("drives", [])
         online = sum(drive.get("state") == "online" for drive in drives)
         round_trip = node.get("rtt_ms")
+        is_slow = node.get("slow") and node["state"] == "up"
         shown.add_row(
             Text(str(node.get("name", "?")) + (" (this)" if node.get("self") else "")),
-            _format_state(
-                "slow" if node.get("slow") and node["state"] == "up" else node.get("state", "?")
-            ),
+            _format_state("slow" if is_slow else node.get("state", "?")),
             format_duration(node.get("since_s")),
             "" if round_trip is None else f"{round_trip:.1f} ms",
             _format_circuit_breakers(node.get("breakers", {})),

@@ -18,11 +18,7 @@ from node.errors import ConfigError
 from node.runtime.system_resources import SystemClock
 
 # Cluster-wide reports, which the contacted node provides.
-_CLUSTER_REPORTS = {
-    "cluster.json": "/cluster",
-    "repair.json": "/heal",
-    "scrub.json": "/heal/scrub",
-}
+_CLUSTER_REPORTS = {"cluster.json": "/cluster", "repair.json": "/heal", "scrub.json": "/heal/scrub"}
 
 
 def write_support_bundle(

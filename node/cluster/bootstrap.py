@@ -372,9 +372,8 @@ class ClusterBootstrap:
             and _is_format_outdated(f.format, cluster)
         ]
         failed = []
-        for probe, text in zip(
-            stale, await self._formats.write(cluster, stale, BootstrapState.FORMED), strict=True
-        ):
+        problems = await self._formats.write(cluster, stale, BootstrapState.FORMED)
+        for probe, text in zip(stale, problems, strict=True):
             if text:
                 failed.append(text)
                 continue

@@ -110,9 +110,8 @@ class ClusterHandshake:
         self._bootstrap = bootstrap
         self._rollback_check = rollback_check  # set once the cluster is known
         self._differences: dict[str, tuple[str, ...]] = {}
-        self._met: dict[
-            str, tuple[DriveFormat, HandshakeMessage]
-        ] = {}  # last compared: (own, peer's)
+        # The last pair compared, by peer: (own, peer's).
+        self._met: dict[str, tuple[DriveFormat, HandshakeMessage]] = {}
 
     def incompatible_peers(self) -> dict[str, tuple[str, ...]]:
         """Returns the incompatible peers, with reasons. This node is not ready while there are any."""
@@ -136,13 +135,9 @@ class ClusterHandshake:
         except msgspec.MsgspecError as error:
             raise ClientError(f"invalid bootstrap request: {error}") from error
         if isinstance(request, WatermarkMessage):
-            nothing_yet = WatermarkMessage((), ready=False)
-            rollback_check = self._rollback_check()
-            return _encoder.encode(
-                rollback_check.handle_peer_watermarks(peer, request)
-                if rollback_check
-                else nothing_yet
-            )
+            if rollback_check := self._rollback_check():
+                return _encoder.encode(rollback_check.handle_peer_watermarks(peer, request))
+            return _encoder.encode(WatermarkMessage((), ready=False))
         if isinstance(request, HandshakeMessage):
             self._process_peer_handshake(peer, request)
             return _encoder.encode(self._build_handshake())

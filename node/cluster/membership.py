@@ -17,7 +17,7 @@ import asyncio
 import itertools
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from google.protobuf.message import DecodeError
 
@@ -55,12 +55,12 @@ class PeerState:
 
     name: str
     status: PeerStatus
-    incarnation: int
-    rtt_s: float
-    lag_s: float
-    since_s: float
-    suspicion: float
-    versions: Mapping[str, int]
+    incarnation: int = 0
+    rtt_s: float = 0.0
+    lag_s: float = 0.0
+    since_s: float = 0.0
+    suspicion: float = 0.0
+    versions: Mapping[str, int] = field(default_factory=dict)
 
 
 class _TrackedPeer:
@@ -88,19 +88,6 @@ class _TrackedPeer:
         self.sequences = itertools.count(1)  # next() is atomic across both threads
         self.rtt_s = 0.0
         self.versions: dict[str, int] = {}
-
-
-def _state_for_unknown_peer(name: str) -> PeerState:
-    return PeerState(
-        name=name,
-        status=PeerStatus.DEAD,
-        incarnation=0,
-        rtt_s=0.0,
-        lag_s=0.0,
-        since_s=0.0,
-        suspicion=0.0,
-        versions={},
-    )
 
 
 class Membership:
@@ -187,7 +174,7 @@ class Membership:
         now = self._clock.monotonic()
         known = self._peers.get(peer)
         if known is None:
-            return _state_for_unknown_peer(peer)
+            return PeerState(name=peer, status=PeerStatus.DEAD)
         return PeerState(
             name=peer,
             status=known.detector.status,

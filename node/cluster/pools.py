@@ -236,15 +236,9 @@ class PoolManager:
 
     async def _handshake_with_nodes(self, nodes: Iterable[str], deadline: float) -> None:
         targets = [node for node in nodes if node != self._settings.node]
-        results = await asyncio.gather(
-            *(
-                self._shake_hands(
-                    node, min(deadline, self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S)
-                )
-                for node in targets
-            ),
-            return_exceptions=True,
-        )
+        until = min(deadline, self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S)
+        handshakes = (self._shake_hands(node, until) for node in targets)
+        results = await asyncio.gather(*handshakes, return_exceptions=True)
         problems = []
         for node, result in zip(targets, results, strict=True):
             if isinstance(result, HoldfastError):
@@ -360,9 +354,8 @@ class PoolManager:
         """Returns new drive ids, or those that an earlier attempt wrote."""
         slots = [(node, drive) for node in listed.nodes for drive in range(listed.drives_per_node)]
         deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
-        results = await asyncio.gather(
-            *(self._access.read(*slot, deadline=deadline) for slot in slots), return_exceptions=True
-        )
+        reads = (self._access.read(*slot, deadline=deadline) for slot in slots)
+        results = await asyncio.gather(*reads, return_exceptions=True)
         written: dict[tuple[str, int], str] = {}
         problems = []
         for (node, drive), result in zip(slots, results, strict=True):
@@ -376,11 +369,8 @@ class PoolManager:
                 if found is None:
                     problems.append(f"{where} already belongs to a cluster: use an empty drive")
                 else:
-                    written |= {
-                        slot: found.drive_id_at(*slot)
-                        for slot in slots
-                        if found.has_active_drive(*slot)
-                    }
+                    active = (slot for slot in slots if found.has_active_drive(*slot))
+                    written |= {slot: found.drive_id_at(*slot) for slot in active}
         if problems:
             raise ClientError("; ".join(problems))
         blank = new_pool(
@@ -399,17 +389,12 @@ class PoolManager:
     async def _format_new_drives(self, plan: DriveFormat, listed: ConfiguredPool) -> None:
         slots = [(node, drive) for node in listed.nodes for drive in range(listed.drives_per_node)]
         deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
-        results = await asyncio.gather(
-            *(
-                self._access.write(
-                    *slot,
-                    encode_format(plan.copy_for_drive(*slot, BootstrapState.FORMING)),
-                    deadline=deadline,
-                )
-                for slot in slots
-            ),
-            return_exceptions=True,
-        )
+        files = {
+            slot: encode_format(plan.copy_for_drive(*slot, BootstrapState.FORMING))
+            for slot in slots
+        }
+        writes = (self._access.write(*slot, files[slot], deadline=deadline) for slot in slots)
+        results = await asyncio.gather(*writes, return_exceptions=True)
         for (node, drive), result in zip(slots, results, strict=True):
             if isinstance(result, HoldfastError):
                 raise Unavailable(
@@ -422,9 +407,7 @@ class PoolManager:
     async def _commit_topology_change(self, next_format: DriveFormat) -> None:
         await self._bootstrap.commit_next_format_revision(next_format)
         self._log.info(
-            "cluster topology changed",
-            revision=next_format.revision,
-            weights=next_format.weights,
+            "cluster topology changed", revision=next_format.revision, weights=next_format.weights
         )
 
 

@@ -94,12 +94,8 @@ class RollbackCheck:
         await asyncio.gather(*(self._exchange_watermarks_with_drive(drive) for drive in drives))
         set_peers = self._erasure_set_peers()
         self._discard_responses_if_peer_lost(set_peers)
-        await asyncio.gather(
-            *(
-                self._exchange_watermarks_with_peer(peer)
-                for peer in self._peers_to_contact(set_peers)
-            )
-        )
+        peers = self._peers_to_contact(set_peers)
+        await asyncio.gather(*(self._exchange_watermarks_with_peer(peer) for peer in peers))
         if self._waiting and self._has_enough_responses(set_peers):
             await asyncio.gather(
                 *(

@@ -57,9 +57,8 @@ class ConsoleApp(FastAPI):
         )
         self.access = access = AccessControl(services)
         self._middleware = RequestMiddleware(super().__call__, guard, services, metrics)
-        pages = PageRenderer(
-            services, access, [link for module in PAGES for link in module.NAVIGATION]
-        )
+        navigation = [link for module in PAGES for link in module.NAVIGATION]
+        pages = PageRenderer(services, access, navigation)
         _add_error_handlers(self, pages)
         self.add_route(
             f"{api.PREFIX}/openapi.json", self._serve_openapi_schema, include_in_schema=False

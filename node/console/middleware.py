@@ -116,9 +116,8 @@ class RequestMiddleware:
         async def attempt(until: float) -> None:
             scope[DEADLINE] = until
             upload = policy_name == "transfer" and scope["method"] == "PUT"
-            await self._app(
-                scope, receive if upload else _limit_body_size(scope, receive), reply.send
-            )
+            receive_body = receive if upload else _limit_body_size(scope, receive)
+            await self._app(scope, receive_body, reply.send)
 
         try:
             policy = ADMIN[policy_name]

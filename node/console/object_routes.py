@@ -155,13 +155,9 @@ def add_object_routes(router: APIRouter, services: RouteServices, access: Access
     @router.delete("/buckets/{bucket}/object", status_code=204)
     async def delete_object(request: Request, bucket: str, key: Key, version: str = "") -> None:
         requester = await access.authenticate(request)
+        deadline = get_request_deadline(request)
         await data.delete_object(
-            request.scope,
-            requester.caller,
-            bucket,
-            key,
-            version=version,
-            deadline=get_request_deadline(request),
+            request.scope, requester.caller, bucket, key, version=version, deadline=deadline
         )
 
     @router.post("/buckets/{bucket}/rewrite", status_code=204)

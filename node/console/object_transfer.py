@@ -66,10 +66,7 @@ class ObjectDownload(Response):
         self._length = reader.end - reader.start
         size = reader.record.size
         self._status = 200 if self._length == size else 206
-        self._head = [
-            (b"content-length", str(self._length).encode()),
-            (b"accept-ranges", b"bytes"),
-        ]
+        self._head = [(b"content-length", str(self._length).encode()), (b"accept-ranges", b"bytes")]
         if self._status == 206:
             place = f"bytes {reader.start}-{reader.end - 1}/{size}"
             self._head.append((b"content-range", place.encode()))

@@ -30,6 +30,7 @@ def add_s3_operation_route(
         HEAD operations return their response headers as JSON.
         """
         requester = await access.authenticate(request)
+        sent = request.headers.items()
         reply = await services.data.run_operation(
             request.scope,
             requester.caller,
@@ -37,11 +38,7 @@ def add_s3_operation_route(
             bucket,
             key,
             query={name: value for name, value in request.query_params.items() if name != "key"},
-            headers={
-                name: value
-                for name, value in request.headers.items()
-                if _should_forward_header(name)
-            },
+            headers={name: value for name, value in sent if _should_forward_header(name)},
             document=await request.body(),
             deadline=get_request_deadline(request),
         )

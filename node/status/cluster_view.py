@@ -97,6 +97,7 @@ class ClusterAdminService:
         queue = max(f.queue for f in every)
         repaired = sum(f.repaired for f in every)
         rate = self._exchange.repairs_per_second(repaired)
+        rebuilds = [(name, fill) for name, f in reports.items() for fill in f.fills]
         return models.RepairStatus(
             queue=queue,
             oldest_s=max(f.oldest_s for f in every) if queue else 0.0,
@@ -106,11 +107,7 @@ class ClusterAdminService:
             rate_per_s=rate,
             eta_s=queue / rate if queue and rate > 0 else None,
             paused=any(f.paused for f in every),
-            fills=tuple(
-                repair_status.describe_rebuild(name, fill)
-                for name, f in reports.items()
-                for fill in f.fills
-            ),
+            fills=tuple(repair_status.describe_rebuild(name, fill) for name, fill in rebuilds),
             census=repair_status.find_newest_redundancy_scan(reports),
         )
 
@@ -214,17 +211,17 @@ class ClusterAdminService:
         peers = node.membership.peer_states()
         drives = {name: reports.drives for name, (_, reports) in self._exchange.cached.items()}
         drives[node.settings.node] = self._exchange.build_local_report().drives
+        levels = [peer.versions.get(LEVEL, OLDEST) for peer in peers]
+        move = None
+        if cluster and cluster.former_weights:
+            move = pool_status.describe_rebalance_progress(self._exchange.reports_of_online_nodes())
         return models.Pools(
             pools=pool_status.describe_pools(cluster, node.settings.pools, drives),
             revision=cluster.revision if cluster else 0,
-            feature_level=min(
-                [node.settings.feature_level, *(p.versions.get(LEVEL, OLDEST) for p in peers)]
-            ),
+            feature_level=min([node.settings.feature_level, *levels]),
             change=pool_status.current_rebalance_phase(cluster),
             awaited=engine.pools.awaited if engine else (),
-            move=pool_status.describe_rebalance_progress(self._exchange.reports_of_online_nodes())
-            if cluster and cluster.former_weights
-            else None,
+            move=move,
         )
 
     async def add_pool(self, parity: int | None, *, deadline: float) -> models.Pools:
@@ -257,16 +254,16 @@ class ClusterAdminService:
     async def _send_readiness_or_stop_request(
         self, name: str, request: ReadinessRequest | StopNodeRequest, deadline: float
     ) -> models.NodeReadiness:
-        if name == self._node.settings.node:
+        node = self._node
+        if name == node.settings.node:
             report = await safe_shutdown.handle_readiness_or_stop_request(
-                self._node, request, deadline=deadline
+                node, request, deadline=deadline
             )
         else:
-            report = _readiness_decoder.decode(
-                await node_logs.send_admin_request(
-                    self._node, self._exchange, name, request, deadline
-                )
+            response = await node_logs.send_admin_request(
+                node, self._exchange, name, request, deadline
             )
+            report = _readiness_decoder.decode(response)
         return models.NodeReadiness(
             node=name,
             incarnation=report.incarnation,

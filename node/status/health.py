@@ -11,11 +11,8 @@ def build_health_snapshot(node: NodeStatusSource) -> ClusterSnapshot:
     members = node.settings.node_names if engine is None else engine.cluster.nodes
     names = members if me in members else (*members, me)
     # Heartbeats use a separate channel: a peer that sends them but is not yet connected cannot serve reads.
-    linked = (
-        peer
-        for peer in node.membership.online_peers()
-        if peer in names and node.peers.is_connected(peer)
-    )
+    online_peers = node.membership.online_peers()
+    linked = (peer for peer in online_peers if peer in names and node.peers.is_connected(peer))
     alive = frozenset((me, *linked))
     differences = node.handshake.incompatible_peers()
     not_ready = ""
@@ -23,9 +20,7 @@ def build_health_snapshot(node: NodeStatusSource) -> ClusterSnapshot:
         peer, why = next(iter(differences.items()))
         not_ready = f"configuration mismatch with {peer}: {'; '.join(why)}"
     if engine is None:
-        faults = (
-            () if node.certificate_monitor is None else node.certificate_monitor.faults.values()
-        )
+        faults = node.certificate_monitor.faults.values() if node.certificate_monitor else ()
         awaited = (*faults, *node.bootstrap.waiting_for)
         not_ready = f"waiting for the cluster: {awaited[0]}" if awaited else "starting"
         return ClusterSnapshot(me=me, nodes=names, alive=alive, sets=(), not_ready_reason=not_ready)

@@ -32,11 +32,10 @@ async def collect_metrics_history(
 ) -> models.MetricsHistory:
     """Returns the metrics of one node, or of all nodes. Does not wait for offline or unresponsive nodes."""
     me, request = node.settings.node, MetricsHistoryRequest(coarse)
+    queried_nodes = tuple(dict.fromkeys((me, *node.settings.node_names)))
     if only_node:
         require_configured_node(node, only_node)
-    queried_nodes = (
-        (only_node,) if only_node else tuple(dict.fromkeys((me, *node.settings.node_names)))
-    )
+        queried_nodes = (only_node,)
     alive = node.membership.online_peers()
     payload = msgspec.msgpack.encode(request)
     until = min(deadline, node.clock.monotonic() + HISTORY_ASK_S)
@@ -100,14 +99,10 @@ def merge_histories(
 def _compute_rates(
     rows: Iterable[list[IntervalStats]], field_name: str
 ) -> tuple[float | None, ...]:
-    return tuple(
-        round(
-            sum(getattr(step, field_name) / step.seconds for step in steps if step.seconds > 0), 3
-        )
-        if steps
-        else None
-        for steps in rows
-    )
+    def total_rate(steps: list[IntervalStats]) -> float:
+        return sum(getattr(step, field_name) / step.seconds for step in steps if step.seconds > 0)
+
+    return tuple(round(total_rate(steps), 3) if steps else None for steps in rows)
 
 
 def _compute_quantiles(

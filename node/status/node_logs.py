@@ -36,9 +36,8 @@ async def fetch_log(
     if name == node.settings.node:
         page = exchange.read_log(request)
     else:
-        page = _log_decoder.decode(
-            await send_admin_request(node, exchange, name, request, deadline)
-        )
+        response = await send_admin_request(node, exchange, name, request, deadline)
+        page = _log_decoder.decode(response)
     lines = tuple(map(models.LogLine.model_validate_json, page.lines))
     return models.RecentLogLines(node=name, lines=lines, next_after=page.next_after)
 
@@ -56,9 +55,8 @@ async def fetch_request_trace(
     if name == node.settings.node:
         page = exchange.read_request_trace(request)
     else:
-        page = _trace_decoder.decode(
-            await send_admin_request(node, exchange, name, request, deadline)
-        )
+        response = await send_admin_request(node, exchange, name, request, deadline)
+        page = _trace_decoder.decode(response)
     requests = tuple(
         models.TracedRequest.model_validate(each, from_attributes=True) for each in page.requests
     )
@@ -71,9 +69,8 @@ async def fetch_support_bundle(
     if name == node.settings.node:
         found = support_bundle.build_support_bundle(node)
     else:
-        found = _bundle_decoder.decode(
-            await send_admin_request(node, exchange, name, SupportBundleRequest(), deadline)
-        )
+        response = await send_admin_request(node, exchange, name, SupportBundleRequest(), deadline)
+        found = _bundle_decoder.decode(response)
     return models.SupportBundle(node=name, files=found.files)
 
 

@@ -58,6 +58,7 @@ def _describe_node(
             drives=_describe_drives(node, name, node_report, alive=True),
         )
     state = node.membership.peer_state(name)
+    alive = state.status in (PeerStatus.UP, PeerStatus.SUSPECT)
     return models.Node(
         name=name,
         site=site,
@@ -73,9 +74,7 @@ def _describe_node(
             for target in node.guard.list_targets("peer")
             if target.name == name
         },
-        drives=_describe_drives(
-            node, name, node_report, alive=state.status in (PeerStatus.UP, PeerStatus.SUSPECT)
-        ),
+        drives=_describe_drives(node, name, node_report, alive=alive),
     )
 
 
@@ -84,14 +83,8 @@ def _describe_drives(
 ) -> tuple[models.Drive, ...]:
     """Returns a node's drives in configured order. Their reported state is used only if the node is online."""
     sets = _set_index_by_drive(node, name)
-    report = (
-        {
-            drive.index: _update_drive_state_from_heartbeat(node, name, drive)
-            for drive in node_report.drives
-        }
-        if node_report
-        else {}
-    )
+    drives = node_report.drives if node_report else ()
+    report = {each.index: _update_drive_state_from_heartbeat(node, name, each) for each in drives}
     paths = [v.path for v in node.settings.volumes if v.node == name]
     now = node.clock.now()
     return tuple(

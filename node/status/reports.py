@@ -346,6 +346,10 @@ class StatusExchange:
         now = node.clock.monotonic()
         # Drive checks are seconds old, while the repair job's count may be almost a minute old.
         depths = [d.usage.repair_queue for d in node.gate.local_drives() if d.usage is not None]
+        rebuilds = tuple(
+            RebuildReport(each.drive, each.keys, each.expected, now - each.began, each.problem)
+            for each in engine.rebuilder.rebuilds.values()
+        )
         return NodeReport(
             drives,
             max(depths, default=status.queue),
@@ -353,16 +357,7 @@ class StatusExchange:
             resolver.undecided,
             status.repaired,
             engine.pause.paused,
-            tuple(
-                RebuildReport(
-                    progress.drive,
-                    progress.keys,
-                    progress.expected,
-                    now - progress.began,
-                    progress.problem,
-                )
-                for progress in engine.rebuilder.rebuilds.values()
-            ),
+            rebuilds,
             build_redundancy_scan_report(engine.redundancy_scanner, now),
             resolver.oldest_s,
             RebalanceReport(
@@ -394,12 +389,8 @@ class StatusExchange:
         self, admin_request: AdminRequest, *, deadline: float
     ) -> None:
         """Sends a request to every online peer and caches their reports, without waiting for unresponsive peers."""
-        await self._collect_reports(
-            RpcMethod.ADMIN,
-            _encode(admin_request),
-            deadline,
-            self._node.membership.has_no_recent_traffic,
-        )
+        silent = self._node.membership.has_no_recent_traffic
+        await self._collect_reports(RpcMethod.ADMIN, _encode(admin_request), deadline, silent)
 
     async def _collect_reports(
         self,

@@ -47,16 +47,14 @@ def build_support_bundle(node: NodeStatusSource) -> SupportBundle:
         "cluster": node.health.check_cluster_write_quorum(maintenance=False),
         "cluster?maintenance=true": node.health.check_cluster_write_quorum(maintenance=True),
     }
+    config = [
+        {"name": name, "value": value, "origin": origin}
+        for name, value, origin in node.settings.shown
+    ]
+    checks = {name: {"ok": ok, **details} for name, (ok, details) in health.items()}
     files = {
-        "config.json": _format_json(
-            [
-                {"name": name, "value": value, "origin": origin}
-                for name, value, origin in node.settings.shown
-            ]
-        ),
-        "health.json": _format_json(
-            {name: {"ok": ok, **details} for name, (ok, details) in health.items()}
-        ),
+        "config.json": _format_json(config),
+        "health.json": _format_json(checks),
         "metrics.txt": node.metrics.render().decode(),
         "log.jsonl": "".join(f"{line.decode(errors='replace')}\n" for line in lines),
         "trace.jsonl": "".join(

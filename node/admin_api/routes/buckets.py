@@ -77,9 +77,8 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
         """Lists the buckets of all owners by name. To get the next page, pass the last name as `after`."""
         deadline = get_request_deadline(request)
         page = select_page_after(await services.store.list_buckets(deadline=deadline), after)
-        return models.BucketList(
-            buckets=await describe_buckets_with_usage(services, page, deadline)
-        )
+        buckets = await describe_buckets_with_usage(services, page, deadline)
+        return models.BucketList(buckets=buckets)
 
     @router.put("/buckets/{bucket}/quota", dependencies=access.require_action("SetBucketQuota"))
     async def put_quota(request: Request, bucket: str, wanted: models.BucketQuota) -> models.Bucket:
@@ -108,12 +107,11 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
         async def create_key(name: str) -> None:
             await services.identity.directory_writer.create_master_key(name, deadline=deadline)
 
+        may_create_key = access.is_allowed(request, requester, "kms:CreateKey")
         options = ImportOptions(
             quotas=access.is_allowed(request, requester, "admin:SetBucketQuota"),
             master_keys=frozenset(key.name for key in directory.master_keys),
-            create_key=create_key
-            if access.is_allowed(request, requester, "kms:CreateKey")
-            else None,
+            create_key=create_key if may_create_key else None,
             all_locked=all_locked,
             partial=partial,
         )

@@ -181,9 +181,8 @@ def _add_access_key_routes(
     async def list_keys(request: Request, name: str) -> models.AccessKeyList:
         """Lists a user's access keys and when each was last used."""
         allowed = await access.authorize_iam_action(request, "iam:ListAccessKeys", UserName=name)
-        return await describe_access_keys(
-            allowed, services, name, deadline=get_request_deadline(request)
-        )
+        deadline = get_request_deadline(request)
+        return await describe_access_keys(allowed, services, name, deadline=deadline)
 
     @router.post("/users/{name}/keys", status_code=201)
     async def create_key(
@@ -290,11 +289,10 @@ def _add_identity_import_routes(router: APIRouter, access: AccessControl) -> Non
         """Reimports the policies in an archive (the body) that an earlier version imported with wrong permissions."""
         allowed = await access.authorize_iam_action(request, "iam:ListUsers")
         archive = await request.body()
-        return _describe_import_result(
-            await archive_import.correct_imported_policies(
-                allowed, archive, root=root, dry_run=dry_run
-            )
+        result = await archive_import.correct_imported_policies(
+            allowed, archive, root=root, dry_run=dry_run
         )
+        return _describe_import_result(result)
 
 
 def _describe_import_result(result: archive_import.ImportResult) -> models.ImportResult:

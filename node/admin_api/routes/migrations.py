@@ -11,19 +11,15 @@ from node.admin_api.services import RouteServices, get_request_deadline
 
 
 def add_migration_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
-    may_read, may_start = (
-        access.require_action("GetMigration"),
-        access.require_action("StartMigration"),
-    )
+    may_read = access.require_action("GetMigration")
+    may_start = access.require_action("StartMigration")
+    may_finish = access.require_action("FinishMigration")
 
     @router.get("/migrations", dependencies=may_read)
     async def list_migrations(request: Request) -> models.Migrations:
         """Lists all migrations with their progress."""
-        return models.Migrations(
-            migrations=await services.migrations.list_migrations(
-                deadline=get_request_deadline(request)
-            )
-        )
+        found = await services.migrations.list_migrations(deadline=get_request_deadline(request))
+        return models.Migrations(migrations=found)
 
     @router.get("/migrations/sources/{target}", dependencies=may_start)
     async def list_source_buckets(target: str) -> models.SourceBuckets:
@@ -68,18 +64,12 @@ def add_migration_routes(router: APIRouter, services: RouteServices, access: Acc
     ) -> models.Migration:
         """Starts a task without waiting for it: copy, switch, verify, content, repair or back."""
         requester = await access.authenticate(request)
+        options, deadline = wanted or MigrationTaskOptions(), get_request_deadline(request)
         return await services.migrations.request_task(
-            request.scope,
-            requester.caller,
-            bucket,
-            task,
-            wanted or MigrationTaskOptions(),
-            deadline=get_request_deadline(request),
+            request.scope, requester.caller, bucket, task, options, deadline=deadline
         )
 
-    @router.post(
-        "/migrations/{bucket}/finish", dependencies=access.require_action("FinishMigration")
-    )
+    @router.post("/migrations/{bucket}/finish", dependencies=may_finish)
     async def finish_migration(
         request: Request, bucket: str, wanted: models.FinishMigrationRequest
     ) -> models.Migration:

@@ -29,16 +29,14 @@ def add_policy_editor_routes(
         )
         names = [_BUCKETS + info.name for info, _ in buckets]
         directory = allowed.directory
-        users = (
-            [user.name for user in directory.users] if allowed.is_allowed("iam:ListUsers") else []
-        )
+        users = directory.users if allowed.is_allowed("iam:ListUsers") else ()
         return models.PolicyCompletions(
             actions=tuple(sorted(KNOWN.values())),
             conditions=tuple(sorted(WRITTEN)),
             resources=(
                 "*",
                 *(each for name in names for each in (name, f"{name}/*")),
-                *(iam_arn(directory.account, "user", name) for name in users),
+                *(iam_arn(directory.account, "user", user.name) for user in users),
             ),
         )
 

@@ -66,12 +66,14 @@ def get_cluster_status(services: RouteServices) -> models.ClusterStatus:
 
 # ---- the cluster ------------------------------------------------------------------------------------
 def _add_status_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
-    @router.get("/cluster", dependencies=access.require_action("GetCluster"))
+    requires = access.require_action
+
+    @router.get("/cluster", dependencies=requires("GetCluster"))
     async def get_cluster() -> models.ClusterStatus:
         """Returns this node's view of nodes, drives, erasure sets, circuit breakers and repair."""
         return get_cluster_status(services)
 
-    @router.get("/config", dependencies=access.require_action("GetConfig"))
+    @router.get("/config", dependencies=requires("GetConfig"))
     async def get_config() -> models.Config:
         """Returns this node's effective settings and their sources."""
         return models.Config(values=services.view.list_settings())
@@ -89,14 +91,14 @@ def list_active_alerts(services: RouteServices) -> models.Alerts:
 def _add_monitoring_routes(
     router: APIRouter, services: RouteServices, access: AccessControl
 ) -> None:
-    view = services.view
+    view, requires = services.view, access.require_action
 
-    @router.get("/alerts", dependencies=access.require_action("GetCluster"))
+    @router.get("/alerts", dependencies=requires("GetCluster"))
     async def list_alerts() -> models.Alerts:
         """Returns the alerts of alerts.yml, which each node evaluates against its own metrics."""
         return list_active_alerts(services)
 
-    @router.get("/history", dependencies=access.require_action("GetCluster"))
+    @router.get("/history", dependencies=requires("GetCluster"))
     async def get_history(
         request: Request, node: str = "", hours: bool = False
     ) -> models.MetricsHistory:
@@ -105,14 +107,14 @@ def _add_monitoring_routes(
             node, coarse=hours, deadline=get_request_deadline(request)
         )
 
-    @router.get("/logs", dependencies=access.require_action("GetLogs"))
+    @router.get("/logs", dependencies=requires("GetLogs"))
     async def get_logs(
         request: Request, node: str = "", after: int | None = None, level: models.LogLevel = "debug"
     ) -> models.RecentLogLines:
         """Returns recent log lines of a node (default: this one) at `level` or above."""
         return await view.fetch_log(node, after, level, deadline=get_request_deadline(request))
 
-    @router.get("/trace", dependencies=access.require_action("GetTrace"))
+    @router.get("/trace", dependencies=requires("GetTrace"))
     async def get_trace(
         request: Request,
         node: str = "",
@@ -127,41 +129,41 @@ def _add_monitoring_routes(
 
 
 def _add_repair_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
-    view = services.view
+    view, requires = services.view, access.require_action
 
-    @router.get("/heal", dependencies=access.require_action("GetRepair"))
+    @router.get("/heal", dependencies=requires("GetRepair"))
     async def get_repair() -> models.RepairStatus:
         """Returns the repair backlog and progress."""
         return view.repair_status()
 
-    @router.post("/heal", dependencies=access.require_action("PauseRepair"))
+    @router.post("/heal", dependencies=requires("PauseRepair"))
     async def pause_repair(
         request: Request, wanted: models.PauseRepairRequest
     ) -> models.RepairStatus:
         """Pauses or resumes repair on all nodes."""
         return await view.set_repair_paused(wanted.paused, deadline=get_request_deadline(request))
 
-    @router.get("/heal/census", dependencies=access.require_action("GetCensus"))
+    @router.get("/heal/census", dependencies=requires("GetCensus"))
     async def run_scan(request: Request) -> models.RedundancyScan:
         """Runs a redundancy scan and waits for it. It reads every catalog, so use POST on large clusters."""
         return await view.run_redundancy_scan_and_wait(deadline=get_request_deadline(request))
 
-    @router.post("/heal/census", dependencies=access.require_action("StartCensus"))
+    @router.post("/heal/census", dependencies=requires("StartCensus"))
     async def start_scan() -> models.RedundancyScan:
         """Starts a redundancy scan in the background on this node and returns the previous result."""
         return view.start_redundancy_scan()
 
-    @router.get("/heal/census/progress", dependencies=access.require_action("GetCensus"))
+    @router.get("/heal/census/progress", dependencies=requires("GetCensus"))
     async def get_scan_progress() -> models.RedundancyScan:
         """Returns the progress of this node's redundancy scan and its last result."""
         return view.get_redundancy_scan_progress()
 
-    @router.post("/heal/scrub", dependencies=access.require_action("StartScrub"))
+    @router.post("/heal/scrub", dependencies=requires("StartScrub"))
     async def start_scrub(request: Request) -> models.ScrubStatus:
         """Starts a background scrub, which reads all data on all drives and repairs any corruption."""
         return await view.start_scrub(deadline=get_request_deadline(request))
 
-    @router.get("/heal/scrub", dependencies=access.require_action("GetScrub"))
+    @router.get("/heal/scrub", dependencies=requires("GetScrub"))
     async def get_scrub() -> models.ScrubStatus:
         """Returns the scrub progress and fault count of each drive."""
         return view.scrub_status()
@@ -170,60 +172,51 @@ def _add_repair_routes(router: APIRouter, services: RouteServices, access: Acces
 def _add_replication_routes(
     router: APIRouter, services: RouteServices, access: AccessControl
 ) -> None:
-    view = services.view
+    view, requires = services.view, access.require_action
 
-    @router.get("/replication/{bucket}", dependencies=access.require_action("GetReplication"))
+    @router.get("/replication/{bucket}", dependencies=requires("GetReplication"))
     async def get_replication(request: Request, bucket: str) -> models.ReplicationStatus:
         """Returns a bucket's replication backlog and resync progress."""
         return await view.replication_status(bucket, deadline=get_request_deadline(request))
 
-    @router.post("/replication/{bucket}/resync", dependencies=access.require_action("StartResync"))
+    @router.post("/replication/{bucket}/resync", dependencies=requires("StartResync"))
     async def start_resync(request: Request, bucket: str) -> models.ReplicationStatus:
         """Starts replicating all matching versions that the destinations are missing. Does not wait for it."""
-        await view.replication_status(
-            bucket, deadline=get_request_deadline(request)
-        )  # fails without rules
-        await services.store.start_replication_resync(
-            bucket, deadline=get_request_deadline(request)
-        )
-        return await view.replication_status(bucket, deadline=get_request_deadline(request))
+        deadline = get_request_deadline(request)
+        await view.replication_status(bucket, deadline=deadline)  # fails without rules
+        await services.store.start_replication_resync(bucket, deadline=deadline)
+        return await view.replication_status(bucket, deadline=deadline)
 
 
 def _add_lock_and_drive_routes(
     router: APIRouter, services: RouteServices, access: AccessControl
 ) -> None:
-    view = services.view
+    view, requires = services.view, access.require_action
 
-    @router.get("/locks", dependencies=access.require_action("ListLocks"))
+    @router.get("/locks", dependencies=requires("ListLocks"))
     async def list_locks(after: str = "") -> models.Locks:
         """Lists this node's lock table by name. To get the next page, pass the last name as `after`."""
         return models.Locks(locks=view.list_locks(after))
 
-    @router.delete("/locks", status_code=204, dependencies=access.require_action("ReleaseLock"))
+    @router.delete("/locks", status_code=204, dependencies=requires("ReleaseLock"))
     async def delete_lock(request: Request, resource: str) -> None:
         """Force-releases a lock. This cannot corrupt data, because commits do not rely on locks."""
         if not await view.force_release_lock(resource, deadline=get_request_deadline(request)):
             raise CodedError("NoSuchLock", f"no lock is held on {resource}")
 
-    @router.post(
-        "/locks/release", status_code=204, dependencies=access.require_action("ReleaseLock")
-    )
+    @router.post("/locks/release", status_code=204, dependencies=requires("ReleaseLock"))
     async def release_lock(request: Request, wanted: models.ReleaseLockRequest) -> None:
         """Force-releases the lock named in the body."""
         await delete_lock(request, wanted.resource)
 
-    @router.post(
-        "/drives/accept", status_code=204, dependencies=access.require_action("AcceptDrive")
-    )
+    @router.post("/drives/accept", status_code=204, dependencies=requires("AcceptDrive"))
     async def accept_drive(request: Request, wanted: models.AcceptDriveRequest) -> None:
         """Accepts an empty directory as a drive and starts rebuilding it."""
         await view.put_drive_into_service(
             wanted.node, wanted.path, deadline=get_request_deadline(request)
         )
 
-    @router.post(
-        "/drives/rebuild", status_code=204, dependencies=access.require_action("RebuildDrive")
-    )
+    @router.post("/drives/rebuild", status_code=204, dependencies=requires("RebuildDrive"))
     async def rebuild_drive(request: Request, wanted: models.AcceptDriveRequest) -> None:
         """Rebuilds a drive whose catalog is corrupt or missing. Its old contents are moved aside."""
         await view.put_drive_into_service(
@@ -232,19 +225,19 @@ def _add_lock_and_drive_routes(
 
 
 def _add_pool_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
-    view = services.view
+    view, requires = services.view, access.require_action
 
-    @router.get("/pools", dependencies=access.require_action("ListPools"))
+    @router.get("/pools", dependencies=requires("ListPools"))
     async def list_pools() -> models.Pools:
         """Lists pools with their capacity and share of objects, and the progress of any pool change."""
         return view.list_pools()
 
-    @router.post("/pools", dependencies=access.require_action("AddPool"))
+    @router.post("/pools", dependencies=requires("AddPool"))
     async def add_pool(request: Request, wanted: models.NewPool) -> models.Pools:
         """Adds the first configured pool that is not yet in the cluster. Objects are rebalanced in the background."""
         return await view.add_pool(wanted.parity, deadline=get_request_deadline(request))
 
-    @router.post("/pools/{number}/drain", dependencies=access.require_action("DrainPool"))
+    @router.post("/pools/{number}/drain", dependencies=requires("DrainPool"))
     async def drain_pool(
         request: Request, number: int, wanted: models.DrainPoolRequest | None = None
     ) -> models.Pools:
@@ -252,28 +245,26 @@ def _add_pool_routes(router: APIRouter, services: RouteServices, access: AccessC
         force = wanted is not None and wanted.force
         return await view.drain_pool(number, force=force, deadline=get_request_deadline(request))
 
-    @router.delete("/pools/{number}", dependencies=access.require_action("RemovePool"))
+    @router.delete("/pools/{number}", dependencies=requires("RemovePool"))
     async def remove_pool(request: Request, number: int) -> models.Pools:
         """Removes a drained, empty pool."""
         return await view.remove_pool(number, deadline=get_request_deadline(request))
 
 
 def _add_node_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
-    view = services.view
+    view, requires = services.view, access.require_action
 
-    @router.get("/nodes/standing", dependencies=access.require_action("GetStanding"))
+    @router.get("/nodes/standing", dependencies=requires("GetStanding"))
     async def get_readiness(request: Request, node: str) -> models.NodeReadiness:
         """Returns a node's incarnation and whether it accepts writes, as reported by that node."""
         return await view.fetch_readiness(node, deadline=get_request_deadline(request))
 
-    @router.get("/nodes/diagnosis", dependencies=access.require_action("GetDiagnosis"))
+    @router.get("/nodes/diagnosis", dependencies=requires("GetDiagnosis"))
     async def get_support_bundle(request: Request, node: str) -> models.SupportBundle:
         """Returns a node's support bundle, with secrets redacted."""
         return await view.fetch_support_bundle(node, deadline=get_request_deadline(request))
 
-    @router.post(
-        "/nodes/restart", status_code=202, dependencies=access.require_action("RestartNode")
-    )
+    @router.post("/nodes/restart", status_code=202, dependencies=requires("RestartNode"))
     async def restart_node(
         request: Request, wanted: models.StopNodeRequest
     ) -> models.NodeReadiness:
@@ -282,14 +273,14 @@ def _add_node_routes(router: APIRouter, services: RouteServices, access: AccessC
             wanted.node, restart=True, force=wanted.force, deadline=get_request_deadline(request)
         )
 
-    @router.post("/nodes/stop", status_code=202, dependencies=access.require_action("StopNode"))
+    @router.post("/nodes/stop", status_code=202, dependencies=requires("StopNode"))
     async def stop_node(request: Request, wanted: models.StopNodeRequest) -> models.NodeReadiness:
         """Stops a node gracefully, as SIGTERM does, with exit code 0."""
         return await view.stop_node(
             wanted.node, restart=False, force=wanted.force, deadline=get_request_deadline(request)
         )
 
-    @router.post("/nodes/replace", dependencies=access.require_action("ReplaceNode"))
+    @router.post("/nodes/replace", dependencies=requires("ReplaceNode"))
     async def replace_node(request: Request, wanted: models.ReplaceNodeRequest) -> models.Pools:
         """Assigns the slots of an offline node to a new node and starts rebuilding its drives."""
         return await view.replace_node(
@@ -302,55 +293,57 @@ def _add_master_key_routes(
     router: APIRouter, services: RouteServices, access: AccessControl
 ) -> None:
 
+    view, requires = services.view, access.require_action
+
     def to_model(key: StoredMasterKey) -> models.MasterKey:
         return models.MasterKey(name=key.name, versions=len(key.versions))
 
-    @router.get("/master-keys", dependencies=access.require_action("kms:ListKeys"))
+    @router.get("/master-keys", dependencies=requires("kms:ListKeys"))
     async def list_master_keys(request: Request) -> models.MasterKeys:
         directory = await services.identity.get_directory(deadline=get_request_deadline(request))
         return models.MasterKeys(master_keys=tuple(map(to_model, directory.master_keys)))
 
-    @router.post(
-        "/master-keys", status_code=201, dependencies=access.require_action("kms:CreateKey")
-    )
+    @router.post("/master-keys", status_code=201, dependencies=requires("kms:CreateKey"))
     async def create_master_key(request: Request, new: models.MasterKey) -> models.MasterKey:
         """Creates a master key. An existing key of the same name is left unchanged."""
         changes, deadline = services.identity.directory_writer, get_request_deadline(request)
         return to_model(await changes.create_master_key(new.name, deadline=deadline))
 
-    @router.post("/master-keys/rotate", dependencies=access.require_action("kms:RotateKeyOnDemand"))
+    @router.post("/master-keys/rotate", dependencies=requires("kms:RotateKeyOnDemand"))
     async def rotate_master_key(request: Request, wanted: models.MasterKey) -> models.MasterKey:
         """Adds a key version for new objects. Existing objects remain readable."""
         changes, deadline = services.identity.directory_writer, get_request_deadline(request)
         return to_model(await changes.rotate_master_key(wanted.name, deadline=deadline))
 
-    @router.get("/master-keys/vault", dependencies=access.require_action("kms:ListKeys"))
+    @router.get("/master-keys/vault", dependencies=requires("kms:ListKeys"))
     async def list_vault_keys() -> models.VaultKeys:
         """Lists the keys of Vault's transit engine."""
-        return await services.view.list_vault_keys()
+        return await view.list_vault_keys()
 
-    @router.post("/master-keys/usage", dependencies=access.require_action("kms:DescribeKey"))
+    @router.post("/master-keys/usage", dependencies=requires("kms:DescribeKey"))
     async def count_key_usage(
         request: Request, wanted: models.KeyScanRequest
     ) -> models.KeyScanResult:
         """Counts the next objects under a Vault key by key version. Repeat it until `next` is null."""
-        return await services.view.scan_master_key_usage(
+        return await view.scan_master_key_usage(
             wanted, rewrap=False, deadline=get_request_deadline(request)
         )
 
-    @router.post("/master-keys/rewrap", dependencies=access.require_action("kms:ReEncryptFrom"))
+    @router.post("/master-keys/rewrap", dependencies=requires("kms:ReEncryptFrom"))
     async def rewrap_objects(
         request: Request, wanted: models.KeyScanRequest
     ) -> models.KeyScanResult:
         """Rewraps the next objects with the newest version of a Vault key. Repeat it until `next` is null."""
-        return await services.view.scan_master_key_usage(
+        return await view.scan_master_key_usage(
             wanted, rewrap=True, deadline=get_request_deadline(request)
         )
 
 
 def _add_account_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
 
-    @router.get("/accounts", dependencies=access.require_action("organizations:ListAccounts"))
+    requires = access.require_action
+
+    @router.get("/accounts", dependencies=requires("organizations:ListAccounts"))
     async def list_accounts(request: Request, after: str = "") -> models.Accounts:
         """Lists accounts by name, except the default account."""
         directory = await services.identity.get_directory(deadline=get_request_deadline(request))
@@ -367,11 +360,7 @@ def _add_account_routes(router: APIRouter, services: RouteServices, access: Acce
             )
         )
 
-    @router.post(
-        "/accounts",
-        status_code=201,
-        dependencies=access.require_action("organizations:CreateAccount"),
-    )
+    @router.post("/accounts", status_code=201, dependencies=requires("organizations:CreateAccount"))
     async def create_account(request: Request, new: models.NewAccount) -> models.CreatedAccount:
         """Creates an account with an access key that has full access to it. The secret is returned only once."""
         made = await services.identity.directory_writer.create_account(
@@ -387,9 +376,7 @@ def _add_account_routes(router: APIRouter, services: RouteServices, access: Acce
         )
 
     @router.delete(
-        "/accounts/{name}",
-        status_code=204,
-        dependencies=access.require_action("organizations:CloseAccount"),
+        "/accounts/{name}", status_code=204, dependencies=requires("organizations:CloseAccount")
     )
     async def delete_account(request: Request, name: str) -> None:
         """Deletes an account and its keys. Its buckets remain accessible to root, and to the account if recreated."""

@@ -50,6 +50,9 @@ class DataPath:
 
 def build_lock_service(node: NodeComponents, topology: Topology, locks: LockServer) -> LockService:
     owners = itertools.count(LOCK_SERVICE_OWNERS + first_lock_owner_id(node.number) + 1)
+    policy = LockPolicy(
+        lease_s=LOCK_LEASE_S, refresh_s=LOCK_REFRESH_S, attempt_s=LOCK_ATTEMPT_S, late_s=LOCK_LATE_S
+    )
     return LockService(
         locks.transport,
         node.clock,
@@ -57,12 +60,7 @@ def build_lock_service(node: NodeComponents, topology: Topology, locks: LockServ
         topology.lock_servers,
         lambda: Owner(topology.me, node.incarnation, next(owners)),
         node.metrics.locks,
-        LockPolicy(
-            lease_s=LOCK_LEASE_S,
-            refresh_s=LOCK_REFRESH_S,
-            attempt_s=LOCK_ATTEMPT_S,
-            late_s=LOCK_LATE_S,
-        ),
+        policy,
         # Traffic does not count: all nodes must agree on the server order, and a busy node looks quiet to only some.
         doubtful=lambda server: (
             server != topology.me and node.membership.is_suspect_or_offline(server)
@@ -71,20 +69,19 @@ def build_lock_service(node: NodeComponents, topology: Topology, locks: LockServ
 
 
 def build_quorum_cluster(node: NodeComponents, topology: Topology, locks: LockServer) -> Cluster:
+    condition = node.metrics.condition
+
     def avoided_drives() -> int:
-        step, drives = node.metrics.condition.drive_avoidance_level, node.gate.local_drives()
+        step, drives = condition.drive_avoidance_level, node.gate.local_drives()
         return sum(1 << d.index for d in drives if step(d.path) >= AvoidanceLevel.AVOIDED_FOR_READS)
 
+    avoided_peers = condition.peers_with_avoidance_at_least
     local = LocalState(
         online_drives=node.gate.online_drives_bitmask,
         rebuilding_drives=node.gate.rebuilding_drives_bitmask,
         avoided_drives=avoided_drives,
-        avoided_for_reads=partial(
-            node.metrics.condition.peers_with_avoidance_at_least, AvoidanceLevel.AVOIDED_FOR_READS
-        ),
-        avoided_for_writes=partial(
-            node.metrics.condition.peers_with_avoidance_at_least, AvoidanceLevel.AVOIDED_FOR_WRITES
-        ),
+        avoided_for_reads=partial(avoided_peers, AvoidanceLevel.AVOIDED_FOR_READS),
+        avoided_for_writes=partial(avoided_peers, AvoidanceLevel.AVOIDED_FOR_WRITES),
         worker_revisions=node.oldest_worker_topology_revisions,
     )
     member = LocalSetMember(node.gate, locks, node.epochs)
@@ -99,28 +96,17 @@ def build_data_path(node: NodeComponents, cluster: Cluster, lock_service: LockSe
     )
     sources = ShardStreamFactory(cluster, gate, arena)
     repairer = KeyRepairer(cluster, lookup, sources, gate, arena)
+    first_owner = first_lock_owner_id(node.number)
     key_locks = KeyLocks(
-        cluster,
-        lookup,
-        lock_service,
-        epochs,
-        node.incarnation,
-        node.metrics.locks,
-        first_lock_owner_id(node.number),
+        cluster, lookup, lock_service, epochs, node.incarnation, node.metrics.locks, first_owner
     )
     # Random, because an incarnation can repeat after the clock is set back.
     attempts = AttemptIdGenerator(cluster.me, int.from_bytes(node.rng.bytes(6), "big"))
     writer = WriteCoordinator(cluster, lookup, key_locks, epochs, attempts, node.metrics.quorum)
     body_writer = BodyWriter(cluster, gate, arena, node.cpu, node.rng)
     documents = DocumentStore(cluster, lookup, writer, node.rng)
-    buckets = BucketRegistry(
-        cluster,
-        documents,
-        node.settings.region,
-        node.guard,
-        node.metrics.identity,
-        node.notify_bucket_change,
-    )
+    region, notify = node.settings.region, node.notify_bucket_change
+    buckets = BucketRegistry(cluster, documents, region, node.guard, node.metrics.identity, notify)
     return DataPath(
         cluster=cluster,
         lookup=lookup,

@@ -29,31 +29,14 @@ _TOPOLOGY_LOCK = "cluster/shape"
 def build_repair_jobs(
     node: NodeComponents, path: DataPath, pause: RepairPauseFlag, throttle: BackgroundThrottle
 ) -> tuple[RepairQueue, RedundancyScanner, RepairCompletionCheck]:
-    log = get_logger("holdfast.repair")
+    cluster, metrics, log = path.cluster, node.metrics.repair, get_logger("holdfast.repair")
     repairs = RepairQueue(
-        path.cluster,
-        node.gate,
-        path.repairer,
-        path.writer,
-        path.buckets,
-        node.metrics.repair,
-        log,
-        pause,
-        throttle,
+        cluster, node.gate, path.repairer, path.writer, path.buckets, metrics, log, pause, throttle
     )
-    redundancy_scanner = RedundancyScanner(path.cluster, node.gate, throttle)
-    return (
-        repairs,
-        redundancy_scanner,
-        RepairCompletionCheck(
-            path.cluster,
-            redundancy_scanner,
-            repairs,
-            node.status_exchange.is_any_drive_rebuilding,
-            node.metrics.repair,
-            log,
-        ),
-    )
+    scanner = RedundancyScanner(cluster, node.gate, throttle)
+    is_rebuilding = node.status_exchange.is_any_drive_rebuilding
+    completion_check = RepairCompletionCheck(cluster, scanner, repairs, is_rebuilding, metrics, log)
+    return repairs, scanner, completion_check
 
 
 def build_drive_rebuilder(

@@ -25,6 +25,7 @@ def build_lifecycle_jobs(
     endpoints: RemoteTargets,
     throttle: BackgroundThrottle,
 ) -> tuple[ColdStorageJob, LifecycleJob]:
+    log, day_s = get_logger("holdfast.lifecycle"), node.settings.lifecycle_day_s
     cold = ColdStorageJob(
         path.cluster,
         objects,
@@ -34,18 +35,11 @@ def build_lifecycle_jobs(
         node.settings.storage_classes,
         throttle,
         node.rng,
-        get_logger("holdfast.lifecycle"),
-        node.settings.lifecycle_day_s,
+        log,
+        day_s,
     )
     return cold, LifecycleJob(
-        path.cluster,
-        objects,
-        cold,
-        path.documents,
-        throttle,
-        node.metrics.buckets,
-        get_logger("holdfast.lifecycle"),
-        node.settings.lifecycle_day_s,
+        path.cluster, objects, cold, path.documents, throttle, node.metrics.buckets, log, day_s
     )
 
 
@@ -68,17 +62,11 @@ def build_inventory_job(
 
 
 def build_notification_job(node: NodeComponents, path: DataPath) -> DeliveryJob:
+    addresses = {name: address.value for name, address in node.settings.webhooks.items()}
+    sender = WebhookSender(addresses, node.machine.post)
+    metrics, log = node.metrics.webhooks, get_logger("holdfast.events")
     return DeliveryJob(
-        path.cluster,
-        path.documents,
-        path.lister,
-        event_outbox.EVENTS,
-        WebhookSender(
-            {name: address.value for name, address in node.settings.webhooks.items()},
-            node.machine.post,
-        ),
-        node.metrics.webhooks,
-        get_logger("holdfast.events"),
+        path.cluster, path.documents, path.lister, event_outbox.EVENTS, sender, metrics, log
     )
 
 
@@ -90,15 +78,8 @@ def build_replication_jobs(
     throttle: BackgroundThrottle,
 ) -> tuple[DeliveryJob, ResyncJob]:
     log, scans = get_logger("holdfast.replication"), objects.deps.resync_scans
-    replication = DeliveryJob(
-        path.cluster,
-        path.documents,
-        path.lister,
-        event_outbox.REPLICATION,
-        replicator,
-        node.metrics.replication,
-        log,
+    cluster, metrics = path.cluster, node.metrics.replication
+    delivery = DeliveryJob(
+        cluster, path.documents, path.lister, event_outbox.REPLICATION, replicator, metrics, log
     )
-    return replication, ResyncJob(
-        path.cluster, objects, scans, path.lister, replication, throttle, log
-    )
+    return delivery, ResyncJob(cluster, objects, scans, path.lister, delivery, throttle, log)

@@ -38,12 +38,10 @@ from node.repair.multipart_repair import PartRepairer
 
 def build_remote_targets(node: NodeComponents) -> RemoteTargets:
     file = node.settings.replication_targets_file
+    log = get_logger("holdfast.replication")
+    reloader = CredentialReloader(file, node.clock, log) if file else None
     return RemoteTargets(
-        node.settings.replication_targets,
-        node.machine.request,
-        node.guard,
-        node.clock,
-        CredentialReloader(file, node.clock, get_logger("holdfast.replication")) if file else None,
+        node.settings.replication_targets, node.machine.request, node.guard, node.clock, reloader
     )
 
 
@@ -65,35 +63,21 @@ def build_vault_key_ring(
 def build_object_store(
     node: NodeComponents, path: DataPath, keys: KeyRing, endpoints: RemoteTargets
 ) -> ObjectStore:
-    cluster, buckets = path.cluster, path.buckets
+    cluster, buckets, lookup, lister = path.cluster, path.buckets, path.lookup, path.lister
+    writer, body_writer, relocator = path.writer, path.body_writer, path.relocator
     encrypter = DataKeyManager(keys, node.rng)
-    part_repairer = PartRepairer(cluster, path.lookup, path.repairer)
-    shared_data = MetadataCommitter(path.lookup, part_repairer)
-    uploads = UploadRecords(cluster, path.lookup, path.writer, path.lister, path.group_committer)
+    repairer = PartRepairer(cluster, lookup, path.repairer)
+    shared_data = MetadataCommitter(lookup, repairer)
+    uploads = UploadRecords(cluster, lookup, writer, lister, path.group_committer)
     multipart = MultipartUploader(
-        cluster,
-        path.lookup,
-        path.writer,
-        path.body_writer,
-        uploads,
-        node.rng,
-        part_repairer,
-        path.relocator,
-        encrypter,
+        cluster, lookup, writer, body_writer, uploads, node.rng, repairer, relocator, encrypter
     )
-    versions = VersionStore(
-        cluster, path.lookup, path.writer, path.lister, shared_data, path.relocator
-    )
-    removals = BatchDeleter(
-        cluster,
-        path.lookup,
-        path.writer,
-        path.group_committer,
-        VersionBatchDeleter(cluster, path.lookup, path.lister, buckets, path.group_committer),
-    )
+    versions = VersionStore(cluster, lookup, writer, lister, shared_data, relocator)
+    version_deleter = VersionBatchDeleter(cluster, lookup, lister, buckets, path.group_committer)
+    removals = BatchDeleter(cluster, lookup, writer, path.group_committer, version_deleter)
     reader = VersionReader(
         cluster,
-        path.lookup,
+        lookup,
         buckets,
         versions,
         encrypter,
@@ -105,19 +89,19 @@ def build_object_store(
     usages = UsageReader(cluster)
     deps = StoreDependencies(
         cluster=cluster,
-        lookup=path.lookup,
-        writer=path.writer,
-        body_writer=path.body_writer,
-        relocator=path.relocator,
+        lookup=lookup,
+        writer=writer,
+        body_writer=body_writer,
+        relocator=relocator,
         buckets=buckets,
-        lister=path.lister,
-        version_lister=VersionLister(path.lister),
+        lister=lister,
+        version_lister=VersionLister(lister),
         usage_reader=usages,
         quotas=QuotaEnforcer(usages, node.clock),
         encrypter=encrypter,
         reader=reader,
         versions=versions,
-        commits=ObjectCommitter(buckets, path.writer, versions),
+        commits=ObjectCommitter(buckets, writer, versions),
         metadata_committer=shared_data,
         batch_deleter=removals,
         object_lock=object_lock,
@@ -129,8 +113,6 @@ def build_object_store(
         ),
         resync_scans=ResyncScanStore(path.documents, node.clock),
     )
-    deliver, log = (
-        WriteOperations(deps).put_log_or_inventory_file,
-        get_logger("holdfast.access_log"),
-    )
+    deliver = WriteOperations(deps).put_log_or_inventory_file
+    log = get_logger("holdfast.access_log")
     return ObjectStore(deps, AccessLog(deliver, node.clock, node.rng, node.metrics.buckets, log))

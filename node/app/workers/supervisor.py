@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Protocol
 
 from locks.messages import Owner, Release
@@ -168,9 +169,7 @@ class WorkerSupervisor:
             pause_s = RESTART_BACKOFF_S if lived_s > MAX_RESTART_BACKOFF_S else pause_s
             self._node.metrics.process.count_worker_exit()
             self._log.warning(
-                "worker exited; restarting it",
-                worker=slot.index,
-                seconds=round(lived_s, 3),
+                "worker exited; restarting it", worker=slot.index, seconds=round(lived_s, 3)
             )
             await self._clock.sleep(pause_s)
             pause_s = min(2 * pause_s, MAX_RESTART_BACKOFF_S)
@@ -215,14 +214,10 @@ class WorkerSupervisor:
         """Sends the current state, so that a new worker need not wait for the next updates."""
         alive = self._node.membership.online_peers()
         heartbeats = tuple(beat for peer, beat in self._newest.items() if peer in alive)
-        line.notify(
-            MessageType.STATE,
-            ipc.encode(
-                ipc.NodeStateUpdate(
-                    heartbeats, self._identity_version(), (), self._is_audit_log_full()
-                )
-            ),
+        update = ipc.NodeStateUpdate(
+            heartbeats, self._identity_version(), (), self._is_audit_log_full()
         )
+        line.notify(MessageType.STATE, ipc.encode(update))
         if self._format:
             line.notify(MessageType.FORMAT, self._format)
 
@@ -278,12 +273,8 @@ class WorkerSupervisor:
             due = self._clock.monotonic() + pause_s
             await self._clock.sleep(pause_s)
             heartbeats, self._heartbeats = tuple(self._heartbeats), []
-            update = ipc.NodeStateUpdate(
-                heartbeats,
-                self._identity_version(),
-                self.epochs.pop_epoch_updates(),
-                self._is_audit_log_full(),
-            )
+            version, epochs = self._identity_version(), self.epochs.pop_epoch_updates()
+            update = ipc.NodeStateUpdate(heartbeats, version, epochs, self._is_audit_log_full())
             encoded = ipc.encode(update)
             for line in self._worker_channels():
                 line.notify(MessageType.STATE, encoded)
@@ -351,9 +342,7 @@ class WorkerSupervisor:
             MessageType.RELAY: lambda payload: handle_relayed_request(
                 self._node.wrap_with_audit(self._node.s3), payload
             ),
-            MessageType.REPORT: lambda payload: self._on_worker_report(
-                slot, metric_receiver, payload
-            ),
+            MessageType.REPORT: partial(self._on_worker_report, slot, metric_receiver),
             MessageType.WROTE: self._on_epoch_updates,
             MessageType.BUCKET: self._on_bucket_change,
             MessageType.AUDIT: self._on_audit_record,

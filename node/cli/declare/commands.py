@@ -148,9 +148,8 @@ def _plan_bucket_changes(
     if not exists:
         yield PlannedChange(f"create bucket {name}", partial(cluster.buckets.create_bucket, name))
     for setting, table in bucket.settings.items():
-        if not produce_same_xml(
-            table, cluster.buckets.get_setting(name, setting) if exists else {}
-        ):
+        current = cluster.buckets.get_setting(name, setting) if exists else {}
+        if not produce_same_xml(table, current):
             yield PlannedChange(
                 f"{'set' if table else 'remove'} {setting} of bucket {name}",
                 partial(cluster.buckets.put_setting, name, setting, table),

@@ -51,12 +51,9 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     async def settings(request: Request, bucket: str) -> Response:
         """Renders the settings page. Its script reads each setting with a separately authorized S3 operation."""
         requester = await access.authenticate(request)
+        deadline = get_request_deadline(request)
         await services.data.run_operation(
-            request.scope,
-            requester.caller,
-            "HeadBucket",
-            bucket,
-            deadline=get_request_deadline(request),
+            request.scope, requester.caller, "HeadBucket", bucket, deadline=deadline
         )
         may_limit = access.is_allowed(request, requester, "admin:SetBucketQuota")
         return pages.render(request, "settings.html", requester, bucket=bucket, may_limit=may_limit)

@@ -110,12 +110,8 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         requester = await access.authenticate(request)
         allowed = await access.authorize_iam_action(request, "iam:ListGroups")
         found = sorted(allowed.directory.groups, key=lambda each: each.name)
-        return pages.render(
-            request,
-            "groups.html",
-            requester,
-            groups=[describe_group(allowed, each) for each in found],
-        )
+        groups = [describe_group(allowed, each) for each in found]
+        return pages.render(request, "groups.html", requester, groups=groups)
 
     @router.page_route("/groups/{name}")
     async def group(request: Request, name: str) -> Response:
@@ -141,13 +137,9 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         requester = await access.authenticate(request)
         allowed = await access.authorize_iam_action(request, "iam:ListRoles")
         found = sorted(allowed.directory.roles, key=lambda each: each.name)
-        return pages.render(
-            request,
-            "roles.html",
-            requester,
-            roles=[describe_role(allowed, each) for each in found],
-            trusts=_build_trust_policy_templates(allowed),
-        )
+        roles = [describe_role(allowed, each) for each in found]
+        trusts = _build_trust_policy_templates(allowed)
+        return pages.render(request, "roles.html", requester, roles=roles, trusts=trusts)
 
     @router.page_route("/roles/{name}")
     async def role(request: Request, name: str) -> Response:
@@ -175,13 +167,8 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             name: sum(name in holder.policies for holder in directory.policy_holders)
             for name in directory.policy_index
         }
-        return pages.render(
-            request,
-            "policies.html",
-            requester,
-            policies=describe_policies(allowed),
-            holders=holders,
-        )
+        policies = describe_policies(allowed)
+        return pages.render(request, "policies.html", requester, policies=policies, holders=holders)
 
     @router.page_route("/policies/edit")
     async def edit(request: Request, name: str = "") -> Response:
@@ -191,15 +178,10 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         policy = allowed.directory.policy_index.get(name)
         if name and policy is None:
             raise NoSuchPolicy(name)
+        shown = None if policy is None else describe_policy(allowed, policy)
+        users = sorted(allowed.directory.user_index) if allowed.is_allowed("iam:ListUsers") else []
         return pages.render(
-            request,
-            "policy.html",
-            requester,
-            policy=None if policy is None else describe_policy(allowed, policy),
-            template=_TEMPLATE,
-            users=sorted(allowed.directory.user_index)
-            if allowed.is_allowed("iam:ListUsers")
-            else [],
+            request, "policy.html", requester, policy=shown, template=_TEMPLATE, users=users
         )
 
     # ---- accounts ----
@@ -207,8 +189,6 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     async def accounts(request: Request) -> Response:
         requester = await access.make_permission_dependency("organizations:ListAccounts")(request)
         directory = await services.identity.get_directory(deadline=get_request_deadline(request))
-        found = [
-            (each, canonical_id(each.name))
-            for each in sorted(directory.accounts, key=lambda each: each.name)
-        ]
+        accounts = sorted(directory.accounts, key=lambda each: each.name)
+        found = [(each, canonical_id(each.name)) for each in accounts]
         return pages.render(request, "accounts.html", requester, accounts=found)

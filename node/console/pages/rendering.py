@@ -154,13 +154,8 @@ class PageRenderer:
 
     async def render_login(self, request: Request, next: str = "/") -> Response:
         """Renders the login page. `next` is the console page to open after login."""
-        return self.render(
-            request,
-            "login.html",
-            None,
-            next=next if is_local_path(next) else "/",
-            login_options=self.login_options,
-        )
+        next = next if is_local_path(next) else "/"
+        return self.render(request, "login.html", None, next=next, login_options=self.login_options)
 
 
 def is_local_path(address: str) -> bool:
