@@ -245,14 +245,9 @@ class S3Client:
     ) -> Response:
         host, port = self.endpoint
         target, signed = sign_request(self.credentials, method, f"{host}:{port}", path, query)
+        signed.update(headers or {})
         return self.connection.request(
-            method,
-            target,
-            {**signed, **(headers or {})},
-            body,
-            length=length,
-            on_data=on_data,
-            on_sent=on_sent,
+            method, target, signed, body, length=length, on_data=on_data, on_sent=on_sent
         )
 
     def request_expecting_status(

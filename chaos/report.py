@@ -43,16 +43,15 @@ def build_measurement_rows(results: Sequence[ScenarioResult]) -> list[Measuremen
         limits = scenario.limits | MANDATORY_LIMITS
         for name in [name for name in MEASUREMENTS if name in limits or name in scenario.aims]:
             value = result.figures.get(name)
-            rows.append(
-                MeasurementRow(
-                    title,
-                    MEASUREMENTS[name].what,
-                    "not measured" if value is None else _format_with_unit(name, value),
-                    _format_with_unit(name, limits.get(name)),
-                    _format_with_unit(name, scenario.aims.get(name)),
-                    name in limits and (value is None or value > limits[name]),
-                )
+            row = MeasurementRow(
+                title,
+                MEASUREMENTS[name].what,
+                "not measured" if value is None else _format_with_unit(name, value),
+                _format_with_unit(name, limits.get(name)),
+                _format_with_unit(name, scenario.aims.get(name)),
+                name in limits and (value is None or value > limits[name]),
             )
+            rows.append(row)
             title = "…"
     return rows
 

@@ -41,16 +41,15 @@ class Signer:
 
     def presign(self, method: str, host: str, path: str, query: Query = ()) -> str:
         """Returns the request target of a presigned URL that is valid for one day."""
-        text = canonical_query(
-            [
-                *query,
-                ("X-Amz-Algorithm", "AWS4-HMAC-SHA256"),
-                ("X-Amz-Credential", f"{self.access_key}/{self.scope}"),
-                ("X-Amz-Date", self.date),
-                ("X-Amz-Expires", "86400"),
-                ("X-Amz-SignedHeaders", "host"),
-            ]
-        )
+        pairs = [
+            *query,
+            ("X-Amz-Algorithm", "AWS4-HMAC-SHA256"),
+            ("X-Amz-Credential", f"{self.access_key}/{self.scope}"),
+            ("X-Amz-Date", self.date),
+            ("X-Amz-Expires", "86400"),
+            ("X-Amz-SignedHeaders", "host"),
+        ]
+        text = canonical_query(pairs)
         canonical = f"{method}\n{path}\n{text}\nhost:{host}\n\nhost\n{UNSIGNED}"
         return f"{path}?{text}&X-Amz-Signature={self._compute_signature(canonical)}"
 

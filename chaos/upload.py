@@ -112,13 +112,9 @@ class LargeUpload:
             upload_id = found[1].decode()
             starts = list(range(0, self.args.size_mb, self.args.part_mb))
             queue = deque(enumerate(starts, 1))
-            with ThreadPoolExecutor(self.args.conns) as pool:
-                list(
-                    pool.map(
-                        lambda _: self._upload_queued_parts(queue, upload_id),
-                        range(self.args.conns),
-                    )
-                )
+            conns = self.args.conns
+            with ThreadPoolExecutor(conns) as pool:
+                list(pool.map(lambda _: self._upload_queued_parts(queue, upload_id), range(conns)))
             if self.errors:
                 raise TransportError("; ".join(self.errors[:3]))
             rows = "".join(
@@ -218,12 +214,8 @@ def main(argv: list[str] | None = None) -> int:
     top.add_argument("--timeout", type=float, default=900, help="seconds per request")
     args = top.parse_args(argv)
     upload = LargeUpload(args)
-    print(
-        json.dumps(
-            upload.upload_and_measure() if args.command == "put" else upload.download_and_verify()
-        ),
-        flush=True,
-    )
+    result = upload.upload_and_measure() if args.command == "put" else upload.download_and_verify()
+    print(json.dumps(result), flush=True)
     return 0
 
 

@@ -56,12 +56,9 @@ def add_account(directory: Directory, name: str, key: AccessKey, *, now_s: float
     check_access_key(key)
     if key.id in directory.all_access_key_ids:
         raise AccessKeyExists(key.id)
+    identities = Directory(account=identifier, owner=name)
     account = Account(
-        id=identifier,
-        name=name,
-        access_keys=(key,),
-        created_s=now_s,
-        identities=Directory(account=identifier, owner=name),
+        id=identifier, name=name, access_keys=(key,), created_s=now_s, identities=identities
     )
     return build_next_version(directory, accounts=(*directory.accounts, account))
 

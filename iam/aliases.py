@@ -59,13 +59,11 @@ def add_policy_aliases(operator: str, key: str, values: Sequence[str]) -> Sequen
     if key.lower() not in _POLICY_KEYS:
         return values
     wildcards = "Like" in operator or "Arn" in operator
-    more = [
-        arn
-        for both in _SAME_ARNS
-        if any(_matches_policy_arns(v, both, wildcards) for v in values)
-        for arn in both
-    ]
-    return (*values, *more)
+    found = list(values)
+    for both in _SAME_ARNS:
+        if any(_matches_policy_arns(v, both, wildcards) for v in values):
+            found += both
+    return tuple(found)
 
 
 def _matches_policy_arns(value: str, arns: tuple[str, str], wildcards: bool) -> bool:

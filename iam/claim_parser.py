@@ -121,11 +121,10 @@ def _parse_header_auth(
     access_key, scope_date, region, service = _parse_credential(
         fields["Credential"], malformed_header_error
     )
-    when = (
-        _check_amz_date(_decode_header(amz_date))
-        if amz_date
-        else _parse_date_header(_decode_header(date))
-    )
+    if amz_date:
+        when = _check_amz_date(_decode_header(amz_date))
+    else:
+        when = _parse_date_header(_decode_header(date))
     _check_scope_date(scope_date, when, malformed_header_error)
     if content_sha256:
         payload, digest = _parse_payload_hash(_decode_header(content_sha256))
@@ -189,17 +188,11 @@ def split_credential(value: str, error: _ErrorMaker) -> list[str]:
     # Split from the right, because an access key id chosen by an operator may contain a slash.
     found = value.rsplit("/", 4)
     if len(found) != 5 or not found[0]:
-        raise error(
-            "the Credential is mal-formed; expecting "
-            '"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request".',
-            None,
-        )
+        expected = "<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request"
+        raise error(f'the Credential is mal-formed; expecting "{expected}".', None)
     if len(found[1]) != 8 or not (found[1].isascii() and found[1].isdigit()):
-        raise error(
-            f'incorrect date format "{found[1]}". This date in the credential must be in the '
-            'format "yyyyMMdd".',
-            None,
-        )
+        problem = 'This date in the credential must be in the format "yyyyMMdd".'
+        raise error(f'incorrect date format "{found[1]}". {problem}', None)
     return found
 
 
@@ -229,8 +222,7 @@ def _parse_signed_headers(value: str, error: _ErrorMaker) -> tuple[str, ...]:
 def _check_amz_date(value: str) -> str:
     if not _ISO_BASIC.fullmatch(value):
         raise AuthError(
-            "AccessDenied",
-            "AWS authentication requires a valid Date or x-amz-date header",
+            "AccessDenied", "AWS authentication requires a valid Date or x-amz-date header"
         )
     return value
 

@@ -123,12 +123,9 @@ def _compile_arn_test(values: Sequence[str], variables: bool) -> Test:
         parts = _split_arn(value)
         if len(parts) != 6 and value != "*":
             raise MalformedPolicy(f"{value!r} is not an ARN")
-        compiled.append(
-            [
-                Pattern(parse_tokens(part, wildcards=True, variables=variables))
-                for part in (parts if len(parts) == 6 else ["*"] * 6)
-            ]
-        )
+        parts = parts if len(parts) == 6 else ["*"] * 6
+        tokens = [parse_tokens(part, wildcards=True, variables=variables) for part in parts]
+        compiled.append([Pattern(each) for each in tokens])
 
     def test(value: str, context: Context) -> bool | None:
         parts = value.split(":", 5)
@@ -136,10 +133,7 @@ def _compile_arn_test(values: Sequence[str], variables: bool) -> Test:
             return False
         outcome: bool | None = False
         for patterns in compiled:
-            found = [
-                pattern.matches(part, context)
-                for pattern, part in zip(patterns, parts, strict=True)
-            ]
+            found = [p.matches(part, context) for p, part in zip(patterns, parts, strict=True)]
             if all(found):
                 return True
             if None in found and False not in found:
@@ -334,30 +328,30 @@ def compile_condition(
         quantifier = Quantifier(prefix)
     else:
         raise MalformedPolicy(f"unknown condition operator {name!r}")
+    key = normalize_condition_key(key)
     if base == "Null" and not colon:
+        wanted = frozenset(_parse_boolean(value) for value in values)
         return CompiledCondition(
-            key=normalize_condition_key(key),
+            key=key,
             quantifier=quantifier,
             if_exists=False,
             negated=False,
             test=None,
-            null_wanted=frozenset(_parse_boolean(value) for value in values),
+            null_wanted=wanted,
         )
     if_exists = base.endswith("IfExists")
     found = _OPERATORS.get(base.removesuffix("IfExists"))
     if found is None:
         raise MalformedPolicy(f"unknown condition operator {name!r}")
     maker, negated = found
+    test = maker(values, variables)
+    tokens = (t for v in values for t in parse_tokens(v, wildcards=False, variables=variables))
+    used = frozenset(token.key for token in tokens if isinstance(token, Variable))
     return CompiledCondition(
-        key=normalize_condition_key(key),
+        key=key,
         quantifier=quantifier,
         if_exists=if_exists,
         negated=negated,
-        test=maker(values, variables),
-        variables=frozenset(
-            token.key
-            for value in values
-            for token in parse_tokens(value, wildcards=False, variables=variables)
-            if isinstance(token, Variable)
-        ),
+        test=test,
+        variables=used,
     )

@@ -304,14 +304,10 @@ def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPo
         if user is None or not user.enabled:
             return None
         identifier = principal_id(principal.account, user)
-        keys |= {
-            "aws:username": user.name,
-            "aws:userid": identifier,
-            **_tag_condition_keys(user.tags),
-        }
-        return PrincipalPolicies(
-            identities.compiled_policies(user), keys, _load_permissions_boundary(identities, user)
-        )
+        keys |= {"aws:username": user.name, "aws:userid": identifier}
+        keys |= _tag_condition_keys(user.tags)
+        boundary = _load_permissions_boundary(identities, user)
+        return PrincipalPolicies(identities.compiled_policies(user), keys, boundary)
     if kind is PrincipalKind.OWNER:
         keys |= {"aws:PrincipalType": "Account", "aws:userid": principal.account}
         return PrincipalPolicies(_ALL, keys)
@@ -325,9 +321,8 @@ def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPo
         **_tag_condition_keys(role.tags),
         **session.claims,
     }
-    return PrincipalPolicies(
-        identities.compiled_policies(role), keys, _load_permissions_boundary(identities, role)
-    )
+    boundary = _load_permissions_boundary(identities, role)
+    return PrincipalPolicies(identities.compiled_policies(role), keys, boundary)
 
 
 def _load_permissions_boundary(

@@ -92,12 +92,9 @@ def remove_user(directory: Directory, name: str) -> Directory:
         else group
         for group in directory.groups
     )
-    return build_next_version(
-        directory,
-        users=tuple(user for user in directory.users if user.name != name),
-        groups=groups,
-        mfa_devices=tuple(device for device in directory.mfa_devices if device.user != name),
-    )
+    users = tuple(user for user in directory.users if user.name != name)
+    devices = tuple(device for device in directory.mfa_devices if device.user != name)
+    return build_next_version(directory, users=users, groups=groups, mfa_devices=devices)
 
 
 def set_user_path(directory: Directory, name: str, path: str) -> Directory:
@@ -115,20 +112,18 @@ def rename_user(directory: Directory, name: str, new: str) -> Directory:
         raise UserExists(new)
     made_as = "" if new == user.stable_name else user.stable_name
     renamed = msgspec.structs.replace(user, name=new, made_as=made_as)
-    return build_next_version(
-        directory,
-        users=tuple(renamed if each is user else each for each in directory.users),
-        groups=tuple(
-            msgspec.structs.replace(
-                group, members=tuple(new if member == name else member for member in group.members)
-            )
-            for group in directory.groups
-        ),
-        mfa_devices=tuple(
-            msgspec.structs.replace(device, user=new) if device.user == name else device
-            for device in directory.mfa_devices
-        ),
+    users = tuple(renamed if each is user else each for each in directory.users)
+    groups = tuple(
+        msgspec.structs.replace(
+            group, members=tuple(new if m == name else m for m in group.members)
+        )
+        for group in directory.groups
     )
+    devices = tuple(
+        msgspec.structs.replace(device, user=new) if device.user == name else device
+        for device in directory.mfa_devices
+    )
+    return build_next_version(directory, users=users, groups=groups, mfa_devices=devices)
 
 
 def set_user_enabled(directory: Directory, name: str, enabled: bool) -> Directory:

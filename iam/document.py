@@ -111,9 +111,8 @@ def parse(
     minio = DIALECT in top
     if minio and (top[DIALECT] != MINIO or kind is PolicyKind.TRUST):
         raise MalformedPolicy(f"must be {MINIO}, and is not allowed in a trust policy", DIALECT)
-    _reject_unknown_elements(
-        top, ("Version", "Id", "Statement", *((DIALECT, "ID") if minio else ())), ""
-    )
+    minio_elements = (DIALECT, "ID") if minio else ()
+    _reject_unknown_elements(top, ("Version", "Id", "Statement", *minio_elements), "")
     version = top.get("Version", VERSIONS[1])
     if version not in VERSIONS:
         raise MalformedPolicy(f"must be {VERSIONS[0]} or {VERSIONS[1]}", "Version")
@@ -123,9 +122,7 @@ def parse(
     if listed is None or not raw_statements:
         raise MalformedPolicy("at least one statement is required", "Statement")
     statements = tuple(
-        _parse_statement(
-            _require_json_object(raw, f"Statement[{n}]"), kind, variables, minio, f"Statement[{n}]"
-        )
+        _parse_statement(raw, kind, variables, minio, f"Statement[{n}]")
         for n, raw in enumerate(raw_statements)
     )
     sids = [statement.sid for statement in statements if statement.sid]
@@ -238,8 +235,9 @@ _ELEMENTS = (
 
 
 def _parse_statement(
-    raw: dict[str, object], kind: PolicyKind, variables: bool, minio: bool, where: str
+    value: object, kind: PolicyKind, variables: bool, minio: bool, where: str
 ) -> Statement:
+    raw = _require_json_object(value, where)
     _reject_unknown_elements(raw, _ELEMENTS, where)
     sid = raw.get("Sid", "")
     if not _is_json_string(sid):
@@ -261,18 +259,16 @@ def _parse_statement(
         _check_action(action, kind, f"{where}.{'NotAction' if not_action else 'Action'}")
     resources: tuple[str, ...] = ()
     not_resource = False
+    has_resources = "Resource" in raw or "NotResource" in raw
     if kind is PolicyKind.TRUST:
-        if "Resource" in raw or "NotResource" in raw:
+        if has_resources:
             raise MalformedPolicy("a trust policy must not have resources", where)
-    elif (
-        not minio
-        or {"Resource", "NotResource"} & raw.keys()
-        or _has_s3_actions(actions, not_action)
-    ):
+    elif not minio or has_resources or _has_s3_actions(actions, not_action):
         resources, not_resource = _parse_negatable_element(raw, "Resource", "NotResource", where)
     for resource in resources:
         element = f"{where}.{'NotResource' if not_resource else 'Resource'}"
         _check_resource(resource, variables, element)
+    conditions = _parse_conditions(raw.get("Condition", {}), variables, minio, f"{where}.Condition")
     return Statement(
         sid=sid,
         effect=Effect(effect),
@@ -281,9 +277,7 @@ def _parse_statement(
         not_action=not_action,
         resources=resources,
         not_resource=not_resource,
-        conditions=_parse_conditions(
-            raw.get("Condition", {}), variables, minio, f"{where}.Condition"
-        ),
+        conditions=conditions,
     )
 
 
@@ -363,9 +357,7 @@ def _parse_principals(raw: dict[str, object], kind: PolicyKind, where: str) -> P
     if not entries:
         raise MalformedPolicy("must not be empty", inside)
     return Principals(
-        negated=name != "Principal",
-        everyone=("AWS", "*") in entries,
-        entries=tuple(entries),
+        negated=name != "Principal", everyone=("AWS", "*") in entries, entries=tuple(entries)
     )
 
 

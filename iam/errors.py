@@ -101,12 +101,9 @@ class NodesTooOld(DirectoryError):
     """The change needs a stored format that some nodes (``nodes``) could not read."""
 
     def __init__(self, level: int, nodes: tuple[str, ...]) -> None:
-        super().__init__(
-            "directory",
-            "",
-            f"this needs feature level {level}, which is not supported by {', '.join(nodes)}: "
-            "upgrade these nodes first, or unset their HOLDFAST_FEATURE_LEVEL",
-        )
+        problem = f"this needs feature level {level}, which is not supported by {', '.join(nodes)}"
+        remedy = "upgrade these nodes first, or unset their HOLDFAST_FEATURE_LEVEL"
+        super().__init__("directory", "", f"{problem}: {remedy}")
         self.nodes = nodes
 
 
@@ -166,12 +163,8 @@ class PolicyInUse(DirectoryError):
         groups: tuple[str, ...],
         roles: tuple[str, ...] = (),
     ) -> None:
-        super().__init__(
-            "policy",
-            name,
-            f"the policy {name!r} is still attached to {len(users)} users, {len(groups)} groups and "
-            f"{len(roles)} roles",
-        )
+        holders = f"{len(users)} users, {len(groups)} groups and {len(roles)} roles"
+        super().__init__("policy", name, f"the policy {name!r} is still attached to {holders}")
         self.users = users
         self.groups = groups
         self.roles = roles

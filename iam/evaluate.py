@@ -128,15 +128,13 @@ class CompiledStatement:
                 patterns.append(Pattern(tokens))
         self._resources = PatternSet(fixed)
         self._patterns = tuple(patterns)
-        self._conditions: tuple[CompiledCondition, ...] = tuple(
-            compile_condition(
-                c.operator,
-                c.key,
-                add_policy_aliases(c.operator, c.key, c.values),
-                variables=variables,
+        conditions: list[CompiledCondition] = []
+        for each in statement.conditions:
+            values = add_policy_aliases(each.operator, each.key, each.values)
+            conditions.append(
+                compile_condition(each.operator, each.key, values, variables=variables)
             )
-            for c in statement.conditions
-        )
+        self._conditions = tuple(conditions)
 
     def applies(self, action: str, request: Request, context: Context) -> bool:
         """Returns whether the statement matches. ``action`` is the request's action in lower case."""

@@ -156,17 +156,14 @@ def list_minio_differences(text: str) -> tuple[str, ...]:
         if statement.effect is Effect.DENY:
             continue
         actions, everywhere = statement.actions, f"{S3_ARN}*" in statement.resources
+        s3_only = "allows S3 actions only; at MinIO it also allows administration"
         if statement.not_action:
             if "*" not in actions and (
                 statement.not_resource or _matches_minio_admin_resource(statement.resources)
             ):
-                found.append(
-                    "NotAction allows S3 actions only; at MinIO it also allows administration"
-                )
+                found.append(f"NotAction {s3_only}")
         elif "*" in actions:
-            found.append(
-                'the action "*" allows S3 actions only; at MinIO it also allows administration'
-            )
+            found.append(f'the action "*" {s3_only}')
             if not everywhere:
                 found.append('the action "*" is limited to its resources; MinIO ignores them')
         else:

@@ -21,15 +21,7 @@ import msgspec
 from .document import Document, PolicyKind, parse
 from .errors import MalformedPolicy
 from .evaluate import CompiledPolicy, compile_policy
-from .model import (
-    Directory,
-    Ids,
-    Role,
-    canonical_id,
-    iam_arn,
-    principal_id,
-    unique_owner_name,
-)
+from .model import Directory, Ids, Role, canonical_id, iam_arn, principal_id, unique_owner_name
 from .principals import parse_account_principal
 
 LOADED_KEPT = 4096

@@ -42,11 +42,7 @@ def plan_corrections(
     new = build_next_version(
         directory, policies=tuple(map(correct_policy, directory.policies)), users=tuple(users)
     )
+    new = new if steps else directory
     return replace(
-        found,
-        directory=new if steps else directory,
-        deeds=tuple(steps),
-        lost=(),
-        outdated=(),
-        differences=found.surplus,
+        found, directory=new, deeds=tuple(steps), lost=(), outdated=(), differences=found.surplus
     )

@@ -266,16 +266,14 @@ class _ImportPlanner:
                 if policy not in self._local_names and self._may_contain_deny(policy):
                     self._blocked[name] = f"the policy {policy!r} is not imported and may deny"
         for name, group in export.groups.items():
-            reason = (
-                "" if group.enabled else f"MinIO denies everything to the disabled group {name!r}"
-            )
+            reason = ""
+            if not group.enabled:
+                reason = f"MinIO denies everything to the disabled group {name!r}"
             for policy in export.groups_have.get(name, ()):
-                if not (
-                    policy in self._local_names and OTHER_NAME.fullmatch(name)
-                ) and self._may_contain_deny(policy):
-                    reason = (
-                        f"the policy {policy!r} of the group {name!r} is not imported and may deny"
-                    )
+                is_imported = policy in self._local_names and OTHER_NAME.fullmatch(name)
+                if not is_imported and self._may_contain_deny(policy):
+                    what = f"the policy {policy!r} of the group {name!r}"
+                    reason = f"{what} is not imported and may deny"
             if reason:
                 self._blocked |= dict.fromkeys(group.members, reason)
 
@@ -364,18 +362,15 @@ class _ImportPlanner:
     def import_access_keys(self) -> None:
         for identifier, key in self._export.keys.items():
             owner = key.owner
+            what = f"the access key {identifier!r} of {owner!r}"
             if owner in self._export.users:
                 if owner in self._users:
                     self._import_access_key(identifier, key)
                 else:
-                    self.lost.append(
-                        f"the access key {identifier!r} of {owner!r}, who is not imported"
-                    )
+                    self.lost.append(f"{what}, who is not imported")
             elif owner != self._root:
-                self.lost.append(
-                    f"the access key {identifier!r} of {owner!r}, who is not a user in the "
-                    "archive: if that is the source's root user, specify it as root"
-                )
+                remedy = "if that is the source's root user, specify it as root"
+                self.lost.append(f"{what}, who is not a user in the archive: {remedy}")
             elif self._ensure_root_user():
                 self._import_access_key(identifier, key)
 
@@ -462,9 +457,9 @@ class _ImportPlanner:
             self._import_group(name, group, policies)
 
     def _import_group(self, name: str, exported: ForeignGroup, policies: tuple[str, ...]) -> None:
-        existing = self._groups.get(name)
+        what, existing = f"the group {name!r}", self._groups.get(name)
         if existing is not None and not _is_same_group(existing, exported, policies):
-            self.conflicts.append(f"the group {name!r} already exists with different policies")
+            self.conflicts.append(f"{what} already exists with different policies")
             return
         if existing is None:
             if other := self._groups_named.get(name.lower()):
@@ -472,9 +467,7 @@ class _ImportPlanner:
                     f"the group {other!r} already exists and differs from {name!r} only in case"
                 )
                 return
-            if not self._passes_check(
-                f"the group {name!r}", lambda: check_name(OTHER_NAME, "group", name)
-            ):
+            if not self._passes_check(what, lambda: check_name(OTHER_NAME, "group", name)):
                 return
             check_limit("group", name, len(self._groups), MAX_GROUPS)
             existing = Group(name=name, created_s=self._now_s)
@@ -484,26 +477,16 @@ class _ImportPlanner:
             check_limit("attached policy", name, len(policies) - 1, MAX_ATTACHED)
             existing = msgspec.structs.replace(existing, policies=policies)
             for each in policies:
-                self._add_step(
-                    f"policy {each} for the group {name}",
-                    "AttachGroupPolicy",
-                    GroupName=name,
-                    PolicyName=each,
-                )
+                description = f"policy {each} for the group {name}"
+                self._add_step(description, "AttachGroupPolicy", GroupName=name, PolicyName=each)
         for member in exported.members:
             if member not in self._export.users or member not in self._users:
-                self.lost.append(
-                    f"the member {member!r} of the group {name!r}, who is not imported"
-                )
+                self.lost.append(f"the member {member!r} of {what}, who is not imported")
             elif member not in existing.members and member not in self._skipped:
                 check_limit("member", name, len(existing.members), MAX_MEMBERS)
                 existing = msgspec.structs.replace(existing, members=(*existing.members, member))
-                self._add_step(
-                    f"{member} in the group {name}",
-                    "AddUserToGroup",
-                    GroupName=name,
-                    UserName=member,
-                )
+                description = f"{member} in the group {name}"
+                self._add_step(description, "AddUserToGroup", GroupName=name, UserName=member)
         self._groups[name] = existing
 
 

@@ -115,13 +115,8 @@ def _compute_signature(
     if "host" not in headers:
         raise ValueError("the host header must be signed")
     date, region, service, _ = scope.split("/")
-    canonical = canonical_request(
-        method,
-        canonical_path(url_path.encode("ascii")),
-        query,
-        {name.encode(): value.encode() for name, value in headers.items()},
-        sorted(headers),
-        payload,
-    )
+    path = canonical_path(url_path.encode("ascii"))
+    raw_headers = {name.encode(): value.encode() for name, value in headers.items()}
+    canonical = canonical_request(method, path, query, raw_headers, sorted(headers), payload)
     key = signing_key(secret, date, region, service)
     return sign_string(key, string_to_sign(when, scope, canonical))

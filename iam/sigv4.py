@@ -107,14 +107,9 @@ def verify(
         payload = payload_sha256
     else:
         payload = auth.payload.value
-    canonical = canonical_request(
-        parts.method,
-        canonical_path(parts.raw_path),
-        canonical_query(parts.raw_query, b"X-Amz-Signature" if presigned else b""),
-        headers,
-        auth.signed_headers,
-        payload,
-    )
+    path = canonical_path(parts.raw_path)
+    query = canonical_query(parts.raw_query, b"X-Amz-Signature" if presigned else b"")
+    canonical = canonical_request(parts.method, path, query, headers, auth.signed_headers, payload)
     text = string_to_sign(auth.amz_date, auth.scope, canonical)
     key = signing_key(secret_key, auth.date, auth.region, auth.service)
     expected = sign_string(key, text)
@@ -163,32 +158,24 @@ def _check_request_time(auth: Authentication, now_s: float, skew_s: float, presi
         ) from None
     if not presigned:
         if abs(now_s - when_s) > skew_s:
-            raise AuthError(
-                "RequestTimeTooSkewed",
-                "The difference between the request time and the current time is too large.",
-                {
-                    "RequestTime": auth.amz_date,
-                    "ServerTime": format_iso_date(now_s),
-                    "MaxAllowedSkewMilliseconds": str(round(skew_s * 1000)),
-                },
-            )
+            message = "The difference between the request time and the current time is too large."
+            details = {
+                "RequestTime": auth.amz_date,
+                "ServerTime": format_iso_date(now_s),
+                "MaxAllowedSkewMilliseconds": str(round(skew_s * 1000)),
+            }
+            raise AuthError("RequestTimeTooSkewed", message, details)
         return
     if when_s - now_s > skew_s:
-        raise AuthError(
-            "AccessDenied",
-            "Request is not yet valid",
-            {"X-Amz-Date": auth.amz_date, "ServerTime": format_iso_date(now_s)},
-        )
+        details = {"X-Amz-Date": auth.amz_date, "ServerTime": format_iso_date(now_s)}
+        raise AuthError("AccessDenied", "Request is not yet valid", details)
     if now_s > when_s + auth.expires_s:
-        raise AuthError(
-            "AccessDenied",
-            "Request has expired",
-            {
-                "X-Amz-Expires": str(auth.expires_s),
-                "Expires": format_iso_date(when_s + auth.expires_s),
-                "ServerTime": format_iso_date(now_s),
-            },
-        )
+        details = {
+            "X-Amz-Expires": str(auth.expires_s),
+            "Expires": format_iso_date(when_s + auth.expires_s),
+            "ServerTime": format_iso_date(now_s),
+        }
+        raise AuthError("AccessDenied", "Request has expired", details)
 
 
 def _join_repeated_headers(headers: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:

@@ -68,12 +68,8 @@ def _has_minio_policies(directory: Directory) -> bool:
 
 
 def _uses_format_3_key_fields(directory: Directory) -> bool:
-    return any(
-        getattr(key, field)
-        for user in directory.users
-        for key in user.access_keys
-        for field in _SINCE_3
-    )
+    keys = (key for user in directory.users for key in user.access_keys)
+    return any(getattr(key, field) for key in keys for field in _SINCE_3)
 
 
 def decode(raw: bytes) -> Directory:

@@ -299,10 +299,8 @@ class VirtualDrives:
             ]
             bad = [[p * block, (p + 1) * block] for p in places if p]
             os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
-        known = self.context.state.faults.get(self._drive_key_in_state(node, drive), {}).get(
-            "bad", []
-        )
-        self._add_faults(node, drive, bad=known + bad)
+        faults = self.context.state.faults.get(self._drive_key_in_state(node, drive), {})
+        self._add_faults(node, drive, bad=faults.get("bad", []) + bad)
 
     def fetch_io_counters(self, node: int, drive: int) -> dict[str, int]:
         return dict(

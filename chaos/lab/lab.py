@@ -81,13 +81,9 @@ class Lab:
         autostart: bool = True,
         keep: bool = False,
     ) -> None:
+        command, env = command or [], env or {}
         state = LabState(
-            nodes=nodes,
-            drives=drives,
-            drive_mb=drive_mb,
-            command=command or [],
-            env=env or {},
-            cwd=cwd,
+            nodes=nodes, drives=drives, drive_mb=drive_mb, command=command, env=env, cwd=cwd
         )
         self.context = LabContext(name, state)
         self.fabric, self.drives = LabNetwork(self.context), VirtualDrives(self.context)
@@ -270,9 +266,7 @@ class Lab:
         }
         # Servers must not inherit HOLDFAST_* settings from the caller's shell.
         env = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
-        env.update(
-            {k: _substitute_placeholders(v, values) for k, v in self.context.state.env.items()}
-        )
+        env |= {k: _substitute_placeholders(v, values) for k, v in self.context.state.env.items()}
         return env, values
 
     def _launch_node_command(self, node: int) -> None:

@@ -55,13 +55,8 @@ class LabNetwork:
         run_command("ip", "netns", "add", netns)
         _disable_ipv6(netns)
         mac = f"02:00:00:00:00:{number:02x}"
-        run_ip_batch(
-            context.netns_name("fabric"),
-            [
-                f"link add {port} type veth peer name eth0 address {mac} netns {netns}",
-                f"link set {port} up",
-            ],
-        )
+        veth = f"link add {port} type veth peer name eth0 address {mac} netns {netns}"
+        run_ip_batch(context.netns_name("fabric"), [veth, f"link set {port} up"])
         address = f"addr add {context.ip(host)}/24 dev eth0"
         run_ip_batch(netns, ["link set lo up", address, "link set eth0 up"])
         if host not in context.state.unplugged:
@@ -174,16 +169,14 @@ class LabNetwork:
             with relay.stdout as answer:
                 if answer.readline() != b"ready\n":
                     raise LabError("the slow-link relay did not start; see helpers.log")
-            run_ip_batch(
-                fabric,
-                [
-                    f"link add brs{node} type bridge forward_delay 0 mcast_snooping 0",
-                    f"link set brs{node} up",
-                    f"link set a{node} master brs{node} up",
-                    f"link set s{node} up",
-                    f"link set n{node} master brs{node}",
-                ],
-            )
+            commands = [
+                f"link add brs{node} type bridge forward_delay 0 mcast_snooping 0",
+                f"link set brs{node} up",
+                f"link set a{node} master brs{node} up",
+                f"link set s{node} up",
+                f"link set n{node} master brs{node}",
+            ]
+            run_ip_batch(fabric, commands)
             context.state.slow[str(node)] = link
             if node not in context.state.unplugged:
                 self.set_bridge_attached(node, True)
@@ -201,12 +194,5 @@ class LabNetwork:
     def stop_slow_link_relay(self, node: int) -> None:
         if f"relay{node}" in self.context.state.helpers:
             self.context.kill_helper_process(f"relay{node}")
-            run_command(
-                "ip",
-                "-n",
-                self.context.netns_name("fabric"),
-                "link",
-                "del",
-                f"brs{node}",
-                check=False,
-            )
+            fabric = self.context.netns_name("fabric")
+            run_command("ip", "-n", fabric, "link", "del", f"brs{node}", check=False)

@@ -61,9 +61,7 @@ class MinioStatement:
         self._counterparts = _compile_holdfast_actions(
             c for each in administrative for c in equivalent_holdfast_actions(each)
         )
-        self._native = _compile_holdfast_actions(
-            each for each in actions if _is_holdfast_action(each)
-        )
+        self._native = _compile_holdfast_actions(filter(_is_holdfast_action, actions))
         # MinIO ignores the resources of a statement with the action "*". An Allow stays within them here.
         self._denies_all = (
             not (self._allow or self._not_action or self._anonymous_only) and "*" in actions
@@ -71,9 +69,8 @@ class MinioStatement:
         self._resources = tuple(map(_PatternWithVariables, statement.resources))
         self._conditions = tuple(map(_MinioCondition, statement.conditions))
         texts = (*self._resources, *(v for each in self._conditions for v in each.values))
-        self._keys = frozenset(each.key for each in self._conditions).union(
-            *(t.keys for t in texts)
-        )
+        condition_keys = frozenset(each.key for each in self._conditions)
+        self._keys = condition_keys.union(*(t.keys for t in texts))
 
     def applies(self, action: str, request: Request, context: Context) -> bool:
         assert request.permission is not None, "`evaluate` sets it"

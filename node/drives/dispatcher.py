@@ -346,12 +346,7 @@ class DriveDispatcher:
         drive.process.send(frame, on_timed_reply)
 
     async def request_decoded_reply(
-        self,
-        drive_id: bytes,
-        op: drive_ops.DriveOp,
-        *,
-        deadline: float,
-        slabs: Sequence[Slab] = (),
+        self, drive_id: bytes, op: drive_ops.DriveOp, *, deadline: float, slabs: Sequence[Slab] = ()
     ) -> drive_ops.Reply:
         """Sends an operation and returns the decoded reply. Raises DriveFailed for a Failed reply."""
         return _decode_or_raise(await self.submit_op(drive_id, op, deadline=deadline, slabs=slabs))
@@ -377,24 +372,18 @@ class DriveDispatcher:
         data = op if isinstance(op, bytes) else drive_ops.encode(op)
         name = operation or peek_operation_name(data)
         if name is None:
-            return _make_resolved_future(
-                drive_ops.Failed(DriveFault.BAD_REQUEST, "unknown drive operation")
-            )
+            failed = drive_ops.Failed(DriveFault.BAD_REQUEST, "unknown drive operation")
+            return _make_resolved_future(failed)
         if drive.state in _REFUSING:
             refused: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
             refused.set_exception(TargetDown(f"drive {drive.path} is {drive.state.name.lower()}"))
             return refused
         frame = drive_id + data
-        submit = drive.process.submit
+        send = partial(drive.process.submit, frame)
+        if slabs:
+            send = partial(_pin_buffers_and_submit, drive.process.submit, frame, slabs)
         future = self._guard.start_call(
-            "drive",
-            name,
-            DRIVE_OPERATIONS[name],
-            drive.target,
-            (lambda: _pin_buffers_and_submit(submit, frame, slabs))
-            if slabs
-            else (lambda: submit(frame)),
-            deadline=deadline,
+            "drive", name, DRIVE_OPERATIONS[name], drive.target, send, deadline=deadline
         )
         drive.count += 1
         if slabs or not drive.count % _SAMPLE:
@@ -517,9 +506,8 @@ class DriveDispatcher:
             drive.path, usage.total_bytes, usage.free_bytes, usage.reserve_bytes
         )
         self._metrics.record_sync_duration(drive.path, usage.sync_seconds)
-        if (
-            drive.needs_verification or drive.state is DriveState.HUNG
-        ) and drive.passed_checks < _GOOD_CHECKS:
+        is_suspect = drive.needs_verification or drive.state is DriveState.HUNG
+        if is_suspect and drive.passed_checks < _GOOD_CHECKS:
             asyncio.get_running_loop().call_later(
                 NEXT_PROBE_S, self._send_extra_health_check, drive
             )

@@ -59,11 +59,10 @@ class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     @cached_property
     def slots_by_drive(self) -> dict[tuple[str, int], tuple[int, int]]:
         """Maps (node, drive index) to (set, slot)."""
+        sets = group_drives([self.drives_per_node] * len(self.nodes))
         return {
             (self.nodes[node], drive): (set_index, position)
-            for set_index, members in enumerate(
-                group_drives([self.drives_per_node] * len(self.nodes))
-            )
+            for set_index, members in enumerate(sets)
             for position, (node, drive) in enumerate(members)
         }
 
@@ -166,13 +165,9 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     def copy_for_drive(
         self, node: str, drive: int, state: BootstrapState | None = None
     ) -> DriveFormat:
-        return msgspec.structs.replace(
-            self,
-            drive_id=self.drive_id_at(node, drive),
-            node=node,
-            drive=drive,
-            state=self.state if state is None else state,
-        )
+        drive_id = self.drive_id_at(node, drive)
+        state = self.state if state is None else state
+        return msgspec.structs.replace(self, drive_id=drive_id, node=node, drive=drive, state=state)
 
     def replace_drive(self, node: str, drive: int, drive_id: str) -> DriveFormat:
         """Returns the format with a new drive in this slot and the slot's generation incremented."""
@@ -194,9 +189,8 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """
         if self.state is not other.state:
             return self if self.state is BootstrapState.FORMED else other
-        newer, older = (
-            (other, self) if other._revision_sort_key > self._revision_sort_key else (self, other)
-        )
+        is_other_newer = other._revision_sort_key > self._revision_sort_key
+        newer, older = (other, self) if is_other_newer else (self, other)
         pools = [
             mine.merge_drive_replacements(theirs)
             for mine, theirs in zip(newer.pools, older.pools, strict=False)

@@ -100,10 +100,7 @@ def classify_drives(
 
     Raises FormatError if this cluster's drives conflict with the configuration.
     """
-    first = [
-        _classify_response(configured, response)
-        for configured, response in zip(listed, responses, strict=True)
-    ]
+    first = [_classify_response(*pair) for pair in zip(listed, responses, strict=True)]
     cluster_id = known.cluster_id if known else _majority_cluster_id(first)
     cluster = known
     for drive_info in first:
@@ -115,9 +112,7 @@ def classify_drives(
             cluster = cluster.merge(drive_info.format)
     if known is None and cluster is not None:
         check_settings_match_format(settings, cluster)
-    classified = tuple(
-        _reclassify_if_foreign(drive_info, cluster, cluster_id) for drive_info in first
-    )
+    classified = tuple(_reclassify_if_foreign(drive, cluster, cluster_id) for drive in first)
     return ClassificationResult(drives=classified, cluster=cluster)
 
 
@@ -223,15 +218,11 @@ def _classify_response(
     )
 
     if isinstance(response, DriveFailed) and response.fault == DriveFault.FOREIGN:
-        return found(
-            kind=DriveStartupState.FOREIGN,
-            reason=f"contains data that does not belong to Holdfast ({response.detail}): use an empty directory",
-        )
+        reason = f"contains data that does not belong to Holdfast ({response.detail})"
+        return found(kind=DriveStartupState.FOREIGN, reason=f"{reason}: use an empty directory")
     if isinstance(response, DriveFailed) and response.fault == DriveFault.NOT_FOUND:
-        return found(
-            kind=DriveStartupState.SILENT,
-            reason="no such directory: mount the drive there, or create the directory",
-        )
+        reason = "no such directory: mount the drive there, or create the directory"
+        return found(kind=DriveStartupState.SILENT, reason=reason)
     if isinstance(response, HoldfastError):
         reason = f"does not respond ({response or type(response).__name__})"
         return found(kind=DriveStartupState.SILENT, reason=reason)
@@ -261,33 +252,22 @@ def _reclassify_if_foreign(
     if value is None or cluster is None:
         return drive_info
     if value.cluster_id != cluster_id:
-        return _mark_foreign(
-            drive_info,
-            f"belongs to cluster {value.cluster_id}, not to {cluster_id}: mount the correct drive here",
-        )
-    if not cluster.is_compatible(value):
-        return _mark_foreign(
-            drive_info, "was formatted for other nodes: mount the correct drive here"
-        )
-    if (value.node, value.drive) != (drive_info.node, drive_info.drive):
-        return _mark_foreign(
-            drive_info,
+        reason = f"belongs to cluster {value.cluster_id}, not to {cluster_id}: mount the correct drive here"
+    elif not cluster.is_compatible(value):
+        reason = "was formatted for other nodes: mount the correct drive here"
+    elif (value.node, value.drive) != (drive_info.node, drive_info.drive):
+        reason = (
             f"is drive {value.drive + 1} of {value.node} but is mounted as drive "
-            f"{drive_info.drive + 1} of {drive_info.node}: mount it at its original path",
+            f"{drive_info.drive + 1} of {drive_info.node}: mount it at its original path"
         )
-    if not cluster.has_active_drive(value.node, value.drive):
+    elif not cluster.has_active_drive(value.node, value.drive):
         if value.state is BootstrapState.FORMING:
             return drive_info  # belongs to a pool that is joining the cluster
-        return _mark_foreign(
-            drive_info, "belongs to a pool or node that was removed from the cluster"
+        reason = "belongs to a pool or node that was removed from the cluster"
+    elif cluster.drive_id_at(value.node, value.drive) != value.drive_id:
+        reason = (
+            "was already replaced by another drive: move its contents away to use it as a new drive"
         )
-    if cluster.drive_id_at(value.node, value.drive) != value.drive_id:
-        return _mark_foreign(
-            drive_info,
-            "was already replaced by another drive: move its contents away to use it as a new drive",
-        )
-    return drive_info
-
-
-def _mark_foreign(drive_info: DriveClassification, reason: str) -> DriveClassification:
+    else:
+        return drive_info
     return replace(drive_info, kind=DriveStartupState.FOREIGN, reason=reason, format=None)

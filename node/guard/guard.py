@@ -158,14 +158,12 @@ class Guard:
         now = self.clock.monotonic()
         bound = min(policy.attempt_s, deadline - now)
         if bound <= 0:
-            return self._reject_call(
-                path, name, DeadlineExceeded(f"{path} {name}: deadline exceeded")
-            )
+            expired = DeadlineExceeded(f"{path} {name}: deadline exceeded")
+            return self._reject_call(path, name, expired)
         row = self.calls[path, name]
         if row.running >= policy.max_running:
-            return self._reject_call(
-                path, name, Shed(f"{path} {name}: {row.running} calls in flight")
-            )
+            shed = Shed(f"{path} {name}: {row.running} calls in flight")
+            return self._reject_call(path, name, shed)
         ticket = PASS
         if target is not None and target.breaker.state is not CLOSED:
             try:
@@ -406,20 +404,16 @@ class Guard:
                 if target is not None:
                     target.breaker.record_inconclusive(ticket)
                 raise
-            ended: HoldfastError = (
-                failed[0]
-                if failed
-                else DeadlineExceeded(f"{path} {name}: timed out after {bound:.3g} s")
-            )
+            message = f"{path} {name}: timed out after {bound:.3g} s"
+            ended = failed[0] if failed else DeadlineExceeded(message)
             seconds = self.clock.monotonic() - now
             blame = bound >= BLAME_SHARE * policy.attempt_s
             self.record_error(target, ticket, ended, seconds, expired_blames=blame)
             raise ended from error
         except HoldfastError as error:
             # An inner timeout has already been counted against its own target.
-            self.record_error(
-                target, ticket, error, self.clock.monotonic() - now, expired_blames=False
-            )
+            seconds = self.clock.monotonic() - now
+            self.record_error(target, ticket, error, seconds, expired_blames=False)
             raise
         except BaseException:  # includes cancellation
             if target is not None:

@@ -104,12 +104,8 @@ class CommitAttempt:
     ) -> None:
         """Sends the commit with a lock request. A node contacts its drives only if its lock server grants `lock`."""
         for member in members:
-            self._send_to_member(
-                member,
-                member.slots if self._staged is None else self.slots_with_data(member),
-                lock,
-                deadline,
-            )
+            slots = member.slots if self._staged is None else self.slots_with_data(member)
+            self._send_to_member(member, slots, lock, deadline)
 
     def forward_lock_replies_to(self, round_: Round) -> None:
         self._round = round_

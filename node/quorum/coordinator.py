@@ -105,11 +105,9 @@ class WriteCoordinator:
             and condition is not never_written_condition
         ):
             former = None  # the key has already moved
-        guess = (
-            self._predict_latest_epoch(view, name, key, condition, skip_absent)
-            if former is None
-            else None
-        )
+        guess = None
+        if former is None:
+            guess = self._predict_latest_epoch(view, name, key, condition, skip_absent)
         attempt: CommitAttempt | None = None
         locked: LockedKey | None = None
         if guess is not None and guess.likely:
@@ -485,9 +483,8 @@ class WriteCoordinator:
                 is_object=record.kind == RecordKind.OBJECT,
             )
         if notification.epoch or notification.release:
-            self._cluster.send_commit_notification(
-                self._cluster.reachability(view).not_offline, notification, deadline=deadline
-            )
+            members = self._cluster.reachability(view).not_offline
+            self._cluster.send_commit_notification(members, notification, deadline=deadline)
         self.locks.clear_local_lock_state(locked)
 
 

@@ -74,9 +74,8 @@ class SetView:
     def __init__(self, erasure_set: ErasureSet, topology: Topology) -> None:
         self._topology = topology
         self.revision = topology.revision
-        self.horizon = ep.first_epoch_of_revision(
-            self.revision + 1
-        )  # first epoch of later placements
+        # The first epoch of later placements.
+        self.horizon = ep.first_epoch_of_revision(self.revision + 1)
         self.index = erasure_set.index
         self.number = erasure_set.view
         self.geometry: Geometry = erasure_set.geometry
@@ -238,11 +237,10 @@ class Cluster:
         alive, is_far = {self.me, *self.membership.online_peers()}, self.topology.is_at_other_site
         online_members = members(node for node in view.by_node if node in alive)
         lock_servers = members(node for node in self.lock_servers if node in alive)
+        nearest = sorted(online_members, key=lambda m: (m.node != self.me, is_far(m.node)))
         return Reachability(
             online_members=online_members,
-            nearest=tuple(
-                sorted(online_members, key=lambda m: (m.node != self.me, is_far(m.node)))
-            ),
+            nearest=tuple(nearest),
             slots=sum(len(member.slots) for member in online_members),
             all_lock_servers=self.lock_servers,
             lock_servers=lock_servers,
@@ -378,12 +376,8 @@ class Cluster:
     ) -> asyncio.Future[tuple[bytes, ...] | bytes]:
         if member.node == self.me:
             return self.member.run_drive_ops(items, tuple, deadline=deadline)
-        return self.peers.call(  # type: ignore[return-value]
-            member.node,
-            RpcMethod.DRIVE_OPS,
-            messages.encode(messages.DriveOpsRequest(items)),
-            deadline=deadline,
-        )
+        request = messages.encode(messages.DriveOpsRequest(items))
+        return self.peers.call(member.node, RpcMethod.DRIVE_OPS, request, deadline=deadline)  # type: ignore[return-value]
 
     def send_commit_notification(
         self,

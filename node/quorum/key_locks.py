@@ -96,12 +96,9 @@ class KeyLocks:
         members, round_ = reachability.lock_servers, new_lock_round(reachability)
         wanted = view.read_quorum if epochs else 0
         for member in members:
-            fan_out.add(
-                member.node,
-                self._cluster.send_prepare(
-                    member, key, request, epochs=epochs, deadline=self._clock.monotonic() + wait_s
-                ),
-            )
+            until = self._clock.monotonic() + wait_s
+            reply = self._cluster.send_prepare(member, key, request, epochs=epochs, deadline=until)
+            fan_out.add(member.node, reply)
 
         def enough() -> bool:
             self._apply_prepare_responses(view, fan_out, round_, states)
@@ -120,11 +117,8 @@ class KeyLocks:
             raise
         if won and round_.state is RoundState.WON:
             return self._record_epochs(view, LockedKey(resource, release), states)
-        cause = round_.cause
-        lost_to_others = round_.state is RoundState.LOST and cause in (
-            LossCause.TAKEN,
-            LossCause.DEADLOCK,
-        )
+        is_contention = round_.cause in (LossCause.TAKEN, LossCause.DEADLOCK)
+        lost_to_others = round_.state is RoundState.LOST and is_contention
         self.send_release(round_.close(), release, deadline)
         drives = sum(len(member.drives) for member in members)
         reachable = len(members) >= round_.quorum and drives >= view.read_quorum
@@ -176,10 +170,9 @@ class KeyLocks:
         taken: bool = False,
     ) -> LockedKey:
         """Queues for a lock that is held (`taken`) or that timed out, then reads the highest epochs if `epochs`."""
-        held = await self.wait_for_lock(
-            key_lock_resource(name), lock_metric_label(name), taken=taken, deadline=deadline
-        )
-        locked = LockedKey(key_lock_resource(name), b"", held)
+        resource, label = key_lock_resource(name), lock_metric_label(name)
+        held = await self.wait_for_lock(resource, label, taken=taken, deadline=deadline)
+        locked = LockedKey(resource, b"", held)
         try:
             if epochs:
                 await self.read_epochs(view, key, locked, deadline)

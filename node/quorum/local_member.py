@@ -62,9 +62,8 @@ class LocalSetMember:
         if request.lock:
             answer = lock or self._locks.handle_encoded_request(request.lock)
             if isinstance(answer, asyncio.Future):
-                return self._resume_after_lock(
-                    answer, partial(self.handle_prepare, request, deadline=deadline)
-                )
+                resume = partial(self.handle_prepare, request, deadline=deadline)
+                return self._resume_after_lock(answer, resume)
             lock_reply = encode_lock(answer)
             if type(answer) is not Granted:
                 return _completed_response(messages.PrepareResponse(lock_reply))
@@ -88,24 +87,20 @@ class LocalSetMember:
         if request.lock:
             answer = lock or self._locks.handle_encoded_request(request.lock)
             if isinstance(answer, asyncio.Future):
-                return self._resume_after_lock(
-                    answer, partial(self.handle_commit, request, deadline=deadline)
-                )
+                resume = partial(self.handle_commit, request, deadline=deadline)
+                return self._resume_after_lock(answer, resume)
             lock_reply = encode_lock(answer)
             if type(answer) is not Granted:
                 return _completed_response(messages.Replies((), lock_reply))
         if self._notify_due:
             self._flush_notifications()  # the drives are woken anyway
+        key, record, view = request.key, request.record, request.view
+        calls = [
+            (drive, drive_ops.encode(drive_ops.Commit(key, record, shard, view)))
+            for drive, shard in request.drives
+        ]
         return self._drives.submit_to_drives(
-            [
-                (
-                    drive,
-                    drive_ops.encode(
-                        drive_ops.Commit(request.key, request.record, shard, request.view)
-                    ),
-                )
-                for drive, shard in request.drives
-            ],
+            calls,
             lambda answers: messages.encode(messages.Replies(answers, lock_reply)),
             operation="Commit",
             deadline=deadline,
@@ -165,10 +160,7 @@ class LocalSetMember:
             return combine(tuple(found))
 
         calls = [
-            (
-                drive,
-                drive_ops.encode(drive_ops.Batch(tuple([items[index][1] for index in which]))),
-            )
+            (drive, drive_ops.encode(drive_ops.Batch(tuple([items[index][1] for index in which]))))
             for drive, which in places.items()
         ]
         return self._drives.submit_to_drives(
@@ -241,11 +233,9 @@ class LocalSetMember:
         gathered, self._notices = self._notices, {}
         for drives, marks in gathered.items():
             op = drive_ops.encode(drive_ops.MarkCommitted.from_notices(marks))
+            calls = [(drive, op) for drive in drives]
             self._drives.submit_to_drives(
-                [(drive, op) for drive in drives],
-                len,
-                operation="Decided",
-                deadline=self._notify_deadline,
+                calls, len, operation="Decided", deadline=self._notify_deadline
             )
 
 

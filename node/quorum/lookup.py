@@ -79,7 +79,7 @@ class InDoubtCompleter(Protocol):
     """Completes in-doubt writes on drives that missed them (node.repair.key_repair)."""
 
     async def resend_commit(
-        self, lookup_result: LookupResult, slots: frozenset[int], *, deadline: float
+        self, version: LookupResult, slots: frozenset[int], *, deadline: float
     ) -> None:
         """Rebuilds the shards of an in-doubt version at `slots` and resends its original commit."""
         ...
@@ -130,19 +130,12 @@ class _Responses(msgspec.Struct):
                 (epoch,), unanswered = quorums, self.view.n - len(flags)
                 holders = frozenset(self.states)
                 return ReadResult(ReadOutcome.VERSION, epoch, holders, 0, unanswered, decided=True)
-        answers = {
-            slot: DriveResponse(
-                state.highest,
-                state.floor,
-                tuple(
-                    [
-                        ReportedEntry(e.epoch, e.base, e.decided, quorums[e.epoch])
-                        for e in state.entries
-                    ]
-                ),
-            )
-            for slot, state in self.states.items()
-        }
+        answers = {}
+        for slot, state in self.states.items():
+            entries = [
+                ReportedEntry(e.epoch, e.base, e.decided, quorums[e.epoch]) for e in state.entries
+            ]
+            answers[slot] = DriveResponse(state.highest, state.floor, tuple(entries))
         return determine_current_version(answers, n=self.view.n, cleared=self.cleared)
 
 
@@ -204,34 +197,28 @@ class QuorumLookup:
                 self._check_quorum(collected)
             verdict = collected.determine_read_result()
             if verdict.outcome is ReadOutcome.VERSION:
-                lookup_result = self._build_result(collected, verdict)
-                if inline and not self._has_enough_shards(lookup_result):
+                version = self._build_result(collected, verdict)
+                if inline and not self._has_enough_shards(version):
                     if (queue or fan_out.pending) and self._clock.monotonic() < deadline:
                         wanted = view.n
                         # Their shards are needed, so wait for quiet nodes too. Otherwise this would loop forever.
                         late_rounds = max(late_rounds, _ROUNDS_BEFORE_WAITING)
                         continue
-                    if not lookup_result.inline_shards():
+                    if not version.inline_shards():
                         # The response to a fence carries no shards.
-                        await self._query_slots(
-                            collected,
-                            sorted(lookup_result.holders),
-                            drive_ops.Read(key, True),
-                            deadline,
-                        )
+                        holders, read = sorted(version.holders), drive_ops.Read(key, True)
+                        await self._query_slots(collected, holders, read, deadline)
                     elif retries < _MAX_RETRIES and await self._retry_unanswered_drives(
                         collected, request, deadline
                     ):
                         retries += 1
                         continue
-                self._cluster.check_placement_is_current(lookup_result.highest_epoch, view)
-                return lookup_result
+                self._cluster.check_placement_is_current(version.highest_epoch, view)
+                return version
             if verdict.outcome is ReadOutcome.ABSENT:
-                lookup_result = LookupResult(
-                    view, key, None, b"", collected.states, dead=verdict.dead
-                )
-                self._cluster.check_placement_is_current(lookup_result.highest_epoch, view)
-                return lookup_result
+                version = LookupResult(view, key, None, b"", collected.states, dead=verdict.dead)
+                self._cluster.check_placement_is_current(version.highest_epoch, view)
+                return version
             if verdict.outcome is ReadOutcome.STALE:
                 again = collected.discard_stale_responses(verdict.epoch)
                 await self._query_slots(collected, again, drive_ops.Read(key, True), deadline)
@@ -279,17 +266,17 @@ class QuorumLookup:
         while first < len(members) and promised < view.read_quorum:
             promised += len(members[first].slots)
             first += 1
-        lookup_result: dict[bytes, LookupResult] = {}
+        versions: dict[bytes, LookupResult] = {}
         for some in (members[:first], members[first:]):
-            left = {key: one for key, one in collected.items() if key not in lookup_result}
+            left = {key: one for key, one in collected.items() if key not in versions}
             if left and some:
                 await self._query_keys_on_members(
                     view, left, some, deadline, without=self._cluster.is_straggler
                 )
                 for key, one in self._build_conclusive_results(left.values()).items():
                     if not whole or one.record is None or len(one.holders) >= one.record.k:
-                        lookup_result[key] = one
-        return lookup_result
+                        versions[key] = one
+        return versions
 
     async def _query_keys_on_members(
         self,
@@ -313,7 +300,7 @@ class QuorumLookup:
     def _build_conclusive_results(
         self, responses_per_key: Iterable[_Responses]
     ) -> dict[bytes, LookupResult]:
-        lookup_result: dict[bytes, LookupResult] = {}
+        versions: dict[bytes, LookupResult] = {}
         for collected in responses_per_key:
             view, key = collected.view, collected.key
             if len(collected.states) < view.read_quorum:
@@ -327,8 +314,8 @@ class QuorumLookup:
                 continue
             with contextlib.suppress(PlacementChanged):
                 self._cluster.check_placement_is_current(one.highest_epoch, view)
-                lookup_result[key] = one
-        return lookup_result
+                versions[key] = one
+        return versions
 
     async def read_key_states(
         self, view: SetView, key: bytes, *, deadline: float
@@ -338,14 +325,9 @@ class QuorumLookup:
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
         request, wanted = drive_ops.Read(key), view.read_quorum
         queue = self._cluster.members_by_preference(view)
+        op = drive_ops.encode(request)
         await self._query_members(
-            collected,
-            fan_out,
-            queue,
-            drive_ops.encode(request),
-            wanted,
-            deadline,
-            wait_for_slow=False,
+            collected, fan_out, queue, op, wanted, deadline, wait_for_slow=False
         )
         for _ in range(_MAX_RETRIES):
             if len(collected.states) >= wanted or not await self._retry_unanswered_drives(
@@ -365,9 +347,9 @@ class QuorumLookup:
         deadline: float,
     ) -> LookupResult:
         """Returns the version of a key from its owning erasure set or, if it has not moved yet, from `former`."""
-        lookup_result = await self.find(view, key, inline=inline, deadline=deadline)
-        if lookup_result.record is not None or former is None:
-            return lookup_result
+        version = await self.find(view, key, inline=inline, deadline=deadline)
+        if version.record is not None or former is None:
+            return version
         left = await self.find(former, key, inline=inline, deadline=deadline)
         if left.record is not None and left.record.kind != RecordKind.TOMBSTONE:
             return left
@@ -382,16 +364,16 @@ class QuorumLookup:
         A reader that uses the old placement sees the fence and learns of the new one. Raises QuorumLost.
         """
         horizon = ep.first_epoch_of_revision(former.revision)
-        lookup_result = await self.find(
+        version = await self.find(
             former, key, inline=inline, everywhere=True, fence=horizon, deadline=deadline
         )
-        frozen = sum(state.highest >= horizon for state in lookup_result.responses.values())
+        frozen = sum(state.highest >= horizon for state in version.responses.values())
         if frozen <= former.n - former.read_quorum:
             raise QuorumLost(
                 f"cannot fence the key in its previous erasure set: {frozen} of {former.n} drives "
                 f"responded, {former.n - former.read_quorum + 1} needed"
             )
-        return lookup_result
+        return version
 
     async def _query_members(
         self,
@@ -415,13 +397,8 @@ class QuorumLookup:
                 node = next(iter(fan_out.results))
                 raw = fan_out.results.pop(node)
                 responses = messages.decode_in_place(raw).replies if isinstance(raw, bytes) else raw
-                collected.add_replies(
-                    zip(
-                        view.by_node[node].slots,
-                        map(drive_ops.decode_reply, responses),
-                        strict=False,
-                    )
-                )
+                replies = map(drive_ops.decode_reply, responses)
+                collected.add_replies(zip(view.by_node[node].slots, replies, strict=False))
             return len(collected.states) >= wanted
 
         def or_only_quiet_left() -> bool:
@@ -505,8 +482,8 @@ class QuorumLookup:
         )
 
     @staticmethod
-    def _has_enough_shards(lookup_result: LookupResult) -> bool:
-        record = lookup_result.record
+    def _has_enough_shards(version: LookupResult) -> bool:
+        record = version.record
         if (
             record is None
             or record.kind != RecordKind.OBJECT
@@ -514,7 +491,7 @@ class QuorumLookup:
             or not record.size
         ):
             return True
-        return len(lookup_result.inline_shards()) >= record.k
+        return len(version.inline_shards()) >= record.k
 
     async def _query_slots(
         self,
@@ -564,26 +541,22 @@ class QuorumLookup:
         held = len(verdict.holders)
         if held >= needed and held + verdict.acceptors >= quorum and verdict.epoch not in forwarded:
             forwarded.add(verdict.epoch)
+            read = drive_ops.Read(collected.key, True)
             if (
                 record.inline
                 and record.size
                 and not self._has_enough_shards(self._build_result(collected, verdict))
             ):
-                holders = sorted(verdict.holders)
-                await self._query_slots(
-                    collected, holders, drive_ops.Read(collected.key, True), deadline
-                )
+                await self._query_slots(collected, sorted(verdict.holders), read, deadline)
             acceptors = frozenset(
                 slot
                 for slot, state in collected.states.items()
                 if slot not in verdict.holders and state.highest <= record.base
             )
-            lookup_result = self._build_result(collected, verdict)
+            version = self._build_result(collected, verdict)
             with contextlib.suppress(QuorumLost):  # too few intact shards: fence it next
-                await self._forwarder().resend_commit(lookup_result, acceptors, deadline=deadline)
-            await self._query_slots(
-                collected, sorted(collected.states), drive_ops.Read(collected.key, True), deadline
-            )
+                await self._forwarder().resend_commit(version, acceptors, deadline=deadline)
+            await self._query_slots(collected, sorted(collected.states), read, deadline)
             return
         if (
             held + verdict.unanswered < quorum
@@ -591,8 +564,7 @@ class QuorumLookup:
         ):
             slots = sorted(collected.states)
             collected.states.clear()
-            await self._query_slots(
-                collected, slots, drive_ops.Fence(collected.key, verdict.epoch), deadline
-            )
+            fence = drive_ops.Fence(collected.key, verdict.epoch)
+            await self._query_slots(collected, slots, fence, deadline)
             return
         raise Undecided("the latest write of this key is in doubt")

@@ -81,9 +81,8 @@ class RepairCompletionCheck:
 
     async def _handle_scan_report(self, report: RedundancyReport) -> None:
         took_s = report.finished_s - report.began_s
-        self._not_before = self._clock.monotonic() + max(
-            MIN_SCAN_INTERVAL_S, took_s * SCAN_INTERVAL_FACTOR
-        )
+        pause_s = max(MIN_SCAN_INTERVAL_S, took_s * SCAN_INTERVAL_FACTOR)
+        self._not_before = self._clock.monotonic() + pause_s
         if report.is_healthy:
             self._log.info("redundancy scan found all objects healthy", objects=report.object_count)
             return

@@ -82,35 +82,28 @@ class KeyRepairer:
 
     # ---- forwarding ------------------------------------------------------------------------------
     async def resend_commit(
-        self, lookup_result: LookupResult, slots: frozenset[int], *, deadline: float
+        self, version: LookupResult, slots: frozenset[int], *, deadline: float
     ) -> None:
         """Resends an in-doubt version's original commit to `slots`. The drives apply the usual checks."""
-        record = lookup_result.record
+        record = version.record
         assert record is not None
-        shards = self.rebuild_inline_shards(lookup_result, slots)
-        number = self._cluster.set_replacement_count(lookup_result.view)
+        shards = self.rebuild_inline_shards(version, slots)
+        number = self._cluster.set_replacement_count(version.view)
         commits = {
-            slot: drive_ops.Commit(
-                lookup_result.key, lookup_result.encoded, shards.get(slot, b""), number
-            )
+            slot: drive_ops.Commit(version.key, version.encoded, shards.get(slot, b""), number)
             for slot in slots
         }
-        answers = await self.run_one_op_per_slot(
-            lookup_result.view, commits, deadline, without=self._cluster.is_unresponsive
-        )
+        view, without = version.view, self._cluster.is_unresponsive
+        answers = await self.run_one_op_per_slot(view, commits, deadline, without=without)
         unstaged = {
             slot
             for slot, reply in answers.items()
             if isinstance(reply, drive_ops.Failed) and reply.fault == drive_ops.DriveFault.NOT_FOUND
         }
         if unstaged and record.parts and not record.inline:
-            staged = await self._rebuild_shard_files(
-                lookup_result, unstaged, set(lookup_result.holders)
-            )
+            staged = await self._rebuild_shard_files(version, unstaged, set(version.holders))
             again = {slot: commits[slot] for slot in staged}
-            await self.run_one_op_per_slot(
-                lookup_result.view, again, deadline, without=self._cluster.is_unresponsive
-            )
+            await self.run_one_op_per_slot(view, again, deadline, without=without)
 
     # ---- repair ---------------------------------------------------------------------------------
     async def repair(
@@ -130,26 +123,21 @@ class KeyRepairer:
         record alone if every drive that may have the data responds and too few have it. Raises QuorumLost or
         Undecided.
         """
-        lookup_result = await self.find_current_version(view, key, deadline=deadline)
-        self._notify_drives_of_outcome(lookup_result)
+        version = await self.find_current_version(view, key, deadline=deadline)
+        self._notify_drives_of_outcome(version)
         try:
-            plan = self._plan_repair_ops(lookup_result, missed, adopted)
-            if _has_shard_files(lookup_result.record):
-                staged = await self._rebuild_shard_files(
-                    lookup_result, plan.keys(), set(lookup_result.holders) - plan.keys()
-                )
+            plan = self._plan_repair_ops(version, missed, adopted)
+            if _has_shard_files(version.record):
+                holders = set(version.holders) - plan.keys()
+                staged = await self._rebuild_shard_files(version, plan.keys(), holders)
                 plan = {slot: plan[slot] for slot in staged}
         except (QuorumLost, DataCorrupt):
-            if (
-                not bare
-                or not self._slots_not_rebuilding(view) - set(missed)
-                <= lookup_result.responses.keys()
-            ):
+            intact = self._slots_not_rebuilding(view) - set(missed)
+            if not bare or not intact <= version.responses.keys():
                 raise
-            plan = self._plan_repair_ops(lookup_result, missed, adopted, bare=True)
-        return self._build_result(
-            lookup_result, missed, plan, await self.run_one_op_per_slot(view, plan, deadline)
-        )
+            plan = self._plan_repair_ops(version, missed, adopted, bare=True)
+        answers = await self.run_one_op_per_slot(view, plan, deadline)
+        return self._build_result(version, missed, plan, answers)
 
     async def repair_all(
         self,
@@ -171,20 +159,14 @@ class KeyRepairer:
 
         async def repair_batch(batch: Sequence[RepairTask]) -> None:
             view, missed = batch[0].view, batch[0].missed
-            done.update(
-                await self._repair_group(view, [task.key for task in batch], missed, adopted)
-            )
+            keys = [task.key for task in batch]
+            done.update(await self._repair_group(view, keys, missed, adopted))
 
         async def repair_one(task: RepairTask) -> None:
             deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
             try:
                 done[task.key] = await self.repair(
-                    task.view,
-                    task.key,
-                    task.missed,
-                    adopted=adopted,
-                    bare=bare,
-                    deadline=deadline,
+                    task.view, task.key, task.missed, adopted=adopted, bare=bare, deadline=deadline
                 )
             except HoldfastError as error:
                 done[task.key] = error
@@ -217,9 +199,9 @@ class KeyRepairer:
         soon = self._clock.monotonic() + REPAIR_GROUP_TIMEOUT_S
         plans: list[tuple[LookupResult, dict[int, drive_ops.DriveOp]]] = []
         results_by_key = await self._lookup.find_many_on_all_drives(view, keys, deadline=soon)
-        for lookup_result in await self._fetch_inline_shards(view, results_by_key, missed, soon):
+        for version in await self._fetch_inline_shards(view, results_by_key, missed, soon):
             with contextlib.suppress(HoldfastError):  # a single repair has more fallbacks
-                plans.append((lookup_result, self._plan_repair_ops(lookup_result, missed, adopted)))
+                plans.append((version, self._plan_repair_ops(version, missed, adopted)))
         wanted: dict[int, list[drive_ops.DriveOp]] = {}
         for _, plan in plans:
             for slot, op in plan.items():
@@ -228,11 +210,11 @@ class KeyRepairer:
         responses = await run_ops_on_slots(self._cluster, view, wanted, deadline=deadline)
         answers = {slot: iter(replies) for slot, replies in responses.items()}
         done: dict[bytes, RepairResult] = {}
-        for lookup_result, plan in plans:
+        for version, plan in plans:
             mine = {slot: next(answers[slot]) for slot in plan if slot in answers}
-            result = done[lookup_result.key] = self._build_result(lookup_result, missed, plan, mine)
-            if not _is_fully_committed(lookup_result, result):
-                self._notify_drives_of_outcome(lookup_result)
+            result = done[version.key] = self._build_result(version, missed, plan, mine)
+            if not _is_fully_committed(version, result):
+                self._notify_drives_of_outcome(version)
         return done
 
     async def _fetch_inline_shards(
@@ -249,69 +231,57 @@ class KeyRepairer:
         near = [
             s for m in self._cluster.members_by_preference(view) for s in m.slots if s not in missed
         ]
-        for lookup_result in results_by_key.values():
-            record = lookup_result.record
+        for version in results_by_key.values():
+            record = version.record
             if record is None or record.kind != RecordKind.OBJECT or not record.size:
-                ready.append(lookup_result)
+                ready.append(version)
             elif record.inline and record.size <= room:
                 room -= record.size
-                fetched.append(
-                    (lookup_result, [s for s in near if s in lookup_result.holders][: record.k])
-                )
+                fetched.append((version, [s for s in near if s in version.holders][: record.k]))
         wanted: dict[int, list[drive_ops.DriveOp]] = {}
-        for lookup_result, slots in fetched:
+        for version, slots in fetched:
             for slot in slots:
-                wanted.setdefault(slot, []).append(drive_ops.Read(lookup_result.key, True))
+                wanted.setdefault(slot, []).append(drive_ops.Read(version.key, True))
         responses = (
             await run_ops_on_slots(self._cluster, view, wanted, deadline=deadline) if wanted else {}
         )
         answers = {slot: iter(replies) for slot, replies in responses.items()}
-        for lookup_result, slots in fetched:
+        for version, slots in fetched:
             for slot in slots:
                 state = next(answers.get(slot, iter(())), None)
                 if (
                     isinstance(state, drive_ops.KeyState)
-                    and state.highest == lookup_result.responses[slot].highest
+                    and state.highest == version.responses[slot].highest
                 ):
-                    lookup_result.responses[slot] = state  # otherwise it was overwritten meanwhile
-            ready.append(lookup_result)
+                    version.responses[slot] = state  # otherwise it was overwritten meanwhile
+            ready.append(version)
         return ready
 
     def _plan_repair_ops(
         self,
-        lookup_result: LookupResult,
+        version: LookupResult,
         missed: Collection[int],
         adopted: Collection[int] | None,
         *,
         bare: bool = False,
     ) -> dict[int, drive_ops.DriveOp]:
         """Returns the operation for each slot. Shard files must be staged before it is sent. Raises QuorumLost."""
-        record = lookup_result.record
-        highest = _highest_epoch_on_other_drives(
-            lookup_result,
-            set(missed),
-            adopted,
-            self._slots_not_rebuilding(lookup_result.view) - set(missed),
-        )
+        record = version.record
+        intact = self._slots_not_rebuilding(version.view) - set(missed)
+        highest = _highest_epoch_on_other_drives(version, set(missed), adopted, intact)
         if record is None:
-            promise = drive_ops.RestoreFence(lookup_result.key, highest)
+            promise = drive_ops.RestoreFence(version.key, highest)
             return (
                 dict.fromkeys(missed, promise) if adopted is not None and highest > ep.ZERO else {}
             )
         # A replacement drive does not respond for keys that it is missing, so its response is not required.
-        there = {slot for m in self._cluster.online_members(lookup_result.view) for slot in m.slots}
+        there = {slot for m in self._cluster.online_members(version.view) for slot in m.slots}
         wanted = there.intersection(missed)
-        shards = {} if bare else self.rebuild_inline_shards(lookup_result, wanted)
+        shards = {} if bare else self.rebuild_inline_shards(version, wanted)
         refill = adopted is not None
+        key, encoded = version.key, version.encoded
         return {
-            slot: drive_ops.Repair(
-                lookup_result.key,
-                lookup_result.encoded,
-                shards.get(slot, b""),
-                highest,
-                refill,
-                bare,
-            )
+            slot: drive_ops.Repair(key, encoded, shards.get(slot, b""), highest, refill, bare)
             for slot in wanted
         }
 
@@ -321,13 +291,13 @@ class KeyRepairer:
 
     def _build_result(
         self,
-        lookup_result: LookupResult,
+        version: LookupResult,
         missed: Collection[int],
         plan: Mapping[int, drive_ops.DriveOp],
         answers: Mapping[int, drive_ops.Reply],
     ) -> RepairResult:
         everyone = frozenset(missed)
-        if lookup_result.record is None:
+        if version.record is None:
             kept = frozenset(s for s, reply in answers.items() if isinstance(reply, drive_ops.Done))
             return (
                 RepairResult(kept, everyone - kept) if plan else RepairResult(everyone, frozenset())
@@ -336,55 +306,43 @@ class KeyRepairer:
         below: set[int] = set()
         for slot, reply in answers.items():
             if isinstance(reply, drive_ops.RepairDone):
-                refused = (
-                    reply.verdict == RepairOutcome.BELOW_FLOOR
-                    and not self._is_tombstone_collected(lookup_result, slot)
-                )
+                is_below_floor = reply.verdict == RepairOutcome.BELOW_FLOOR
+                refused = is_below_floor and not self._is_tombstone_collected(version, slot)
                 (below if refused else whole).add(slot)
         missing = everyone - whole - below
         online_members = {
-            slot for m in self._cluster.online_members(lookup_result.view) for slot in m.slots
+            slot for m in self._cluster.online_members(version.view) for slot in m.slots
         }
         return RepairResult(frozenset(whole), missing, frozenset(below), missing - online_members)
 
     @staticmethod
-    def _is_tombstone_collected(lookup_result: LookupResult, slot: int) -> bool:
+    def _is_tombstone_collected(version: LookupResult, slot: int) -> bool:
         """Returns whether a tombstone counts as collected on a slot: it holds nothing and its floor covers it."""
-        assert lookup_result.record is not None
-        state = lookup_result.responses.get(slot)
+        assert version.record is not None
+        state = version.responses.get(slot)
         return (
-            lookup_result.record.kind == RecordKind.TOMBSTONE
+            version.record.kind == RecordKind.TOMBSTONE
             and state is not None
             and not state.entries
-            and state.floor >= lookup_result.record.epoch
+            and state.floor >= version.record.epoch
         )
 
-    def _notify_drives_of_outcome(self, lookup_result: LookupResult) -> None:
+    def _notify_drives_of_outcome(self, version: LookupResult) -> None:
         """Sends the verdict to the holders, which may then drop older versions and must drop dead ones."""
-        record = lookup_result.record
+        view, record = version.view, version.record
+        deadline = self._clock.monotonic() + BUFFER_WAIT_S
         if record is not None:
-            missing = tuple(
-                slot for slot in range(lookup_result.view.n) if slot not in lookup_result.holders
-            )
-            flag = drive_ops.MarkCommitted(lookup_result.key, record.epoch, missing)
-            self._cluster.send_one_way_ops(
-                lookup_result.view,
-                lookup_result.holders,
-                flag,
-                deadline=self._clock.monotonic() + BUFFER_WAIT_S,
-            )
-        for dead in lookup_result.dead:
+            missing = tuple(slot for slot in range(view.n) if slot not in version.holders)
+            flag = drive_ops.MarkCommitted(version.key, record.epoch, missing)
+            self._cluster.send_one_way_ops(view, version.holders, flag, deadline=deadline)
+        for dead in version.dead:
             holders = [
                 slot
-                for slot, state in lookup_result.responses.items()
+                for slot, state in version.responses.items()
                 if any(entry.epoch == dead for entry in state.entries)
             ]
-            self._cluster.send_one_way_ops(
-                lookup_result.view,
-                holders,
-                drive_ops.Discard(lookup_result.key, dead),
-                deadline=self._clock.monotonic() + BUFFER_WAIT_S,
-            )
+            discard = drive_ops.Discard(version.key, dead)
+            self._cluster.send_one_way_ops(view, holders, discard, deadline=deadline)
 
     async def find_current_version(
         self, view: SetView, key: bytes, *, deadline: float
@@ -394,23 +352,21 @@ class KeyRepairer:
 
     async def resolve_in_doubt(self, view: SetView, key: bytes, *, deadline: float) -> LookupResult:
         """Looks the key up on all drives, resolves in-doubt writes and notifies the drives of the verdict."""
-        lookup_result = await self._lookup.find(view, key, everywhere=True, deadline=deadline)
-        self._notify_drives_of_outcome(lookup_result)
-        return lookup_result
+        version = await self._lookup.find(view, key, everywhere=True, deadline=deadline)
+        self._notify_drives_of_outcome(version)
+        return version
 
     @staticmethod
-    def rebuild_inline_shards(
-        lookup_result: LookupResult, slots: Iterable[int]
-    ) -> dict[int, bytes]:
+    def rebuild_inline_shards(version: LookupResult, slots: Iterable[int]) -> dict[int, bytes]:
         """Returns the framed shards for `slots`, or {} if the version has no inline data. Raises QuorumLost."""
-        record = lookup_result.record
+        record = version.record
         assert record is not None
         if record.kind != RecordKind.OBJECT or not record.inline or not record.size:
             return {}
-        view, part = lookup_result.view, record.parts[0]
+        view, part = version.view, record.parts[0]
         good = {
             view.shard_at(slot, record.rotation): bytes(shard)
-            for slot, shard in lookup_result.inline_shards().items()
+            for slot, shard in version.inline_shards().items()
         }
         whole = verify_frames(good, data_id=part.data_id, block=0)
         wanted = {slot: view.shard_at(slot, record.rotation) for slot in slots}
@@ -425,14 +381,14 @@ class KeyRepairer:
 
     # ---- shard files ----------------------------------------------------------------------------
     async def _rebuild_shard_files(
-        self, lookup_result: LookupResult, slots: Iterable[int], holders: set[int]
+        self, version: LookupResult, slots: Iterable[int], holders: set[int]
     ) -> set[int]:
         """Rebuilds every part's shard files at `slots`. Returns the slots that now have all of them."""
-        record, whole = lookup_result.record, set(slots)
+        record, whole = version.record, set(slots)
         assert record is not None
         for part in record.parts:
             if part.size and whole:
-                whole &= await self._rebuild_part(lookup_result.view, record, part, whole, holders)
+                whole &= await self._rebuild_part(version.view, record, part, whole, holders)
         return whole
 
     async def _rebuild_part(
@@ -493,10 +449,9 @@ class KeyRepairer:
         try:
             for stripe in range(layout.stripes):
                 size = layout.frame_bytes(stripe)
+                until = self._clock.monotonic() + BUFFER_WAIT_S
                 slab = await self._arena.alloc(
-                    size * len(rows),
-                    deadline=self._clock.monotonic() + BUFFER_WAIT_S,
-                    share=SlabQuota.CLIENT,
+                    size * len(rows), deadline=until, share=SlabQuota.CLIENT
                 )
                 try:
                     payloads, held = await reader.next_stripe(shards)
@@ -543,31 +498,26 @@ def _has_shard_files(record: Record | None) -> bool:
     return not record.inline and bool(record.parts)
 
 
-def _is_fully_committed(lookup_result: LookupResult, result: RepairResult) -> bool:
+def _is_fully_committed(version: LookupResult, result: RepairResult) -> bool:
     """Returns whether no notification is needed, because every drive has only this version, marked committed."""
-    if lookup_result.record is None or lookup_result.dead:
-        return not lookup_result.dead
-    entries = [lookup_result.responses[slot].entries for slot in lookup_result.holders]
-    there = lookup_result.holders | result.repaired
-    return len(there) == lookup_result.view.n and all(len(e) == 1 and e[0].decided for e in entries)
+    if version.record is None or version.dead:
+        return not version.dead
+    entries = [version.responses[slot].entries for slot in version.holders]
+    there = version.holders | result.repaired
+    return len(there) == version.view.n and all(len(e) == 1 and e[0].decided for e in entries)
 
 
 def _highest_epoch_on_other_drives(
-    lookup_result: LookupResult,
-    missed: set[int],
-    adopted: Collection[int] | None,
-    intact: frozenset[int],
+    version: LookupResult, missed: set[int], adopted: Collection[int] | None, intact: frozenset[int]
 ) -> bytes:
     """Returns the highest epoch of the other drives. With too few responses: b"", or QuorumLost if `adopted`.
 
     `intact` has every drive of the set that has not lost its registers. If there are fewer than W, all of them
     suffice, because the others refuse every commit that was sent before their replacement.
     """
-    view = lookup_result.view
+    view = version.view
     others = set(range(view.n) if adopted is None else adopted) - missed
-    epochs = {
-        slot: state.highest for slot, state in lookup_result.responses.items() if slot in others
-    }
+    epochs = {slot: state.highest for slot, state in version.responses.items() if slot in others}
     if len(epochs) >= rebuild_quorum_size(view) or (
         adopted is not None and intact <= epochs.keys()
     ):

@@ -72,14 +72,9 @@ class PartRepairer:
                 layout = StripeLayout(part.size, k, part.stripe_bytes)
                 check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes)
                 until = min(deadline, self._clock.monotonic() + SYNC_BUDGET_S)
-                there = await self._repairer.run_one_op_per_slot(
-                    view, dict.fromkeys(failed.slots, check), until
-                )
-                missing = [
-                    slot
-                    for slot in failed.slots
-                    if not isinstance(there.get(slot), drive_ops.ByteCount)
-                ]
+                checks = dict.fromkeys(failed.slots, check)
+                there = await self._repairer.run_one_op_per_slot(view, checks, until)
+                missing = [s for s in checks if not isinstance(there.get(s), drive_ops.ByteCount)]
                 if missing:
                     await self._repairer.repair(view, key, missing, deadline=deadline)
 

@@ -140,11 +140,8 @@ class DriveRebuilder:
         if not self._cluster.do_all_nodes_know_replacements():
             raise QuorumLost("an online node does not know of the drive replacement yet")
         others = [other for other in range(view.n) if other != slot]
-        answers = await self._repairer.run_one_op_per_slot(
-            view,
-            dict.fromkeys(others, drive_ops.AdoptView(view.number)),
-            self._new_request_deadline(),
-        )
+        ops = dict.fromkeys(others, drive_ops.AdoptView(view.number))
+        answers = await self._repairer.run_one_op_per_slot(view, ops, self._new_request_deadline())
         adopted = {s: a for s, a in answers.items() if isinstance(a, drive_ops.FenceState)}
         if len(adopted) < rebuild_quorum_size(view):
             raise QuorumLost(
@@ -154,9 +151,7 @@ class DriveRebuilder:
         for promised in adopted.values():
             for bucket, generation in promised.generations:
                 fences[bucket] = max(generation, fences.get(bucket, generation))
-        wanted = [
-            drive_ops.BucketFence(bucket, number) for bucket, number in sorted(fences.items())
-        ]
+        wanted = [drive_ops.BucketFence(bucket, fences[bucket]) for bucket in sorted(fences)]
         for begin in range(0, len(wanted), REDUNDANCY_SCAN_PAGE):
             page = wanted[begin : begin + REDUNDANCY_SCAN_PAGE]
             responses = await run_ops_on_slots(
@@ -197,24 +192,18 @@ class DriveRebuilder:
         self, view: SetView, adopted: Collection[int], after: bytes
     ) -> tuple[list[bytes], bytes | None]:
         """Returns the next keys that other drives hold or promised, and the key up to which the list is complete."""
-        answers = await self._repairer.run_one_op_per_slot(
-            view,
-            dict.fromkeys(adopted, drive_ops.ListEntries(after, REDUNDANCY_SCAN_PAGE, epochs=True)),
-            self._new_request_deadline(),
+        ops = dict.fromkeys(
+            adopted, drive_ops.ListEntries(after, REDUNDANCY_SCAN_PAGE, epochs=True)
         )
+        answers = await self._repairer.run_one_op_per_slot(view, ops, self._new_request_deadline())
         pages = [page for page in answers.values() if isinstance(page, drive_ops.CatalogPage)]
         if len(pages) < rebuild_quorum_size(view):
             raise QuorumLost(
                 f"no quorum for the rebuild: {len(pages)} drives responded, {rebuild_quorum_size(view)} needed"
             )
         horizon = min((p.entries[-1].key for p in pages if p.more and p.entries), default=None)
-        keys = {
-            entry.key
-            for page in pages
-            for entry in page.entries
-            if horizon is None or entry.key <= horizon
-        }
-        return sorted(keys), horizon
+        keys = {entry.key for page in pages for entry in page.entries}
+        return sorted(key for key in keys if horizon is None or key <= horizon), horizon
 
     async def _repair_keys(
         self,
@@ -265,8 +254,7 @@ class DriveRebuilder:
                 )
             if dropped:
                 self._log.warning(
-                    "unreadable in-doubt writes discarded after drive loss",
-                    writes=dropped,
+                    "unreadable in-doubt writes discarded after drive loss", writes=dropped
                 )
         tried = await self._repair_keys(view, slot, adopted, keys, progress, until, bare=True)
         if progress.failed_keys and tried == len(keys):

@@ -276,12 +276,9 @@ class RedundancyScanner:
     async def _send_page_request(
         self, view: SetView, slots: Iterable[int], op: drive_ops.ListEntries
     ) -> dict[int, drive_ops.CatalogPage]:
-        found = await run_ops_on_slots(
-            self._cluster,
-            view,
-            dict.fromkeys(slots, (op,)),
-            deadline=self._clock.monotonic() + SCAN_PAGE_TIMEOUT_S,
-        )
+        ops = dict.fromkeys(slots, (op,))
+        deadline = self._clock.monotonic() + SCAN_PAGE_TIMEOUT_S
+        found = await run_ops_on_slots(self._cluster, view, ops, deadline=deadline)
         return {s: a[0] for s, a in found.items() if isinstance(a[0], drive_ops.CatalogPage)}
 
     async def _find_slots_holding_keys(
@@ -361,27 +358,19 @@ class RedundancyScanner:
 
     async def _reread_keys(self, view: SetView, suspects: list[_ScannedKey]) -> list[_ScannedKey]:
         reads = [drive_ops.Read(scanned_key.key) for scanned_key in suspects]
-        answers = await run_ops_on_slots(
-            self._cluster,
-            view,
-            dict.fromkeys(range(view.n), reads),
-            deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
-        )
+        ops = dict.fromkeys(range(view.n), reads)
+        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+        answers = await run_ops_on_slots(self._cluster, view, ops, deadline=deadline)
         found: list[_ScannedKey] = []
         files: dict[int, list[tuple[bytes, drive_ops.ShardCheck]]] = {}
         for at, scanned_key in enumerate(suspects):
             replies = {slot: given[at] for slot, given in answers.items()}
-            states = {
-                slot: state
-                for slot, state in replies.items()
-                if isinstance(state, drive_ops.KeyState)
-            }
+            states = {slot: r for slot, r in replies.items() if isinstance(r, drive_ops.KeyState)}
             corrupt = {slot for slot, reply in replies.items() if _is_missing_or_corrupt(reply)}
             newest = {slot: s.entries[-1] for slot, s in states.items() if s.entries}
             epoch = max((entry.epoch for entry in newest.values()), default=b"")
-            record = _try_decode_record(
-                next((e.record for e in newest.values() if e.epoch == epoch), b"")
-            )
+            encoded = next((e.record for e in newest.values() if e.epoch == epoch), b"")
+            record = _try_decode_record(encoded)
             if record is None:
                 if len(states) < view.read_quorum or newest or not scanned_key.holders:
                     found.append(scanned_key)  # corrupt, or its state is unknown
@@ -396,17 +385,12 @@ class RedundancyScanner:
                 checks = ((scanned_key.key, check) for check in _build_shard_checks(record))
                 files.setdefault(slot, []).extend(checks)
         lost, late = await self._check_shard_files(view, files)
-        return [
-            replace(
-                scanned_key,
-                holders=frozenset(
-                    s for s in scanned_key.holders if (s, scanned_key.key) not in lost | late
-                ),
-                unresponsive=scanned_key.unresponsive
-                | frozenset(s for s, key in late if key == scanned_key.key),
-            )
-            for scanned_key in found
-        ]
+        checked = []
+        for each in found:
+            holders = frozenset(s for s in each.holders if (s, each.key) not in lost | late)
+            unresponsive = each.unresponsive | {s for s, key in late if key == each.key}
+            checked.append(replace(each, holders=holders, unresponsive=unresponsive))
+        return checked
 
 
 def _group_identical_pages(
@@ -465,12 +449,7 @@ def _add_to_report(view: SetView, scan: ScanProgress, scanned_key: _ScannedKey) 
         bucket = scanned_key.key.partition(b"\0")[0].decode(errors="replace")
         report.unreadable += view.n - len(missed) < view.geometry_for(bucket).k
     if missed and len(scan.report.degraded) < MAX_DEGRADED_KEYS:
+        key, epoch, holders = scanned_key.key, scanned_key.epoch, scanned_key.holders
         scan.report.degraded.append(
-            DegradedKey(
-                set_index=view.index,
-                key=scanned_key.key,
-                epoch=scanned_key.epoch,
-                holders=scanned_key.holders,
-                missed=missed,
-            )
+            DegradedKey(set_index=view.index, key=key, epoch=epoch, holders=holders, missed=missed)
         )

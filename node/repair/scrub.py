@@ -258,9 +258,5 @@ class Scrubber:
             self._observer.count_corrupt_block(scrub.drive_name)
         self._log.warning("scrub found damaged data", drive=scrub.drive_name, reason=reason)
         entry = drive_ops.EnqueueRepair(key, epoch, (scrub.slot,))
-        self._cluster.send_one_way_ops(
-            scrub.view,
-            range(scrub.view.n),
-            entry,
-            deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
-        )
+        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+        self._cluster.send_one_way_ops(scrub.view, range(scrub.view.n), entry, deadline=deadline)

@@ -141,13 +141,12 @@ class TombstoneCollector:
         ]
         if not drives:
             return None
-        reply = await self._drives.request_decoded_reply(
-            drives[progress.scans % len(drives)],
-            drive_ops.ListTombstones(
-                progress.after, COLLECT_PAGE, self._clock.now() - COLLECT_AFTER_S
-            ),
-            deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
+        drive = drives[progress.scans % len(drives)]
+        op = drive_ops.ListTombstones(
+            progress.after, COLLECT_PAGE, self._clock.now() - COLLECT_AFTER_S
         )
+        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+        reply = await self._drives.request_decoded_reply(drive, op, deadline=deadline)
         return reply if isinstance(reply, drive_ops.TombstonePage) else None
 
     async def _filter_collectable(
@@ -159,11 +158,7 @@ class TombstoneCollector:
         answers = await self._repairer.run_one_op_per_slot(
             view, dict.fromkeys(range(view.n), op), deadline
         )
-        kinds = [
-            reply.kinds
-            for reply in answers.values()
-            if isinstance(reply, drive_ops.TombstoneStates)
-        ]
+        kinds = [r.kinds for r in answers.values() if isinstance(r, drive_ops.TombstoneStates)]
         if len(kinds) < view.n:
             raise QuorumLost(
                 f"cannot check tombstones: {len(kinds)} of {view.n} drives responded, all needed"
@@ -175,9 +170,7 @@ class TombstoneCollector:
                 collectable.append(tombstone)
             elif TombstoneState.LACKING in seen:
                 blocked += 1
-                slots = [
-                    slot for slot, reply in answers.items() if _is_tombstone_missing(reply, index)
-                ]
+                slots = [slot for slot in answers if _is_tombstone_missing(answers[slot], index)]
                 self._queue_repair(view, tombstone, tuple(slots))
         if blocked:
             self._observer.count_uncollectable_tombstones(blocked)
@@ -187,18 +180,13 @@ class TombstoneCollector:
         """Queues a repair for a tombstone whose commit notification and repair entry were lost."""
         key, epoch = tombstone
         mine = view.by_node[self._cluster.me].slots
-        self._cluster.send_one_way_ops(
-            view,
-            mine,
-            drive_ops.EnqueueRepair(key, epoch, slots),
-            deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
-        )
+        entry = drive_ops.EnqueueRepair(key, epoch, slots)
+        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+        self._cluster.send_one_way_ops(view, mine, entry, deadline=deadline)
 
     async def _drop_due_tombstones(self, view: SetView, progress: _SetProgress) -> None:
         now = self._clock.monotonic()
-        due = [tombstone for tombstone, due_at in progress.due_at.items() if due_at <= now][
-            :COLLECT_PAGE
-        ]
+        due = [each for each, due_at in progress.due_at.items() if due_at <= now][:COLLECT_PAGE]
         if not due:
             return
         for tombstone in due:

@@ -114,8 +114,7 @@ def verify_caller(
 
 def wrong_secret_error(peer: str) -> PeerRefused:
     return PeerRefused(
-        WRONG_SECRET,
-        f"peer {peer} does not share this cluster's secret (HOLDFAST_CLUSTER_SECRET)",
+        WRONG_SECRET, f"peer {peer} does not share this cluster's secret (HOLDFAST_CLUSTER_SECRET)"
     )
 
 

@@ -155,14 +155,8 @@ class PeerClient:
         link, target = route
         policy = _POLICIES[method]
         expires_at = min(deadline, self._clock.monotonic() + policy.attempt_s)
-        return self._guard.start_call(
-            PATH,
-            _NAMES[method],
-            policy,
-            target,
-            partial(link.submit_call, method, payload, expires_at, self._request_id()),
-            deadline=deadline,
-        )
+        send = partial(link.submit_call, method, payload, expires_at, self._request_id())
+        return self._guard.start_call(PATH, _NAMES[method], policy, target, send, deadline=deadline)
 
     def send_one_way(self, peer: str, method: RpcMethod, payload: bytes) -> None:
         """Sends a one-way message, even if the breaker is open, since no caller waits. It may arrive twice."""

@@ -119,16 +119,13 @@ class DriveProcess(DriveConnection):
                     socket.AF_UNIX, socket.SOCK_SEQPACKET
                 )
                 self._handoff.setblocking(False)
+            sockets = [each.fileno() for each in inherited_sockets.values()]
             self._process = subprocess.Popen(
                 self._build_command_line(inherited_sockets),
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 close_fds=True,
-                pass_fds=(
-                    *(each.fileno() for each in inherited_sockets.values()),
-                    self._arena.descriptor,
-                    self._ack_record,
-                ),
+                pass_fds=(*sockets, self._arena.descriptor, self._ack_record),
                 start_new_session=True,
                 cwd="/",
                 env=_minimal_environment(),

@@ -77,8 +77,7 @@ class CpuThreadPool:
 
     def __init__(self) -> None:
         self._pool = concurrent.futures.ThreadPoolExecutor(
-            max_workers=min(8, max(2, os.cpu_count() or 2)),
-            thread_name_prefix="cpu",
+            max_workers=min(8, max(2, os.cpu_count() or 2)), thread_name_prefix="cpu"
         )
 
     async def run(self, work: Callable[..., T], *arguments: object) -> T:

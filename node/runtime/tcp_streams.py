@@ -229,18 +229,14 @@ class TcpStreamListener:
     async def start(self, host: str) -> None:
         """Starts listening. If no port is available, peers use gRPC."""
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        dualstack = host == "::" and socket.has_dualstack_ipv6()
         try:
-            self._socket = socket.create_server(
-                (host, 0),
-                family=family,
-                dualstack_ipv6=host == "::" and socket.has_dualstack_ipv6(),
-            )
+            self._socket = socket.create_server((host, 0), family=family, dualstack_ipv6=dualstack)
         except OSError:
             return
         await self._start_server(self._socket)
-        self.advertised_address = (
-            self._socket.getsockname()[1].to_bytes(_PORT_BYTES, "big") + self._greeting
-        )
+        port = self._socket.getsockname()[1]
+        self.advertised_address = port.to_bytes(_PORT_BYTES, "big") + self._greeting
 
     async def reload_certificate(self) -> None:
         """Switches to renewed certificates, keeping the port and its connections."""

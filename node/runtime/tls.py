@@ -91,10 +91,7 @@ class CertificateStore:
             ) from error
 
     def _parse_bundle(self, pem_contents: Sequence[bytes]) -> CertificateBundle:
-        texts = [
-            _convert_to_utf8(path, data)
-            for path, data in zip(self._paths, pem_contents, strict=True)
-        ]
+        texts = [_convert_to_utf8(*pair) for pair in zip(self._paths, pem_contents, strict=True)]
         certificates = _parse_certificates(self.files.certificate, texts[0])
         if self.files.ca:
             _parse_certificates(self.files.ca, texts[2])

@@ -134,10 +134,9 @@ class BodyWriter:
                 self._cpu.run(_hash_and_encode, body, memory, data_id, geometry)
             )
         result = await body.finish_and_verify()
+        part = Part(number, body.size, data_id, max(body.size, 1), result.md5_hex, result.checksums)
         return StagedBody(
-            part=Part(
-                number, body.size, data_id, max(body.size, 1), result.md5_hex, result.checksums
-            ),
+            part=part,
             result=result,
             inline=True,
             shards={slot: frames[shard] for slot, shard in enumerate(view.shards[rotation])},
@@ -157,12 +156,8 @@ class BodyWriter:
         budget_s: float,
     ) -> StagedBody:
         layout = StripeLayout(body.size, geometry.k, stripe_bytes)
-        rows = [
-            ShardAssignment(shard, shard, slot)
-            for shard, slot in sorted(
-                (view.shard_at(slot, rotation), slot) for slot in range(view.n)
-            )
-        ]
+        placement = sorted((view.shard_at(slot, rotation), slot) for slot in range(view.n))
+        rows = [ShardAssignment(shard, shard, slot) for shard, slot in placement]
         writers = ShardWriters(
             self._cluster,
             self._drives,

@@ -145,15 +145,9 @@ async def serve_download(
     """Serves a peer's shard download. Each message is valid until the next is requested."""
     request = messages.decode_shard_read(header)
     layout = StripeLayout(request.size, request.k, request.stripe_bytes)
+    data_id, drives = request.data_id, request.drives
     shards = LocalShardReader(
-        dispatcher,
-        arena,
-        clock,
-        request.data_id,
-        request.drives,
-        layout,
-        SlabQuota.PEER,
-        _MESSAGE.size,
+        dispatcher, arena, clock, data_id, drives, layout, SlabQuota.PEER, _MESSAGE.size
     )
     async with aclosing(shards.read_stripes(request.first, request.last, ahead=True)) as stripes:
         async for frames in stripes:
@@ -284,9 +278,8 @@ class ShardStreamFactory:
             frames = local.read_stripes(first, last)
         else:
             frames = self._read_from_peer(node, data_id, drives, layout, first, last)
-        stream.start(
-            frames, partial(self.cluster.latencies.record_latency, RequestKind.FETCH, node)
-        )
+        record_latency = partial(self.cluster.latencies.record_latency, RequestKind.FETCH, node)
+        stream.start(frames, record_latency)
         return stream
 
     async def _read_from_peer(
@@ -298,17 +291,16 @@ class ShardStreamFactory:
         first: int,
         last: int,
     ) -> AsyncGenerator[StripeFrames, None]:
-        header = messages.encode(
-            messages.ShardReadHeader(
-                data_id,
-                layout.size_bytes,
-                layout.k,
-                layout.stripe_data_bytes,
-                first,
-                last,
-                tuple(drives),
-            )
+        request = messages.ShardReadHeader(
+            data_id,
+            layout.size_bytes,
+            layout.k,
+            layout.stripe_data_bytes,
+            first,
+            last,
+            tuple(drives),
         )
+        header = messages.encode(request)
         deadline = self.cluster.clock.monotonic() + TRANSFER_LIMIT_S
         download = self.cluster.peers.open_download(node, header, deadline=deadline)
         expected = first

@@ -103,17 +103,17 @@ class StripeReader:
             by_node.setdefault(str(source.node), []).append(source.shard)
         for node, shards in by_node.items():
             shards.sort()
-            self._streams.append(
-                self._sources.open_stream(
-                    node,
-                    [self._view.drive_of[self._slot_of[shard]] for shard in shards],
-                    tuple(shards),
-                    self._part.data_id,
-                    self.layout,
-                    self._stripe,
-                    self._last,
-                )
+            drives = [self._view.drive_of[self._slot_of[shard]] for shard in shards]
+            stream = self._sources.open_stream(
+                node,
+                drives,
+                tuple(shards),
+                self._part.data_id,
+                self.layout,
+                self._stripe,
+                self._last,
             )
+            self._streams.append(stream)
 
     async def next_stripe(
         self, wanted: Iterable[int]
@@ -164,9 +164,8 @@ class StripeReader:
             try:
                 frames = await stream.next_stripe(until - time())
             except (TimeoutError, HoldfastError) as error:
-                self._mark_failed(
-                    stream.shards, "late" if isinstance(error, TimeoutError) else "failed"
-                )
+                reason = "late" if isinstance(error, TimeoutError) else "failed"
+                self._mark_failed(stream.shards, reason)
                 self._retryable.update(stream.shards)
                 stream.close()
                 self._streams.remove(stream)

@@ -131,14 +131,11 @@ class ShardReceiver:
     def _try_allocate_buffer(self) -> bool:
         if self._stripe >= self._layout.stripes:
             raise TargetFailed("shard upload exceeded its declared size")
-        batch = _StripeBatch.from_layout(
-            self._layout, self._stripe, stripes_per_batch(self._layout)
-        )
-        slab = (
-            self._arena.try_alloc_low_priority(batch.buffer_bytes(len(self._rows)))
-            if len(batch.stripes) > 1
-            else None
-        )
+        count = stripes_per_batch(self._layout)
+        batch = _StripeBatch.from_layout(self._layout, self._stripe, count)
+        slab = None
+        if len(batch.stripes) > 1:
+            slab = self._arena.try_alloc_low_priority(batch.buffer_bytes(len(self._rows)))
         if slab is None:
             batch = _StripeBatch.from_layout(self._layout, self._stripe, 1)
             slab = self._arena.try_alloc(batch.buffer_bytes(len(self._rows)), SlabQuota.PEER)
@@ -148,13 +145,10 @@ class ShardReceiver:
 
     async def _wait_for_buffer(self) -> None:
         batch = _StripeBatch.from_layout(self._layout, self._stripe, 1)
-        size, deadline = (
-            batch.buffer_bytes(len(self._rows)),
-            self._clock.monotonic() + BUFFER_WAIT_S,
-        )
-        self._start_batch(
-            batch, await self._arena.alloc(size, deadline=deadline, share=SlabQuota.PEER)
-        )
+        size = batch.buffer_bytes(len(self._rows))
+        deadline = self._clock.monotonic() + BUFFER_WAIT_S
+        slab = await self._arena.alloc(size, deadline=deadline, share=SlabQuota.PEER)
+        self._start_batch(batch, slab)
 
     def _start_batch(self, batch: _StripeBatch, slab: Slab) -> None:
         self._filling, self._stripe = (batch, slab), batch.stripes.stop

@@ -233,9 +233,8 @@ class ShardWriters:
         dropped = {sink.node: sink.error for sink in self.sinks if sink.error is not None}
         causes = [f"{node}: {error}" for node, error in {**errors, **dropped}.items()]
         lost = QuorumLost(f"{message} ({'; '.join(causes)})" if causes else message)
-        lost.drives_full = (
-            usable_drives + sum(len(sink.full) for sink in self.sinks) >= self._needed
-        )
+        full_drives = sum(len(sink.full) for sink in self.sinks)
+        lost.drives_full = usable_drives + full_drives >= self._needed
         return lost
 
     def start(self) -> None:
@@ -393,13 +392,10 @@ class ShardWriters:
 def _build_upload_header(
     view: SetView, layout: StripeLayout, data_id: bytes, rows: Iterable[ShardAssignment]
 ) -> messages.ShardWriteHeader:
-    files = tuple(
-        (
-            view.drive_of[row.slot],
-            ShardHeader.from_layout(layout, data_id=data_id, shard=row.shard, n=view.n).encode(),
-        )
-        for row in rows
-    )
+    files = []
+    for row in rows:
+        header = ShardHeader.from_layout(layout, data_id=data_id, shard=row.shard, n=view.n)
+        files.append((view.drive_of[row.slot], header.encode()))
     return messages.ShardWriteHeader(
-        data_id, layout.size_bytes, layout.k, layout.stripe_data_bytes, files
+        data_id, layout.size_bytes, layout.k, layout.stripe_data_bytes, tuple(files)
     )

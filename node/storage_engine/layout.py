@@ -288,7 +288,6 @@ class FreeSpace:
         if self._free - count < self.reserve_bytes:
             self._full_until = time.monotonic() + DRIVE_FULL_S
             raise DriveError(
-                DriveFault.NO_SPACE,
-                f"{self._free} bytes free, {self.reserve_bytes} reserved",
+                DriveFault.NO_SPACE, f"{self._free} bytes free, {self.reserve_bytes} reserved"
             )
         self._free -= count

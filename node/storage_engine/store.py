@@ -418,20 +418,18 @@ class DriveStore:
             self._ack_record.has_passed_rollback_check,
         )
 
+    def _log(self, message: str) -> None:
+        print(f"drive {self._options.path}: {message}", file=sys.stderr, flush=True)
+
     def _verify_recent_files(self) -> None:
         """Verifies recent files after a failed sync, before the first reply (see `sync_failure_recovery`)."""
-        files = filter(
-            self._is_file_referenced, self._ack_record.files_synced_near_failure(RECHECK_WINDOW_S)
-        )
+        recent = self._ack_record.files_synced_near_failure(RECHECK_WINDOW_S)
+        files = filter(self._is_file_referenced, recent)
         path_of = partial(layout.shard_file_path, self._options.path)
         failed = sync_failure_recovery.quarantine_corrupt_files(self._options.path, files, path_of)
         self.catalog.restart_scrub()
         self._ack_record.clear_sync_failure()
-        print(
-            f"drive {self._options.path}: verified after a failed sync; {failed} shard files quarantined",
-            file=sys.stderr,
-            flush=True,
-        )
+        self._log(f"verified after a failed sync; {failed} shard files quarantined")
 
     def _start_orphan_sweep(self) -> None:
         """Starts a thread that quarantines files that were unknown to the catalog when it was opened."""
@@ -450,17 +448,13 @@ class DriveStore:
                     self._options.path, owned, seen.__contains__
                 )
             except (OSError, DriveError) as error:
-                print(f"drive {self._options.path}: sweep: {error}", file=sys.stderr, flush=True)
+                self._log(f"sweep: {error}")
                 return
             finally:
                 self.files.seen = None
             self._sweeping = False
             if moved:
-                print(
-                    f"drive {self._options.path}: {moved} orphaned shard files quarantined",
-                    file=sys.stderr,
-                    flush=True,
-                )
+                self._log(f"{moved} orphaned shard files quarantined")
 
         threading.Thread(target=run, name="sweep", daemon=True).start()
 

@@ -212,16 +212,14 @@ class KeyOps:
                 self._load_state_or_raise(key)  # raises the specific error
             register = reg.apply_fence(register, op.highest)
         known = register.find_entry(record.epoch)
-        field = (
-            row_format.SHARD_LOST
-            if op.bare and record.inline
-            else row_format.encode_inline_shard_field(op.shard)
-        )
+        if op.bare and record.inline:
+            field = row_format.SHARD_LOST
+        else:
+            field = row_format.encode_inline_shard_field(op.shard)
         if not op.shard and known is not None:
             field = known.payload.shard
-        entry = RegisterEntry(
-            record.epoch, True, row_format.EntryRow(record.epoch, record.base, op.record, field)
-        )
+        row = row_format.EntryRow(record.epoch, record.base, op.record, field)
+        entry = RegisterEntry(record.epoch, True, row)
         after, dropped_entries, verdict = reg.apply_repair(register, catalog.floor, entry)
         if verdict in (reg.RepairOutcome.BELOW_FLOOR, reg.RepairOutcome.SUPERSEDED):
             waits = self._must_flush_before_reply(key, register) or catalog.is_unsynced(
@@ -230,11 +228,8 @@ class KeyOps:
             return drive_ops.RepairDone(verdict), waits
         if op.shard:  # a record without data may use the reserve
             self._space.reserve_space(len(op.shard) + _ROW_BYTES)
-        if known is not None:
-            dropped_entries = (
-                *dropped_entries,
-                known,
-            )  # its references are recounted with the new record's
+        if known is not None:  # its references are recounted with the new record's
+            dropped_entries = (*dropped_entries, known)
         plan = catalog.compute_refcount_changes(record, dropped_entries, bare=op.bare)
         catalog.alone.pop(key, None)  # an older version may be added below an in-doubt one
         if lost:

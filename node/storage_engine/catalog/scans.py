@@ -149,11 +149,9 @@ class ScanOps:
         try:
             register = row_format.decode_register(row, value)
             if not register.entries:
-                return (
-                    drive_ops.CatalogEntry(key, register.highest, b"", False, 0, False)
-                    if epochs
-                    else None
-                )
+                if not epochs:
+                    return None
+                return drive_ops.CatalogEntry(key, register.highest, b"", False, 0, False)
             newest = register.entries[-1]
             record = rec.decode(newest.record)
         except (DriveError, rec.RecordError):

@@ -121,13 +121,8 @@ def accept_lost_writes(engine: RocksDatabase, marks: Iterable[Watermark]) -> Non
         ends[mark.incarnation] = max(mark.number, ends.get(mark.incarnation, 0))
     # The last entry is the open incarnation.
     kept = [*ends.items(), (_NO_INCARNATION, 0)][-DRIVE_INCARNATIONS_KEPT:]
-    engine.write(
-        {
-            row_format.ROW_ROLLED_BACK: None,
-            ROW_INCARNATIONS: row_format.append_checksum(ROW_INCARNATIONS, _encoder.encode(kept)),
-        },
-        {},
-    )
+    history = row_format.append_checksum(ROW_INCARNATIONS, _encoder.encode(kept))
+    engine.write({row_format.ROW_ROLLED_BACK: None, ROW_INCARNATIONS: history}, {})
     engine.sync_wal()
 
 
