@@ -238,12 +238,12 @@ def _release_lock(api: AdminApi, resource: str) -> None:
 
 
 def _accept_drive(api: AdminApi, drive: Drive) -> None:
-    """Put a drive into service that the node has refused as a precaution.
+    """Make a node use a drive that the node refused for one of two reasons.
 
-    An empty directory that is not a mount point may be an unmounted disk. If accepted, it is formatted and rebuilt.
+    The path is empty and is not a mount point, so a disk may be unmounted. This command formats and rebuilds the drive.
 
-    A drive that lost recent writes (an old snapshot, for example) is refused if too few drives remain to rebuild it.
-    If accepted, its old contents are used: recent writes can be lost, and deleted objects can reappear.
+    The drive lost recent writes (it is an old snapshot, for example), and too few other drives remain for a rebuild.
+    This command uses the outdated data as it is: recent writes can be lost, and deleted objects can reappear.
     """
     node, path = parse_drive_address(drive)
     api.request("POST", "/drives/accept", {"node": node, "path": path})
@@ -251,7 +251,10 @@ def _accept_drive(api: AdminApi, drive: Drive) -> None:
 
 
 def _rebuild_drive(api: AdminApi, drive: Drive) -> None:
-    """Rebuild a drive whose catalog is damaged or missing. Its old contents are moved to retired/."""
+    """Rebuild a drive from the other drives when its metadata database (catalog) is damaged or missing.
+
+    The old files are moved to the directory retired/ on the same drive, and are deleted a week after the rebuild.
+    """
     node, path = parse_drive_address(drive)
     api.request("POST", "/drives/rebuild", {"node": node, "path": path})
     typer.echo(

@@ -64,7 +64,8 @@ def _import_buckets(
     all_locked: Annotated[
         bool,
         typer.Option(
-            "--all-locked", help="Trust an archive that marks every bucket as versioned and locked."
+            "--all-locked",
+            help="Confirm that every bucket really uses object lock. Some MinIO exports wrongly say so.",
         ),
     ] = False,
 ) -> None:

@@ -99,12 +99,17 @@ def run_dev_cluster(
         ),
     ] = 9000,
     parity: Annotated[int | None, typer.Option(help="Parity shards per stripe.")] = None,
-    durability: Annotated[str | None, typer.Option(help="strict or relaxed.")] = None,
+    durability: Annotated[
+        str | None,
+        typer.Option(
+            help="strict (default) syncs each write to disk. relaxed does not, and is only for benchmarks."
+        ),
+    ] = None,
     allow_chaos: Annotated[
         bool,
         typer.Option(
             "--allow-chaos",
-            help="Allow `holdfast chaos run --dir` to inject faults, and restart nodes that exit.",
+            help="Allow `holdfast chaos run --dir` to inject faults. Also restarts any node that exits.",
         ),
     ] = False,
 ) -> None:

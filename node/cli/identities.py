@@ -42,7 +42,7 @@ def _fix_imported_policies(
     dry_run: DryRun = False,
     root: Annotated[str, typer.Option(help="The value of --root in the import.")] = "",
 ) -> None:
-    """Replace policies that an earlier version imported with different permissions than they had in MinIO.
+    """Fix policies that Holdfast 0.1.0 imported, so that they grant the same permissions as in MinIO.
 
     Policies that were edited after the import are listed and left unchanged.
     """

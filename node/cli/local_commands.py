@@ -64,7 +64,10 @@ def _build_config_app() -> typer.Typer:
 
 
 def serve(
-    volumes: Annotated[str | None, typer.Option(help="Drives of all nodes.")] = None,
+    volumes: Annotated[
+        str | None,
+        typer.Option(help="Drives of all nodes, such as node{1...4}:9002/data/disk{1...4}."),
+    ] = None,
     node: Annotated[
         str | None, typer.Option(help="This node's host:port, as listed in the volumes.")
     ] = None,
@@ -74,7 +77,12 @@ def serve(
     ] = None,
     peer_listen: Annotated[str | None, typer.Option(help="Listen address for other nodes.")] = None,
     parity: Annotated[str | None, typer.Option(help="Parity shards per stripe.")] = None,
-    durability: Annotated[str | None, typer.Option(help="strict or relaxed.")] = None,
+    durability: Annotated[
+        str | None,
+        typer.Option(
+            help="strict (default) syncs each write to disk. relaxed does not, and is only for benchmarks."
+        ),
+    ] = None,
     workers: Annotated[
         str | None, typer.Option(help="Number of processes that serve clients.")
     ] = None,

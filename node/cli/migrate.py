@@ -30,7 +30,7 @@ AcceptLoss = Annotated[
     typer.Option(
         "--accept-loss",
         metavar="NAME",
-        help="Accept that this setting is not carried over, as `plan` or `verify` names it. May be repeated.",
+        help="Proceed although the setting NAME is not copied. `plan` and `verify` print the names. May be repeated.",
     ),
 ]
 # Display names of the admin API's migration states.
@@ -70,14 +70,15 @@ def start_migration(
     accept: Annotated[
         bool,
         typer.Option(
-            "--accept", help="Accept every loss except versioning, object lock and encryption."
+            "--accept",
+            help="Skip all settings that cannot be copied, except versioning, object lock and encryption.",
         ),
     ] = False,
 ) -> None:
     """Create the buckets in this cluster and start copying. Applications can use them immediately.
 
-    Objects that have not been copied yet are read from the source. All buckets are checked first. If there is an
-    error or a loss that you have not accepted, nothing is started.
+    Objects that have not been copied yet are read from the source. All buckets are checked first. Nothing starts
+    if a check fails, or if a setting cannot be copied and neither --accept-loss nor --accept covers that setting.
     """
     names = _select_source_buckets(api, source, buckets)
     if into and len(names) != 1:
