@@ -1,6 +1,6 @@
 """A cluster in one process and in virtual time, with no sockets or files. By default it has 4 nodes of 4 drives.
 
-Everything from `Engine` down to the drive catalog is product code. RPCs are calls of the peer's handlers, and a
+Everything from `NodeEngine` down to the drive catalog is product code. RPCs are calls of the peer's handlers, and a
 node can lose power at any message. There are no heartbeats: peers declare it offline OFFLINE_AFTER_S later.
 Unlike tests.sim.world, it skips bootstrap, the RPC layer and HTTP, and tests run the background jobs themselves.
 """
@@ -383,7 +383,7 @@ async def _allow_replication(*_: Any, **__: Any) -> bool:
 
 
 class FakeNode:
-    """Provides the `Host` that `Engine` is built on, for one run of a node. The disks outlive it."""
+    """Provides the `Host` that `NodeEngine` is built on, for one run of a node. The disks outlive it."""
 
     def __init__(self, world: InProcessCluster, name: str, incarnation: int) -> None:
         self.name = name

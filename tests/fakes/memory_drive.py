@@ -36,7 +36,7 @@ DELAY_S = 0.0005
 
 
 class MemoryEngine:
-    """Implements the catalog's `Engine` without a disk."""
+    """Implements the catalog's `RocksDatabase` without a disk."""
 
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes] = {}

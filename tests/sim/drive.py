@@ -90,7 +90,7 @@ class CatalogLog(MemoryEngine):
 
 
 class SimEngine:
-    """Implements `node.storage_engine.catalog.rocksdb.Engine` on a simulated disk."""
+    """Implements `node.storage_engine.catalog.rocksdb.RocksDatabase` on a simulated disk."""
 
     damage = ""  # only single rows get corrupted here, never a block
 
@@ -147,7 +147,7 @@ class SimEngine:
 
 
 class SimSyncer:
-    """Implements `node.storage_engine.catalog.wal_flusher.Syncer` with timers instead of a thread."""
+    """Implements `node.storage_engine.catalog.wal_flusher.WalFlusher` with timers instead of a thread."""
 
     is_quick = False  # every flush takes time here
 

@@ -166,7 +166,7 @@ class Node:
         return set(self.world.names) if self.name in offline else offline
 
     async def broadcast(self, version: int, *, needed: int, deadline: float) -> int:
-        """Implements `Broadcaster` with direct calls."""
+        """Implements `VersionBroadcaster` with direct calls."""
         done = 0
         for node in self.world.nodes.values():
             if node is self or node.name in self.unreachable or node.name in self.world.unnotified:

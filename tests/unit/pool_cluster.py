@@ -1,4 +1,4 @@
-"""Each node's `Bootstrap` and `PoolManager` on in-memory drives, with direct calls instead of RPCs and heartbeats."""
+"""`ClusterBootstrap` and `PoolManager` of each node on in-memory drives, with direct calls instead of RPCs."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ class AdmissionRecorder:
 
 
 class Port:
-    """An `Admission` with simulated requests that hold their permits for a while."""
+    """An `AdmissionController` with simulated requests that hold their permits for a while."""
 
     def __init__(self, memory_bytes: int = REQUEST_BYTES) -> None:
         self.seen = AdmissionRecorder()
