@@ -102,8 +102,8 @@ def group_drives(drives_per_node: Sequence[int]) -> list[list[Slot]]:
 class Tolerance:
     """The usable capacity and failure tolerance of a topology and parity.
 
-    The `*_dark` values count the nodes or drives that may be offline, in the worst case. The spare drives may be
-    offline in addition to those nodes, in the same set. Read values apply to fully redundant objects.
+    In the worst case, reads survive `read_nodes_dark` offline nodes plus `read_spare_drives` more offline drives in
+    the same set. The `write_` fields say the same for writes. Read values apply to fully redundant objects.
     """
 
     nodes: int

@@ -234,7 +234,7 @@ class Pattern:
         return None if matcher is None else matcher(value)
 
     def might_match(self, value: str, context: Context) -> bool:
-        """Returns whether the pattern has an unverified variable and would match for some values of its variables."""
+        """Returns whether `value` matches with variables as wildcards; False unless a variable is unverified."""
         if set(self.variables).isdisjoint(context.get(UNVERIFIED)):
             return False
         tokens = (Wildcard.ANY if isinstance(token, Variable) else token for token in self._tokens)

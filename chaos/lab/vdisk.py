@@ -1,7 +1,7 @@
 """A minimal FUSE server that backs the virtual drives and injects block-level faults.
 
 One process per node serves one file, `disk`, per mount point. A loop device with direct I/O uses that file, so
-every block request of ext4 passes through `VDisk.serve()`. The image survives a power-off with the data that ext4
+every block request of ext4 passes through a `FuseDisk` thread. The image survives a power-off with the data that ext4
 wrote before it.
 
 Run as a script (standard library only): python -I -S vdisk.py UNIX_SOCKET_PATH

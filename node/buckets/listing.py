@@ -45,7 +45,7 @@ class _PageEnd:
         return (_prefix_upper_bound(self.key), 0) if self.group else (self.key, 1)
 
     def covers_entry(self, key: bytes, group: bool) -> bool:
-        """Returns whether the page covers a name. A common prefix counts from its start: any key may prove it."""
+        """Returns whether a key, or the start of a common prefix (`group`), is at or before the page's end."""
         if group:
             return key <= self.key
         return (key, 1) <= self.sort_position

@@ -238,11 +238,12 @@ def _release_lock(api: AdminApi, resource: str) -> None:
 
 
 def _accept_drive(api: AdminApi, drive: Drive) -> None:
-    """Make a node use a drive that the node refused for one of two reasons.
+    """Make a node use a drive that it refused. There are two separate cases.
 
-    The path is empty and is not a mount point, so a disk may be unmounted. This command formats and rebuilds the drive.
+    Case 1: the path is empty and is not a mount point, so the node suspects that you forgot to mount a disk. This
+    command formats the directory as a drive and rebuilds it.
 
-    The drive lost recent writes (it is an old snapshot, for example), and too few other drives remain for a rebuild.
+    Case 2: the drive lost recent writes (an old snapshot, for example), and too few other drives remain for a rebuild.
     This command uses the outdated data as it is: recent writes can be lost, and deleted objects can reappear.
     """
     node, path = parse_drive_address(drive)

@@ -65,7 +65,9 @@ def _import_buckets(
         bool,
         typer.Option(
             "--all-locked",
-            help="Confirm that every bucket really uses object lock. Some MinIO exports wrongly say so.",
+            help="Confirm that every bucket really uses object lock; some MinIO exports wrongly say so. Without this "
+            "option, such an archive is refused, or with --partial imported without the doubtful lock and versioning "
+            "settings.",
         ),
     ] = False,
 ) -> None:

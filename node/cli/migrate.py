@@ -30,7 +30,8 @@ AcceptLoss = Annotated[
     typer.Option(
         "--accept-loss",
         metavar="NAME",
-        help="Proceed although the setting NAME is not copied. `plan` and `verify` print the names. May be repeated.",
+        help="Do not fail because the setting NAME is lost or differs between the two sides. `plan` and `verify` "
+        "print the names. May be repeated.",
     ),
 ]
 # Display names of the admin API's migration states.
@@ -71,7 +72,8 @@ def start_migration(
         bool,
         typer.Option(
             "--accept",
-            help="Skip all settings that cannot be copied, except versioning, object lock and encryption.",
+            help="Like --accept-loss for every setting that cannot be copied, except versioning, object lock and "
+            "encryption: those must be named with --accept-loss.",
         ),
     ] = False,
 ) -> None:

@@ -53,7 +53,11 @@ def _stop_node(
     name: Annotated[str, typer.Argument(help="Node name, as shown by `holdfast status`.")],
     force: Force = False,
     wait: Annotated[
-        bool, typer.Option("--wait", help="Wait until it is safe to stop the node.")
+        bool,
+        typer.Option(
+            "--wait",
+            help="First wait until repair has caught up and the cluster can accept writes without the node.",
+        ),
     ] = False,
 ) -> None:
     """Stop a node after its requests have finished. Its service manager may start it again."""

@@ -168,6 +168,7 @@ class VersionCopier:
         return await self._execute_plan(importer, bucket, reader, plan)
 
     def _build_system_metadata(self, version: SourceVersion) -> dict[str, str]:
+        """Returns the internal metadata that records a copy's version id, time and ETag at the source."""
         replica = replica_origin_to_metadata(_to_replica_origin(version))
         return replica | self._importer.build_copy_origin_metadata(version)
 
@@ -316,6 +317,7 @@ class VersionCopier:
 
 
 def _to_replica_origin(version: SourceVersion) -> ReplicaOrigin:
+    """Returns the version id and modification time under which the copy of a source version is stored."""
     return ReplicaOrigin(version.sort_key, version.mtime_ns, exact=True)
 
 

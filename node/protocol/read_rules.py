@@ -18,6 +18,8 @@ from dataclasses import dataclass, field
 
 
 class ReadOutcome(enum.Enum):
+    """What a quorum read concludes about a key from the drives' responses."""
+
     VERSION = "version"  # `epoch` is the version (it may be a tombstone)
     ABSENT = "absent"
     UNKNOWN = "unknown"  # `epoch` is in doubt: complete it, fence it or fail

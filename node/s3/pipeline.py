@@ -89,6 +89,7 @@ class S3Pipeline:
         self._host_header = (b"x-amz-id-2", services.host_id.encode("ascii"))
 
     def would_reject_upload(self, scope: Scope) -> bool:
+        """Returns whether the request is a PUT of over 1 MiB that admission control would reject right now."""
         return (
             scope["method"] == "PUT"
             and _parse_content_length(dict(scope["headers"]).get(b"content-length", b""))
@@ -188,6 +189,7 @@ class S3Pipeline:
             admission.release(client)
 
     def _receive_and_measure(self, client: AdmissionPermit, receive: Receive) -> Awaitable[Message]:
+        """Receives the next body message, and records its size and the time spent waiting for the client."""
         return client.track_transfer(
             receive(), lambda it: self._metrics.count_received_bytes(len(it.get("body", b"")))
         )
@@ -195,6 +197,7 @@ class S3Pipeline:
     def _receive_into_and_measure(
         self, client: AdmissionPermit, into: ReceiveInto, view: memoryview
     ) -> Awaitable[int]:
+        """Reads body bytes into `view`, and records their number and the time spent waiting for the client."""
         return client.track_transfer(into(view), self._metrics.count_received_bytes)
 
     def _set_deadline(

@@ -53,6 +53,8 @@ _EMBEDDED = b"\x00"
 
 
 class RegisterRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The stored state of one key on one drive: the highest epoch seen, and the key's writes by epoch."""
+
     highest: bytes
     entries: tuple[EntryRow, ...]
 
@@ -165,12 +167,14 @@ def parse_in_doubt_row_key(row: bytes) -> tuple[bytes, bytes]:
 
 
 def encode_inline_shard_field(shard: bytes | memoryview) -> bytes:
+    """Returns an entry's shard field: empty, a small shard itself, or a marker that the shard has its own row."""
     if not shard:
         return SHARD_NONE
     return SHARD_APART if len(shard) > DRIVE_EMBEDDED_SHARD_BYTES else _EMBEDDED + shard
 
 
 def decode_inline_shard_field(field: bytes) -> bytes:
+    """Returns the shard embedded in an entry's shard field, or no bytes if the field is empty or only a marker."""
     return field[1:]
 
 

@@ -149,7 +149,7 @@ class UsageCounters:
         return drive_ops.RecountProgress(False, walk.keys), False
 
     def _row_usage(self, row: bytes, value: bytes) -> UsageDelta:
-        """Returns a register's usage. A corrupt row counts as nothing; repairing it invalidates the counters."""
+        """Returns what a key's stored row adds to bucket usage: nothing if corrupt (its repair forces a recount)."""
         try:
             entries = row_format.decode_register(row, value).entries
             if entries and entries[0].epoch not in self._catalog.in_doubt.get(row[1:], ()):
@@ -171,7 +171,7 @@ class UsageCounters:
 
 
 def usage_of_key_state(register: KeyRegister) -> UsageDelta:
-    """Returns a register's usage. Only its oldest entry can be committed."""
+    """Returns what a key adds to bucket usage: its oldest entry, the only one that can be committed, if it is."""
     if not register.entries or not register.entries[0].decided:
         return NOTHING
     return rec.decode_usage_contribution(register.entries[0].payload.record)
