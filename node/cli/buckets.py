@@ -65,9 +65,8 @@ def _import_buckets(
         bool,
         typer.Option(
             "--all-locked",
-            help="Confirm that every bucket really uses object lock; some MinIO exports wrongly say so. Without this "
-            "option, such an archive is refused, or with --partial imported without the doubtful lock and versioning "
-            "settings.",
+            help="Confirm that every bucket uses object lock. An archive that marks all buckets as locked is otherwise "
+            "refused, because some MinIO releases export that mark wrongly.",
         ),
     ] = False,
 ) -> None:

@@ -329,8 +329,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(name="endpoint", parse=_parse_endpoint, help="S3 endpoint that CLI commands connect to"),
     Option(name="memory_limit", parse=_parse_memory_limit,
            help="memory for a node and its drive processes, which determines the request limits; defaults to 512 MiB"
-           " per core (per worker if HOLDFAST_WORKERS is set), up to a quarter of the available memory; one or"
-           " two cores get 512 MiB in total"),
+           " per worker, but at most a quarter of the available memory"),
     Option(name="workers", parse=parse_worker_count,
            help="processes that serve clients; defaults to one per core (one in total on one or two cores), and at "
            "most one per 512 MiB of the memory limit"),

@@ -405,7 +405,7 @@ async def test_buckets_show_usage_and_quota(console: Console) -> None:
     [bucket] = (await console.signed("GET", f"{ADMIN_V1}/buckets")).json()["buckets"]
     assert (bucket["objects"], bucket["size_bytes"], bucket["quota_bytes"]) == (1, 5, 1 << 30)
     text = " ".join((await client.get("/buckets")).text.split())
-    assert '<td class="number">5 B <small>of 1 GiB</small></td>' in text
+    assert '<td class="number">5 B <small>quota 1 GiB</small></td>' in text
     assert (await console.signed("PUT", url, {"size_bytes": -1})).status_code == 400
     assert (await console.signed("PUT", url, {})).json()["quota_bytes"] == 0
 
