@@ -262,14 +262,15 @@ class StatusExchange:
                 )
             )
         engine = self._node.engine
-        if engine is None:
-            raise Unavailable("the node is waiting for its cluster")
-        if isinstance(admin_request, PauseRepairRequest):
-            engine.pause.set_cached_value(admin_request.paused)
-        elif isinstance(admin_request, StartScrubRequest):
-            engine.scrubber.request_scrub()
-        else:
+        # An empty drive is reported as soon as the cluster is known, which is before the engine exists.
+        if isinstance(admin_request, ActivateDriveRequest) and self._node.bootstrap.cluster:
             await self.put_drive_into_service(admin_request.path, rebuild=admin_request.rebuild)
+        elif engine is None:
+            raise Unavailable("the node is waiting for its cluster")
+        elif isinstance(admin_request, PauseRepairRequest):
+            engine.pause.set_cached_value(admin_request.paused)
+        else:
+            engine.scrubber.request_scrub()
         return _encode(self.build_local_report())
 
     # ---- recent log lines and requests ------------------------------------------------------------

@@ -10,8 +10,9 @@ import msgspec
 import pytest
 
 from node.drives.dispatcher import DriveState, LocalDriveStatus
+from node.errors import Unavailable
 from node.limits import STATUS_REPORT_IDLE_INTERVAL_S, STATUS_REPORT_INTERVAL_S
-from node.status.reports import NodeReport, StatusExchange
+from node.status.reports import ActivateDriveRequest, NodeReport, StatusExchange
 
 PEERS = ("b:1", "c:1")
 
@@ -106,3 +107,32 @@ def test_empty_drive_is_reported_unformatted_only_if_bootstrap_skipped_it(
     node.bootstrap = SimpleNamespace(left_empty={1} if left_out else set())
     (reported,) = StatusExchange(node).build_local_report().drives  # type: ignore[arg-type]
     assert reported.state == state
+
+
+async def test_empty_drive_can_be_accepted_before_the_engine_exists(node: Node) -> None:
+    accepted = []
+
+    async def accept(index: int) -> None:
+        accepted.append(index)
+
+    drive = LocalDriveStatus(
+        index=0,
+        path="/a",
+        label="0-0",
+        drive_id=b"",
+        state=DriveState.UNFORMATTED,
+        detail="",
+        usage=None,
+        checked_at=0.0,
+    )
+    node.gate = SimpleNamespace(local_drives=lambda: (drive,))
+    node.settings.local_drive_paths = ("/a",)
+    node.bootstrap = SimpleNamespace(cluster=None, left_empty={0}, accept_empty_drive=accept)
+    exchange = StatusExchange(node)  # type: ignore[arg-type]
+    request = msgspec.msgpack.encode(ActivateDriveRequest("/a"))
+    with pytest.raises(Unavailable):
+        await exchange.handle_admin_request(None, request)
+    assert accepted == []
+    node.bootstrap.cluster = object()
+    await exchange.handle_admin_request(None, request)
+    assert accepted == [0]
