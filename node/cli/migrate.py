@@ -273,7 +273,7 @@ def verify_migration(
     source: Annotated[
         str,
         typer.Option(
-            metavar="NAME[/BUCKET]", help="The remote target to compare with, after `finish`."
+            metavar="NAME[/BUCKET]", help="Verify a finished migration against this remote target."
         ),
     ] = "",
 ) -> None:
