@@ -122,8 +122,8 @@ class NodeEngine:
         self.objects = objects = build_object_store(
             node, path, self.vault_keys or own_keys, endpoints
         )
-        self.usages = objects.deps.usage_reader
-        self.replication_scans = objects.deps.resync_scans
+        self.usages = objects.usage_reader
+        self.replication_scans = objects.resync_scans
 
         self.cold, self.lifecycle = build_lifecycle_jobs(node, path, objects, endpoints, throttle)
         self.inventories = build_inventory_job(node, path, objects, throttle)
@@ -168,7 +168,7 @@ class NodeEngine:
             cluster, node.gate, throttle, node.metrics.buckets, get_logger("holdfast.usage")
         )
         self.upload_sweep = UploadCleanupJob(
-            cluster, path.lookup, path.lister, path.buckets, objects.deps.uploads
+            cluster, path.lookup, path.lister, path.buckets, objects.uploads
         )
 
     @property

@@ -8,7 +8,7 @@ leaves a delete marker. Quotas do not apply to copies.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Required, TypedDict, Unpack
 from uuid import UUID
 
@@ -31,7 +31,7 @@ from node.model.versions import (
     sort_key_of,
 )
 from node.objects.object_committer import ObjectCommitter
-from node.objects.use_cases.base import StoreDependencies
+from node.objects.store import ObjectStore
 from node.objects.use_cases.deleting import DeleteOperations
 from node.objects.use_cases.multipart_uploads import MultipartOperations
 from node.objects.use_cases.writing import WriteOperations
@@ -183,8 +183,8 @@ class _ImportCommitter(ObjectCommitter):
 class _DataReplacingCommitter(ObjectCommitter):
     """Replaces the data of the migrated version `old`, keeping its id, time, tags, ACL and Object Lock state."""
 
-    def __init__(self, deps: StoreDependencies, old: Record) -> None:
-        super().__init__(deps.buckets, deps.writer, deps.versions)
+    def __init__(self, local: ObjectStore, old: Record) -> None:
+        super().__init__(local.buckets, local.writer, local.versions)
         self._old = old
 
     async def commit(
@@ -228,14 +228,21 @@ class _UnlimitedQuotas(QuotaEnforcer):
         """Admits every write."""
 
 
-class VersionImporter(WriteOperations, MultipartOperations, DeleteOperations):
+@dataclass(kw_only=True, eq=False, repr=False)
+class _ImportOperations(WriteOperations, MultipartOperations, DeleteOperations):
+    """The groups of operations that an import needs."""
+
+
+class VersionImporter(_ImportOperations):
     """Writes versions from the migration source, keeping their ids and times and ignoring quotas."""
 
-    def __init__(self, deps: StoreDependencies, commits: ObjectCommitter | None = None) -> None:
-        self._local = deps
-        commits = commits or _ImportCommitter(deps.buckets, deps.writer, deps.versions)
-        quotas = _UnlimitedQuotas(deps.usage_reader, deps.cluster.clock)
-        super().__init__(replace(deps, commits=commits, quotas=quotas))
+    def __init__(self, local: ObjectStore, commits: ObjectCommitter | None = None) -> None:
+        self._local = local
+        commits = commits or _ImportCommitter(local.buckets, local.writer, local.versions)
+        quotas = _UnlimitedQuotas(local.usage_reader, local.cluster.clock)
+        components = local.components_for(_ImportOperations)
+        components.update(commits=commits, quotas=quotas)
+        super().__init__(**components)
 
     @property
     def preserves_source_ids(self) -> bool:

@@ -68,7 +68,7 @@ class ReadThroughStore(ObjectStore):
         importer: VersionImporter,
         fetcher: OnDemandCopier,
     ) -> None:
-        super().__init__(local.deps, local.access_log)
+        super().__init__(**local.components_for(ObjectStore))
         self._local = local
         self._job_store = job_store
         self._importer = importer
@@ -76,16 +76,16 @@ class ReadThroughStore(ObjectStore):
         self._listing = MergedListing(local, job_store, importer, fetcher)
 
     async def _is_migrating(self, bucket: str, deadline: float) -> bool:
-        info = self.deps.buckets.get_cached_unless_invalidated(bucket)
+        info = self.buckets.get_cached_unless_invalidated(bucket)
         if info is None:
             try:
-                info = await self.deps.buckets.get(bucket, deadline=deadline)
+                info = await self.buckets.get(bucket, deadline=deadline)
             except NoSuchBucket:
                 return False
         return MIGRATION in info.settings
 
     async def _is_versioned(self, bucket: str, deadline: float) -> bool:
-        info = await self.deps.buckets.get(bucket, deadline=deadline)
+        info = await self.buckets.get(bucket, deadline=deadline)
         return VERSIONING in info.settings
 
     async def _prefetch_if_conditional_write(

@@ -35,17 +35,16 @@ class MigrationService:
         log: Log,
         create_key: CreateKey,
     ) -> None:
-        deps = objects.deps
-        cluster, lister = deps.cluster, deps.lister
+        cluster, lister = objects.cluster, objects.lister
         clock = cluster.clock
         self.create_key = create_key
         self.sources = SourceBucketFactory(endpoints, clock)
         self.job_store = JobStore(documents, lister)
-        self.importer = VersionImporter(deps)
-        copier = VersionCopier(objects, self.importer, deps.uploads, create_key, clock)
+        self.importer = VersionImporter(objects)
+        copier = VersionCopier(objects, self.importer, objects.uploads, create_key, clock)
         scanner = KeyScanner(objects, self.job_store, clock)
         fetcher = OnDemandCopier(
-            cluster, deps.buckets, self.job_store, self.sources, scanner, copier
+            cluster, objects.buckets, self.job_store, self.sources, scanner, copier
         )
         self.store = ReadThroughStore(objects, self.job_store, self.importer, fetcher)
         verifier = CopyVerifier(objects, self.job_store, clock)

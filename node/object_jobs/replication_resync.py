@@ -86,7 +86,7 @@ class ResyncJob:
             self._log.warning("resync blocked", reason=str(error))
 
     async def _rescan_after_outbox_overflow(self) -> None:
-        refused = self._objects.deps.replication.buckets_to_rescan
+        refused = self._objects.replication.buckets_to_rescan
         for bucket in list(refused):
             await self._scans.start_scan(bucket, everything=False, deadline=self._new_deadline())
             refused.discard(bucket)
@@ -212,6 +212,6 @@ class ResyncJob:
                 )
                 record = with_destination_states(record, changes)
             if ReplicationState.PENDING in destination_states(record).values():
-                await self._objects.deps.replication.add(info.name, one.key, record, late=True)
+                await self._objects.replication.add(info.name, one.key, record, late=True)
                 count += 1
         return count

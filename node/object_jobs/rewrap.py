@@ -75,11 +75,10 @@ _Entry = tuple[RewrapCursor, Mapping[str, str]]  # with the annotations of its r
 
 class DataKeyRewrapper:
     def __init__(self, objects: ObjectStore, keys: MasterKeyVersions) -> None:
-        self._deps = objects.deps
-        self._uploads = objects.deps.uploads
+        self._uploads = objects.uploads
         self._objects = objects
         self._keys = keys
-        self._clock = objects.deps.cluster.clock
+        self._clock = objects.cluster.clock
 
     async def run_batch(
         self, key_id: str, after: RewrapCursor | None, *, rewrap: bool, deadline: float
@@ -134,7 +133,7 @@ class DataKeyRewrapper:
     async def _rewrap_record(
         self, at: RewrapCursor, listed: Mapping[str, str], deadline: float
     ) -> None:
-        wrapped = (await self._deps.encrypter.rewrap_data_key(listed))[WRAPPED]
+        wrapped = (await self._objects.encrypter.rewrap_data_key(listed))[WRAPPED]
 
         def change(record: Record) -> Record:
             if record.system.get(WRAPPED) != listed[WRAPPED]:
@@ -166,7 +165,7 @@ class DataKeyRewrapper:
                 for each in uploads.uploads
             ]
             return entries, entries[-1][0] if uploads.next_key else RewrapCursor(bucket, False)
-        page = await self._deps.version_lister.list_page(
+        page = await self._objects.version_lister.list_page(
             bucket,
             prefix="",
             delimiter="",
@@ -186,7 +185,7 @@ class DataKeyRewrapper:
     async def _find_next_bucket(self, after: str, deadline: float) -> RewrapCursor | None:
         cursor: bytes | None = _BUCKETS + after.encode()
         while cursor is not None:
-            found, cursor = await self._deps.lister.list_entries(
+            found, cursor = await self._objects.lister.list_entries(
                 SYSTEM_BUCKET, prefix=_BUCKETS, after=cursor, limit=2, deadline=deadline
             )
             if found:

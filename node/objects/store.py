@@ -6,11 +6,11 @@ Operations raise the errors of node.errors: a ClientError for a client's mistake
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from node.buckets.access_log import AccessLog
 from node.errors import CodedError
 from node.model.buckets import BucketInfo
-from node.objects.use_cases.base import StoreDependencies
 from node.objects.use_cases.buckets import BucketOperations
 from node.objects.use_cases.cold_storage import ColdStorageOperations
 from node.objects.use_cases.deleting import DeleteOperations
@@ -20,6 +20,7 @@ from node.objects.use_cases.reading import ReadOperations
 from node.objects.use_cases.writing import WriteOperations
 
 
+@dataclass(kw_only=True, eq=False, repr=False)
 class ObjectStore(
     BucketOperations,
     ReadOperations,
@@ -31,20 +32,18 @@ class ObjectStore(
 ):
     """Serves the buckets and objects that this cluster stores. Clients use the subclass ReadThroughStore.
 
-    Each base class adds one group of operations; none overrides another.
+    Each base class adds one group of operations and declares the components that it uses; none overrides another.
 
     `deadline` is a time on the node's monotonic clock. `known` is the bucket, if the caller has already read it.
     `version` is a version id, "null" for the null version or "" for the current one. An unknown id raises
     NoSuchVersion. A delete marker raises IsDeleteMarker, or LatestIsDeleteMarker (a NoSuchKey) if it is current.
     """
 
-    def __init__(self, deps: StoreDependencies, access_log: AccessLog) -> None:
-        super().__init__(deps)
-        self.access_log = access_log
+    access_log: AccessLog
 
     async def require_feature_level(self, level: int, *, deadline: float) -> None:
         """Raises CodedError unless every node supports the feature level."""
-        if not self.deps.cluster.supports_feature_level(level):
+        if not self.cluster.supports_feature_level(level):
             raise CodedError(
                 "InvalidRequest",
                 f"This operation requires feature level {level} on every node. Upgrade all nodes first.",
@@ -52,6 +51,6 @@ class ObjectStore(
 
     def log_access(self, bucket: str, line: Callable[[BucketInfo], str]) -> None:
         """Records a finished request. Calls `line` only if the bucket has access logging enabled."""
-        info = self.deps.buckets.get_cached_even_if_stale(bucket)
+        info = self.buckets.get_cached_even_if_stale(bucket)
         if info is not None and info.settings:
             self.access_log.record_request(info, line)

@@ -59,7 +59,7 @@ class DryRunStore(ObjectStore):
 
     def __init__(self, services: S3Services) -> None:
         self._store = services.store
-        super().__init__(self._store.deps, self._store.access_log)
+        super().__init__(**self._store.components_for(ObjectStore))
         self.drafts: dict[str, BucketInfo] = {}
         self.client = LocalS3Client(replace(services, get_store=lambda: self))
 

@@ -80,7 +80,7 @@ def test_concurrent_overwrite_is_not_undone() -> None:
                 seen.append(record.etag)
                 return replace(record, tags={"of": record.etag})
 
-            find = world.node(1).engine.objects.deps.reader.find
+            find = world.node(1).engine.objects.reader.find
 
             async def find_then_lose(*arguments, **named):  # type: ignore[no-untyped-def]
                 found = await find(*arguments, **named)
@@ -88,7 +88,7 @@ def test_concurrent_overwrite_is_not_undone() -> None:
                     await world.put("k", b"newer", at=2)
                 return found
 
-            world.node(1).engine.objects.deps.reader.find = find_then_lose
+            world.node(1).engine.objects.reader.find = find_then_lose
             return await objects.update_metadata("bucket", "k", change, deadline=deadline)
 
         record = await world.on(1, overwrite_once)

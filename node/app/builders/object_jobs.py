@@ -51,7 +51,7 @@ def build_inventory_job(
         objects,
         path.documents,
         path.lister,
-        objects.deps.object_lock,
+        objects.object_lock,
         throttle,
         node.cpu,
         node.rng,
@@ -77,7 +77,7 @@ def build_replication_jobs(
     replicator: Replicator,
     throttle: BackgroundThrottle,
 ) -> tuple[DeliveryJob, ResyncJob]:
-    log, scans = get_logger("holdfast.replication"), objects.deps.resync_scans
+    log, scans = get_logger("holdfast.replication"), objects.resync_scans
     cluster, metrics = path.cluster, node.metrics.replication
     delivery = DeliveryJob(
         cluster, path.documents, path.lister, event_outbox.REPLICATION, replicator, metrics, log

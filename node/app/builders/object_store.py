@@ -24,7 +24,6 @@ from node.objects.object_committer import ObjectCommitter
 from node.objects.object_lock import ObjectLockManager
 from node.objects.store import ObjectStore
 from node.objects.upload_records import UploadRecords
-from node.objects.use_cases.base import StoreDependencies
 from node.objects.use_cases.replication import ReplicationQueue
 from node.objects.use_cases.writing import WriteOperations
 from node.objects.version_reader import VersionReader
@@ -87,7 +86,18 @@ def build_object_store(
     )
     object_lock = ObjectLockManager(node.clock, path.documents)
     usages = UsageReader(cluster)
-    deps = StoreDependencies(
+    quotas, commits = QuotaEnforcer(usages, node.clock), ObjectCommitter(buckets, writer, versions)
+    log_writer = WriteOperations(
+        cluster=cluster,
+        body_writer=body_writer,
+        buckets=buckets,
+        quotas=quotas,
+        encrypter=encrypter,
+        reader=reader,
+        commits=commits,
+    )
+    deliver, log = log_writer.put_log_or_inventory_file, get_logger("holdfast.access_log")
+    return ObjectStore(
         cluster=cluster,
         lookup=lookup,
         writer=writer,
@@ -97,11 +107,11 @@ def build_object_store(
         lister=lister,
         version_lister=VersionLister(lister),
         usage_reader=usages,
-        quotas=QuotaEnforcer(usages, node.clock),
+        quotas=quotas,
         encrypter=encrypter,
         reader=reader,
         versions=versions,
-        commits=ObjectCommitter(buckets, writer, versions),
+        commits=commits,
         metadata_committer=shared_data,
         batch_deleter=removals,
         object_lock=object_lock,
@@ -112,7 +122,5 @@ def build_object_store(
             cluster, EventOutbox(cluster, path.documents, node.rng, event_outbox.REPLICATION)
         ),
         resync_scans=ResyncScanStore(path.documents, node.clock),
+        access_log=AccessLog(deliver, node.clock, node.rng, node.metrics.buckets, log),
     )
-    deliver = WriteOperations(deps).put_log_or_inventory_file
-    log = get_logger("holdfast.access_log")
-    return ObjectStore(deps, AccessLog(deliver, node.clock, node.rng, node.metrics.buckets, log))

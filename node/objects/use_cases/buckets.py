@@ -4,40 +4,54 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 
 from node.buckets.encryption import require_vault_feature_level, uses_vault_by_default
-from node.buckets.listing import Slots
+from node.buckets.listing import KeyLister, Slots
+from node.buckets.registry import BucketRegistry
+from node.buckets.usage import UsageReader
+from node.buckets.version_listing import VersionLister
 from node.errors import HoldfastError, NoSuchBucket
 from node.model.buckets import NO_SETTINGS, BucketInfo, BucketUsage
 from node.model.encryption import DEFAULT_ENCRYPTION
 from node.model.listings import ObjectListing, VersionListing
+from node.objects.upload_records import UploadRecords
 from node.objects.use_cases.base import StoreOperations
+from node.quorum.erasure_sets import Cluster
 
 
+@dataclass(kw_only=True, eq=False, repr=False)
 class BucketOperations(StoreOperations):
+    cluster: Cluster
+    buckets: BucketRegistry
+    lister: KeyLister
+    version_lister: VersionLister
+    usage_reader: UsageReader
+    uploads: UploadRecords
+
     def get_cached_bucket(self, bucket: str, *, deadline: float) -> Awaitable[BucketInfo]:
         """Returns the bucket from this node's cache, at most BUCKET_CACHE_S old."""
-        return self.deps.buckets.get(bucket, deadline=deadline)
+        return self.buckets.get(bucket, deadline=deadline)
 
     async def head_bucket(self, bucket: str, *, deadline: float) -> BucketInfo:
-        return await self.deps.buckets.get(bucket, fresh=True, deadline=deadline)
+        return await self.buckets.get(bucket, fresh=True, deadline=deadline)
 
     async def create_bucket(
         self, bucket: str, owner: str, *, settings: Mapping[str, str] = NO_SETTINGS, deadline: float
     ) -> BucketInfo:
-        return await self.deps.buckets.create(bucket, owner, settings, deadline=deadline)
+        return await self.buckets.create(bucket, owner, settings, deadline=deadline)
 
     async def get_usage(self, buckets: Sequence[str], *, deadline: float) -> dict[str, BucketUsage]:
         """Returns the usage of the named buckets, existing or not. Raises QuorumLost if too few drives report it."""
-        return await self.deps.usage_reader.read_bucket_usage(buckets, deadline=deadline)
+        return await self.usage_reader.read_bucket_usage(buckets, deadline=deadline)
 
     async def list_buckets(self, *, deadline: float) -> tuple[BucketInfo, ...]:
-        entries = self.deps.lister.scan_system_bucket("buckets/", lambda: deadline)
+        entries = self.lister.scan_system_bucket("buckets/", lambda: deadline)
         names = [entry.key.decode().removeprefix("buckets/") async for entry in entries]
         found = []
         for name in names:
             try:
-                found.append(await self.deps.buckets.get(name, deadline=deadline))
+                found.append(await self.buckets.get(name, deadline=deadline))
             except NoSuchBucket:
                 continue  # deleted since it was listed
         return tuple(found)
@@ -59,21 +73,19 @@ class BucketOperations(StoreOperations):
             before = settings.get(DEFAULT_ENCRYPTION)
             change(settings)
             if settings.get(DEFAULT_ENCRYPTION) != before and uses_vault_by_default(settings):
-                require_vault_feature_level(self.deps.cluster.supports_feature_level)
+                require_vault_feature_level(self.cluster.supports_feature_level)
 
-        return await self.deps.buckets.configure(
-            bucket, checked, at_once=at_once, deadline=deadline
-        )
+        return await self.buckets.configure(bucket, checked, at_once=at_once, deadline=deadline)
 
     async def delete_bucket(self, bucket: str, *, deadline: float) -> None:
         async def is_empty(only: Slots | None) -> bool:
-            return not await self.deps.lister.has_keys(
+            return not await self.lister.has_keys(
                 bucket, markers=True, only=only, deadline=deadline
             )
 
-        generation = await self.deps.buckets.delete(bucket, is_empty, deadline=deadline)
+        generation = await self.buckets.delete(bucket, is_empty, deadline=deadline)
         with suppress(HoldfastError):  # node.objects.upload_cleanup cleans up the rest
-            await self.deps.uploads.abort_bucket_uploads(bucket, generation)
+            await self.uploads.abort_bucket_uploads(bucket, generation)
 
     async def list_objects(
         self,
@@ -85,8 +97,8 @@ class BucketOperations(StoreOperations):
         limit: int = 1000,
         deadline: float,
     ) -> ObjectListing:
-        await self.deps.buckets.get(bucket, deadline=deadline)
-        return await self.deps.lister.list_page(
+        await self.buckets.get(bucket, deadline=deadline)
+        return await self.lister.list_page(
             bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit, deadline=deadline
         )
 
@@ -101,8 +113,8 @@ class BucketOperations(StoreOperations):
         limit: int = 1000,
         deadline: float,
     ) -> VersionListing:
-        await self.deps.buckets.get(bucket, deadline=deadline)
-        return await self.deps.version_lister.list_page(
+        await self.buckets.get(bucket, deadline=deadline)
+        return await self.version_lister.list_page(
             bucket,
             prefix=prefix,
             delimiter=delimiter,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 
 from node.errors import (
@@ -25,18 +26,21 @@ from node.protocol import record as records
 from node.protocol.record import Part, Record
 from node.quorum.erasure_sets import SetView
 from node.quorum.lookup import LookupResult
-from node.shards.body_writer import StagedBody
+from node.shards.body_writer import BodyWriter, StagedBody
 from node.shards.upload_bodies import CopySourceBody
 
 
+@dataclass(kw_only=True, eq=False, repr=False)
 class ColdStorageOperations(MetadataOperations):
     """Cold storage operations on one version. `version` is a version id or "null"."""
+
+    body_writer: BodyWriter
 
     async def _find_version(
         self, bucket: str, key: str, version: str, deadline: float
     ) -> LookupResult:
-        placed = KeyLocation(self.deps.cluster.set_for_key(bucket, key), bucket, key)
-        found = await self.deps.versions.find(placed, version, inline=True, deadline=deadline)
+        placed = KeyLocation(self.cluster.set_for_key(bucket, key), bucket, key)
+        found = await self.versions.find(placed, version, inline=True, deadline=deadline)
         if found is None or found.record is None:
             raise NoSuchVersion(key=key, VersionId=version)
         return found
@@ -47,7 +51,7 @@ class ColdStorageOperations(MetadataOperations):
         """Opens the version's data without decrypting it, so that encrypted data leaves the cluster encrypted."""
         found = await self._find_version(bucket, key, version, deadline)
         assert found.record is not None
-        return await self.deps.reader.open_without_decrypting(
+        return await self.reader.open_without_decrypting(
             found, 0, found.record.size, deadline=deadline
         )
 
@@ -82,11 +86,11 @@ class ColdStorageOperations(MetadataOperations):
         record = await self.update_version_record(bucket, key, version, restore, deadline=deadline)
         # If this node fails, node.object_jobs.cold_storage finishes the restore.
         if cold_storage.is_remote_only(record):
-            self.deps.cluster.spawn_task(self._restore_in_background(bucket, key, version))
+            self.cluster.spawn_task(self._restore_in_background(bucket, key, version))
         return not cold_storage.is_remote_only(record)
 
     async def _restore_in_background(self, bucket: str, key: str, version: str) -> None:
-        deadline = self.deps.cluster.clock.monotonic() + SYNC_BUDGET_S
+        deadline = self.cluster.clock.monotonic() + SYNC_BUDGET_S
         with suppress(HoldfastError):
             await self.restore_data(bucket, key, version, deadline=deadline)
 
@@ -99,9 +103,9 @@ class ColdStorageOperations(MetadataOperations):
         until_s = cold_storage.restore_expiry(remote)
         if location is None or until_s is None or not cold_storage.is_remote_only(remote):
             raise PreconditionFailed()
-        view = self.deps.cluster.set_for_key(bucket, key)
+        view = self.cluster.set_for_key(bucket, key)
         geometry = view.geometry_for(bucket)
-        rotation = self.deps.cluster.shard_rotation(view, bucket, key)
+        rotation = self.cluster.shard_rotation(view, bucket, key)
         stored: list[StagedBody] = []
         parts: list[Part] = []
         begin = 0
@@ -110,10 +114,10 @@ class ColdStorageOperations(MetadataOperations):
                 if not part.size:
                     parts.append(part)
                     continue
-                reading = await self.deps.reader.open_without_decrypting(
+                reading = await self.reader.open_without_decrypting(
                     found, begin, begin + part.size, deadline=deadline
                 )
-                one = await self.deps.body_writer.store(
+                one = await self.body_writer.store(
                     view,
                     geometry,
                     rotation,
@@ -144,7 +148,7 @@ class ColdStorageOperations(MetadataOperations):
 
         slots = [one.staged for one in stored if one.staged is not None]
         staged = frozenset.intersection(*slots) if slots else None
-        deadline = self.deps.cluster.clock.monotonic() + SYNC_BUDGET_S
+        deadline = self.cluster.clock.monotonic() + SYNC_BUDGET_S
         try:
             await self.update_version_record(
                 bucket, key, version, here, staged=staged, deadline=deadline
@@ -155,4 +159,4 @@ class ColdStorageOperations(MetadataOperations):
 
     def _discard_staged_shards(self, view: SetView, stored: Sequence[StagedBody]) -> None:
         for one in stored:
-            self.deps.body_writer.discard_staged(view, one)
+            self.body_writer.discard_staged(view, one)

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Protocol
 
-from node.buckets.registry import retry_if_bucket_stale
+from node.buckets.registry import BucketRegistry, retry_if_bucket_stale
 from node.errors import HoldfastError, PreconditionFailed
 from node.model.buckets import NO_SETTINGS, BucketInfo
 from node.model.conditions import build_write_condition, check_write_preconditions
@@ -13,11 +14,15 @@ from node.model.object_lock_rules import OBJECT_LOCK
 from node.model.objects import NO_CONDITIONS, Conditions, DeleteRequest, DeleteResult
 from node.model.replication import LOCAL_ONLY
 from node.model.versions import NULL, VERSIONING
+from node.objects.batch_delete import BatchDeleter
 from node.objects.batch_delete_entry import BatchDeleteEntry
+from node.objects.object_committer import ObjectCommitter
+from node.objects.object_lock import ObjectLockManager
 from node.objects.use_cases.base import StoreOperations
-from node.objects.versions import KeyLocation
+from node.objects.versions import KeyLocation, VersionStore
 from node.protocol import record as records
 from node.protocol.record import Record, RecordKind
+from node.quorum.erasure_sets import Cluster
 
 
 class ExpiringVersion(Protocol):
@@ -33,8 +38,16 @@ class ExpiringVersion(Protocol):
     def is_still_due(self) -> Callable[[Record, bool], bool]: ...
 
 
+@dataclass(kw_only=True, eq=False, repr=False)
 class DeleteOperations(StoreOperations):
     """Writes a delete marker or tombstone for a key, or removes a version by its id."""
+
+    cluster: Cluster
+    buckets: BucketRegistry
+    versions: VersionStore
+    commits: ObjectCommitter
+    batch_deleter: BatchDeleter
+    object_lock: ObjectLockManager
 
     async def delete(
         self,
@@ -51,8 +64,8 @@ class DeleteOperations(StoreOperations):
 
         `system` annotates the marker. Deleting a missing key succeeds. A locked version raises ObjectLocked.
         """
-        info = await self.deps.buckets.get(bucket, deadline=deadline)
-        view = self.deps.cluster.set_for_key(bucket, key)
+        info = await self.buckets.get(bucket, deadline=deadline)
+        view = self.cluster.set_for_key(bucket, key)
         if version and (VERSIONING in info.settings or version != NULL):
             placed = KeyLocation(view, bucket, key)
 
@@ -66,14 +79,14 @@ class DeleteOperations(StoreOperations):
             if gone is None:
                 check_write_preconditions(None, conditions)
             return gone
-        now_ns = int(self.deps.cluster.clock.now() * 1e9)
+        now_ns = int(self.cluster.clock.now() * 1e9)
 
         def make(epoch: bytes, base: bytes) -> Record:
             gone = records.new_tombstone(epoch, base, now_ns, info.generation)
             return records.replace(gone, system=dict(system)) if system else gone
 
         condition = build_write_condition(conditions)
-        return await self.deps.commits.commit(
+        return await self.commits.commit(
             view,
             info,
             key,
@@ -93,13 +106,13 @@ class DeleteOperations(StoreOperations):
         deadline: float,
     ) -> bool:
         """Deletes a version if `is_still_due(record, is_current)` is true. Otherwise raises PreconditionFailed."""
-        info = await self.deps.buckets.get(bucket, deadline=deadline)
-        view = self.deps.cluster.set_for_key(bucket, key)
+        info = await self.buckets.get(bucket, deadline=deadline)
+        view = self.cluster.set_for_key(bucket, key)
         if version:
             placed = KeyLocation(view, bucket, key)
             gone = await self._delete_version(placed, info, version, False, deadline, is_still_due)
             return gone is not None
-        now_ns = int(self.deps.cluster.clock.now() * 1e9)
+        now_ns = int(self.cluster.clock.now() * 1e9)
 
         def condition(existing: Record | None) -> None:
             if existing is None or not is_still_due(existing, True):
@@ -109,16 +122,14 @@ class DeleteOperations(StoreOperations):
             gone = records.new_tombstone(epoch, base, now_ns, info.generation)
             return records.replace(gone, system=LOCAL_ONLY)
 
-        await self.deps.commits.commit(
-            view, info, key, make, condition=condition, deadline=deadline
-        )
+        await self.commits.commit(view, info, key, make, condition=condition, deadline=deadline)
         return True
 
     async def delete_batch(
         self, bucket: str, deletions: Sequence[DeleteRequest], *, deadline: float
     ) -> list[DeleteResult]:
         """Runs the deletions in order, with batched commits."""
-        info = await self.deps.buckets.get(bucket, deadline=deadline)
+        info = await self.buckets.get(bucket, deadline=deadline)
 
         def removal(one: DeleteRequest) -> BatchDeleteEntry:
             def check(existing: Record | None, _current: bool) -> None:
@@ -141,7 +152,7 @@ class DeleteOperations(StoreOperations):
                 bypass_governance=one.bypass_governance,
             )
 
-        return await self.deps.batch_deleter.delete_all(
+        return await self.batch_deleter.delete_all(
             info, [removal(one) for one in deletions], deadline=deadline
         )
 
@@ -149,7 +160,7 @@ class DeleteOperations(StoreOperations):
         self, bucket: str, expiries: Sequence[ExpiringVersion], *, deadline: float
     ) -> list[HoldfastError | None]:
         """Expires each version. Returns None or the error for each."""
-        info = await self.deps.buckets.get(bucket, deadline=deadline)
+        info = await self.buckets.get(bucket, deadline=deadline)
 
         def removal(one: ExpiringVersion) -> BatchDeleteEntry:
             def check(existing: Record | None, current: bool) -> None:
@@ -171,7 +182,7 @@ class DeleteOperations(StoreOperations):
                 system=LOCAL_ONLY,
             )
 
-        outcomes = await self.deps.batch_deleter.delete_all(
+        outcomes = await self.batch_deleter.delete_all(
             info, [removal(one) for one in expiries], deadline=deadline
         )
         return [one if isinstance(one, HoldfastError) else None for one in outcomes]
@@ -185,7 +196,7 @@ class DeleteOperations(StoreOperations):
         deadline: float,
         is_still_due: Callable[[Record, bool], bool] = lambda record, current: True,
     ) -> Record | None:
-        lock = self.deps.object_lock
+        lock = self.object_lock
 
         async def check(record: Record, current: bool) -> None:
             if not is_still_due(record, current):
@@ -195,15 +206,13 @@ class DeleteOperations(StoreOperations):
             )
 
         gone = await retry_if_bucket_stale(
-            self.deps.buckets,
+            self.buckets,
             info,
-            lambda known: self.deps.versions.delete(
-                placed, known, version, check, deadline=deadline
-            ),
+            lambda known: self.versions.delete(placed, known, version, check, deadline=deadline),
             deadline=deadline,
         )
         if gone is not None and OBJECT_LOCK in info.settings:
-            self.deps.cluster.spawn_task(
+            self.cluster.spawn_task(
                 lock.delete_lock_state(placed.bucket, placed.key, gone, deadline=deadline)
             )
         return gone

@@ -5,7 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 
+from node.buckets.event_outbox import EventOutbox
+from node.buckets.resync_progress import ResyncScanStore
 from node.errors import HoldfastError, NoSuchBucket, NoSuchVersion
 from node.limits import EVENTS_WRITE_S
 from node.model.buckets import BucketInfo
@@ -22,8 +25,12 @@ from node.protocol.record import Record
 from node.quorum.lookup import LookupResult
 
 
+@dataclass(kw_only=True, eq=False, repr=False)
 class EventOperations(MetadataOperations):
     """Queues notifications and replication after a write. node.object_jobs.event_delivery sends them."""
+
+    outbox: EventOutbox  # for notifications
+    resync_scans: ResyncScanStore
 
     async def publish_event(
         self,
@@ -39,19 +46,19 @@ class EventOperations(MetadataOperations):
         # A version that is being deleted was written long ago, so its generation is old.
         is_old = is_permanent_version_delete(event, record)
         if not is_old and REPLICATION in record.system:
-            await self.deps.replication.add_best_effort(bucket, key, record)
+            await self.replication.add_best_effort(bucket, key, record)
         info = known
         if info is None or is_old or info.generation != record.bucket_generation:
-            deadline = self.deps.cluster.clock.monotonic() + EVENTS_WRITE_S
+            deadline = self.cluster.clock.monotonic() + EVENTS_WRITE_S
             try:
-                info = await self.deps.buckets.get(
+                info = await self.buckets.get(
                     bucket, fresh=is_old, generation=record.bucket_generation, deadline=deadline
                 )
             except NoSuchBucket:
                 return  # the bucket and its notification settings were deleted after the write
         if NOTIFICATION in info.settings:
-            events = build_events(info, key, event, record, origin, self.deps.cluster.clock.now())
-            await self.deps.outbox.add(tuple(events))
+            events = build_events(info, key, event, record, origin, self.cluster.clock.now())
+            await self.outbox.add(tuple(events))
 
     async def publish_events(
         self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: RequestOrigin
@@ -59,26 +66,26 @@ class EventOperations(MetadataOperations):
         """Queues many (key, event, record) entries. Returns the errors, keyed like `written`."""
         if not written:
             return {}
-        deadline = self.deps.cluster.clock.monotonic() + EVENTS_WRITE_S
+        deadline = self.cluster.clock.monotonic() + EVENTS_WRITE_S
         await asyncio.gather(
             *(
-                self.deps.replication.add_best_effort(bucket, key, record)
+                self.replication.add_best_effort(bucket, key, record)
                 for key, event, record in written.values()
                 if not is_permanent_version_delete(event, record)
             )
         )
         try:
-            info = await self.deps.buckets.get(bucket, fresh=True, deadline=deadline)
+            info = await self.buckets.get(bucket, fresh=True, deadline=deadline)
             if NOTIFICATION not in info.settings:
                 return {}
         except NoSuchBucket:
             return {}
         except HoldfastError as error:
             return dict.fromkeys(written, error)
-        now_s = self.deps.cluster.clock.now()
+        now_s = self.cluster.clock.now()
         kept = await asyncio.gather(
             *(
-                self.deps.outbox.add(tuple(build_events(info, *what, origin, now_s)))
+                self.outbox.add(tuple(build_events(info, *what, origin, now_s)))
                 for what in written.values()
             ),
             return_exceptions=True,
@@ -98,8 +105,8 @@ class EventOperations(MetadataOperations):
         """Stores the replication status in the record of a version or delete marker."""
 
         async def find() -> LookupResult:
-            placed = KeyLocation(self.deps.cluster.set_for_key(bucket, key), bucket, key)
-            found = await self.deps.versions.find(placed, version, inline=True, deadline=deadline)
+            placed = KeyLocation(self.cluster.set_for_key(bucket, key), bucket, key)
+            found = await self.versions.find(placed, version, inline=True, deadline=deadline)
             if found is None:
                 raise NoSuchVersion(key=key, VersionId=version)
             return found
@@ -109,5 +116,5 @@ class EventOperations(MetadataOperations):
 
     async def start_replication_resync(self, bucket: str, *, deadline: float) -> ResyncProgress:
         """Starts replicating all versions that match the bucket's rules and are missing at their destinations."""
-        await self.deps.buckets.get(bucket, fresh=True, deadline=deadline)
-        return await self.deps.resync_scans.start_scan(bucket, everything=True, deadline=deadline)
+        await self.buckets.get(bucket, fresh=True, deadline=deadline)
+        return await self.resync_scans.start_scan(bucket, everything=True, deadline=deadline)

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass
 
-from node.buckets.registry import write_retrying_stale_bucket
+from node.buckets.registry import BucketRegistry, write_retrying_stale_bucket
 from node.errors import LockContended
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
@@ -14,15 +15,30 @@ from node.model.object_lock_rules import ObjectLockState
 from node.model.objects import Subresource
 from node.model.replication_changes import changed_subresources, mark_subresources_changed
 from node.model.versions import version_id_or_null
-from node.objects.metadata_committer import Shards
+from node.objects.metadata_committer import MetadataCommitter, Shards
+from node.objects.object_lock import ObjectLockManager
 from node.objects.use_cases.base import StoreOperations
-from node.objects.versions import KeyLocation, parse_noncurrent_record_name
+from node.objects.use_cases.replication import ReplicationQueue
+from node.objects.versions import KeyLocation, VersionStore, parse_noncurrent_record_name
 from node.protocol import record as records
 from node.protocol.record import Record
+from node.quorum.coordinator import WriteCoordinator
+from node.quorum.erasure_sets import Cluster
 from node.quorum.lookup import LookupResult
+from node.repair.relocate import KeyRelocator
 
 
+@dataclass(kw_only=True, eq=False, repr=False)
 class MetadataOperations(StoreOperations):
+    cluster: Cluster
+    writer: WriteCoordinator
+    relocator: KeyRelocator
+    buckets: BucketRegistry
+    versions: VersionStore
+    metadata_committer: MetadataCommitter
+    object_lock: ObjectLockManager
+    replication: ReplicationQueue
+
     async def update_metadata(
         self,
         bucket: str,
@@ -48,10 +64,10 @@ class MetadataOperations(StoreOperations):
         deadline: float,
     ) -> Record:
         """Applies and replicates a client's change. `subresources` lists changes that the record does not show."""
-        info = await self.deps.buckets.get(bucket, deadline=deadline)
+        info = await self.buckets.get(bucket, deadline=deadline)
 
         async def find() -> LookupResult:
-            return await self.deps.reader.find(bucket, key, version, inline=True, deadline=deadline)
+            return await self.reader.find(bucket, key, version, inline=True, deadline=deadline)
 
         def replicated(existing: Record) -> Record:
             new = change(existing)
@@ -61,7 +77,7 @@ class MetadataOperations(StoreOperations):
         record = await self.update_without_replicating(
             bucket, key, find, replicated, deadline=deadline
         )
-        await self.deps.replication.add_best_effort(bucket, key, record)
+        await self.replication.add_best_effort(bucket, key, record)
         return record
 
     async def update_without_replicating(
@@ -78,13 +94,13 @@ class MetadataOperations(StoreOperations):
 
         If the new record references new shard files, `staged` lists the slots that hold them.
         """
-        info = await self.deps.buckets.get(bucket, deadline=deadline)
-        view = self.deps.cluster.set_for_key(bucket, key)
+        info = await self.buckets.get(bucket, deadline=deadline)
+        view = self.cluster.set_for_key(bucket, key)
         for _attempt in range(COMMIT_ATTEMPTS):
             found = await find()
             name = records.split_catalog_key(found.key)
             if found.view.index != view.index:  # relocate the data first
-                await self.deps.relocator.relocate(
+                await self.relocator.relocate(
                     name, view, found.view, (bucket, key), deadline=deadline
                 )
                 continue
@@ -109,14 +125,14 @@ class MetadataOperations(StoreOperations):
         revised = change(read)
         if name[0] != info.name:
             bucket, key, _place = parse_noncurrent_record_name(name[1])
-            placed = KeyLocation(self.deps.cluster.set_for_key(bucket, key), bucket, key)
-            await self.deps.versions.cancel_promotion_to_current(placed, read, deadline=deadline)
-            info = await self.deps.buckets.get(name[0], deadline=deadline)
+            placed = KeyLocation(self.cluster.set_for_key(bucket, key), bucket, key)
+            await self.versions.cancel_promotion_to_current(placed, read, deadline=deadline)
+            info = await self.buckets.get(name[0], deadline=deadline)
 
         async def commit(shards: Shards | None) -> Record:
             written = await write_retrying_stale_bucket(
-                self.deps.writer,
-                self.deps.buckets,
+                self.writer,
+                self.buckets,
                 view,
                 info,
                 name[1],
@@ -129,14 +145,12 @@ class MetadataOperations(StoreOperations):
             assert written is not None
             return written
 
-        return await self.deps.metadata_committer.commit(
-            found, found.key, commit, deadline=deadline
-        )
+        return await self.metadata_committer.commit(found, found.key, commit, deadline=deadline)
 
     async def get_object_lock_state(
         self, bucket: str, key: str, record: Record, *, deadline: float
     ) -> ObjectLockState:
-        return await self.deps.object_lock.read_lock_state(bucket, key, record, deadline=deadline)
+        return await self.object_lock.read_lock_state(bucket, key, record, deadline=deadline)
 
     async def update_object_lock_state(
         self,
@@ -151,9 +165,7 @@ class MetadataOperations(StoreOperations):
         """Changes retention or legal hold. After it returns, no unfinished delete finds the version unprotected."""
 
         async def find() -> Record:
-            found = await self.deps.reader.find(
-                bucket, key, version, inline=False, deadline=deadline
-            )
+            found = await self.reader.find(bucket, key, version, inline=False, deadline=deadline)
             assert found.record is not None
             return with_pre_transition_parts(found.record)
 
@@ -163,6 +175,6 @@ class MetadataOperations(StoreOperations):
                 bucket, key, lambda existing: existing, {aspect}, known, deadline
             )
 
-        return await self.deps.object_lock.update_lock_state(
+        return await self.object_lock.update_lock_state(
             bucket, key, find, touch, change, deadline=deadline
         )

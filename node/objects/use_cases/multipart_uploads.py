@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
+from node.buckets.quota import QuotaEnforcer
+from node.buckets.registry import BucketRegistry
 from node.errors import CodedError, PreconditionFailed
 from node.model.conditions import build_write_condition, check_copy_preconditions
 from node.model.listings import CompletedPart, PartInfo, PartListing, UploadInfo, UploadListing
 from node.model.objects import NO_CONDITIONS, Body, ByteRange, Conditions, NewObjectMetadata
 from node.model.versions import VERSIONING, client_visible_id
+from node.objects.multipart import MultipartUploader
+from node.objects.object_committer import ObjectCommitter
+from node.objects.upload_records import UploadRecords
 from node.objects.use_cases.base import StoreOperations
 from node.objects.version_reader import resolve_range
 from node.protocol import epoch as ep
@@ -18,12 +23,19 @@ from node.quorum.erasure_sets import SetView
 from node.shards.upload_bodies import CopySourceBody
 
 
+@dataclass(kw_only=True, eq=False, repr=False)
 class MultipartOperations(StoreOperations):
+    buckets: BucketRegistry
+    quotas: QuotaEnforcer
+    commits: ObjectCommitter
+    multipart: MultipartUploader
+    uploads: UploadRecords
+
     async def create_upload(
         self, bucket: str, key: str, new: NewObjectMetadata, *, deadline: float
     ) -> UploadInfo:
-        info = await self.deps.buckets.get(bucket, deadline=deadline)
-        return await self.deps.multipart.create(info, key, new, deadline=deadline)
+        info = await self.buckets.get(bucket, deadline=deadline)
+        return await self.multipart.create(info, key, new, deadline=deadline)
 
     async def upload_part(
         self,
@@ -36,9 +48,9 @@ class MultipartOperations(StoreOperations):
         customer_key: bytes = b"",
         deadline: float,
     ) -> PartInfo:
-        info = await self.deps.buckets.get(bucket, deadline=deadline)
-        await self.deps.quotas.admit_write(info, body.size, objects=0, deadline=deadline)
-        return await self.deps.multipart.upload_part(
+        info = await self.buckets.get(bucket, deadline=deadline)
+        await self.quotas.admit_write(info, body.size, objects=0, deadline=deadline)
+        return await self.multipart.upload_part(
             bucket, key, upload_id, number, body, customer_key, deadline=deadline
         )
 
@@ -68,9 +80,7 @@ class MultipartOperations(StoreOperations):
                 f"Range specified is not valid for source object of size: {source.size}",
             )
         start, end = resolve_range(source, byte_range, None)
-        reading = await self.deps.reader.open(
-            found, start, end, source_customer_key, deadline=deadline
-        )
+        reading = await self.reader.open(found, start, end, source_customer_key, deadline=deadline)
         try:
             body = CopySourceBody(reading)
             part = await self.upload_part(
@@ -96,7 +106,7 @@ class MultipartOperations(StoreOperations):
     ) -> Record:
         """Assembles the object. Validates `checksums`, their `kind` (COMPOSITE or FULL_OBJECT) and `size`, if given."""
         await self._prefetch_if_conditional_write(bucket, key, conditions, deadline)
-        info = await self.deps.buckets.get(bucket, deadline=deadline)
+        info = await self.buckets.get(bucket, deadline=deadline)
         wanted = build_write_condition(conditions)
 
         def once(existing: Record | None) -> None:
@@ -110,15 +120,15 @@ class MultipartOperations(StoreOperations):
             view: SetView, make: Callable[[bytes, bytes], Record], deadline: float
         ) -> Record:
             counts = make(ep.ZERO, ep.ZERO).size  # parts count towards the quota from now on
-            await self.deps.quotas.admit_write(info, counts, deadline=deadline)
+            await self.quotas.admit_write(info, counts, deadline=deadline)
             condition = once if VERSIONING in info.settings else wanted
-            written = await self.deps.commits.commit(
+            written = await self.commits.commit(
                 view, info, key, make, condition=condition, deadline=deadline
             )
             assert written is not None
             return written
 
-        return await self.deps.multipart.complete(
+        return await self.multipart.complete(
             info,
             key,
             upload_id,
@@ -132,8 +142,8 @@ class MultipartOperations(StoreOperations):
         )
 
     async def abort_upload(self, bucket: str, key: str, upload_id: str, *, deadline: float) -> None:
-        await self.deps.buckets.get(bucket, deadline=deadline)
-        await self.deps.multipart.abort(bucket, key, upload_id, deadline=deadline)
+        await self.buckets.get(bucket, deadline=deadline)
+        await self.multipart.abort(bucket, key, upload_id, deadline=deadline)
 
     async def list_parts(
         self,
@@ -145,8 +155,8 @@ class MultipartOperations(StoreOperations):
         limit: int = 1000,
         deadline: float,
     ) -> PartListing:
-        await self.deps.buckets.get(bucket, deadline=deadline)
-        return await self.deps.uploads.list_parts(
+        await self.buckets.get(bucket, deadline=deadline)
+        return await self.uploads.list_parts(
             bucket, key, upload_id, after=after, limit=limit, deadline=deadline
         )
 
@@ -161,8 +171,8 @@ class MultipartOperations(StoreOperations):
         limit: int = 1000,
         deadline: float,
     ) -> UploadListing:
-        await self.deps.buckets.get(bucket, deadline=deadline)
-        return await self.deps.uploads.list_uploads(
+        await self.buckets.get(bucket, deadline=deadline)
+        return await self.uploads.list_uploads(
             bucket,
             prefix=prefix,
             delimiter=delimiter,

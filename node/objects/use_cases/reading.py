@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from node.model.cold_storage import with_pre_transition_parts
 from node.model.conditions import check_read_preconditions
 from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, ObjectReader
 from node.model.versions import is_object_or_delete_marker
 from node.objects.use_cases.base import StoreOperations
 from node.objects.version_reader import resolve_range
-from node.objects.versions import KeyLocation
+from node.objects.versions import KeyLocation, VersionStore
 from node.protocol.record import Record
+from node.quorum.erasure_sets import Cluster
+from node.quorum.lookup import QuorumLookup
 
 
+@dataclass(kw_only=True, eq=False, repr=False)
 class ReadOperations(StoreOperations):
+    cluster: Cluster
+    lookup: QuorumLookup
+    versions: VersionStore
+
     async def head(
         self,
         bucket: str,
@@ -22,7 +31,7 @@ class ReadOperations(StoreOperations):
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
-        found = await self.deps.reader.find(bucket, key, version, inline=False, deadline=deadline)
+        found = await self.reader.find(bucket, key, version, inline=False, deadline=deadline)
         assert found.record is not None
         check_read_preconditions(found.record, conditions)
         return with_pre_transition_parts(found.record)
@@ -39,7 +48,7 @@ class ReadOperations(StoreOperations):
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> ObjectReader:
-        found = await self.deps.reader.find(bucket, key, version, inline=True, deadline=deadline)
+        found = await self.reader.find(bucket, key, version, inline=True, deadline=deadline)
         record = found.record
         assert record is not None
         if conditions is not NO_CONDITIONS:
@@ -47,19 +56,19 @@ class ReadOperations(StoreOperations):
         start, end = 0, record.size
         if byte_range is not None or part_number is not None:
             start, end = resolve_range(with_pre_transition_parts(record), byte_range, part_number)
-        return await self.deps.reader.open(found, start, end, customer_key, deadline=deadline)
+        return await self.reader.open(found, start, end, customer_key, deadline=deadline)
 
     async def find_version(
         self, bucket: str, key: str, version: str, *, deadline: float
     ) -> Record | None:
         """Returns a version or delete marker by its id ("" for the current one), or None if it does not exist."""
-        placed = KeyLocation(self.deps.cluster.set_for_key(bucket, key), bucket, key)
+        placed = KeyLocation(self.cluster.set_for_key(bucket, key), bucket, key)
         if not version:
-            located = await self.deps.lookup.find_in_current_or_previous_set(
+            located = await self.lookup.find_in_current_or_previous_set(
                 placed.view, placed.catalog_key, placed.previous_erasure_set, deadline=deadline
             )
             record = located.record if is_object_or_delete_marker(located.record) else None
         else:
-            found = await self.deps.versions.find(placed, version, inline=False, deadline=deadline)
+            found = await self.versions.find(placed, version, inline=False, deadline=deadline)
             record = None if found is None else found.record
         return None if record is None else with_pre_transition_parts(record)

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 
-from node.buckets.encryption import ObjectEncryptionKey
-from node.buckets.quota import QUOTA
+from node.buckets.encryption import DataKeyManager, ObjectEncryptionKey
+from node.buckets.quota import QUOTA, QuotaEnforcer
+from node.buckets.registry import BucketRegistry
 from node.errors import (
     ClientError,
     CodedError,
@@ -22,16 +24,27 @@ from node.model.cold_storage import headers_without_class_and_restore
 from node.model.conditions import build_write_condition, check_copy_preconditions
 from node.model.encryption import DEFAULT_ENCRYPTION, SEALS, EncryptionSettings, SseMethod
 from node.model.objects import NO_CONDITIONS, Body, Conditions, NewObjectMetadata
+from node.objects.object_committer import ObjectCommitter
 from node.objects.use_cases.base import StoreOperations
 from node.protocol import record as records
 from node.protocol.record import Record, RecordKind
+from node.quorum.erasure_sets import Cluster
+from node.shards.body_writer import BodyWriter
 from node.shards.upload_bodies import BytesBody, CopySourceBody
 
 PLAIN_TEXT = NewObjectMetadata(headers={"content-type": "text/plain"})
 _DEFAULT_ONLY = frozenset({DEFAULT})  # checksums that every node supports
 
 
+@dataclass(kw_only=True, eq=False, repr=False)
 class WriteOperations(StoreOperations):
+    cluster: Cluster
+    body_writer: BodyWriter
+    buckets: BucketRegistry
+    quotas: QuotaEnforcer
+    encrypter: DataKeyManager
+    commits: ObjectCommitter
+
     async def put(
         self,
         bucket: str,
@@ -45,16 +58,14 @@ class WriteOperations(StoreOperations):
     ) -> Record:
         if conditions is not NO_CONDITIONS:
             await self._prefetch_if_conditional_write(bucket, key, conditions, deadline)
-        budget_s = deadline - self.deps.cluster.clock.monotonic()
+        budget_s = deadline - self.cluster.clock.monotonic()
         body.enable_checksum(self._choose_checksum_algorithm(body.checksum))
-        info = known or await self.deps.buckets.get(bucket, deadline=deadline)
+        info = known or await self.buckets.get(bucket, deadline=deadline)
         if QUOTA in info.settings:
-            await self.deps.quotas.admit_write(info, body.size, deadline=deadline)
+            await self.quotas.admit_write(info, body.size, deadline=deadline)
         data_key = None
         if new.encryption or DEFAULT_ENCRYPTION in info.settings:
-            data_key = await self.deps.encrypter.create_data_key(
-                info, new.encryption, provisional=True
-            )
+            data_key = await self.encrypter.create_data_key(info, new.encryption, provisional=True)
         return await self._store_and_commit(info, key, body, new, data_key, conditions, budget_s)
 
     async def copy(
@@ -74,8 +85,8 @@ class WriteOperations(StoreOperations):
     ) -> Record:
         """Copies an object. `describe` returns the copy's metadata or raises; by default the source's is used."""
         await self._prefetch_if_conditional_write(bucket, key, conditions, deadline)
-        budget_s = deadline - self.deps.cluster.clock.monotonic()
-        info = await self.deps.buckets.get(bucket, deadline=deadline)
+        budget_s = deadline - self.cluster.clock.monotonic()
+        info = await self.buckets.get(bucket, deadline=deadline)
         found = await self._find_copy_source(source_bucket, source_key, source_version, deadline)
         assert found.record is not None
         source = records.replace(
@@ -94,12 +105,12 @@ class WriteOperations(StoreOperations):
                 "The specified copy source is larger than the maximum allowable size for a copy source: "
                 f"{MAX_PUT_BYTES}",
             )
-        await self.deps.quotas.admit_write(info, source.size, deadline=deadline)
-        reading = await self.deps.reader.open(
+        await self.quotas.admit_write(info, source.size, deadline=deadline)
+        reading = await self.reader.open(
             found, 0, source.size, source_customer_key, deadline=deadline
         )
         try:
-            data_key = await self.deps.encrypter.create_data_key(info, encryption, provisional=True)
+            data_key = await self.encrypter.create_data_key(info, encryption, provisional=True)
             body = CopySourceBody(reading)
             requested = new.checksum_algorithm
             for algorithm in (requested,) if requested else tuple(source.checksums) or ("",):
@@ -120,20 +131,20 @@ class WriteOperations(StoreOperations):
         new: NewObjectMetadata = PLAIN_TEXT,
     ) -> Record:
         """Writes an access log or inventory file. Raises NoSuchBucket if another owner has recreated the bucket."""
-        info = await self.deps.buckets.get(bucket, deadline=deadline)
+        info = await self.buckets.get(bucket, deadline=deadline)
         if info.owner != owner:
             raise NoSuchBucket(bucket=bucket)
         return await self.put(bucket, key, BytesBody(data), new, known=info, deadline=deadline)
 
     async def check_master_key_usable(self, info: BucketInfo, key_id: str) -> None:
         """Raises the error that an upload to the bucket under this master key would get."""
-        await self.deps.encrypter.create_data_key(
+        await self.encrypter.create_data_key(
             info, EncryptionSettings(method=SseMethod.KMS, key_id=key_id)
         )
 
     def _choose_checksum_algorithm(self, algorithm: str) -> str:
         """Returns the requested checksum algorithm, or the default if none was requested or not every node has it."""
-        if algorithm and self.deps.cluster.supports_feature_level(ALGORITHMS[algorithm].level):
+        if algorithm and self.cluster.supports_feature_level(ALGORITHMS[algorithm].level):
             return algorithm
         return DEFAULT
 
@@ -147,9 +158,9 @@ class WriteOperations(StoreOperations):
         conditions: Conditions,
         budget_s: float,
     ) -> Record:
-        body_writer, cluster = self.deps.body_writer, self.deps.cluster
+        body_writer, cluster = self.body_writer, self.cluster
         view = cluster.set_for_key(info.name, key)
-        encrypting = None if data_key is None else self.deps.encrypter.encrypt_body(body, data_key)
+        encrypting = None if data_key is None else self.encrypter.encrypt_body(body, data_key)
         geometry = view.geometry_for(info.name)
         rotation = cluster.shard_rotation(view, info.name, key)
         stored = await body_writer.store(
@@ -158,7 +169,7 @@ class WriteOperations(StoreOperations):
         system = new.system
         if encrypting is not None and data_key is not None:
             try:
-                wrapped = await self.deps.encrypter.rewrap_data_key(data_key.system)
+                wrapped = await self.encrypter.rewrap_data_key(data_key.system)
             except HoldfastError:
                 body_writer.discard_staged(view, stored)
                 raise
@@ -195,7 +206,7 @@ class WriteOperations(StoreOperations):
 
         try:
             condition = None if conditions is NO_CONDITIONS else build_write_condition(conditions)
-            written = await self.deps.commits.commit(
+            written = await self.commits.commit(
                 view,
                 info,
                 key,
