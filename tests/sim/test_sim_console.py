@@ -178,3 +178,22 @@ def test_peer_trace_is_shown_and_offline_peer_is_reported() -> None:
         assert world.now - began < 2.1
 
     assert simulate(scenario, seed=1, console=True).anomalies == []
+
+
+def test_alerts_name_a_node_from_the_moment_it_is_suspect() -> None:
+    async def not_reporting(world: SimulatedCluster) -> dict[str, str]:
+        response = await world.client.request(HERE, "GET", "/admin/v1/alerts", port=CONSOLE_PORT)
+        return {each["node"]: each["reason"] for each in json.loads(response.body)["silent"]}
+
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        node, gone = world.boxes[HERE].node, world.boxes[GONE].name
+        await world.until(lambda: len(node.status_exchange.reports_of_online_nodes()) == 4, 30)
+        assert await not_reporting(world) == {}
+        world.freeze(GONE)
+        await world.until(lambda: node.membership.is_suspect_or_offline(gone), 10)
+        assert await not_reporting(world) == {gone: "not responding"}
+        await world.until(lambda: node.membership.is_offline(gone), 10)
+        assert await not_reporting(world) == {gone: "offline"}
+
+    assert simulate(scenario, seed=1, console=True).anomalies == []
