@@ -129,8 +129,9 @@ def test_alerts_fire_on_power_loss_and_clear_on_return(
     REPORT.figure("8 alerts", "all clear after the return", took_s)
 
 
-def test_every_runbook_command_runs(cluster: ClusterHarness) -> None:
+def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypatch) -> None:
     """Commands that do not apply to a healthy cluster of one pool without replication or Vault must be refused."""
+    monkeypatch.chdir(tmp_path)  # `holdfast support` writes a file
     world, ran = cluster.world, set()
     with create_root_s3_client(world, 1) as s3:
         s3.request_expecting_status("PUT", "/photos")
