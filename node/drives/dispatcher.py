@@ -121,6 +121,8 @@ class LocalDriveStatus:
     usage: drive_ops.DriveHealthReport | None
     checked_at: float  # clock.monotonic() of the last good check; 0.0: never
     fault: str = ""  # the DriveFault of the last check, if it failed
+    delay_s: float = 0.0  # how long its operations have recently waited; 0 if not noticeably
+    saturated: bool = False  # online, and operations queue for it
 
 
 class _MonitoredDrive:

@@ -114,6 +114,7 @@ DRIVE_OPERATIONS: dict[str, CallPolicy] = {
     "Believe": CallPolicy(attempt_s=5.0, max_running=16),
     "Retire": CallPolicy(attempt_s=5.0, max_running=16),
     "IdentityWrite": CallPolicy(attempt_s=5.0, max_running=16),
+    "EnableSegments": CallPolicy(attempt_s=5.0, max_running=16),
     "Several": CallPolicy(attempt_s=3.0, max_running=_DQ),
 }
 

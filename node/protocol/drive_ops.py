@@ -407,6 +407,10 @@ class RetireContents(msgspec.Struct, array_like=True, frozen=True, tag=36):
     """Moves a damaged drive's contents aside. Synced. Returns Done, or BAD_REQUEST if the drive can be opened."""
 
 
+class EnableSegments(msgspec.Struct, array_like=True, frozen=True, tag=46):
+    """Switches the drive to segment files, after which older releases cannot open it. Synced. Returns Done."""
+
+
 class Batch(msgspec.Struct, array_like=True, frozen=True, tag=43):
     """Runs encoded catalog operations in order. Returns BatchReply. Sent only to local drives, never to peers."""
 
@@ -419,7 +423,7 @@ DriveOp = (
     | MarkRepaired | EnqueueRepair | StageOpen | StageWrite | StageSync | StageDrop | ShardRead
     | ShardCheck | ShardScan | ShardPin | Scrub | SaveScrubState | HealthCheck | FormatRead
     | FormatWrite | FinishRebuild | IdentityRead | IdentityWrite | RetireContents | ReadUsage
-    | Recount | StoreWatermarks | Batch | AcceptRollback | CommitCopy
+    | Recount | StoreWatermarks | Batch | AcceptRollback | CommitCopy | EnableSegments
 )  # fmt: skip
 
 # Metric labels and policy rows use the names under which these operations were released.
@@ -558,6 +562,10 @@ class DriveHealthReport(msgspec.Struct, array_like=True, frozen=True, tag=109):
     counted_s: float = 0.0  # wall-clock time of the last recount; 0 if the counters are unknown
     rollback_checked: bool = True  # whether it may serve keys
     formatted: bool = True
+    live_bytes: int = 0  # space that current data and metadata take
+    reclaimable_bytes: int = 0  # space of deleted data that the drive has not freed yet
+    uses_segments: bool = False  # see EnableSegments
+    unconverted_bytes: int = 0  # small shards that have yet to move from the catalog to segments
 
 
 class FenceState(msgspec.Struct, array_like=True, frozen=True, tag=111):
