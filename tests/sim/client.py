@@ -37,6 +37,12 @@ class Response:
             return ""
         return self.body[begin + 6 : self.body.index(b"</Code>")].decode()
 
+    @property
+    def reason(self) -> str:
+        """The status with the server's error code and message, or why there was no response."""
+        message = self.body.partition(b"<Message>")[2].partition(b"</Message>")[0]
+        return self.error or f"{self.status} {self.code}: {message.decode(errors='replace')}"
+
 
 class _Exchange:
     """The ASGI channel of one request and its response."""

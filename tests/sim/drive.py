@@ -2,7 +2,7 @@
 
 Unlike tests.fakes.memory_drive, it also runs the code for shard files, formatting and start-up. It replaces the file
 system by tests.sim.filesystem, RocksDB by `MemoryEngine` (a power-off keeps a prefix of the unsynced batches), the
-syncer and file threads by timers, and the socket pair by a delay.
+threads by timers and tests.sim.device, and the socket pair by a delay.
 """
 
 from __future__ import annotations
@@ -41,10 +41,12 @@ from node.storage_engine.shards import (
 )
 from node.storage_engine.store import DriveOptions
 from tests.fakes.memory_drive import MemoryEngine
+from tests.sim.device import SimThreads, after_io, estimate_io_wait_s
 from tests.sim.filesystem import FileSystem, SimDisk, SimOpen, SimOs
 from tests.sim.loop import SimProcess, current_process
 
 _FAILED_TAG = 100
+_WAL = "write-ahead log"
 _DIRECT_BYTES = 180_000  # half of a scenario's shard files are longer
 Answered = Callable[[bytes | HoldfastError], None]
 
@@ -119,6 +121,10 @@ class SimEngine:
 
     def write(self, rows: Any, shards: Any) -> None:
         self._touch("write")
+        size = sum(
+            len(name) + len(value or b"") for name, value in (*rows.items(), *shards.items())
+        )
+        self._drive.disk.device.charge_write(_WAL, size)
         self._log.write(rows, shards)
 
     def latest_sequence_number(self) -> int:
@@ -164,10 +170,14 @@ class SimSyncer:
         self._answers: list[EncodedReply] = []
         self._afterwards: list[Callable[[], None]] = []
         self._lazy: asyncio.TimerHandle | None = None
+        self._thread = SimThreads()
         self._flushing = False
         self._broken = False
 
     def reply_after_flush(self, answers: Sequence[EncodedReply]) -> None:
+        after_io(functools.partial(self._add_answers, list(answers)))
+
+    def _add_answers(self, answers: Sequence[EncodedReply]) -> None:
         self._answers.extend(answers)
         self._begin()
 
@@ -192,7 +202,12 @@ class SimSyncer:
         afterwards, self._afterwards = self._afterwards, []
         engine: Any = self._catalog.engine
         mark = (self._catalog.written, engine.written, answers, afterwards)
-        asyncio.get_running_loop().call_later(self._drive.sync_s(), self._end, *mark)
+        asyncio.get_running_loop().call_later(self._drive.sync_s(), self._flush, *mark)
+
+    def _flush(self, *mark: Any) -> None:
+        """Waits for the device first, so that a power-off meanwhile can lose the batches."""
+        self._thread.run(lambda: self._drive.disk.device.charge_sync(_WAL))
+        self._thread.run(lambda: self._end(*mark))
 
     def _end(
         self,
@@ -234,9 +249,11 @@ class _Jobs:
 
     def __init__(self) -> None:
         self._drive = _here().current()
+        self._threads = SimThreads(limits.DRIVE_FILE_THREADS)
 
     def put(self, job: Callable[[], None]) -> None:
-        asyncio.get_running_loop().call_later(self._drive.work_s(), job)
+        loop = asyncio.get_running_loop()
+        after_io(lambda: loop.call_later(self._drive.work_s(), self._threads.run, job))
 
 
 class _Thread:
@@ -250,7 +267,8 @@ class _Thread:
     def start(self) -> None:
         if not self._name.startswith("files-"):
             delay_s = _here().current().work_s()
-            asyncio.get_running_loop().call_later(delay_s, self._target, *self._arguments)
+            job = functools.partial(self._target, *self._arguments)
+            asyncio.get_running_loop().call_later(delay_s, SimThreads().run, job)
 
 
 class _Socket:
@@ -260,7 +278,7 @@ class _Socket:
         self._deliver = deliver
 
     def sendall(self, data: bytes) -> None:
-        self._deliver(bytes(data))
+        after_io(functools.partial(self._deliver, bytes(data)))
 
 
 class SimDrive:
@@ -352,6 +370,7 @@ class SimDriveProcess(SimDriveService):
         self.proc = SimProcess(drive.path)
         self.server: DriveServer | None = None
         self._inbox: list[Message] = []
+        self._serving_thread = SimThreads()
         self.shared: dict[int, Any] = {}  # the workers' connections, by worker number
 
     def _notify(self, up: bool) -> None:
@@ -375,6 +394,7 @@ class SimDriveProcess(SimDriveService):
         self.drive.process = self
         self.is_running = True
         self._inbox = []
+        self._serving_thread = SimThreads()
         self.server = None
         self.proc.after(self.drive.rng.uniform(0.05, 0.5), self._open, self.proc)
         self._notify(True)
@@ -384,7 +404,7 @@ class SimDriveProcess(SimDriveService):
         socket: Any = _Socket(lambda data: self._from_process(proc, data))
         arena: Any = self._arena.memory
         self.server = server = DriveServer(options, socket, arena, self._acks)
-        server.try_open_drive()
+        self._serving_thread.run(server.try_open_drive)
         self._take()
 
     def stop(self) -> None:
@@ -448,6 +468,9 @@ class SimDriveProcess(SimDriveService):
             self.proc.after(self.drive.work_s(), self._take)
 
     def _take(self) -> None:
+        self._serving_thread.run(self._serve_batch)
+
+    def _serve_batch(self) -> None:
         """Serves all queued requests as one batch, in the drive process."""
         if self.server is None or not self._inbox:
             return
@@ -525,7 +548,7 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
     global _room
 
     def monotonic() -> float:
-        return asyncio.get_running_loop().time()
+        return asyncio.get_running_loop().time() + estimate_io_wait_s()
 
     clock: Any = SimpleNamespace(monotonic=monotonic, time=lambda: room.current().wall())
     threads: Any = SimpleNamespace(Thread=_Thread, Lock=threading.Lock)
@@ -548,6 +571,7 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
             stack.enter_context(mock.patch.object(module, "time", clock))
         for module in (files, store, server):
             stack.enter_context(mock.patch.object(module, "threading", threads))
+        stack.enter_context(mock.patch.object(files, "start_writeback", room.os.start_writeback))
         stack.enter_context(mock.patch.object(layout, "open", open_, create=True))
         stack.enter_context(mock.patch.object(files, "queue", SimpleNamespace(SimpleQueue=_Jobs)))
         stack.enter_context(

@@ -23,6 +23,8 @@ from dataclasses import dataclass, field
 from types import SimpleNamespace, TracebackType
 from typing import Any
 
+from tests.sim.device import Device
+
 _PAGE = 4096
 _DIRECTORY, _FILE = stat.S_IFDIR | 0o700, stat.S_IFREG | 0o600
 
@@ -72,6 +74,7 @@ class SimDisk:
         self.size_bytes = 1 << 34
         self.used_bytes = 1 << 30
         self.full = False
+        self.device = Device()
         self.direct_writes = 0  # a power-off can lose these too, because the device has a cache
         # Called before each operation that touches the disk; may raise OSError.
         self.before: Callable[[str, str], None] = lambda operation, path: None
@@ -112,16 +115,19 @@ class SimDisk:
         return found
 
     def link(self, directory: Directory, name: str, what: Inode | Directory) -> None:
+        self.device.charge_change()
         directory.names[name] = what
         undo = lambda: directory.names.pop(name, None)  # noqa: E731
         self._changes.append(_Change(((directory, name),), undo))
 
     def unlink(self, directory: Directory, name: str) -> None:
+        self.device.charge_change()
         what = directory.names.pop(name)
         undo = lambda: directory.names.__setitem__(name, what)  # noqa: E731
         self._changes.append(_Change(((directory, name),), undo))
 
     def rename(self, source: tuple[Directory, str], target: tuple[Directory, str]) -> None:
+        self.device.charge_change()
         what = source[0].names.pop(source[1])
         before = target[0].names.get(target[1])
         target[0].names[target[1]] = what
@@ -144,6 +150,7 @@ class SimDisk:
         self._touched[inode] = None
 
     def truncate(self, inode: Inode, length: int) -> None:
+        self.device.charge_change()
         if length == len(inode.data):
             return
         if length < len(inode.data):
@@ -154,12 +161,14 @@ class SimDisk:
         self._touched[inode] = None
 
     def sync(self, inode: Inode) -> None:
+        self.device.charge_sync(inode)
         inode.durable = bytes(inode.data)
         inode.writes.clear()
         self._touched.pop(inode, None)
 
     def sync_directory(self, directory: Directory) -> None:
         """Makes a directory's changes durable, along with the changes that they depend on."""
+        self.device.charge_sync(directory)
         kept: list[_Change] = []
         wanted: set[tuple[int, str]] = set()
         for change in reversed(self._changes):
@@ -339,16 +348,20 @@ class SimOs:
         disk, inode = self._inode("write", descriptor)
         if disk.full:
             raise _fail(errno.ENOSPC)
-        if self._files.opened(descriptor).is_direct:
+        if is_direct := self._files.opened(descriptor).is_direct:
             assert offset % _PAGE == 0 and all(map(_is_aligned, buffers)), "a device refuses this"
             disk.direct_writes += 1
         data = b"".join(bytes(buffer) for buffer in buffers)
+        disk.device.charge_write(inode, len(data), offset if is_direct else None)
         disk.write(inode, data, offset)
         return len(data)
 
     def pread(self, descriptor: int, count: int, offset: int) -> bytes:
-        _, inode = self._inode("read", descriptor)
-        return bytes(inode.data[offset : offset + count])
+        disk, inode = self._inode("read", descriptor)
+        data = bytes(inode.data[offset : offset + count])
+        if len(inode.data) > _PAGE:
+            disk.device.charge_read(inode, offset, len(data))
+        return data
 
     def preadv(self, descriptor: int, buffers: list[memoryview], offset: int) -> int:
         done = 0
@@ -357,6 +370,10 @@ class SimOs:
             buffer[: len(data)] = data
             done += len(data)
         return done
+
+    def start_writeback(self, descriptor: int, _offset: int, _length: int) -> None:
+        opened = self._files.opened(descriptor)
+        opened.disk.device.charge_writeback(opened.what)
 
     def posix_fadvise(self, *_: Any) -> None:
         """Does nothing: the page cache is not simulated."""

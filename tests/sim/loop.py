@@ -42,6 +42,7 @@ class SimProcess:
         self.name = name
         self.alive = True
         self.frozen = False
+        self.preempted = False  # waiting for a CPU
         self.running = True
         self.held: list[asyncio.Handle] = []
         # Kept until the simulation ends, so that no destructor runs at an arbitrary time.
@@ -63,6 +64,18 @@ class SimProcess:
     def thaw(self) -> None:
         if self.frozen:
             self.frozen = False
+            self._resume()
+
+    def preempt(self) -> None:
+        self.preempted = True
+        self.running = False
+
+    def reschedule(self) -> None:
+        self.preempted = False
+        self._resume()
+
+    def _resume(self) -> None:
+        if not self.frozen and not self.preempted:
             self.running = self.alive
             held, self.held = self.held, []
             loop = asyncio.get_running_loop()
@@ -190,7 +203,7 @@ class SimLoop(asyncio.BaseEventLoop):
             if proc is None or proc.running:
                 handle._run()
                 count += 1
-            elif proc.frozen and proc.alive:
+            elif proc.alive:
                 proc.held.append(handle)
             else:
                 proc.dropped.append(handle)

@@ -18,6 +18,7 @@ from typing import Any
 
 from node.errors import HoldfastError, TargetFailed
 from tests.sim.loop import SimProcess
+from tests.sim.uplink import Uplink
 
 Accept = Callable[[str, Any], Awaitable[None]]
 Beat = Callable[[bytes], bytes]
@@ -53,6 +54,7 @@ class Network:
         self.on_message: Callable[[str, str], None] = lambda source, target: None
         self._connections: dict[Connection, None] = {}
         self.context = contextvars.copy_context()  # a message in flight belongs to no process
+        self.uplinks = {name: Uplink(self.context) for name in names}
 
     def latency_s(self, source: str, target: str) -> float:
         return self.rng.uniform(0.00008, 0.0012) + self.clog.get((source, target), 0.0)
@@ -145,17 +147,20 @@ class Connection:
             self.open_ = False
             self.network.forget(self)
 
-    def transmit(self, forward: bool, arrive: Callable[[], None]) -> None:
+    def transmit(self, forward: bool, size: int, arrive: Callable[[], None]) -> None:
         """Calls `arrive` in the process at the other end, in order, unless that process has ended."""
         sender = self.caller if forward else self.callee
         if not self.open_ or sender is None or not sender.alive:
             return
         source, target = self.ends(forward)
         self.network.sent(source, target)
-        if not sender.alive:
-            return
-        self._backlog[forward].append(arrive)
-        self.flush_way(forward)
+
+        def leave() -> None:
+            if sender.alive:
+                self._backlog[forward].append(arrive)
+                self.flush_way(forward)
+
+        self.network.uplinks[source].send((self, forward), size, leave)
 
     def ends(self, forward: bool) -> tuple[str, str]:
         return (self.source, self.target) if forward else (self.target, self.source)
@@ -324,7 +329,7 @@ class Stream:
             self._begin()
         other = self.other
         assert other is not None
-        self._connection.transmit(self._forward, lambda: other.arrived(what, data))
+        self._connection.transmit(self._forward, len(data), lambda: other.arrived(what, data))
 
     def arrived(self, what: str, data: bytes) -> None:
         """Handles a message from the other end."""
@@ -465,6 +470,9 @@ class SimHeartbeatSender:
                 answer = host.beat(beat)
             except HoldfastError:
                 return
+            network.uplinks[peer].send((peer, self.name), len(answer), lambda: respond(answer))
+
+        def respond(answer: bytes) -> None:
             if network.is_reachable(peer, self.name):
                 self.proc.after(network.latency_s(peer, self.name), back, answer)
 
@@ -473,8 +481,10 @@ class SimHeartbeatSender:
             if not self._stopped and rtt_s <= _BEAT_BOUND_S and self._answered is not None:
                 self._answered(peer, answer, rtt_s)
 
-        delay_s = network.latency_s(self.name, peer)
-        loop.call_later(delay_s, arrive, context=network.context)
+        def leave() -> None:
+            loop.call_later(network.latency_s(self.name, peer), arrive, context=network.context)
+
+        network.uplinks[self.name].send((self.name, peer), len(beat), leave)
 
     def stop(self) -> None:
         self._stopped = True

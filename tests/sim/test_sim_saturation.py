@@ -1,0 +1,169 @@
+"""Tests that busy or frozen drives slow clients down without failing them, and that one bad drive is still skipped."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from collections.abc import Awaitable, Callable
+
+import pytest
+
+from node.limits import MIB
+from tests.sim.device import HARD_DISK, THROTTLED, DeviceModel
+from tests.sim.load import LARGE, SMALL, Load
+from tests.sim.saturation import freeze_file_systems, hang_drive, limit_drives, list_drives
+from tests.sim.world import SimulatedCluster, simulate
+
+pytestmark = pytest.mark.system
+
+NO_PROGRESS_S = 15.0
+SKIP_S = 0.5  # what one hung drive or dead node may cost a request
+HEALTHY_S = 0.05  # the longest request on a healthy simulated cluster
+WORKERS = pytest.mark.parametrize("workers", [1, 2], ids=["one process", "workers"])
+
+# A 4 MiB upload writes a quarter as much per drive operation as a 64 MiB upload. At a quarter of the bandwidth, each
+# operation takes as long.
+SCALED_THROTTLED = dataclasses.replace(THROTTLED, bytes_per_s=THROTTLED.bytes_per_s / 4)
+SCALED_HARD_DISK = dataclasses.replace(HARD_DISK, bytes_per_s=HARD_DISK.bytes_per_s / 4)
+
+
+def run_with_load(
+    scenario: Callable[[SimulatedCluster, Load], Awaitable[None]], workers: int = 1
+) -> None:
+    async def prepared(world: SimulatedCluster) -> None:
+        await world.start()
+        load = Load(world)
+        await load.prepare()
+        await scenario(world, load)
+
+    assert simulate(prepared, seed=1, workers=workers).anomalies == []
+
+
+def count_queued_repairs(world: SimulatedCluster) -> int:
+    """Returns the length of the longest repair queue."""
+    catalogs = [drive.process.catalog for drive in list_drives(world) if drive.process]
+    return max(catalog.queue_depth for catalog in catalogs if catalog is not None)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "drives", "stagger_s", "workers"),
+    [
+        pytest.param(5.0, slice(None), 0.0, 1, id="5 s"),
+        pytest.param(10.0, slice(None), 0.0, 1, id="10 s"),
+        pytest.param(10.0, slice(None), 0.0, 2, id="10 s with workers"),
+        pytest.param(5.0, slice(None), 0.1, 1, id="5 s staggered"),
+        pytest.param(5.0, slice(0, 8), 0.0, 1, id="5 s on two nodes"),
+        pytest.param(5.0, slice(0, None, 2), 0.0, 1, id="5 s on half of each node"),
+    ],
+)
+def test_frozen_file_systems_fail_no_request(
+    seconds: float, drives: slice, stagger_s: float, workers: int
+) -> None:
+    async def scenario(world: SimulatedCluster, load: Load) -> None:
+        clients = asyncio.create_task(load.run_mixed(seconds + 3.0))
+        await asyncio.sleep(1.0)
+        with freeze_file_systems(list_drives(world)[drives], stagger_s):
+            await asyncio.sleep(seconds)
+        await clients
+        load.assert_no_failures()
+        assert max(result.seconds for result in load.results) > seconds / 2, "nothing had to wait"
+        load.assert_faster_than(seconds + 4.0)
+        await world.wait_healthy(60.0)
+
+    run_with_load(scenario, workers)
+
+
+@WORKERS
+def test_requests_fail_after_15_s_without_progress_and_resume_after_the_thaw(workers: int) -> None:
+    async def scenario(world: SimulatedCluster, load: Load) -> None:
+        with freeze_file_systems(list_drives(world)):
+            await asyncio.sleep(0.01)
+            await asyncio.gather(*(load.put(body) for body in (SMALL, LARGE) * 4))
+            wrong = [
+                result
+                for result in load.results
+                if not result.failure.startswith("503")
+                or not NO_PROGRESS_S - 1.0 <= result.seconds <= NO_PROGRESS_S + 3.0
+            ]
+            assert not wrong, f"expected a 503 after about 15 s, {load.describe(wrong)}"
+            await asyncio.sleep(10.0)
+            await load.put(SMALL)
+            assert load.results[-1].failure.startswith("503")
+            load.assert_faster_than(NO_PROGRESS_S + 3.0)
+        await asyncio.sleep(5.0)
+        load.results.clear()
+        await load.run_mixed(1.0)
+        load.assert_no_failures()
+        await world.wait_healthy(60.0)
+
+    run_with_load(scenario, workers)
+
+
+@pytest.mark.parametrize(
+    ("model", "size", "seconds", "workers"),
+    [
+        pytest.param(THROTTLED, MIB, 4.0, 1, id="throttled, 1 MiB"),
+        pytest.param(THROTTLED, MIB, 4.0, 2, id="throttled, 1 MiB, workers"),
+        pytest.param(SCALED_THROTTLED, 4 * MIB, 1.0, 1, id="throttled, large"),
+        pytest.param(SCALED_THROTTLED, 4 * MIB, 1.0, 2, id="throttled, large, workers"),
+        pytest.param(HARD_DISK, MIB, 0.6, 1, id="hard disk, 1 MiB"),
+        pytest.param(SCALED_HARD_DISK, 4 * MIB, 1.0, 1, id="hard disk, large"),
+    ],
+)
+def test_saturated_drives_slow_uploads_down(
+    model: DeviceModel, size: int, seconds: float, workers: int
+) -> None:
+    async def scenario(world: SimulatedCluster, load: Load) -> None:
+        drives, began = list_drives(world), world.now
+        with limit_drives(drives, model):
+            await load.run_uploads(bytes(size), seconds)
+            elapsed_s = world.now - began
+        load.assert_no_failures()
+        load.assert_no_demotions()
+        load.assert_faster_than(2.0, "small GET")
+        busy = sum(drive.disk.device.busy_s for drive in drives) / len(drives) / elapsed_s
+        assert busy > 0.75, f"the drives were busy for only {busy:.0%} of the time"
+        await asyncio.sleep(1.0)
+        uploads, repairs = len(load.select("PUT")), count_queued_repairs(world)
+        assert repairs <= uploads / 10, f"{repairs} of {uploads} uploads need a repair"
+
+    run_with_load(scenario, workers)
+
+
+@WORKERS
+def test_one_hung_drive_costs_a_request_at_most_half_a_second(workers: int) -> None:
+    async def scenario(world: SimulatedCluster, load: Load) -> None:
+        with hang_drive(world.drive(2, 1)):
+            await load.run_mixed(7.0, pause_s=1.0, shared_key=False)
+        load.assert_no_failures()
+        load.assert_faster_than(SKIP_S + HEALTHY_S)
+
+    run_with_load(scenario, workers)
+
+
+@WORKERS
+def test_one_dead_node_costs_a_request_at_most_half_a_second(workers: int) -> None:
+    async def scenario(world: SimulatedCluster, _load: Load) -> None:
+        load = Load(world, nodes=(1, 3, 4))
+        world.power_off(2)
+        await load.run_mixed(5.0, pause_s=1.0, shared_key=False)
+        load.assert_no_failures()
+        load.assert_faster_than(SKIP_S + HEALTHY_S)
+
+    run_with_load(scenario, workers)
+
+
+def test_one_hung_drive_among_saturated_drives_is_skipped() -> None:
+    async def scenario(world: SimulatedCluster, load: Load) -> None:
+        hung = world.drive(2, 1)
+        with limit_drives(list_drives(world), SCALED_THROTTLED):
+            clients = asyncio.create_task(load.run_uploads(bytes(MIB), 12.0))
+            await asyncio.sleep(2.0)
+            with hang_drive(hung):
+                await clients
+        load.assert_no_failures()
+        # The other drives need 3.4 s for the 32 uploads that are in progress at any time.
+        load.assert_faster_than(8.0)
+        assert load.demotions and all(hung.path in line for line in load.demotions), load.demotions
+
+    run_with_load(scenario)
