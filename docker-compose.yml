@@ -16,6 +16,7 @@ x-node: &node
     HOLDFAST_CLUSTER_SECRET: ${HOLDFAST_CLUSTER_SECRET:?run `make up`, or set it in .env}
     HOLDFAST_REGION: ${HOLDFAST_REGION:-us-east-1}
     HOLDFAST_PARITY: ${HOLDFAST_PARITY:-}
+    HOLDFAST_FEATURE_LEVEL: ${HOLDFAST_FEATURE_LEVEL:-}
     HOLDFAST_WORKERS: ${HOLDFAST_WORKERS:-1} # four nodes share the cores of one machine
     HOLDFAST_LOG_LEVEL: ${HOLDFAST_LOG_LEVEL:-info}
   healthcheck:

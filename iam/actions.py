@@ -108,8 +108,8 @@ _ACTIONS = {
     """,
     "admin": """
     AcceptDrive AddPool AttachPolicy CreateAccount CreateKey CreateMasterKey CreateUser DeleteAccount DeleteKey
-    DeletePolicy DeleteUser DetachPolicy DrainPool FinishMigration GetCensus GetCluster GetConfig GetDiagnosis
-    GetLogs GetMigration GetRepair GetReplication GetScrub GetStanding GetTrace ListAccounts ListBuckets
+    DeletePolicy DeleteUser DetachPolicy DrainPool FinalizeUpgrade FinishMigration GetCensus GetCluster GetConfig
+    GetDiagnosis GetLogs GetMigration GetRepair GetReplication GetScrub GetStanding GetTrace ListAccounts ListBuckets
     ListKeys ListLocks ListMasterKeys ListPolicies ListPools ListUsers PauseRepair PutPolicy RebuildDrive
     ReleaseLock RemovePool ReplaceNode RestartNode RotateMasterKey SetBucketQuota StartCensus StartMigration
     StartResync StartScrub StopNode UpdateKey UpdateUser

@@ -33,6 +33,7 @@ from node.admin_api.models import (
     ReplicationStatus,
     ScrubStatus,
     SupportBundle,
+    Upgrade,
     VaultKeys,
 )
 from node.http.asgi import Scope
@@ -156,6 +157,11 @@ class ClusterView(Protocol):
     async def remove_pool(self, number: int, *, deadline: float) -> Pools: ...
 
     async def replace_node(self, old: str, new: str, *, deadline: float) -> Pools: ...
+
+    def upgrade_status(self) -> Upgrade: ...
+
+    async def finalize_upgrade(self, *, deadline: float) -> Upgrade:
+        """Switches the cluster to the newest drive format. Raises ClientError with the nodes that prevent it."""
 
     async def fetch_readiness(self, node: str, *, deadline: float) -> NodeReadiness:
         """Requests a node's readiness from that node. Raises Unavailable if it does not respond."""

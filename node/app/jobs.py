@@ -76,6 +76,10 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
                 if fails is not None:
                     node.metrics.condition.drives.set_smart_warning(drive.path, fails)
 
+    async def review_drives() -> None:
+        await node.bootstrap.recheck_drives()
+        node.upgrade.switch_local_drives()
+
     has_served = False
 
     def once_serving(is_due: Callable[[], bool] = lambda: True) -> Callable[[], bool]:
@@ -99,7 +103,7 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
         PeriodicJob(
             "peer_facts", STATUS_REPORT_INTERVAL_S, exchange.poll_peers, exchange.is_poll_due
         ),
-        make_periodic_job("drive_review", BOOTSTRAP_REPORT_S, node.bootstrap.recheck_drives),
+        make_periodic_job("drive_review", BOOTSTRAP_REPORT_S, review_drives),
         make_periodic_job("pools", POOLS_STEP_S, pools.run_once, pools.has_pending_pool_addition),
         make_periodic_job("smart", SMART_INTERVAL_S, smart),
         *([make_periodic_job("vault_token", VAULT_TOKEN_READ_S, token.run_once)] if token else []),

@@ -29,6 +29,7 @@ from node.cluster.bootstrap_rpc import ClusterHandshake, RpcFormatFileClient
 from node.cluster.membership import Membership, PeerStatus
 from node.cluster.pools import LEVEL, LISTED
 from node.cluster.topology import build_topology
+from node.cluster.upgrade import UpgradeFinalizer
 from node.config.settings import Settings
 from node.config.volumes import volume_list_hash
 from node.console.lazy_loading import LazyConsole
@@ -180,6 +181,7 @@ class Node:
             clock=self.clock,
             rng=self.rng,
             may_be_taken=self._may_auto_format_drive,
+            peer_feature_level=lambda peer: self.membership.peer_heartbeat_value(peer, LEVEL),
             log=get_logger("holdfast.forming"),
         )
         self.handshake = ClusterHandshake(
@@ -187,6 +189,17 @@ class Node:
             self.gate,
             self.bootstrap,
             lambda: self.engine.rollback_check if self.engine else None,
+        )
+        self.upgrade = UpgradeFinalizer(
+            settings=settings,
+            bootstrap=self.bootstrap,
+            members=self.membership,
+            drives=self.gate,
+            exchange_handshakes=lambda peer, deadline: self.handshake.exchange_handshakes(
+                peer, self.peers, deadline=deadline
+            ),
+            clock=self.clock,
+            log=get_logger("holdfast.upgrade"),
         )
         self.status_exchange: StatusExchange = StatusExchange(self)
         self.inbound = PeerServer(
@@ -226,6 +239,7 @@ class Node:
         self.membership.add_peer_status_listener(self.on_peer_status_change)
         self.peers.set_link_failure_callback(self._on_peer_connection_failure)
         self.gate.add_state_listener(self.on_drive_state_change)
+        self.gate.add_state_listener(self.upgrade.switch_drive)
         self.gate.add_drive_full_listener(self._log_drive_fullness_change)
         host, port = self.settings.peer_listen
         try:

@@ -10,7 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from iam.actions import policy_text_warnings
-from node.cli import buckets, identities, migrate, nodes, pools, replication
+from node.cli import buckets, identities, migrate, nodes, pools, replication, upgrade
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
@@ -48,6 +48,7 @@ def register_commands(app: typer.Typer) -> None:
         ("iam", "Import identities from MinIO or RustFS.", identities.COMMANDS),
         ("pool", "Add, drain and remove pools of nodes without downtime.", pools.COMMANDS),
         ("node", "Restart, stop and replace nodes.", nodes.COMMANDS),
+        ("upgrade", "Finalize an upgrade and follow the conversion of drives.", upgrade.COMMANDS),
         (
             "replication",
             "Monitor and resync bucket replication to remote targets.",

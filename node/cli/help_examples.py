@@ -111,6 +111,8 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "node restart": ("holdfast node restart node3:9002", "holdfast node restart --all"),
     "node stop": ("holdfast node stop node3:9002", "holdfast node stop --wait node3:9002"),
     "node replace": ("holdfast node replace node3:9002 node9:9002",),
+    "upgrade status": ("holdfast upgrade status",),
+    "upgrade finalize": ("holdfast upgrade finalize", "holdfast upgrade finalize --yes"),
     "drive accept": ("holdfast drive accept node2:9002/data/disk3",),
     "drive rebuild": ("holdfast drive rebuild node2:9002/data/disk3",),
     "chaos run": (

@@ -31,6 +31,26 @@ def print_status(answer: dict[str, Any], console: Console) -> None:
             + (f", oldest {format_duration(repair['oldest_s'])}" if repair.get("oldest_s") else "")
         )
     _print_lifecycle_progress(answer.get("lifecycle") or {}, console)
+    if (upgrade := answer.get("upgrade")) and upgrade["finalized"] is not None:
+        console.print(format_upgrade_status(upgrade))
+
+
+def format_upgrade_status(upgrade: dict[str, Any]) -> str:
+    """Formats a response of GET /admin/v1/upgrade."""
+    if upgrade["finalized"] is None:
+        return "upgrade: unknown, because the node is waiting for its cluster"
+    if blockers := upgrade["blockers"]:
+        return (
+            "upgrade: not finalized; every node must first be online and run this version "
+            f"without HOLDFAST_FEATURE_LEVEL, but {', '.join(blockers)}"
+        )
+    if not upgrade["finalized"]:
+        return "upgrade: not finalized; when you need no downgrade, run `holdfast upgrade finalize`"
+    line = (
+        f"upgrade: finalized, {upgrade['converted_drives']} of {upgrade['drives']} drives converted"
+    )
+    left = upgrade["unconverted_bytes"]
+    return line + (f", {format_bytes(left)} left" if left else "")
 
 
 def _print_lifecycle_progress(lifecycle: dict[str, Any], console: Console) -> None:

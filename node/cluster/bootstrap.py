@@ -12,7 +12,7 @@ A node probes drives until it knows a formed cluster:
 Bootstrap writes a format in state `forming` to every drive, and `formed` only when all have it. After a crash in
 the first round no node considers the cluster formed, and the first node continues with the ids already written.
 After a crash in the second round, one formed drive proves that every drive has its format, so each node marks its
-own formed.
+own formed. If every listed node supports segment files, the first format already says that the cluster uses them.
 
 An empty drive in a formed cluster is enrolled with a new id only if it is a separate mount, was accepted by name or
 was emptied for that purpose, because an unmounted drive looks like an empty directory on the system disk. Other
@@ -34,6 +34,7 @@ from msgspec.structs import replace as replace_fields
 
 from node.cluster.format_files import FormatFileClient, MultiDriveFormatClient
 from node.cluster.topology import choose_parity
+from node.config.feature_levels import SEGMENTS
 from node.config.settings import Settings
 from node.drives.format_file import (
     ID_BYTES,
@@ -76,14 +77,19 @@ class ClusterBootstrap:
         clock: Clock,
         rng: Rng,
         may_be_taken: Callable[[str], Awaitable[bool]],
+        peer_feature_level: Callable[[str], int],
         log: Log,
     ) -> None:
-        """`may_be_taken(path)` returns whether an empty drive needs no acceptance (node.runtime.mounts)."""
+        """`may_be_taken(path)` returns whether an empty drive needs no acceptance (node.runtime.mounts).
+
+        `peer_feature_level(node)` returns 0 until that node has sent a heartbeat.
+        """
         self._settings = settings
         self._formats = MultiDriveFormatClient(access, clock)
         self._clock = clock
         self._rng = rng
         self._may_be_taken = may_be_taken
+        self._peer_feature_level = peer_feature_level
         self._log = log
         drives = configured_drives(settings)
         self._local_drives = [drive for drive in drives if drive.node == settings.node]
@@ -196,7 +202,11 @@ class ClusterBootstrap:
     async def _format_drives_of_new_cluster(
         self, mine: ClassificationResult, others: ClassificationResult
     ) -> DriveFormat | None:
-        self.waiting_for = self._list_drives_blocking_bootstrap(mine, others)
+        self.waiting_for = self._list_drives_blocking_bootstrap(mine, others) or tuple(
+            f"{node}: has sent no heartbeat yet"
+            for node, level in self._get_feature_levels().items()
+            if not level
+        )
         if self.waiting_for:
             return None
         plan = (
@@ -220,11 +230,16 @@ class ClusterBootstrap:
         await self._probe_local_drives(plan)
         return plan.merge(plan.copy_for_drive(plan.node, plan.drive, BootstrapState.FORMED))
 
+    def _get_feature_levels(self) -> dict[str, int]:
+        me, mine = self._settings.node, self._settings.feature_level
+        nodes = self._settings.node_names
+        return {node: mine if node == me else self._peer_feature_level(node) for node in nodes}
+
     def _build_initial_format(self) -> DriveFormat:
         first = self._settings.pools[0]
         count = len(first.nodes) * first.drives_per_node
         created = datetime.fromtimestamp(int(self._clock.now()), UTC)
-        return new_format(
+        plan = new_format(
             cluster_id=self._rng.bytes(ID_BYTES),
             pool=new_pool(
                 nodes=first.nodes_interleaved_by_site,
@@ -235,6 +250,8 @@ class ClusterBootstrap:
             durability=self._settings.durability or "strict",
             created=created.isoformat().replace("+00:00", "Z"),
         )
+        lowest_level = min(self._get_feature_levels().values())
+        return replace_fields(plan, uses_segments=lowest_level >= SEGMENTS)
 
     # ---- in a formed cluster -----------------------------------------------------------------------
     async def recheck_drives(self) -> None:
@@ -309,14 +326,26 @@ class ClusterBootstrap:
                 raise ClientError(
                     "the cluster changed in the meantime: check its state and try again"
                 )
-            failed = await self._rewrite_outdated_format_files(cluster)
-            if failed and len(failed) == sum(
-                probe.kind is DriveStartupState.OURS for probe in self.local
-            ):
-                raise Unavailable(
-                    f"no drive of this node could store the change: {'; '.join(failed)}"
-                )
-            self._adopt_format_and_notify(cluster)
+            await self._store_and_adopt_format(cluster.merge(self.cluster))
+
+    async def commit_use_of_segments(self) -> None:
+        """Stores and then adopts the decision to use segment files. Raises Unavailable if no drive could store it."""
+        async with self._lock:
+            assert self.cluster is not None
+            if not any(probe.kind is DriveStartupState.OURS for probe in self.local):
+                raise Unavailable("this node has no working drive: use another node")
+            await self._store_and_adopt_format(replace_fields(self.cluster, uses_segments=True))
+
+    def is_use_of_segments_stored(self, drive: int) -> bool:
+        """Returns whether a local drive's own format.json says that the cluster uses segment files."""
+        return any(f.drive == drive and f.format and f.format.uses_segments for f in self.local)
+
+    async def _store_and_adopt_format(self, cluster: DriveFormat) -> None:
+        failed = await self._rewrite_outdated_format_files(cluster)
+        working = sum(probe.kind is DriveStartupState.OURS for probe in self.local)
+        if failed and len(failed) == working:
+            raise Unavailable(f"no drive of this node could store the change: {'; '.join(failed)}")
+        self._adopt_format_and_notify(cluster)
 
     async def finish_rebalance(self, revision: int) -> None:
         """Ends a relocation by dropping the previous placement.

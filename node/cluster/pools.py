@@ -27,7 +27,7 @@ from node.cluster.format_files import FormatFileClient
 from node.cluster.lock_server import LOCKS_RECOVERING
 from node.cluster.membership import Membership, PeerStatus
 from node.cluster.topology import choose_parity
-from node.config.feature_levels import OLDEST, POOLS
+from node.config.feature_levels import OLDEST, POOLS, SEGMENTS
 from node.config.settings import ConfiguredPool, Settings
 from node.drives.format_file import (
     ID_BYTES,
@@ -91,6 +91,7 @@ class PoolManager:
             cluster = await self._sync_format_and_require_no_rebalance(deadline)
             listed = self._find_new_pool(cluster)
             await self._handshake_with_nodes(listed.nodes, deadline)
+            self._require_support_for_drive_format(cluster, listed.nodes)
             self._require_same_volume_list((*cluster.nodes, *listed.nodes))
             await self._wait_for_capacity_reports((*cluster.nodes, *listed.nodes))
             plan = await self._build_format_with_new_pool(cluster, listed, parity)
@@ -155,6 +156,7 @@ class PoolManager:
                 raise ClientError(f"{old} is still online: stop it permanently before replacing it")
             cluster = await self._sync_format_with_peers(deadline, leaving=(old,))
             await self._handshake_with_nodes((new,), deadline)
+            self._require_support_for_drive_format(cluster, (new,))
             self._require_same_volume_list((*(node for node in cluster.nodes if node != old), new))
             pools = tuple(
                 replace(p, nodes=tuple(new if n == old and not p.removed else n for n in p.nodes))
@@ -216,11 +218,14 @@ class PoolManager:
         return self._require_cluster_format()
 
     def _require_feature_level(self, members: Collection[str]) -> None:
-        if old := self.nodes_below_feature_level(POOLS, members):
-            raise ClientError(
-                f"this needs feature level {POOLS}, which is not supported by "
-                f"{', '.join(old)}: upgrade them first, or unset their HOLDFAST_FEATURE_LEVEL"
-            )
+        _refuse_older_nodes(POOLS, self.nodes_below_feature_level(POOLS, members))
+
+    def _require_support_for_drive_format(
+        self, cluster: DriveFormat, joining: Collection[str]
+    ) -> None:
+        if cluster.uses_segments:
+            old = self.nodes_below_feature_level(SEGMENTS)
+            _refuse_older_nodes(SEGMENTS, [node for node in old if node in joining])
 
     def nodes_below_feature_level(
         self, required_level: int, members: Collection[str] = ()
@@ -408,6 +413,14 @@ class PoolManager:
         await self._bootstrap.commit_next_format_revision(next_format)
         self._log.info(
             "cluster topology changed", revision=next_format.revision, weights=next_format.weights
+        )
+
+
+def _refuse_older_nodes(level: int, nodes: Collection[str]) -> None:
+    if nodes:
+        raise ClientError(
+            f"this needs feature level {level}, which is not supported by "
+            f"{', '.join(nodes)}: upgrade them first, or unset their HOLDFAST_FEATURE_LEVEL"
         )
 
 

@@ -3,6 +3,9 @@
 Each node reports its level in heartbeats, and the cluster uses the lowest level of all listed nodes. A rolling
 upgrade can therefore stop halfway and be rolled back. HOLDFAST_FEATURE_LEVEL holds a node at an older level while a
 downgrade must remain possible: the node writes nothing that a version of that level cannot read.
+
+SEGMENTS changes every drive, so an existing cluster uses it only after `holdfast upgrade finalize`
+(node.cluster.upgrade).
 """
 
 from __future__ import annotations
@@ -20,4 +23,5 @@ VAULT = 3  # objects and default encryption with master keys in Vault
 VAULT_CONFIRMS = 4  # no node writes under a key version that Vault has replaced
 SOURCE_NAMES = 4  # migrated versions that keep the source's version id or an ETag that is no MD5
 MINIO_POLICIES = 4  # MinIO's policy syntax: format 4 of the stored directory, and bucket policies
-NEWEST = 4
+SEGMENTS = 5  # small shards in segment files: format.json version 3
+NEWEST = 5

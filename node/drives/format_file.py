@@ -8,8 +8,8 @@ so matrices merge in any order and a returning old drive is distinguished from i
 `state` is `forming` until every drive of the cluster or joining pool is formatted, then `formed`. One formed drive
 proves that all were written, so an interrupted bootstrap is never mistaken for a cluster with empty drives.
 
-Version 2 is written only when version 1 cannot express the content, so that older releases can read the file. Files
-are upgraded to the newest version on reading (`STEPS`).
+The file is written in the oldest version that can express its content, so that older releases can read it. Files are
+upgraded to the newest version on reading (`STEPS`).
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from node.limits import MIB
 MAX_FORMAT_BYTES = 4 * MIB  # four times the size needed for MAX_VOLUMES drives
 T = TypeVar("T")
 
-VERSION = 2
+VERSION = 3
 ID_BYTES = 16
 
 
@@ -93,7 +93,8 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     `revision` counts changes to the pools, and `placement` counts those that move keys. `weights` is each pool's
     share of the keys. `former_weights` is set while keys may still be placed by the previous weights.
-    `coming_weights` takes effect once the nodes of a new pool are serving.
+    `coming_weights` takes effect once the nodes of a new pool are serving. `uses_segments` is never cleared, so it
+    needs no revision (node.cluster.upgrade).
     """
 
     cluster_id: str
@@ -108,12 +109,17 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     weights: tuple[int, ...] = (1,)
     former_weights: tuple[int, ...] | None = None
     coming_weights: tuple[int, ...] | None = None
+    uses_segments: bool = False
     pools: tuple[Pool, ...]
 
     @property
     def is_placement_changing(self) -> bool:
         """Returns whether a placement change is in progress, which blocks the next one."""
         return self.former_weights is not None or self.coming_weights is not None
+
+    @property
+    def has_changed_pools(self) -> bool:
+        return len(self.pools) > 1 or self.revision > 0
 
     @property
     def first_pool(self) -> Pool:
@@ -137,7 +143,7 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     @property
     def cluster_wide_fields(self) -> object:
         fields = (self.weights, self.former_weights, self.coming_weights)
-        return (self.revision, self.placement, fields, self.pools)
+        return (self.revision, self.placement, fields, self.uses_segments, self.pools)
 
     @property
     def _revision_sort_key(self) -> tuple[int, bytes]:
@@ -195,7 +201,11 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             mine.merge_drive_replacements(theirs)
             for mine, theirs in zip(newer.pools, older.pools, strict=False)
         ]
-        combined = msgspec.structs.replace(newer, pools=(*pools, *newer.pools[len(pools) :]))
+        combined = msgspec.structs.replace(
+            newer,
+            pools=(*pools, *newer.pools[len(pools) :]),
+            uses_segments=self.uses_segments or other.uses_segments,
+        )
         return combined.copy_for_drive(newer.node, newer.drive)
 
     def is_compatible(self, other: DriveFormat) -> bool:
@@ -257,8 +267,12 @@ def _upgrade_to_v2(old: Json) -> Json:
     return {**kept, "version": 2, "revision": 0, "placement": 0, "weights": [1], "pools": pools}
 
 
+def _upgrade_to_v3(old: Json) -> Json:
+    return {**old, "version": 3, "uses_segments": False}
+
+
 # Pure upgrades from each version to the next. They must preserve the meaning.
-STEPS: dict[int, Callable[[Json], Json]] = {1: _upgrade_to_v2}
+STEPS: dict[int, Callable[[Json], Json]] = {1: _upgrade_to_v2, 2: _upgrade_to_v3}
 
 
 def _downgrade_to_v1(value: Json) -> Json:
@@ -272,15 +286,19 @@ def _downgrade_to_v1(value: Json) -> Json:
 
 def encode_format(value: DriveFormat) -> bytes:
     """Encodes a format as readable, deterministic JSON."""
-    fields = {"version": VERSION, **msgspec.to_builtins(value)}
-    if min_format_version(value) == 1:
+    version = _min_format_version(value)
+    fields = {"version": version, **msgspec.to_builtins(value)}
+    if version < 3:
+        del fields["uses_segments"]
+    if version == 1:
         fields = _downgrade_to_v1(fields)
     return msgspec.json.format(msgspec.json.encode(fields), indent=1) + b"\n"
 
 
-def min_format_version(value: DriveFormat) -> int:
-    """Returns the lowest version that can express the format: 1 if the pools have never changed."""
-    return 1 if len(value.pools) == 1 and value.revision == 0 else 2
+def _min_format_version(value: DriveFormat) -> int:
+    if value.uses_segments:
+        return 3
+    return 2 if value.has_changed_pools else 1
 
 
 class _VersionField(msgspec.Struct):

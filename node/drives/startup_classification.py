@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from erasure.geometry import MAX_SET_DRIVES
+from node.config.feature_levels import POOLS
 from node.config.settings import ConfiguredPool, Settings
 from node.drives.format_file import (
     BootstrapState,
@@ -20,7 +21,6 @@ from node.drives.format_file import (
     FormatError,
     Pool,
     decode_format,
-    min_format_version,
 )
 from node.errors import DriveFailed, HoldfastError
 from node.protocol.drive_ops import DriveFault
@@ -138,11 +138,10 @@ def check_settings_match_format(settings: Settings, cluster: DriveFormat) -> Non
             f"HOLDFAST_DURABILITY={settings.durability}, but the cluster was created with "
             f"{cluster.durability}: unset it or set it to {cluster.durability}"
         )
-    needed = min_format_version(cluster)  # the format.json version follows the feature level
-    if needed > settings.feature_level:
+    if cluster.has_changed_pools and settings.feature_level < POOLS:
         problems.append(
             f"HOLDFAST_FEATURE_LEVEL={settings.feature_level}, but the cluster has pools that "
-            f"need level {needed}: unset it; a downgrade to that level is no longer possible"
+            f"need level {POOLS}: unset it; a downgrade to that level is no longer possible"
         )
     if problems:
         raise FormatError("; ".join(problems))

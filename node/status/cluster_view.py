@@ -24,6 +24,7 @@ from node.status import node_logs, safe_shutdown
 from node.status import nodes as member_status
 from node.status import pools as pool_status
 from node.status import replication as replication_status
+from node.status import upgrade as upgrade_status
 from node.status import vault_keys as encryption_status
 from node.status.interfaces import EngineStatusSource, NodeStatusSource
 from node.status.notices import collect_operator_notices
@@ -84,6 +85,7 @@ class ClusterAdminService:
             nodes=member_status.describe_nodes(node, reports),
             sets=member_status.describe_erasure_sets(engine.cluster) if engine is not None else (),
             placement=self.list_pools(),
+            upgrade=self.upgrade_status(),
             repair=self.repair_status(),
             lifecycle=repair_status.describe_lifecycle(online),
             holds=_summarize_usage(engine.usages.total) if engine is not None else None,
@@ -239,6 +241,17 @@ class ClusterAdminService:
     async def replace_node(self, old: str, new: str, *, deadline: float) -> models.Pools:
         await self._require_engine().pools.replace_node(old, new, deadline=deadline)
         return self.list_pools()
+
+    # ---- upgrades -------------------------------------------------------------------------------
+    def upgrade_status(self) -> models.Upgrade:
+        self._exchange.record_status_viewed()
+        reports = {name: report for name, (_, report) in self._exchange.cached.items()}
+        reports[self._node.settings.node] = self._exchange.build_local_report()
+        return upgrade_status.describe_upgrade(self._node, reports)
+
+    async def finalize_upgrade(self, *, deadline: float) -> models.Upgrade:
+        await self._node.upgrade.finalize(deadline=deadline)
+        return self.upgrade_status()
 
     # ---- nodes ------------------------------------------------------------------------------------
     async def fetch_readiness(self, node: str, *, deadline: float) -> models.NodeReadiness:

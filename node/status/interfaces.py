@@ -15,6 +15,7 @@ from node.cluster.membership import Membership
 from node.cluster.pools import PoolManager
 from node.cluster.rollback_check import RollbackCheck
 from node.cluster.topology import Topology
+from node.cluster.upgrade import UpgradeFinalizer
 from node.config.settings import Settings
 from node.drives.dispatcher import DriveDispatcher
 from node.guard.guard import Guard
@@ -94,6 +95,7 @@ class NodeStatusSource(Protocol):
     membership: Membership
     bootstrap: ClusterBootstrap
     handshake: ClusterHandshake
+    upgrade: UpgradeFinalizer
     guard: Guard
     health: HealthChecks
     trace: RingBuffer[TracedRequest]

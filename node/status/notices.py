@@ -28,6 +28,7 @@ def collect_operator_notices(
             f"on every node, and run `holdfast node replace {old} {new}`"
             for old, new in find_node_replacements(node.settings, node.bootstrap.cluster)
         ]
+    found += node.upgrade.list_warnings()
     found += node.metrics.list_warnings()
     token = None if node.engine is None else node.engine.vault_token
     if token is not None and token.notice:

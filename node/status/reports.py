@@ -49,6 +49,8 @@ class DriveReport(msgspec.Struct, array_like=True, frozen=True):
     scrub_bytes: int = 0
     keys: int = 0  # estimated total
     problem: str = ""  # why it is not in service
+    uses_segments: bool = False
+    unconverted_bytes: int = 0
 
 
 class RebuildReport(msgspec.Struct, array_like=True, frozen=True):
@@ -334,6 +336,8 @@ class StatusExchange:
             scrub.size_bytes,
             usage.keys_estimate,
             problem,
+            uses_segments=usage.uses_segments,
+            unconverted_bytes=usage.unconverted_bytes,
         )
 
     def build_local_report(self) -> NodeReport:

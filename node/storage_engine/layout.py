@@ -31,7 +31,7 @@ CATALOG, SHARDS, QUARANTINE = "catalog", "shards", "quarantine"
 # The drive's contents from before a rebuild. Intact shard files are salvaged from it.
 RETIRED = "retired"
 # Equals node.drives.format_file.VERSION, which drive processes do not import.
-FORMAT_VERSION = 2
+FORMAT_VERSION = 3
 _OWN_FILES = frozenset({FORMAT_TEMPORARY, CHECK_NAME, RETIRED})
 _OWN_DIRECTORIES = frozenset({CATALOG, SHARDS, QUARANTINE})
 _CHECK_BYTES = 4096

@@ -13,6 +13,8 @@ from typing import Any
 
 import pytest
 
+from node.config.feature_levels import NEWEST
+
 from .dev_cluster import DevCluster
 from .ledger_client import LedgerClient
 
@@ -53,7 +55,7 @@ def test_upgrade_expand_drain_and_remove_under_load(world: DevCluster, tmp_path:
     # Upgrade node by node, downgrade one node, and upgrade again.
     world.settings = {}
     roll(world, old)
-    assert pools(world, 1)["feature_level"] == 2 and formats(world, old) == {1}
+    assert pools(world, 1)["feature_level"] == NEWEST and formats(world, old) == {1}
     world.settings = OLD
     roll(world, old[:1])
     assert pools(world, 2)["feature_level"] == 1

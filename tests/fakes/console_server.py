@@ -163,6 +163,13 @@ class FakeClusterView:
         self.asked.append((old, new))
         return self.list_pools()
 
+    def upgrade_status(self) -> models.Upgrade:
+        return self.facts.upgrade
+
+    async def finalize_upgrade(self, *, deadline: float) -> models.Upgrade:
+        self.asked.append(("finalize", None))
+        return self.upgrade_status()
+
     async def fetch_readiness(self, node: str, *, deadline: float) -> models.NodeReadiness:
         return models.NodeReadiness(node=node, incarnation=7, takes_writes=True)
 

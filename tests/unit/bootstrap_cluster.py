@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from node.cluster.bootstrap import ClusterBootstrap
+from node.config.feature_levels import NEWEST
 from node.config.options import Secret
 from node.config.settings import Settings
 from node.config.volumes import node_names, parse_volumes
@@ -78,6 +79,7 @@ class BootstrapCluster:
         for node in self.nodes:
             for drive in range(sum(v.node == node for v in self.volumes)):
                 self.content[node, drive] = b""
+        self.levels = dict.fromkeys(self.nodes, NEWEST)  # as heartbeats report them
         self.offline: set[str] = set()
         self.broken: dict[tuple[str, int], HoldfastError] = {}
         self.mounts: set[str] = set()
@@ -141,6 +143,7 @@ class BootstrapCluster:
             clock=clock,
             rng=SeededRng(self.seed),
             may_be_taken=may_be_taken,
+            peer_feature_level=lambda peer: self.levels[peer],
             log=log,
         )
         return bootstrap, clock, log

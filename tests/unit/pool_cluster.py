@@ -44,6 +44,7 @@ class PoolNode:
             clock=self.clock,
             rng=SeededRng(world.drives.seed),
             may_be_taken=may_be_taken,
+            peer_feature_level=lambda peer: world.drives.levels[peer],
             log=RecordingLog(),
         )
         self.pools = PoolManager(

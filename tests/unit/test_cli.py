@@ -796,3 +796,20 @@ def test_no_command_takes_a_secret_as_an_argument() -> None:
         for parameter in command.params:
             names = " ".join((parameter.name, *parameter.opts)).lower()
             assert not any(word in names for word in ("secret", "password", "token")), path
+
+
+def test_finalizing_an_upgrade_needs_confirmation(node: str) -> None:
+    def finalize(upgrade: models.Upgrade, *options: str) -> tuple[int, str, list[str]]:
+        Node.asked.clear()
+        Node.answers["/admin/v1/upgrade"] = (200, upgrade.model_dump())
+        result = run("upgrade", "finalize", "--console", node, *options, **ROOT)
+        return result.exit_code, result.output, [method for method, *_ in Node.asked]
+
+    started = models.Upgrade(finalized=True, drives=4, converted_drives=1, unconverted_bytes=2048)
+    Node.answers["/admin/v1/upgrade/finalize"] = (200, started.model_dump())
+    code, output, methods = finalize(models.Upgrade(finalized=False))
+    assert (code, methods) == (1, ["GET"]) and "irreversible" in output and "--yes" in output
+    code, output, methods = finalize(models.Upgrade(finalized=False, blockers=("n:1 is offline",)))
+    assert (code, methods) == (1, ["GET"]) and "n:1 is offline" in output
+    code, output, methods = finalize(models.Upgrade(finalized=False), "--yes")
+    assert (code, methods) == (0, ["POST"]) and "1 of 4 drives converted, 2 KiB left" in output

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 
 import pytest
 
@@ -388,3 +389,29 @@ async def test_damaged_format_file_marks_the_drive_foreign() -> None:
         assert bootstrap.local[0].kind is DriveStartupState.FOREIGN
         assert "format.json" in bootstrap.local[0].reason
         assert world.content["node1:9002", 0] == damaged
+
+
+@pytest.mark.parametrize(("peer", "own", "version"), [(5, 5, 3), (3, 5, 1), (5, 4, 1)])
+async def test_new_cluster_uses_segments_only_if_every_node_supports_them(
+    peer: int, own: int, version: int
+) -> None:
+    world = BootstrapCluster()
+    world.levels["node3:9002"] = 0
+    bootstrap, clock, _ = world.node("node1:9002", feature_level=own)
+    running = asyncio.ensure_future(bootstrap.run())
+    await clock.wait_for_sleeps(2)
+    assert bootstrap.waiting_for == ("node3:9002: has sent no heartbeat yet",) and not world.writes
+    world.levels["node3:9002"] = peer
+    assert (await running).uses_segments == (version == 3)
+    assert {json.loads(data)["version"] for data in world.content.values()} == {version}
+
+
+@pytest.mark.parametrize("writes", [1, 15, 16, 17, 31])
+async def test_interrupted_bootstrap_still_uses_segments(writes: int) -> None:
+    world = BootstrapCluster()
+    world.writes_left = writes
+    with pytest.raises(PowerOff):
+        await world.node("node1:9002")[0].run()
+    world.writes_left = None
+    await world.form()
+    assert all(world.format(*drive).uses_segments for drive in world.content)

@@ -34,6 +34,7 @@ from tests.fakes.memory_drive import MemoryEngine
 DIRECTORY = Path(__file__).parent.parent / "golden" / "drive"
 GOLDEN: dict[str, Any] = json.loads((DIRECTORY / "format-1.json").read_text())
 GOLDEN_2: dict[str, Any] = json.loads((DIRECTORY / "format-2.json").read_text())
+GOLDEN_3: dict[str, Any] = json.loads((DIRECTORY / "format-3.json").read_text())
 OLD, NEW = ep.make_epoch(3, bytes(range(16))), ep.make_epoch(4, bytes(range(16, 32)))
 DATA = bytes(range(100, 116))
 RECORDS = {name: bytes.fromhex(text) for name, text in GOLDEN["records"].items()}
@@ -198,10 +199,10 @@ def test_format_json_round_trips_and_a_newer_one_is_refused() -> None:
     assert encode_format(value) == text
     assert value.first_pool.nodes == ("node1:9002", "node2:9002") and value.first_pool.parity == 4
     layout.check_format_version(text)
-    newer = text.replace(b'"version": 1', b'"version": 3')
-    with pytest.raises(FormatError, match=r"version 3.*that wrote it"):
+    newer = text.replace(b'"version": 1', b'"version": 4')
+    with pytest.raises(FormatError, match=r"version 4.*that wrote it"):
         decode_format(newer)
-    with pytest.raises(DriveError, match="version 3") as found:
+    with pytest.raises(DriveError, match="version 4") as found:
         layout.check_format_version(newer)
     assert found.value.fault is DriveFault.FOREIGN, "not one that a rebuild would empty"
 
@@ -216,8 +217,18 @@ def test_format_json_version_2_has_pools_and_weights() -> None:
     layout.check_format_version(text)
 
 
+def test_format_json_version_3_says_that_the_cluster_uses_segments() -> None:
+    text = GOLDEN_3["format_json"].encode()
+    value = decode_format(text)
+    assert value.uses_segments and encode_format(value) == text
+    assert not any(
+        decode_format(g["format_json"].encode()).uses_segments for g in (GOLDEN, GOLDEN_2)
+    )
+    layout.check_format_version(text)
+
+
 def test_format_json_migrations_preserve_ids_and_sets() -> None:
-    for golden in (GOLDEN, GOLDEN_2):
+    for golden in (GOLDEN, GOLDEN_2, GOLDEN_3):
         stored = json.loads(golden["format_json"])
         before = json.dumps(stored)
         newest = upgrade_format(stored)

@@ -154,6 +154,16 @@ async def test_older_node_blocks_pool_add(world: PoolCluster) -> None:
     assert world.drives.content == before
 
 
+async def test_new_pool_must_support_the_drive_format_and_inherits_it(world: PoolCluster) -> None:
+    world.node(6).level = 4
+    with pytest.raises(ClientError, match=r"feature level 5.* by node6:9002:"):
+        await world.node(1).pools.add(None, deadline=SOON)
+    world.node(6).level = 5
+    await world.node(1).pools.add(None, deadline=SOON)
+    await world.until("moving")
+    assert all(world.drives.format(*drive).uses_segments for drive in world.drives.content)
+
+
 @pytest.mark.parametrize("writes", range(11))
 async def test_power_off_during_pool_add_is_atomic(world: PoolCluster, writes: int) -> None:
     world.drives.writes_left = writes

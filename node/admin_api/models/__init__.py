@@ -38,6 +38,7 @@ from node.admin_api.models.cluster import (
     ReplaceNodeRequest,
     StopNodeRequest,
     SupportBundle,
+    Upgrade,
 )
 from node.admin_api.models.encryption import (
     KeyScanCursor,

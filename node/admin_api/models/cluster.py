@@ -159,6 +159,20 @@ class NodeReadiness(ApiModel):
     hindrances: tuple[str, ...] = ()
 
 
+class Upgrade(ApiModel):
+    """Whether the cluster uses the newest drive format, which rules out a downgrade. None until it is bootstrapped.
+
+    `blockers` names the nodes that prevent finalizing. Afterwards the drives are converted in the background, and
+    `unconverted_bytes` is the data that they have yet to move.
+    """
+
+    finalized: bool | None = None
+    blockers: tuple[str, ...] = ()
+    drives: int = 0
+    converted_drives: int = 0
+    unconverted_bytes: int = 0
+
+
 class ClusterStatus(ApiModel):
     """The status of the cluster as one node sees it. `holds` is the total usage, or None while that is unknown."""
 
@@ -173,6 +187,7 @@ class ClusterStatus(ApiModel):
     nodes: tuple[Node, ...] = ()
     sets: tuple[ErasureSet, ...] = ()
     placement: Pools = Pools()
+    upgrade: Upgrade = Upgrade()
     repair: RepairStatus = RepairStatus()
     lifecycle: LifecycleStatus = LifecycleStatus()
     holds: ClusterUsage | None = None

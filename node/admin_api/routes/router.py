@@ -41,6 +41,7 @@ def build_admin_router(services: RouteServices, access: AccessControl) -> APIRou
     _add_lock_and_drive_routes(router, services, access)
     _add_pool_routes(router, services, access)
     _add_node_routes(router, services, access)
+    _add_upgrade_routes(router, services, access)
     add_identity_routes(router, services, access)
     add_group_routes(router, access)
     add_role_routes(router, access)
@@ -286,6 +287,20 @@ def _add_node_routes(router: APIRouter, services: RouteServices, access: AccessC
         return await view.replace_node(
             wanted.old, wanted.new, deadline=get_request_deadline(request)
         )
+
+
+def _add_upgrade_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
+    view, requires = services.view, access.require_action
+
+    @router.get("/upgrade", dependencies=requires("GetCluster"))
+    async def get_upgrade() -> models.Upgrade:
+        """Returns whether the upgrade is finalized, and how many drives are converted."""
+        return view.upgrade_status()
+
+    @router.post("/upgrade/finalize", dependencies=requires("FinalizeUpgrade"))
+    async def finalize_upgrade(request: Request) -> models.Upgrade:
+        """Starts converting all drives to the newest format. Irreversible: older versions cannot read them."""
+        return await view.finalize_upgrade(deadline=get_request_deadline(request))
 
 
 # ---- master keys and accounts ---------------------------------------------------------------------

@@ -1,0 +1,53 @@
+"""`holdfast upgrade`: shows whether an upgrade is finalized, and finalizes it."""
+
+from __future__ import annotations
+
+import sys
+from typing import Annotated
+
+import typer
+
+from node.cli.admin_requests import AdminApi, AsJson, Command, print_json
+from node.cli.status_output import format_upgrade_status
+
+_WARNING = (
+    "Finalizing is irreversible: the drives are converted to a format that older versions cannot "
+    "read, so a downgrade will no longer be possible."
+)
+
+
+def _show_upgrade(api: AdminApi, as_json: AsJson = False) -> None:
+    """Show whether the upgrade is finalized, and how many drives are converted."""
+    response = api.request("GET", "/upgrade")
+    if as_json:
+        print_json(response)
+    else:
+        typer.echo(format_upgrade_status(response))
+
+
+def _finalize_upgrade(
+    api: AdminApi,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+) -> None:
+    """Convert all drives to the newest format, in the background. Irreversible: rules out a downgrade.
+
+    Every node must be online and run this version, without a lower HOLDFAST_FEATURE_LEVEL.
+    """
+    if not yes:
+        before = api.request("GET", "/upgrade")
+        if before.get("finalized") or before.get("blockers"):
+            typer.echo(format_upgrade_status(before), err=not before["finalized"])
+            raise typer.Exit(0 if before["finalized"] else 1)
+        _require_confirmation()
+    typer.echo(format_upgrade_status(api.request("POST", "/upgrade/finalize")))
+
+
+def _require_confirmation() -> None:
+    typer.echo(_WARNING, err=True)
+    if not sys.stdin.isatty():  # as with `kubectl exec`, where nobody could answer
+        typer.echo("Nothing was changed. To confirm, add --yes.", err=True)
+        raise typer.Exit(1)
+    typer.confirm("Finalize the upgrade?", abort=True, err=True)
+
+
+COMMANDS: dict[str, Command] = {"status": _show_upgrade, "finalize": _finalize_upgrade}
