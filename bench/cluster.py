@@ -26,6 +26,7 @@ ROOT = Path(__file__).resolve().parents[1]
 START_TIMEOUT_S = 120.0
 MIN_TMPFS_FREE = 6 << 30  # bytes
 NODES = 4
+DRIVES = 4  # per node
 DEV = [sys.executable, "-m", "node.cli", "dev"]
 
 
@@ -38,6 +39,15 @@ def make_scratch_dir(*, on_disk: bool = False) -> Path:
         if shutil.disk_usage(shm).free >= MIN_TMPFS_FREE:
             return Path(tempfile.mkdtemp(prefix="holdfast-bench-", dir=shm))
     return Path(tempfile.mkdtemp(prefix="holdfast-bench-"))
+
+
+def list_drives(folder: Path, nodes: int = NODES) -> list[Path]:
+    """Returns the drive directories of a cluster in `folder`, node by node."""
+    return [
+        folder / "data" / f"node{node}" / f"disk{drive}"
+        for node in range(1, nodes + 1)
+        for drive in range(1, DRIVES + 1)
+    ]
 
 
 def free_base_port() -> int:
@@ -75,7 +85,8 @@ class BenchCluster:
     def start(self) -> float:
         """Starts the cluster and returns the seconds until it accepted writes."""
         # Treat SIGTERM like Ctrl-C, so that a terminated benchmark stops its cluster.
-        signal.signal(signal.SIGTERM, signal.default_int_handler)
+        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+            signal.signal(signal.SIGTERM, signal.default_int_handler)
         self.folder.mkdir(parents=True, exist_ok=True)
         inherited = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
         settings = dict(self.settings)
@@ -87,7 +98,14 @@ class BenchCluster:
             "HOLDFAST_ROOT_PASSWORD": self.secret_key,
             **settings,
         }
-        options = ["--nodes", str(self.nodes), "--drives", "4", "--dir", str(self.folder / "data")]
+        options = [
+            "--nodes",
+            str(self.nodes),
+            "--drives",
+            str(DRIVES),
+            "--dir",
+            str(self.folder / "data"),
+        ]
         options += ["--durability", durability]
         begun = time.monotonic()
         log_path = self.folder / "dev.log"
