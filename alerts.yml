@@ -64,7 +64,9 @@ groups:
           description: >-
             {{ $value | humanize }} state checks per second timed out after 3 s (threshold 0.5). One hung drive causes
             0.67.
-          remediation: See DriveOffline for the affected drives, and check the kernel log of their nodes.
+          remediation: >-
+            Run `holdfast drive list`. Saturated drives are busy, not faulty (see DrivesSaturated). For hung drives, see
+            DriveOffline and the kernel log.
           runbook: docs/ALERTS.md#diskstatechecktimeouthigh
 
       # Fault: one of a node's four drives is slowed to 2.5 s per sync.
@@ -77,7 +79,9 @@ groups:
         annotations:
           summary: "Drive state checks on {{ $labels.instance }} are slow"
           description: "The 95th percentile is {{ $value | humanizeDuration }} (threshold 2 s)."
-          remediation: Find the slow drive on the dashboard (sync latency by drive) and replace it.
+          remediation: >-
+            Compare the drives on the dashboard. If most are slow, see DrivesSaturated. Replace a drive only if it stays
+            much slower than the others.
           runbook: docs/ALERTS.md#diskstatecheckslow
 
       # Fault: two peers are frozen, so each identity refresh times out after 3 s and is retried.
@@ -186,7 +190,7 @@ groups:
         annotations:
           summary: "Repair on {{ $labels.instance }} is behind"
           description: "The oldest entry of the repair queue has waited for {{ $value | humanizeDuration }}."
-          remediation: Restore the nodes and drives that the entries are for. The console shows the queue.
+          remediation: Restore the nodes and drives that the entries are for. If drives are saturated, reduce the load.
           runbook: docs/ALERTS.md#repairbacklogold
 
       # Fault: bits are flipped in shard files, and the objects are then read. The second clause covers a drive's first
@@ -253,8 +257,24 @@ groups:
           description: >-
             Its state is {{ $value }} (1 starting, 2 unformatted, 3 foreign, 4 wrong, 5 corrupt, 6 condemned, 7 hung, 8
             offline). Requests continue without it.
-          remediation: Check the drive in the console and the kernel log. Replace it if necessary.
+          remediation: >-
+            Check the drive in the console and the kernel log. Drives that hang together share a cause, such as a
+            controller or a hypervisor, and need no replacement.
           runbook: docs/ALERTS.md#driveoffline
+
+      # Fault: all drives are limited to 5 MB/s while clients upload for a quarter of an hour. A saturated drive's queue
+      # empties now and then, so the rule uses the last minute.
+      - alert: DrivesSaturated
+        expr: count by (instance) (max_over_time(holdfast_drive_saturated[1m]) == 1) > 0
+        for: 10m
+        labels: {severity: warning, component: drives}
+        annotations:
+          summary: "Drives of {{ $labels.instance }} are saturated"
+          description: >-
+            Operations have been queueing for {{ $value }} of its drives. The drives are online and working, and clients
+            are slowed down to their speed.
+          remediation: Reduce the load or competing I/O, raise the I/O limits of virtual disks, or add a pool.
+          runbook: docs/ALERTS.md#drivessaturated
 
       # Fault: a node's certificate is replaced by one that expires in ten days.
       - alert: CertificateExpiring
@@ -307,7 +327,10 @@ groups:
         for: 5m
         labels: {severity: warning, component: drives}
         annotations:
-          summary: "{{ $labels.drive }} on {{ $labels.instance }} is low on space"
+          summary: >-
+            {{ $labels.drive }} on {{ $labels.instance }} is low on space
+            {{- with printf "holdfast_drive_reclaimable_bytes{instance=%q,drive=%q} > 0" $labels.instance $labels.drive
+            | query }}; {{ . | first | value | humanize1024 }}B will be freed{{ end }}
           description: "The drive is {{ $value | humanizePercentage }} full (threshold 85 %)."
           remediation: Delete unneeded data or plan a new pool. All drives of an erasure set fill at the same rate.
           runbook: docs/ALERTS.md#drivefull
@@ -324,7 +347,10 @@ groups:
         for: 1m
         labels: {severity: critical, component: drives}
         annotations:
-          summary: "{{ $labels.drive }} on {{ $labels.instance }} is almost full"
+          summary: >-
+            {{ $labels.drive }} on {{ $labels.instance }} is almost full
+            {{- with printf "holdfast_drive_reclaimable_bytes{instance=%q,drive=%q} > 0" $labels.instance $labels.drive
+            | query }}; {{ . | first | value | humanize1024 }}B will be freed{{ end }}
           description: >-
             The drive is {{ $value | humanizePercentage }} full (threshold 95 %, or only its reserve is left). At its
             reserve a drive rejects new shards, and with too many such drives writes fail with 507.
@@ -438,7 +464,9 @@ groups:
           description: >-
             {{ $value | humanize }} requests per second fail with SlowDown because their class is at its limit
             (threshold 0.2). Other classes are not affected.
-          remediation: Spread clients over all nodes, give the nodes more memory, or run fewer concurrent transfers.
+          remediation: >-
+            Spread clients over all nodes, or run fewer concurrent transfers. More memory helps unless the drives are
+            saturated.
           runbook: docs/ALERTS.md#overloaded
 
       # Fault: a memory leak, after hours of load.

@@ -775,6 +775,76 @@ tests:
         eval_time: 15m
         exp_samples: []
 
+  - name: "DrivesSaturated fires: two drives stay saturated, with a short pause"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_drive_saturated{instance="node1:9000",job="holdfast",drive="/data/disk1"}'
+        values: '1x20 0 0 1x40'
+      - series: 'holdfast_drive_saturated{instance="node1:9000",job="holdfast",drive="/data/disk2"}'
+        values: '1x20 0 0 1x40'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="DrivesSaturated",alertstate="firing"})'
+        eval_time: 9m
+        exp_samples: []
+      - expr: 'count(ALERTS{alertname="DrivesSaturated",alertstate="firing"})'
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{}', value: 1}
+
+  - name: "DrivesSaturated does not fire: a burst of five minutes, and a hung drive"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_drive_saturated{instance="node1:9000",job="holdfast",drive="/data/disk1"}'
+        values: '1x20 0x60'
+      - series: 'holdfast_drive_saturated{instance="node1:9000",job="holdfast",drive="/data/disk2"}'
+        values: '0x80'
+      - series: 'holdfast_drive_state{instance="node1:9000",job="holdfast",drive="/data/disk2"}'
+        values: '7x80'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="DrivesSaturated",alertstate="firing"})'
+        eval_time: 11m
+        exp_samples: []
+      - expr: 'count(ALERTS{alertname="DrivesSaturated",alertstate="firing"})'
+        eval_time: 18m
+        exp_samples: []
+
+  - name: "DriveFull fires: its summary says how much will be freed"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_drive_free_bytes{instance="node1:9000",job="holdfast",drive="/data/disk1"}'
+        values: '100x60'
+      - series: 'holdfast_drive_total_bytes{instance="node1:9000",job="holdfast",drive="/data/disk1"}'
+        values: '1000x60'
+      - series: 'holdfast_drive_reclaimable_bytes{instance="node1:9000",job="holdfast",drive="/data/disk1"}'
+        values: '1572864x60'
+      - series: 'holdfast_drive_free_bytes{instance="node1:9000",job="holdfast",drive="/data/disk2"}'
+        values: '100x60'
+      - series: 'holdfast_drive_total_bytes{instance="node1:9000",job="holdfast",drive="/data/disk2"}'
+        values: '1000x60'
+      - series: 'holdfast_drive_reclaimable_bytes{instance="node1:9000",job="holdfast",drive="/data/disk2"}'
+        values: '0x60'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="DriveFull",alertstate="firing"})'
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{}', value: 2}
+    alert_rule_test:
+      - alertname: DriveFull
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, component: drives, instance: "node1:9000", drive: /data/disk1}
+            exp_annotations:
+              summary: /data/disk1 on node1:9000 is low on space; 1.5MiB will be freed
+              description: The drive is 90% full (threshold 85 %).
+              remediation: Delete unneeded data or plan a new pool. All drives of an erasure set fill at the same rate.
+              runbook: docs/ALERTS.md#drivefull
+          - exp_labels: {severity: warning, component: drives, instance: "node1:9000", drive: /data/disk2}
+            exp_annotations:
+              summary: /data/disk2 on node1:9000 is low on space
+              description: The drive is 90% full (threshold 85 %).
+              remediation: Delete unneeded data or plan a new pool. All drives of an erasure set fill at the same rate.
+              runbook: docs/ALERTS.md#drivefull
+
   - name: "DriveFull fires: 90 % is a warning"
     interval: 15s
     input_series:

@@ -22,6 +22,7 @@ from node.limits import (
     UPLOAD_SWEEP_S,
 )
 from node.s3.authorization.principal_ids import PrincipalIdBackfill
+from node.status.drive_metrics import update_drive_metrics
 
 LIFECYCLE_RUN_INTERVAL_S = 3.0
 INVENTORY_RUN_INTERVAL_S = 3.0
@@ -94,6 +95,7 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
 
     async def gauges() -> None:
         engine.publish_heartbeat_values()
+        update_drive_metrics(node)
         node.history.close_finished_intervals()
         node.alerts.evaluate_if_due(exchange.median_peer_wall_clock)
 

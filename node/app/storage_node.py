@@ -425,6 +425,7 @@ class Node:
             drive=drive.path,
             free_bytes=drive.usage.free_bytes,
             reserve_bytes=drive.usage.reserve_bytes,
+            reclaimable_bytes=drive.usage.reclaimable_bytes,
             remedy="delete objects or foreign files, or lower HOLDFAST_DRIVE_RESERVE",
         )
 

@@ -23,7 +23,7 @@ from node.cli.admin_requests import (
 from node.cli.heal import build_heal_app
 from node.cli.logs import show_logs, show_recent_requests
 from node.cli.rewrap import rewrap_objects, show_key_usage
-from node.cli.status_output import print_status
+from node.cli.status_output import print_drives, print_status
 from node.cli.support_bundle import write_support_bundle
 from node.cli.terminal_output import make_plain_console, make_table
 from node.config import text_files
@@ -65,7 +65,7 @@ def register_commands(app: typer.Typer) -> None:
         ("policy", "Manage policies and attach them to users.", _POLICY),
         ("encryption", "Manage the master keys for server-side encryption.", _ENCRYPTION),
         ("locks", "List and release locks.", _LOCKS),
-        ("drive", "Accept and rebuild drives.", _DRIVE),
+        ("drive", "List, accept and rebuild drives.", _DRIVE),
     )
     for name, text, commands in groups:
         group = typer.Typer(no_args_is_help=True, help=text, pretty_exceptions_enable=False)
@@ -238,6 +238,19 @@ def _release_lock(api: AdminApi, resource: str) -> None:
     typer.echo(f"released {resource}")
 
 
+def _list_drives(api: AdminApi, as_json: AsJson = False) -> None:
+    """List drives with their state and their free, live and reclaimable space.
+
+    Reclaimable space holds deleted data, and the drive frees it automatically.
+    """
+    nodes = get_response_list(api.request("GET", "/cluster"), "nodes")
+    if as_json:
+        rows = [{"node": node["name"], **drive} for node in nodes for drive in node["drives"]]
+        print_json({"drives": rows})
+    else:
+        print_drives(nodes, make_plain_console())
+
+
 def _accept_drive(api: AdminApi, drive: Drive) -> None:
     """Make a node use a drive that it refused. There are two separate cases.
 
@@ -300,7 +313,11 @@ _ENCRYPTION: dict[str, Command] = {
     "usage": show_key_usage,
 }
 _LOCKS: dict[str, Command] = {"list": _list_locks, "release": _release_lock}
-_DRIVE: dict[str, Command] = {"accept": _accept_drive, "rebuild": _rebuild_drive}
+_DRIVE: dict[str, Command] = {
+    "list": _list_drives,
+    "accept": _accept_drive,
+    "rebuild": _rebuild_drive,
+}
 
 
 # ---- formatting ----

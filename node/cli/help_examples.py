@@ -113,6 +113,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "node replace": ("holdfast node replace node3:9002 node9:9002",),
     "upgrade status": ("holdfast upgrade status",),
     "upgrade finalize": ("holdfast upgrade finalize", "holdfast upgrade finalize --yes"),
+    "drive list": ("holdfast drive list", "holdfast drive list --json"),
     "drive accept": ("holdfast drive accept node2:9002/data/disk3",),
     "drive rebuild": ("holdfast drive rebuild node2:9002/data/disk3",),
     "chaos run": (

@@ -20,7 +20,7 @@ def print_status(answer: dict[str, Any], console: Console) -> None:
     _print_summary(answer, console)
     nodes = answer.get("nodes", [])
     _print_nodes(nodes, console)
-    _print_drives(nodes, console)
+    print_drives(nodes, console)
     _print_erasure_sets(answer.get("sets", []), console)
     if usage := answer.get("holds"):
         console.print(f"usage: {usage['objects']:,} objects, {format_bytes(usage['size_bytes'])}")
@@ -100,16 +100,20 @@ def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
     console.print(shown)
 
 
-def _print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
-    shown = make_table("drive", "set", "state", "free", "total", "last scrub")
+def print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
+    shown = make_table(
+        "drive", "set", "state", "free", "total", "live", "reclaimable", "last scrub"
+    )
     for node in nodes:
         for drive in node.get("drives", []):
             shown.add_row(
                 Text(f"{node.get('name', '?')}{drive.get('path', '')}"),
                 "" if drive.get("set") is None else str(drive["set"]),
-                _format_state(drive.get("state", "?")),
+                _format_drive_state(drive),
                 format_bytes(drive.get("free_bytes")) + (", full" if drive.get("full") else ""),
                 format_bytes(drive.get("total_bytes")),
+                format_bytes(drive.get("live_bytes")) or "unknown",
+                format_bytes(drive.get("reclaimable_bytes")) or "unknown",
                 _format_scrub_status(drive),
             )
     if shown.row_count:
@@ -122,6 +126,34 @@ def _print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
             elif drive.get("problem"):
                 named = re.sub(r"(`holdfast drive \w+)`", rf"\1 {name}`", str(drive["problem"]))
                 console.print(f"  ! {name}: {named}")
+            if drive.get("full"):
+                console.print(f"  ! {name} is full{_format_full_drive_outlook(drive)}")
+    _print_saturation([drive for node in nodes for drive in node.get("drives", [])], console)
+
+
+def _format_drive_state(drive: dict[str, Any]) -> Text:
+    state, delay_s = drive.get("state", "?"), drive.get("delay_s")
+    if state != "online" or not (delay_s or drive.get("saturated")):
+        return _format_state(state)
+    load = "saturated" if drive.get("saturated") else "slow"
+    return Text(f"{load} ({delay_s or 0:.1f} s)", style="yellow")
+
+
+def _format_full_drive_outlook(drive: dict[str, Any]) -> str:
+    reclaimable = drive.get("reclaimable_bytes")
+    if reclaimable is None:
+        return ""
+    if not reclaimable:
+        return " and has no deleted data to free: delete objects or add a pool"
+    return f": {format_bytes(reclaimable)} of deleted data will be freed"
+
+
+def _print_saturation(drives: list[dict[str, Any]], console: Console) -> None:
+    if delays_s := [drive.get("delay_s") or 0 for drive in drives if drive.get("saturated")]:
+        console.print(
+            f"saturated: {len(delays_s)} of {len(drives)} drives work at their limit, so clients "
+            f"are slowed down (operations wait up to {max(delays_s):.1f} s)"
+        )
 
 
 def _format_empty_drive_advice(drive: str) -> str:

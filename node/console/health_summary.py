@@ -25,12 +25,14 @@ class HealthSummary:
     """The text at the top of the Health page.
 
     `scan_outdated` means that the last redundancy scan found every object healthy, which is no longer true.
+    `notes` describe conditions that do not make the cluster degraded.
     """
 
     level: Severity
     headline: str
     tolerance: str
     problems: tuple[str, ...]
+    notes: tuple[str, ...]
     scan_outdated: bool
 
 
@@ -58,8 +60,36 @@ def summarize_health(status: ClusterStatus) -> HealthSummary:
         headline=headline,
         tolerance=_describe_cluster_fault_tolerance(status.sets),
         problems=tuple(problems),
+        notes=(*_list_load_notes(status), *_list_upgrade_notes(status)),
         scan_outdated=_is_redundancy_scan_outdated(status),
     )
+
+
+def _list_load_notes(status: ClusterStatus) -> list[str]:
+    drives = [drive for node in status.nodes for drive in node.drives]
+    delays_s = [drive.delay_s or 0.0 for drive in drives if drive.saturated]
+    if not delays_s:
+        return []
+    return [
+        f"Saturated: {len(delays_s)} of {len(drives)} drives work at their limit, so clients are "
+        f"slowed down. Operations wait up to {max(delays_s):.1f} s."
+    ]
+
+
+def _list_upgrade_notes(status: ClusterStatus) -> list[str]:
+    upgrade = status.upgrade
+    if upgrade.finalized is False:
+        blocked = f" It would be refused now: {', '.join(upgrade.blockers)}."
+        return [
+            "The upgrade is not finalized. When you no longer need a downgrade, run "
+            f"holdfast upgrade finalize.{blocked if upgrade.blockers else ''}"
+        ]
+    if upgrade.unconverted_bytes:
+        return [
+            f"The upgrade is finalized: {upgrade.converted_drives} of {upgrade.drives} drives are "
+            f"converted, and {format_size(upgrade.unconverted_bytes)} are left."
+        ]
+    return []
 
 
 def _is_redundancy_scan_outdated(status: ClusterStatus) -> bool:

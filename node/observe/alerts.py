@@ -21,6 +21,11 @@ from node.runtime.interfaces import Clock
 
 EVALUATION_INTERVAL_S = 15.0
 _PROMETHEUS_ONLY = "AllNodesDown"  # a node cannot report that no node is running
+# The one template block that summaries may use. It adds the positive value of a gauge with the alert's labels.
+_GAUGE_BLOCK = re.compile(
+    r' ?{{- with printf "(?P<metric>\w+){.*?\| query }}(?P<before>.*?)'
+    r"{{ \. \| first \| value \| humanize1024 }}(?P<after>.*?){{ end }}"
+)
 
 
 class AlertRule(NamedTuple):
@@ -75,6 +80,8 @@ class RuleEvaluator:
         self._since: dict[tuple[AlertRule, Labels], float] = {}
         reads = [each for rule in self._rules for each in rule.query.lookback_s.items()]
         self.metric_names = {name for name, _ in reads}
+        blocks = (_GAUGE_BLOCK.search(rule.summary) for rule in self._rules)
+        self.metric_names |= {block["metric"] for block in blocks if block}
         self.window = SampleWindow({name for name, seconds in reads if seconds > FINE_S})
 
     def evaluate(self, now: float) -> EvaluationResult:
@@ -95,7 +102,23 @@ class RuleEvaluator:
 
     def _render_summary(self, rule: AlertRule, labels: Labels, value: float) -> str:
         fields = dict(labels, instance=self._instance, value=f"{value:.0f}")
-        return re.sub(r"{{ \$(?:labels\.)?(\w+) }}", lambda m: fields.get(m[1], ""), rule.summary)
+        text = _GAUGE_BLOCK.sub(lambda block: self._render_gauge_block(block, labels), rule.summary)
+        return re.sub(r"{{ \$(?:labels\.)?(\w+) }}", lambda m: fields.get(m[1], ""), text)
+
+    def _render_gauge_block(self, block: re.Match[str], labels: Labels) -> str:
+        for series, value in PromQuery(block["metric"]).evaluate(self.window).items():
+            if value > 0 and set(labels) <= set(series):
+                return f"{block['before']}{_format_with_binary_prefix(value)}{block['after']}"
+        return ""
+
+
+def _format_with_binary_prefix(value: float) -> str:
+    """Formats a number as Prometheus' humanize1024 does."""
+    prefix = ""
+    for larger in ("ki", "Mi", "Gi", "Ti", "Pi"):
+        if value >= 1024:
+            value, prefix = value / 1024, larger
+    return f"{value:.4g}{prefix}"
 
 
 class AlertMonitor:

@@ -11,6 +11,9 @@ baseline is learned slowly; `excess` is the number of doublings above it. Three 
 
 `level` and `errors` determine whether requests avoid the member; `drift` and `errors` determine the failure
 prediction. Callers pass the time, in seconds of a monotonic clock.
+
+A group of one or two has no useful median, so its members are compared with their own past, except while the whole
+cluster is slow (`record_shared_slowdown`).
 """
 
 from __future__ import annotations
@@ -32,6 +35,7 @@ LEVEL_WEIGHT = 0.35  # weight of the newest window in the level
 AVOID_READS_AT, AVOID_WRITES_AT = 2.0, 3.3  # doublings: 4 and 10 times as slow as usual
 HYSTERESIS = 0.6  # hysteresis: a step is left at this fraction of its threshold
 FASTEST_S = 1e-5
+MIN_COMPARABLE = 3  # members that a median needs
 
 
 class AvoidanceLevel(enum.IntEnum):
@@ -83,6 +87,7 @@ class FailurePredictor:
 
     def __init__(self) -> None:
         self.members: dict[str, HealthStats] = {}
+        self.is_slowdown_shared = False  # whether the whole cluster was slow in the current window
         self._closes_at: float | None = None
 
     def get_or_create_stats(self, name: str) -> HealthStats:
@@ -101,15 +106,19 @@ class FailurePredictor:
             self._closes_at = now + WINDOW_S
             self.end_sampling_window()
 
+    def record_shared_slowdown(self) -> None:
+        """Records that the whole cluster is slow now, so that slowness alone says nothing about a member."""
+        self.is_slowdown_shared = True
+
     def record_error(self, name: str, weight: float = 1.0) -> None:
         member = self.get_or_create_stats(name)
         member.errors += weight
         _update_avoidance_and_prediction(member)
 
-    def set_out_of_service(self, name: str, out: bool) -> None:
-        """Records whether the member is out of service. Each transition to out of service counts as an error."""
+    def set_out_of_service(self, name: str, out: bool, *, is_error: bool = True) -> None:
+        """Records whether the member is out of service. With `is_error`, going out of service counts as one."""
         member = self.get_or_create_stats(name)
-        if out and member.out is False:
+        if out and is_error and member.out is False:
             member.errors += 1.0
         member.out = out
         _update_avoidance_and_prediction(member)
@@ -132,17 +141,26 @@ class FailurePredictor:
     def end_sampling_window(self) -> None:
         """Updates the statistics at the end of a window. Public so that recorded traces can be replayed."""
         measured = {n: m.total / m.count for n, m in self.members.items() if m.count}
-        middle = statistics.median(measured.values()) if len(measured) > 2 else 0.0
+        if len(self.members) < MIN_COMPARABLE:
+            middle = None if self.is_slowdown_shared else 0.0
+        elif len(measured) >= MIN_COMPARABLE:
+            middle = statistics.median(measured.values())
+        else:  # as when the checks of saturated drives time out
+            middle = None
+        self.is_slowdown_shared = False
         decay = 0.5 ** (WINDOW_S / ERROR_HALF_LIFE_S)
         for name, member in self.members.items():
             member.errors *= decay
             if name in measured:
-                _update_latency_stats(member, measured[name] - middle)
+                member.total, member.count = 0.0, 0
+                if middle is None:
+                    member.level -= LEVEL_WEIGHT * member.level  # it cannot be shown to be slow
+                else:
+                    _update_latency_stats(member, measured[name] - middle)
             _update_avoidance_and_prediction(member)
 
 
 def _update_latency_stats(member: HealthStats, distance: float) -> None:
-    member.total, member.count = 0.0, 0
     member.windows += 1
     if member.baseline is None:
         member.baseline = distance

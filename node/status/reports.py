@@ -51,6 +51,10 @@ class DriveReport(msgspec.Struct, array_like=True, frozen=True):
     problem: str = ""  # why it is not in service
     uses_segments: bool = False
     unconverted_bytes: int = 0
+    live_bytes: int | None = None  # None from older versions, like the next two
+    reclaimable_bytes: int | None = None
+    delay_s: float | None = None
+    saturated: bool = False
 
 
 class RebuildReport(msgspec.Struct, array_like=True, frozen=True):
@@ -338,6 +342,10 @@ class StatusExchange:
             problem,
             uses_segments=usage.uses_segments,
             unconverted_bytes=usage.unconverted_bytes,
+            live_bytes=usage.live_bytes if usage.formatted else None,
+            reclaimable_bytes=usage.reclaimable_bytes if usage.formatted else None,
+            delay_s=drive.delay_s,
+            saturated=drive.saturated,
         )
 
     def build_local_report(self) -> NodeReport:

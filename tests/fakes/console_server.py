@@ -39,6 +39,9 @@ def make_drive(index: int, *, state: str = "online") -> models.Drive:
         state=state,
         total_bytes=4 * TIB,
         free_bytes=3 * TIB - index * TIB // 3,
+        live_bytes=TIB * 9 // 10,
+        reclaimable_bytes=index * TIB // 50,
+        delay_s=0.0,
     )
 
 

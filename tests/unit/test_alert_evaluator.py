@@ -153,6 +153,20 @@ def test_alert_fires_and_resolves_from_local_metrics() -> None:
     assert alerts.active == ()
 
 
+def test_full_drive_alert_says_how_much_will_be_freed() -> None:
+    """The expected summaries are the ones that promtool checks."""
+    clock = Clock()
+    metrics = Metrics(clock=clock)  # type: ignore[arg-type]
+    alerts = AlertMonitor("node1:9000", metrics, clock)  # type: ignore[arg-type]
+    for drive, reclaimable in (("/data/disk1", 3 << 19), ("/data/disk2", 0)):
+        metrics.drives.set_drive_usage(drive, 1000, 100, 0)
+        metrics.drives.set_drive_contents(drive, live=1, reclaimable=reclaimable, unconverted=0)
+    alerts.evaluate_if_due(clock.now)
+    (asked,) = (test for case in CASES for test in case.get("alert_rule_test", ()))
+    expected = [alert["exp_annotations"]["summary"] for alert in asked["exp_alerts"]]
+    assert [alert.summary for alert in alerts.pending] == expected
+
+
 def test_clock_skew_is_detected_from_peer_time() -> None:
     clock = Clock()
     alerts = AlertMonitor("node1:9002", Metrics(clock=clock), clock)  # type: ignore[arg-type]

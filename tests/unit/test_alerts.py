@@ -42,6 +42,7 @@ ADDITIONAL = {
     "ReadQuorumLost": {"critical"},
     "StripeMarginSpent": {"warning"},
     "DriveOffline": {"warning"},
+    "DrivesSaturated": {"warning"},
     "DriveFull": {"warning", "critical"},
     "RepairBacklogOld": {"warning"},
     "RottenBlocksFound": {"warning"},

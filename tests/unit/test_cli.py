@@ -813,3 +813,27 @@ def test_finalizing_an_upgrade_needs_confirmation(node: str) -> None:
     assert (code, methods) == (1, ["GET"]) and "n:1 is offline" in output
     code, output, methods = finalize(models.Upgrade(finalized=False), "--yes")
     assert (code, methods) == (0, ["POST"]) and "1 of 4 drives converted, 2 KiB left" in output
+
+
+def test_drive_list_shows_load_and_space_and_what_is_unknown(node: str) -> None:
+    known = {"state": "online", "free_bytes": 0, "total_bytes": 8192, "live_bytes": 1024}
+    drives = [
+        {**known, "path": "/a", "reclaimable_bytes": 2048, "full": True},
+        {**known, "path": "/b", "reclaimable_bytes": 0, "saturated": True, "delay_s": 1.5},
+        {**known, "path": "/c", "reclaimable_bytes": 0, "delay_s": 9.0},
+        {"path": "/old", "state": "online", "free_bytes": 0, "total_bytes": 8192, "full": True},
+    ]
+    Node.answers["/admin/v1/cluster"] = (200, {"nodes": [{"name": "n:1", "drives": drives}]})
+    output = run("drive", "list", "--console", node, **ROOT).stdout
+    assert [" ".join(line.split()) for line in output.splitlines()[1:]] == [
+        "n:1/a online 0 B, full 8 KiB 1 KiB 2 KiB",
+        "n:1/b saturated (1.5 s) 0 B 8 KiB 1 KiB 0 B",
+        "n:1/c slow (9.0 s) 0 B 8 KiB 1 KiB 0 B",
+        "n:1/old online 0 B, full 8 KiB unknown unknown",
+        "! n:1:/a is full: 2 KiB of deleted data will be freed",
+        "! n:1:/old is full",
+        "saturated: 1 of 4 drives work at their limit, so clients are slowed down (operations "
+        "wait up to 1.5 s)",
+    ]
+    listed = json.loads(run("drive", "list", "--json", "--console", node, **ROOT).stdout)
+    assert listed["drives"][0] == {"node": "n:1", **drives[0]}

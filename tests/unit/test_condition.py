@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from bench.prediction import evaluate
+from node.drives.dispatcher import DriveState
+from node.observe.cascading_failures import FailureEvent
 from node.observe.failure_prediction import (
     WARMUP_WINDOWS,
     WINDOW_S,
@@ -102,3 +106,49 @@ def test_drive_and_peer_condition_is_exported_and_reported() -> None:
     assert any(notice.startswith("/d2 is being avoided") for notice in metrics.list_warnings())
     metrics.guard.set_peer_state("node2:9002", False, 9.0, 1)
     assert metrics.condition.peers_with_avoidance_at_least(AvoidanceLevel.OUT) == ["node2:9002"]
+
+
+@pytest.mark.parametrize("shared", [True, False])
+def test_sole_drive_is_blamed_only_if_the_cluster_is_not_slow_too(shared: bool) -> None:
+    group = FailurePredictor()
+    for window in range(WARMUP_WINDOWS + 2 * HOUR):
+        is_slow = window > WARMUP_WINDOWS
+        if is_slow and shared:
+            group.record_shared_slowdown()
+        group.record_latency("a", 2.0 if is_slow else 0.004, 0.0)
+        group.end_sampling_window()
+    assert group.members["a"].failing is not shared and bool(group.list_warnings()) is not shared
+
+
+def test_drives_whose_checks_still_finish_are_not_blamed_for_saturation() -> None:
+    group = settled()
+    for _ in range(4 * HOUR):
+        for name in "ab":  # the checks of the others time out
+            group.record_latency(name, 2.9, 0.0)
+        group.end_sampling_window()
+    assert group.list_warnings() == []
+
+
+def test_drive_much_slower_than_its_saturated_peers_is_still_found() -> None:
+    group = settled()
+    for _ in range(HOUR + 1):
+        group.record_shared_slowdown()
+        play(group, 1, load=50, c=12)
+    assert [name for name, member in group.members.items() if member.failing] == ["c"]
+
+
+@pytest.mark.parametrize(
+    ("state", "blamed"), [(DriveState.HUNG, False), (DriveState.CONDEMNED, True)]
+)
+def test_stalling_with_the_cluster_is_no_error_and_no_cascade(
+    state: DriveState, blamed: bool
+) -> None:
+    metrics = Metrics(clock=ManualClock())
+    metrics.condition.drives.record_shared_slowdown()
+    metrics.cascades.record_event(FailureEvent.LOCK_TIMEOUT)
+    metrics.drives.count_state_check_timeout("0-0")
+    assert metrics.cascades.active_patterns() == ()
+    for _ in range(7):
+        metrics.drives.set_drive_state("/d1", DriveState.ONLINE)
+        metrics.drives.set_drive_state("/d1", state)
+    assert metrics.condition.drives.members["/d1"].failing is blamed

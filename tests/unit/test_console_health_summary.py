@@ -111,3 +111,18 @@ def test_hung_drive_is_listed_once() -> None:
     problems = summarize_health(facts).problems
     assert problem not in problems and other in problems
     assert "node2:9002/data/disk2 is hung" in problems
+
+
+def test_saturated_drives_and_an_open_upgrade_are_noted_but_do_not_degrade() -> None:
+    busy = make_drive(0).model_copy(update={"saturated": True, "delay_s": 2.5})
+    status = healthy_status().model_copy(
+        update={
+            "nodes": (make_node(1, drives=(busy, make_drive(1))),),
+            "upgrade": models.Upgrade(finalized=False),
+        }
+    )
+    summary = summarize_health(status)
+    assert (summary.level, summary.problems) == (Severity.GOOD, ())
+    load, upgrade = summary.notes
+    assert "1 of 2 drives" in load and "2.5 s" in load and "upgrade finalize" in upgrade
+    assert summarize_health(healthy_status()).notes == ()

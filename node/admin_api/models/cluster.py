@@ -21,6 +21,11 @@ class Drive(ApiModel):
     `scrub_age_s` is the time since the last complete scrub, or since the drive was added. `full` means that it
     recently rejected a write to protect its reserved space. `problem` explains why it is not in service, `remedy`
     names the action that fixes this, and `command` runs that action.
+
+    `live_bytes` is the space of current data, and `reclaimable_bytes` that of deleted data which the drive will free.
+    `delay_s` is how long operations wait for it. All three are None if unknown, as for a node of an older version.
+    A `saturated` drive is online and working, but operations queue for it. An online drive that has a delay and is
+    not saturated is falling behind the other drives.
     """
 
     index: int
@@ -30,6 +35,10 @@ class Drive(ApiModel):
     state: str
     total_bytes: int | None = None
     free_bytes: int | None = None
+    live_bytes: int | None = None
+    reclaimable_bytes: int | None = None
+    delay_s: float | None = None
+    saturated: bool = False
     scrub_age_s: float | None = None
     scrubbing: bool = False
     scrub_faults: int = 0

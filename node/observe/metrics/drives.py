@@ -1,4 +1,4 @@
-"""Metrics of this node's drives: state, latency and free space."""
+"""Metrics of this node's drives: state, latency, load and space."""
 
 from __future__ import annotations
 
@@ -18,10 +18,11 @@ from node.observe.metrics.integrity import IntegrityMetrics
 from node.runtime.interfaces import Clock
 
 _CHECK_BOUNDS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 1.5, 2.0, 2.5, 3.0, 5.0, 10.0)
+_ONLINE, _HUNG = 0, 7  # values of holdfast_drive_state
 
 
 class DriveMetrics:
-    """Records the state, latency and free space of drives. The label `drive` is the drive's path."""
+    """Records the state, latency, load and space of drives. The label `drive` is the drive's path."""
 
     def __init__(
         self,
@@ -59,6 +60,24 @@ class DriveMetrics:
         self._reserve = GaugeFamily(
             r, "holdfast_drive_reserve_bytes", "Space reserved for deletes and repair.", ["drive"]
         )
+        self._live = GaugeFamily(
+            r, "holdfast_drive_live_bytes", "Space that current data and metadata take.", ["drive"]
+        )
+        self._reclaimable = GaugeFamily(
+            r, "holdfast_drive_reclaimable_bytes", "Space of deleted data that is not free yet.", ["drive"],
+        )  # fmt: skip
+        self._unconverted = GaugeFamily(
+            r, "holdfast_drive_unconverted_bytes", "Data that has yet to be converted after a finalized upgrade.",
+            ["drive"],
+        )  # fmt: skip
+        self._delays = GaugeFamily(
+            r, "holdfast_drive_delay_seconds", "How long operations wait for the drive; 0 if not noticeably.",
+            ["drive"],
+        )  # fmt: skip
+        self._saturated = GaugeFamily(
+            r, "holdfast_drive_saturated", "1 if the drive is online and working, but operations queue for it.",
+            ["drive"],
+        )  # fmt: skip
         self.sync_seconds = HistogramFamily(
             r, "holdfast_drive_sync_duration_seconds", "Duration of catalog syncs, sampled by drive state checks.",
             CALL_BOUNDS_S, ["drive"],
@@ -69,12 +88,16 @@ class DriveMetrics:
 
     def count_state_check_timeout(self, set_drive: str) -> None:
         self._check_timeouts.cell(set_drive).value += 1.0
-        self._cascades.record_event(FailureEvent.DRIVE_CHECK_TIMEOUT)
+        if not self._condition.is_slowdown_shared:  # otherwise the load explains it
+            self._cascades.record_event(FailureEvent.DRIVE_CHECK_TIMEOUT)
 
     def set_drive_state(self, drive: str, state: int) -> None:
         self._states.cell(drive).value = float(state)
         self._integrity.corrupt_blocks.cell(drive)
-        self._condition.set_out_of_service(drive, state != 0)
+        stalled_with_others = state == _HUNG and self._condition.is_slowdown_shared
+        self._condition.set_out_of_service(
+            drive, state != _ONLINE, is_error=not stalled_with_others
+        )
 
     def record_operation(self, drive: str, operation: str, seconds: float) -> None:
         cell = self._cells.get((drive, operation))
@@ -86,6 +109,17 @@ class DriveMetrics:
         self._total.cell(drive).value = float(total)
         self._free.cell(drive).value = float(free)
         self._reserve.cell(drive).value = float(reserve)
+
+    def set_drive_contents(
+        self, drive: str, *, live: int, reclaimable: int, unconverted: int
+    ) -> None:
+        self._live.cell(drive).value = float(live)
+        self._reclaimable.cell(drive).value = float(reclaimable)
+        self._unconverted.cell(drive).value = float(unconverted)
+
+    def set_drive_load(self, drive: str, delay_s: float, *, saturated: bool) -> None:
+        self._delays.cell(drive).value = delay_s
+        self._saturated.cell(drive).value = float(saturated)
 
     def record_sync_duration(self, drive: str, s: float) -> None:
         self.sync_seconds.cell(drive).observe(s)
