@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 
 from node.app.engine import NodeEngine
@@ -36,6 +37,7 @@ REBUILD_INTERVAL_S = 3.0
 REBALANCE_INTERVAL_S = 3.0
 SCRUB_INTERVAL_S = 10.0
 SMART_INTERVAL_S = 3600.0  # between SMART health queries
+SMART_CONCURRENCY = 16  # a full node finishes within the job's timeout even if every query hangs
 USAGE_REFRESH_S = 10.0  # between usage refreshes and checks for drives to recount
 ACCESS_LOG_INTERVAL_S = 10.0
 VAULT_TOKEN_READ_S = 1.0  # between reads of the token file
@@ -71,11 +73,16 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
         await engine.recounter.run_once()
 
     async def smart() -> None:
-        for drive in node.gate.local_drives():
-            if drive.state is DriveState.ONLINE:
-                fails = await node.machine.smart(drive.path)
-                if fails is not None:
-                    node.metrics.condition.drives.set_smart_warning(drive.path, fails)
+        permits = asyncio.Semaphore(SMART_CONCURRENCY)
+
+        async def query_drive(path: str) -> None:
+            async with permits:
+                fails = await node.machine.smart(path)
+            if fails is not None:
+                node.metrics.condition.drives.set_smart_warning(path, fails)
+
+        drives = node.gate.local_drives()
+        await asyncio.gather(*(query_drive(d.path) for d in drives if d.state is DriveState.ONLINE))
 
     async def review_drives() -> None:
         await node.bootstrap.recheck_drives()

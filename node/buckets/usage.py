@@ -10,6 +10,7 @@ A drive whose counters are unknown (after a rebuild or a corrupt register) recou
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 
 from node.buckets.throttle import BackgroundThrottle
@@ -59,8 +60,11 @@ class UsageReader:
         sums = [UsageCounts()] * max(len(buckets), 1)
         until = min(deadline, self._cluster.clock.monotonic() + USAGE_TIMEOUT_S)
         op = drive_ops.ReadUsage(buckets)
-        for view in self._cluster.views:
-            responses = await self._fetch_erasure_set_counters(view, op, until)
+        # The sets share one timeout, and a cluster of large servers has dozens of them.
+        by_set = await asyncio.gather(
+            *(self._fetch_erasure_set_counters(view, op, until) for view in self._cluster.views)
+        )
+        for responses in by_set:
             sums = [
                 _add_counts(before, _median_counts([response[at] for response in responses]))
                 for at, before in enumerate(sums)

@@ -9,7 +9,7 @@ from typing import Protocol
 from node.drives.format_file import BootstrapState, DriveFormat, encode_format
 from node.drives.startup_classification import ConfiguredDrive, DriveClassification, FormatResponse
 from node.errors import HoldfastError
-from node.limits import BOOTSTRAP_TIMEOUT_S
+from node.limits import BOOTSTRAP_TIMEOUT_S, MAX_NODE_DRIVES
 from node.runtime.interfaces import Clock
 
 
@@ -25,18 +25,23 @@ class FormatFileClient(Protocol):
 
 
 class MultiDriveFormatClient:
-    """Accesses the format files of many drives, and reports failures per drive instead of raising."""
+    """Accesses the format files of many drives, and reports failures per drive instead of raising.
+
+    All of one node's drives fit in one round of requests. Further requests wait, because the guard would reject them
+    and each carries the whole drive matrix. A request's timeout starts when it is sent.
+    """
 
     def __init__(self, access: FormatFileClient, clock: Clock) -> None:
         self._access = access
         self._clock = clock
+        self._permits = asyncio.Semaphore(MAX_NODE_DRIVES)
 
     async def read(self, drives: Sequence[ConfiguredDrive]) -> list[FormatResponse]:
-        deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
-
         async def one(place: ConfiguredDrive) -> FormatResponse:
             try:
-                return await self._access.read(place.node, place.drive, deadline=deadline)
+                async with self._permits:
+                    deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
+                    return await self._access.read(place.node, place.drive, deadline=deadline)
             except HoldfastError as error:
                 return error
 
@@ -46,12 +51,13 @@ class MultiDriveFormatClient:
         self, plan: DriveFormat, targets: Sequence[DriveClassification], state: BootstrapState
     ) -> list[str]:
         """Writes each drive's own format. Returns an error message per drive, "" on success."""
-        deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
 
         async def one(target: DriveClassification) -> str:
-            data = encode_format(plan.copy_for_drive(target.node, target.drive, state))
             try:
-                await self._access.write(target.node, target.drive, data, deadline=deadline)
+                async with self._permits:
+                    data = encode_format(plan.copy_for_drive(target.node, target.drive, state))
+                    deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
+                    await self._access.write(target.node, target.drive, data, deadline=deadline)
             except HoldfastError as error:
                 return f"{target.node}{target.path}: its format could not be written ({error})"
             return ""

@@ -2,7 +2,7 @@
 
 A drive's watermark is the number of the last write that it acknowledged (node.storage_engine.catalog.watermarks).
 Nodes that share an erasure set exchange the watermarks of all its drives whenever they advance, and store them on
-their own drives. After a start, a node's drives serve no key until these rules hold
+their own drives of that set. After a start, a node's drives serve no key until these rules hold
 (tests/model/watermark_model.py):
 
     round       Every node not known to be offline has responded. If one fails before responding, all are queried
@@ -63,6 +63,7 @@ class RollbackCheck:
         self._began = self._next_at = clock.monotonic()
         self._topology: Topology | None = None
         self._known = Marks()
+        self._set_drives: dict[bytes, tuple[bytes, ...]] = {}  # by local drive: those of its set
         self._kept: dict[bytes, Marks] = {}  # by local drive: what it has stored
         self._sent: dict[tuple[str, int], Marks] = {}  # by (peer, incarnation): what it knows
         self._waiting: set[bytes] = set()  # local drives that have not passed the check
@@ -72,6 +73,12 @@ class RollbackCheck:
 
     def apply_topology(self, topology: Topology) -> None:
         self._topology = topology
+        self._set_drives = {
+            local.drive_id: tuple(slot.drive_id for slot in erasure_set.slots)
+            for erasure_set in topology.sets
+            for local in erasure_set.slots
+            if local.node == self._me
+        }
         self._known.remove_drives(
             [drive for drive in self._known.drives if not topology.find_slot(drive)]
         )
@@ -110,7 +117,7 @@ class RollbackCheck:
     ) -> None:
         first = drive not in self._kept
         kept = Marks() if first else self._kept[drive]
-        unsent = self._known.newer_than(kept)
+        unsent = self._known.newer_than(kept, self._set_drives.get(drive))
         op = drive_ops.StoreWatermarks(
             unsent, pass_rollback_check=pass_rollback_check, include_others=first
         )

@@ -25,7 +25,7 @@ import msgspec
 from erasure.errors import GeometryError
 from erasure.geometry import Geometry, group_drives
 from node.errors import ConfigError
-from node.limits import MIB
+from node.limits import MAX_NODE_DRIVES, MIB
 
 MAX_FORMAT_BYTES = 4 * MIB  # four times the size needed for MAX_VOLUMES drives
 T = TypeVar("T")
@@ -195,6 +195,8 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """
         if self.state is not other.state:
             return self if self.state is BootstrapState.FORMED else other
+        if self.cluster_wide_fields == other.cluster_wide_fields:
+            return self  # the usual case, which each periodic probe meets once per drive
         is_other_newer = other._revision_sort_key > self._revision_sort_key
         newer, older = (other, self) if is_other_newer else (self, other)
         pools = [
@@ -305,7 +307,8 @@ class _VersionField(msgspec.Struct):
     version: int
 
 
-@functools.lru_cache(maxsize=32)  # a node rereads its drives' formats every few seconds
+# A node rereads its drives' formats every few seconds, and also receives its peers'.
+@functools.lru_cache(maxsize=MAX_NODE_DRIVES + 32)
 def decode_format(data: bytes) -> DriveFormat:
     """Decodes and validates a format.json. Raises FormatError."""
     if len(data) > MAX_FORMAT_BYTES:

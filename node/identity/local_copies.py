@@ -14,6 +14,7 @@ from node.protocol import drive_ops
 from node.runtime.interfaces import Clock
 
 IDENTITY_COPY_TIMEOUT_S = 3.0  # timeout for reading or writing one drive's copy
+IDENTITY_COPY_CONCURRENCY = 8  # each transfer holds a whole copy in memory
 
 
 class LocalDirectoryCopies:
@@ -21,17 +22,18 @@ class LocalDirectoryCopies:
         self._gate = gate
         self._clock = clock
         self._stored: dict[bytes, bytes] = {}  # the copy that each drive holds, by drive id
+        self._permits = asyncio.Semaphore(IDENTITY_COPY_CONCURRENCY)
 
     async def read(self) -> tuple[bytes, ...]:
-        drives = [drive for drive in self._gate.local_drives() if drive.drive_id]
-        replies = await asyncio.gather(
-            *(self._send_to_drive(d, drive_ops.IdentityRead()) for d in drives)
-        )
-        found = []
-        for drive, reply in zip(drives, replies, strict=True):
+        """Returns each distinct copy once. Most drives hold the same one."""
+        found: dict[bytes, bytes] = {}
+
+        async def read_copy(drive: LocalDriveStatus) -> None:
+            reply = await self._send_to_drive(drive, drive_ops.IdentityRead())
             if isinstance(reply, drive_ops.FileContents) and reply.data:
-                self._stored[drive.drive_id] = reply.data
-                found.append(reply.data)
+                self._stored[drive.drive_id] = found.setdefault(reply.data, reply.data)
+
+        await asyncio.gather(*(read_copy(d) for d in self._gate.local_drives() if d.drive_id))
         return tuple(found)
 
     async def write(self, version: int, data: bytes) -> None:
@@ -53,8 +55,9 @@ class LocalDirectoryCopies:
     async def _send_to_drive(
         self, drive: LocalDriveStatus, op: drive_ops.DriveOp
     ) -> drive_ops.Reply | HoldfastError:
-        deadline = self._clock.monotonic() + IDENTITY_COPY_TIMEOUT_S
         try:
-            return await self._gate.request_decoded_reply(drive.drive_id, op, deadline=deadline)
+            async with self._permits:
+                deadline = self._clock.monotonic() + IDENTITY_COPY_TIMEOUT_S
+                return await self._gate.request_decoded_reply(drive.drive_id, op, deadline=deadline)
         except HoldfastError as error:
             return error

@@ -47,11 +47,14 @@ class Watermarks:
     def drives(self) -> Mapping[bytes, object]:
         return self._numbers
 
-    def newer_than(self, other: Watermarks) -> tuple[Watermark, ...]:
+    def newer_than(
+        self, other: Watermarks, drives: Iterable[bytes] | None = None
+    ) -> tuple[Watermark, ...]:
+        """Returns the watermarks that `other` is missing, of all drives or only of `drives`."""
         differing = [
             Watermark(drive, *item)
-            for drive, numbers in self._numbers.items()
-            if numbers != other._numbers.get(drive)
+            for drive in (self._numbers if drives is None else drives)
+            if (numbers := self._numbers.get(drive)) and numbers != other._numbers.get(drive)
             for item in numbers.items()
         ]
         return tuple(filter(other.is_newer_than_known, differing))
