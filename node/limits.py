@@ -68,6 +68,9 @@ STRIPE_BATCH = 4  # stripes per drive operation, if memory allows
 
 # ---- memory --------------------------------------------------------------------------------------
 WORKER_BYTES = 48 * MIB  # memory of an idle worker
+DRIVE_PROCESS_BYTES = 32 * MIB  # a drive process under load, with full memtables and cache
+DRIVE_CACHE_BYTES = 4 * MIB  # a drive's catalog cache, unless the memory limit allows more
+DRIVE_CONNECTION_BYTES = 512 * KIB  # receive buffers between one worker and one drive process
 ARENA_BYTES = 256 * MIB  # a node's shared stripe buffers; pages are allocated on first use
 REQUEST_BYTES = 64 * KIB  # memory assumed for any request
 UPLOAD_BYTES = 2 * MIB  # an upload's data in transit to peers, excluding stripe buffers
@@ -146,6 +149,7 @@ WATERMARK_INTERVAL_S = 0.5  # between exchanges of drive watermarks
 WATERMARK_STARTUP_INTERVAL_S = 0.1  # the same while drives wait for the rollback check
 WATERMARK_PEER_TIMEOUT_S = 10.0  # wait for an online peer that reports no watermarks
 DRIVE_START_S = 10.0  # timeout for a drive process's first response
+START_PER_DRIVE_S = 0.6  # a node's drives start together and share the CPU, so many get longer
 DRIVE_RESPAWN_MIN_S = 0.2
 DRIVE_RESPAWN_MAX_S = 10.0
 
@@ -258,6 +262,7 @@ ZIP_FILES = 10_000  # per zip download from the console
 MAX_ADMIN_RESPONSE_BYTES = 64 * MIB  # largest response that the command line reads
 MAX_CONFIG_BYTES = 1 * MIB  # the configuration file, and each file that a _FILE name points to
 MIN_MEMORY_BYTES = 256 * MIB
+MAX_NODE_DRIVES = 64  # heartbeats carry the state of a node's drives in 64-bit masks
 MIN_PASSWORD_CHARACTERS = 8
 BOOTSTRAP_TIMEOUT_S = 3.0  # per request to one drive
 POOLS_STEP_S = 0.5  # between checks whether a pool change can advance
@@ -274,7 +279,7 @@ REPAIR_STATUS_DELAY_S = 5.0  # time for a node to learn the repair backlog of al
 BOOTSTRAP_REPORT_S = 5.0  # between log lines that report what bootstrap is waiting for
 
 # ---- observability -------------------------------------------------------------------------------
-METRIC_CHILDREN = 2048  # series per family; further ones are merged as "other"
+METRIC_CHILDREN = 4096  # series per family; further ones are merged as "other"
 LOG_VALUE_CHARACTERS = 4096  # longer values in a log line are truncated
 RECENT_LOG_LINES = 5000  # kept in memory for `holdfast logs`
 RECENT_REQUESTS = 2000

@@ -12,6 +12,7 @@ from functools import partial
 import uvloop
 
 from node.app import worker_process
+from node.app.open_files import describe_low_open_file_limit
 from node.app.storage_node import Node, StaleIncarnationError
 from node.app.workers.fork_server import ForkServer
 from node.app.workers.launcher import ForkingLauncher, WorkerLauncher
@@ -22,7 +23,7 @@ from node.errors import CannotListen, ConfigError
 from node.observe.log import configure, get_logger
 from node.runtime.drive_client import DriveProcess
 from node.runtime.shutdown import ShutdownSignal, exit_process, wait_for_drive_processes_exit
-from node.runtime.system_resources import freeze_gc, tune_malloc
+from node.runtime.system_resources import freeze_gc, raise_open_file_limit, tune_malloc
 
 
 async def run_until_shutdown(
@@ -31,7 +32,10 @@ async def run_until_shutdown(
     """Runs a node until SIGTERM, SIGINT or an operator stops it. Returns the exit code."""
     configure(settings.log_level, node=settings.node)
     log = get_logger("holdfast.node")
-    for warning in settings.warnings:
+    few_files = describe_low_open_file_limit(
+        raise_open_file_limit(), settings.workers, len(settings.local_drive_paths)
+    )
+    for warning in filter(None, (*settings.warnings, few_files)):
         log.warning(warning)
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, shutdown.request)

@@ -121,12 +121,15 @@ class Node:
             keys=ClusterKeys(secret.value.encode(), previous.value.encode() if previous else None),
         )
         incarnations = IncarnationTable()
-        self.memory = split_memory_limit(settings.memory_limit_bytes, settings.workers)
+        self.memory = split_memory_limit(
+            settings.memory_limit_bytes, settings.workers, len(settings.local_drive_paths)
+        )
         self.arena = machine.arena(self.memory.arena_bytes)
         drives = DriveProcessOptions(
             relaxed=settings.durability == "relaxed",
             direct_io=settings.direct_io,
             reserve=settings.drive_reserve,
+            cache_bytes=self.memory.drive_cache_bytes,
             shared=environment is not None,
         )
         services = [machine.drive(path, self.arena, drives) for path in settings.local_drive_paths]

@@ -25,12 +25,13 @@ from node.observe.log import configure, get_logger
 from node.runtime.arena import Arena
 from node.runtime.drive_client import WorkerDriveClient
 from node.runtime.shutdown import exit_process
-from node.runtime.system_resources import freeze_gc, tune_malloc
+from node.runtime.system_resources import freeze_gc, raise_open_file_limit, tune_malloc
 from node.s3.errors import bad_request_response
 
 
 def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> None:
     tune_malloc()
+    raise_open_file_limit()
     sys.setswitchinterval(0.0005)  # as in node.app.process
     configure(settings.log_level, node=settings.node)
     start = messages.decode_start(message)

@@ -27,6 +27,7 @@ from node.cli.terminal_output import make_plain_console
 from node.config.drive_reserve import DriveReserve
 from node.config.settings import InvalidConfig, load_settings, parse_setting_values
 from node.config.sources import SettingValue, get_os_environ, resolve_settings
+from node.config.workers import recommended_memory_bytes
 from node.drives.format_file import FormatError, decode_format
 from node.errors import ConfigError
 from node.limits import MIB
@@ -214,7 +215,8 @@ def build_local_nodes(
     }
     # The nodes share a machine, so each gets one process.
     if nodes > 1 and "HOLDFAST_WORKERS" not in shared:
-        shared.setdefault("HOLDFAST_MEMORY_LIMIT", "512MiB")
+        limit_mib = recommended_memory_bytes(1, drives) // MIB
+        shared.setdefault("HOLDFAST_MEMORY_LIMIT", f"{limit_mib}MiB")
     if parity is not None:
         shared["HOLDFAST_PARITY"] = str(parity)
     if durability is not None:

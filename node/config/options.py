@@ -329,7 +329,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(name="endpoint", parse=_parse_endpoint, help="S3 endpoint that CLI commands connect to"),
     Option(name="memory_limit", parse=_parse_memory_limit,
            help="memory for a node and its drive processes, which determines the request limits; defaults to 512 MiB"
-           " per worker, but at most a quarter of the available memory"),
+           " per worker, up to a quarter of the available memory, plus 32 MiB per drive after the fourth"),
     Option(name="workers", parse=parse_worker_count,
            help="processes that serve clients; defaults to one per core (one in total on one or two cores), and at "
            "most one per 512 MiB of the memory limit"),

@@ -29,9 +29,10 @@ from node.config.workers import (
     default_memory_limit,
     default_worker_count,
     describe_insufficient_memory,
+    describe_unbudgeted_drives,
 )
 from node.errors import ConfigError
-from node.limits import MIB, MIN_PASSWORD_CHARACTERS
+from node.limits import MAX_NODE_DRIVES, MIB, MIN_PASSWORD_CHARACTERS
 
 Durability = Literal["strict", "relaxed"]
 
@@ -173,12 +174,8 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         problems.append(
             "HOLDFAST_VAULT_TOKEN_FILE is not set: specify the file that contains the Vault token"
         )
-    if resolved.values["memory_limit"].text is None:
-        parsed["memory_limit"] = default_memory_limit(parsed["workers"])
-    if parsed["workers"] and parsed["memory_limit"]:
-        problems += filter(
-            None, [describe_insufficient_memory(parsed["workers"], parsed["memory_limit"])]
-        )
+    drives = sum(volume.node == node for volume in volumes or ())
+    memory_warnings = _resolve_memory_and_workers(drives, resolved, parsed, problems)
     if problems:
         raise InvalidConfig(tuple(problems))
     assert volumes is not None and node is not None
@@ -207,7 +204,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         lifecycle_day_s=parsed["lifecycle_day_s"],
         endpoint=parsed["endpoint"],
         memory_limit_bytes=parsed["memory_limit"],
-        workers=parsed["workers"] or default_worker_count(parsed["memory_limit"]),
+        workers=parsed["workers"],
         drive_reserve=parsed["drive_reserve"] or DEFAULT_RESERVE,
         direct_io=parsed["direct_io"] != "off",
         log_level=parsed["log_level"],
@@ -220,7 +217,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         audit_outbox=parsed["audit_outbox"],
         audit_when_full=parsed["audit_when_full"],
         tls=tls,
-        warnings=resolved.warnings,
+        warnings=(*resolved.warnings, *memory_warnings),
         shown=tuple(
             (v.option.env_variable, v.display_value, v.origin if v.text else "not set")
             for v in resolved.values.values()
@@ -237,6 +234,20 @@ _REQUIRED = {
 
 
 _PLACEHOLDER = "replace-me"
+
+
+def _resolve_memory_and_workers(
+    drives: int, resolved: ResolvedSettings, parsed: dict[str, Any], problems: list[str]
+) -> tuple[str, ...]:
+    """Sets the default memory limit and number of workers, and checks them together. Returns warnings."""
+    if resolved.values["memory_limit"].text is None:
+        parsed["memory_limit"] = default_memory_limit(parsed["workers"], drives)
+    limit = parsed["memory_limit"]
+    if limit is None:  # invalid, and already reported
+        return ()
+    workers = parsed["workers"] = parsed["workers"] or default_worker_count(limit, drives)
+    problems += filter(None, [describe_insufficient_memory(workers, limit, drives)])
+    return tuple(filter(None, [describe_unbudgeted_drives(workers, limit, drives)]))
 
 
 def _legacy_secret_with_byte_order_mark(resolved: ResolvedSettings) -> Secret | None:
@@ -294,6 +305,13 @@ def check_pool_geometry(
     if len(set(counts)) > 1:
         listed = ", ".join(f"{name}: {count}" for name, count in zip(names, counts, strict=True))
         problems.append(f"HOLDFAST_VOLUMES: give every node the same number of drives ({listed})")
+        return
+    if counts[0] > MAX_NODE_DRIVES:
+        problems.append(
+            f"HOLDFAST_VOLUMES lists {counts[0]} drives per node, but the limit is "
+            f"{MAX_NODE_DRIVES}: list fewer, or run several nodes on each machine and name the "
+            "machine as their site"
+        )
         return
     try:
         sets = group_drives(counts)

@@ -40,6 +40,7 @@ from node.limits import (
     DRIVE_STATE_CHECK_S,
     DRIVE_UNRESPONSIVE_CHECK_S,
     LATE_DRIVE_S,
+    START_PER_DRIVE_S,
 )
 from node.observe.metrics.drives import DriveMetrics
 from node.protocol import drive_ops
@@ -475,8 +476,8 @@ class DriveDispatcher:
         error: BaseException | None,
     ) -> None:
         seconds = self._clock.monotonic() - began
-        if isinstance(error, DeadlineExceeded) and self._is_starting(drive):
-            return
+        if isinstance(error, DeadlineExceeded | TargetDown) and self._is_starting(drive):
+            return  # format reads that time out meanwhile may also have opened the breaker
         if isinstance(error, DeadlineExceeded | TargetDown):
             # A check that the breaker rejected counts as a timeout too.
             self._metrics.count_state_check_timeout(drive.label)
@@ -527,9 +528,11 @@ class DriveDispatcher:
 
     def _is_starting(self, drive: _MonitoredDrive) -> bool:
         """Returns whether the process is still within the time allowed for opening its drive."""
+        starting_together = len(self._drives) if drive.changes <= 1 else 1
+        allowed_s = max(DRIVE_START_S, starting_together * START_PER_DRIVE_S)
         return (
             drive.state is DriveState.STARTING or drive.needs_verification
-        ) and self._clock.monotonic() - drive.started_at < DRIVE_START_S
+        ) and self._clock.monotonic() - drive.started_at < allowed_s
 
     def _on_check_failed(self, drive: _MonitoredDrive, failed: drive_ops.Failed) -> None:
         drive.passed_checks, drive.fault = 0, failed.fault

@@ -22,7 +22,12 @@ from pathlib import Path
 
 import node
 from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
-from node.limits import DRIVE_RESPAWN_MAX_S, DRIVE_RESPAWN_MIN_S, DRIVE_UNLINK_AFTER_S
+from node.limits import (
+    DRIVE_CACHE_BYTES,
+    DRIVE_RESPAWN_MAX_S,
+    DRIVE_RESPAWN_MIN_S,
+    DRIVE_UNLINK_AFTER_S,
+)
 from node.runtime.arena import Arena
 from node.runtime.drive_connection import DriveConnection, create_socket_pair
 from node.storage_engine.ack_record import BYTES as WITNESS_BYTES
@@ -37,6 +42,7 @@ class DriveProcessOptions:
     direct_io: bool = True
     reserve: DriveReserve = DEFAULT_RESERVE
     unlink_after_s: float = DRIVE_UNLINK_AFTER_S
+    cache_bytes: int = DRIVE_CACHE_BYTES
     shared: bool = False
 
 
@@ -159,6 +165,7 @@ class DriveProcess(DriveConnection):
             f"direct_io={int(settings.direct_io)}",
             f"reserve={reserve.fraction},{reserve.size_bytes},{reserve.max_fraction}",
             f"unlink_after_s={settings.unlink_after_s}",
+            f"cache_bytes={settings.cache_bytes}",
         ]
 
     def _on_disconnected(self, why: str) -> None:

@@ -17,6 +17,7 @@ import sys
 import threading
 
 from node.config.drive_reserve import DriveReserve
+from node.limits import DRIVE_CACHE_BYTES
 from node.storage_engine.ack_record import BYTES, AckRecord
 from node.storage_engine.message_reader import FramingError
 from node.storage_engine.multi_worker_server import MultiWorkerServer
@@ -37,6 +38,7 @@ def main(arguments: list[str]) -> None:
             fraction=float(fraction), size_bytes=int(size), max_fraction=float(most)
         ),
         unlink_after_s=float(given["unlink_after_s"]),
+        cache_bytes=int(given.get("cache_bytes", DRIVE_CACHE_BYTES)),  # older nodes omit it
     )
     threading.excepthook = _exit_on_thread_crash
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the node handles Ctrl-C

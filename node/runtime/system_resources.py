@@ -1,4 +1,4 @@
-"""The production clock, random source and thread pool, and tuning of malloc and garbage collection."""
+"""The production clock, random source and thread pool, and tuning of malloc, garbage collection and limits."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import contextlib
 import ctypes
 import gc
 import os
+import resource
 import secrets
 import time
 from collections.abc import Callable, Sequence
@@ -59,6 +60,15 @@ def tune_malloc() -> None:
             (_M_TOP_PAD, MIB),
         ):
             mallopt(option, value)
+
+
+def raise_open_file_limit() -> int:
+    """Raises the soft limit on open files, which is often only 1,024, to the hard limit. Returns the limit."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    # The kernel refuses a hard limit above fs.nr_open, even an inherited one.
+    with contextlib.suppress(OSError, ValueError):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
 def freeze_gc() -> None:

@@ -62,6 +62,7 @@ class DriveOptions:
     direct_io: bool = True
     reserve: DriveReserve = DEFAULT_RESERVE
     unlink_after_s: float = limits.DRIVE_UNLINK_AFTER_S
+    cache_bytes: int = limits.DRIVE_CACHE_BYTES
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +111,9 @@ class DriveStore:
                 layout.run_health_check(options.path)
             if ack_record.has_sync_failure:
                 sync_failure_recovery.evict_page_cache(catalog)
-            engine = self._ballast.shrink_until_catalog_opens(lambda: RocksDatabase(catalog))
+            engine = self._ballast.shrink_until_catalog_opens(
+                lambda: RocksDatabase(catalog, options.cache_bytes)
+            )
             found = engine.latest_sequence_number()
             try:
                 _raise_if_acked_writes_lost(engine, ack_record)

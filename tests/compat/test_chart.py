@@ -18,7 +18,9 @@ import yaml
 from erasure.geometry import compute_tolerance
 from node.cli.client import probe_http_status
 from node.config.settings import Settings, load_settings
+from node.config.sizes import parse_binary_size
 from node.config.volumes import parse_volumes
+from node.config.workers import describe_insufficient_memory
 from tests.cluster.dev_cluster import free_base_port
 from tests.compat.chart import (
     CHART,
@@ -116,6 +118,20 @@ def test_invalid_values_are_named() -> None:
     ):
         with pytest.raises(AssertionError, match=message):
             render(values)
+
+
+@pytest.mark.parametrize(
+    ("drives", "limit"),
+    [(16, "256MiB"), (24, "895M"), (24, "939524096"), (60, "1g"), (60, "2 GiB")],
+)
+def test_chart_refuses_the_memory_limits_that_a_node_refuses(drives: int, limit: str) -> None:
+    pool = {"name": "large", "nodes": 4, "drives": drives, "size": "1Ti"}
+    values = {"pools": [pool], "memoryLimit": limit}
+    if describe_insufficient_memory(1, parse_binary_size(limit), drives):
+        with pytest.raises(AssertionError, match="need more memory"):
+            render(values)
+    else:
+        assert filter_by_kind(render(values), "StatefulSet")
 
 
 def test_disruption_budget_matches_failure_tolerance() -> None:

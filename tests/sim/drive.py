@@ -96,7 +96,7 @@ class SimEngine:
 
     damage = ""  # only single rows get corrupted here, never a block
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, cache_bytes: int = 0) -> None:
         drive = _here().drive_at(posixpath.dirname(path))
         self._drive = drive
         if "catalog" not in drive.disk.root.names:
@@ -293,6 +293,7 @@ class SimDrive:
         self.rng = rng
         self.wall = wall
         self.slowness = 1.0
+        self.start_delay_s = 0.0  # added to the start of each process
         self.process: SimDriveProcess | None = None
 
     def sync_s(self) -> float:
@@ -396,7 +397,9 @@ class SimDriveProcess(SimDriveService):
         self._inbox = []
         self._serving_thread = SimThreads()
         self.server = None
-        self.proc.after(self.drive.rng.uniform(0.05, 0.5), self._open, self.proc)
+        self.proc.after(
+            self.drive.rng.uniform(0.05, 0.5) + self.drive.start_delay_s, self._open, self.proc
+        )
         self._notify(True)
 
     def _open(self, proc: SimProcess) -> None:

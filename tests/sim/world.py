@@ -37,6 +37,7 @@ from node.app.storage_node import Node, StaleIncarnationError
 from node.config.options import Secret
 from node.config.settings import Settings
 from node.config.volumes import Volume
+from node.config.workers import extra_drive_memory_bytes
 from node.drives.dispatcher import DriveState
 from node.guard.breaker import BreakerState
 from node.limits import MIB
@@ -358,7 +359,7 @@ class SimulatedCluster:
             root_user=ROOT,
             root_password=Secret(ROOT_SECRET),
             cluster_secret=Secret("a secret of the simulated cluster"),
-            memory_limit_bytes=512 * MIB,
+            memory_limit_bytes=512 * MIB + extra_drive_memory_bytes(self.workers, len(box.drives)),
             workers=self.workers,
         )
 

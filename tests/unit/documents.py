@@ -88,7 +88,7 @@ GEOMETRIES_HEADER = (
 # nodes, drives of each, parity (None: the default)
 GEOMETRIES = (
     (4, 4, None), (4, 4, 6), (4, 4, 4), (4, 1, None), (3, 4, None),
-    (1, 4, None), (6, 4, None), (8, 4, None), (16, 4, None),
+    (1, 4, None), (6, 4, None), (8, 4, None), (4, 24, None), (1, 60, None), (16, 4, None),
 )  # fmt: skip
 
 

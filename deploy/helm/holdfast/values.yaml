@@ -27,7 +27,8 @@ removedPools: [] # pools that may be deleted from `pools`, after `holdfast pool 
 admissionPolicy: null
 
 parity: null # parity shards in the first pool; null: the default for its topology
-memoryLimit: 512MiB # HOLDFAST_MEMORY_LIMIT; `resources` must allow 1.5 times this
+# HOLDFAST_MEMORY_LIMIT. Add 32 MiB for each drive of a node after the fourth; `resources` must allow 1.5 times this.
+memoryLimit: 512MiB
 settings: {} # other settings by lowercase name, for example {region: eu-west-1}
 extraEnv: [] # for example [{name: HOLDFAST_WEBHOOKS, valueFrom: {secretKeyRef: {name: hooks, key: all}}}]
 

@@ -20,7 +20,6 @@ from node.storage_engine.errors import DriveError
 
 DRIVE_MEMTABLE_BYTES = 4 * limits.MIB  # for catalog rows; at most three memtables
 DRIVE_SHARD_MEMTABLE_BYTES = 8 * limits.MIB  # for inline shards in their own rows
-DRIVE_BLOCK_CACHE_BYTES = 4 * limits.MIB
 DRIVE_NEW_FILES = 10  # level 0 files that trigger a compaction
 DRIVE_CATALOG_FILES = 128  # files the catalog keeps open
 SHARDS = "shards"
@@ -33,10 +32,10 @@ class CatalogLockedError(DriveError):
 class RocksDatabase:
     """An open RocksDB database. Thread-safe. A failed write or flush deliberately leaves it unusable."""
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, cache_bytes: int = limits.DRIVE_CACHE_BYTES) -> None:
         """Opens or creates the database. Raises DriveError (CORRUPT or IO) or CatalogLockedError."""
         self.damage = ""  # set when part of the database is unreadable and unknown rows are lost
-        cache = rocksdict.Cache(DRIVE_BLOCK_CACHE_BYTES)
+        cache = rocksdict.Cache(cache_bytes)
         try:
             self._db = rocksdict.Rdict(
                 path,

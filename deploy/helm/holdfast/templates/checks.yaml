@@ -23,6 +23,16 @@
 {{- end }}
 {{- end }}
 
+{{- /* Memory. As in node/config/workers.py, a node with more than 16 drives refuses a limit that does not cover them. */}}
+{{- $limit := .Values.memoryLimit | toString | upper | nospace }}
+{{- $limitBytes := printf "%s%si" (regexFind "^[0-9]+" $limit) (regexFind "[KMGT]" $limit) | include "holdfast.bytes" | int64 }}
+{{- range .Values.pools }}
+{{- $drivesMiB := mul 32 (sub .drives 4) }}
+{{- if and $limit (gt (int .drives) 16) (lt $limitBytes (mul 1048576 (add 256 $drivesMiB))) }}
+{{- fail (printf "pool %s has %d drives per node, which need more memory: set `memoryLimit` to %dMiB or more, and allow 1.5 times that in `resources`" .name (int .drives) (add 512 $drivesMiB)) }}
+{{- end }}
+{{- end }}
+
 {{- /* Extra volumes. The API server accepts a StatefulSet with these mistakes, and then rejects its pods. */}}
 {{- $extra := list }}
 {{- range .Values.extraVolumes }}
