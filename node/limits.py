@@ -116,6 +116,9 @@ QUIET_AFTER_S = 0.8  # a peer without traffic for this long is tried last and no
 SUSPECT_AFTER_S = 1.5
 OFFLINE_AFTER_S = 2.5
 HEARTBEAT_MAX_LAG_S = 3.0  # an event loop that lags more counts as offline
+MAX_TIMEOUT_EXTENSION_S = 12.0  # the most that a slow cluster adds to the four values above
+SLOWEST_PEER_S = 15.0  # limits a heartbeat, a keepalive ping or an incoming handshake
+KEEPALIVE_INTERVAL_S = 5.0  # between pings on a connection that receives nothing
 
 GAUGES_INTERVAL_S = 0.5  # between updates of drive and set state in heartbeats and metrics
 STATUS_REPORT_INTERVAL_S = 1.0  # between requests for status reports while the console is in use

@@ -13,7 +13,8 @@ from node.http.asgi import Receive, Scope, Send
 from node.http.server import HttpServer
 from node.runtime.arena import Arena
 from node.runtime.drive_client import DriveProcess, DriveProcessOptions
-from node.runtime.grpc_transport import GrpcHeartbeatSender, GrpcServer, GrpcTransport
+from node.runtime.grpc_heartbeats import GrpcHeartbeatSender
+from node.runtime.grpc_transport import GrpcServer, GrpcTransport
 from node.runtime.http_client import HttpClient, HttpResponse, http_get, post_json
 from node.runtime.interfaces import (
     Clock,

@@ -174,6 +174,7 @@ class Node:
             observer=self.metrics.guard,
             roster=incarnations,
         )
+        self.peers.set_timeout_extension_source(lambda: self.membership.timeout_extension_s)
         self.guard.set_breaker_open_veto(
             lambda target: self.membership.may_open_circuit_breaker(target, self.guard)
         )

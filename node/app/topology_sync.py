@@ -26,7 +26,8 @@ async def run_topology_sync_loop(node: NodeComponents, supervisor: WorkerSupervi
         due += ahead[:1]
         synced_at.update(dict.fromkeys(due, now))
         if due:
-            await _handshake_with_peers(node, due, now + HANDSHAKE_REQUEST_TIMEOUT_S)
+            timeout_s = HANDSHAKE_REQUEST_TIMEOUT_S + node.membership.timeout_extension_s
+            await _handshake_with_peers(node, due, now + timeout_s)
         cluster = node.bootstrap.cluster
         if cluster is not None:
             if node.bootstrap.stored_format_revision < cluster.revision:

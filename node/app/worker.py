@@ -57,7 +57,6 @@ from node.rpc.errors import PeerRefused
 from node.runtime.scheduling import align_delay_to_tick
 from node.s3.app import S3App
 
-REPORT_INTERVAL_S = 0.5  # between reports to the main process
 WORKER_START_TIMEOUT_S = 10.0  # for a new worker to become ready
 MAX_REPORTED_LATENCIES = 256  # per report
 _STALL_S = 1.0  # a tick this late means that this process was stalled
@@ -206,14 +205,14 @@ class S3Worker(Node):
         """Sends reports, checks that the main process responds, and reloads the certificate."""
         certificates, renew_at = self.machine.certificates, 0.0
         while True:
-            pause_s = align_delay_to_tick(self.clock.monotonic(), REPORT_INTERVAL_S)
+            pause_s = align_delay_to_tick(self.clock.monotonic(), messages.REPORT_INTERVAL_S)
             due = self.clock.monotonic() + pause_s
             await self.clock.sleep(pause_s)
             self._send_activity_report()
             now = self.clock.monotonic()
             if now - due > _STALL_S:
                 self._last_seen_at = now  # messages that arrived during the stall are still unread
-            elif now - self._last_seen_at > WORKER_TIMEOUT_S:
+            elif now - self._last_seen_at > WORKER_TIMEOUT_S + self.membership.timeout_extension_s:
                 raise TargetFailed("the main process is unresponsive")
             if certificates is not None and now >= renew_at:
                 renew_at = now + CERTIFICATE_CHECK_INTERVAL_S

@@ -155,7 +155,8 @@ class BucketRegistry:
         Does not wait for an unresponsive node: it is offline, or receives the notice before its next request.
         """
         notice = msgspec.msgpack.encode((name, generation))
-        until = min(deadline, self._clock.monotonic() + BUCKET_NOTIFY_TIMEOUT_S)
+        timeout_s = BUCKET_NOTIFY_TIMEOUT_S + self._cluster.membership.timeout_extension_s
+        until = min(deadline, self._clock.monotonic() + timeout_s)
         if self.notify_workers is not None:
             await self.notify_workers(notice, until)
         alive = self._cluster.membership.online_peers

@@ -1,9 +1,9 @@
 """Decides from heartbeats whether one peer is up, suspect or offline (DEAD).
 
 Heartbeats and any other traffic from the peer count as activity, and `update_status` evaluates the time since the last
-one. Both timeouts adapt: a peer with irregular heartbeats, as on a starved machine, gets the mean gap plus four
-deviations. They are capped, so a peer is always declared DEAD within 3 s of a power failure. Three cases are
-distinguished from an unresponsive peer:
+one. A peer with irregular heartbeats gets the mean gap plus four deviations. That is capped, so a peer is declared DEAD
+within 3 s of a power failure. Only while the whole cluster is slow does the owner add `extension_s` to every timeout.
+Three cases are distinguished from an unresponsive peer:
 
 - This node's event loop stalled. `compensate_for_local_stall` moves the time of the last activity forward.
 - The peer's event loop stalled while its heartbeat thread runs. Its heartbeats carry the lag, which makes it
@@ -20,6 +20,7 @@ import enum
 from dataclasses import dataclass
 
 from node import limits
+from node.cluster.delay_history import DelayHistory
 
 _WEIGHT = 0.1  # of the newest gap in the running mean and deviation
 _DEVIATIONS = 4.0
@@ -56,6 +57,8 @@ class FailureDetector:
         "_rules",
         "_talking_since",
         "_unseen_s",
+        "delays",
+        "extension_s",
         "lag_s",
         "last_activity_at",
         "status",
@@ -64,6 +67,8 @@ class FailureDetector:
     def __init__(self, rules: DetectorTimeouts, now: float) -> None:
         self.status = PeerStatus.UNKNOWN
         self.lag_s = 0.0
+        self.extension_s = 0.0
+        self.delays = DelayHistory()  # late heartbeats, round trips and reported lag
         self._rules = rules
         self.last_activity_at = now  # last activity; has no effect while the peer is DEAD
         self._last_beat_at: float | None = None
@@ -74,8 +79,9 @@ class FailureDetector:
 
     def record_heartbeat(self, now: float, lag_s: float, unseen_s: float | None) -> PeerStatus:
         """Records a heartbeat. `unseen_s` is the time since the peer last saw this node, or None if it never did."""
+        gap_s = 0.0 if self._last_beat_at is None else now - self._last_beat_at
+        self.delays.record_delay(now, max(lag_s, gap_s - self._rules.interval_s))
         if self._last_beat_at is not None and self.status is not PeerStatus.DEAD:
-            gap_s = now - self._last_beat_at
             self._deviation_s += _WEIGHT * (abs(gap_s - self._mean_s) - self._deviation_s)
             self._mean_s += _WEIGHT * (gap_s - self._mean_s)
         self._last_beat_at = now
@@ -98,24 +104,29 @@ class FailureDetector:
             self.status = self._compute_status(now)
         return self.status
 
+    def is_sending(self, now: float) -> bool:
+        """Returns whether anything arrived recently, which a DEAD peer's late heartbeats can do too."""
+        return now - self.last_activity_at - self.extension_s < self._offline_timeout_s()
+
     def suspicion_level(self, now: float) -> float:
         """Returns a value from 0 (just seen) to 1 (offline)."""
         if self.status in (PeerStatus.UNKNOWN, PeerStatus.DEAD):
             return 1.0
-        silence = (now - self.last_activity_at) / self._offline_timeout_s()
-        return min(1.0, max(silence, self.lag_s / self._rules.max_lag_s))
+        silence = (now - self.last_activity_at) / (self._offline_timeout_s() + self.extension_s)
+        return min(1.0, max(silence, self.lag_s / (self._rules.max_lag_s + self.extension_s)))
 
     def _compute_status(self, now: float) -> PeerStatus:
-        rules = self._rules
-        silence_s = now - self.last_activity_at
-        if max(silence_s, self.lag_s, self._unseen_s) < rules.suspect_s:
+        rules, extension_s = self._rules, self.extension_s
+        silence_s = now - self.last_activity_at - extension_s
+        lag_s, unseen_s = self.lag_s - extension_s, self._unseen_s - extension_s
+        if max(silence_s, lag_s, unseen_s) < rules.suspect_s:
             return PeerStatus.UP  # fast path: no timeout below is shorter
         dead_s = self._offline_timeout_s()
-        one_way_s = self._unseen_s if now - self._talking_since > rules.dead_cap_s else 0.0
-        if silence_s >= dead_s or self.lag_s >= rules.max_lag_s or one_way_s > dead_s:
+        one_way_s = unseen_s if now - self._talking_since > rules.dead_cap_s + extension_s else 0.0
+        if silence_s >= dead_s or lag_s >= rules.max_lag_s or one_way_s > dead_s:
             return PeerStatus.DEAD
         suspect_s = self._suspect_timeout_s()
-        if silence_s >= suspect_s or self.lag_s >= rules.suspect_s or one_way_s > suspect_s:
+        if silence_s >= suspect_s or lag_s >= rules.suspect_s or one_way_s > suspect_s:
             return PeerStatus.SUSPECT
         return PeerStatus.UP
 

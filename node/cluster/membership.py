@@ -9,6 +9,9 @@ new one.
 Ten times a second, a tick on the event loop polls the detectors. A late tick means that this node stalled, which is
 discounted for every peer. DEAD fails the requests waiting for a peer and opens its circuit breakers, and its next
 heartbeat makes it usable immediately. A new incarnation counts as going offline and returning.
+
+The timeouts grow while this node keeps stalling, or while so many peers are late that no majority can avoid them
+(node.cluster.delay_history). A single slow peer and silent peers extend nothing.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from dataclasses import dataclass, field
 
 from google.protobuf.message import DecodeError
 
+from node.cluster.delay_history import DelayHistory, compute_timeout_extension_s
 from node.cluster.failure_detector import DetectorTimeouts, FailureDetector, PeerStatus
 from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
@@ -122,6 +126,11 @@ class Membership:
         self._versions: dict[str, int] = {}
         self._tick_at = now  # read by the heartbeat thread
         self._ticks = 0
+        self._own_delays = DelayHistory()
+        self.delay_s = 0.0  # the recurring delay that no majority avoids; 0 on a healthy cluster
+        self.timeout_extension_s = (
+            0.0  # what that delay adds to timeouts that wait for a sign of life
+        )
         self._timer: asyncio.TimerHandle | None = None
         self._unlisted_seen_at: dict[str, float] = {}  # last heartbeat of unlisted nodes
         self.refused: dict[str, int] = {}  # refused heartbeats by reason
@@ -157,16 +166,28 @@ class Membership:
         late_s = now - self._tick_at - TICK_S
         self._tick_at = now
         self._ticks += 1
+        if late_s > STANDSTILL_S:
+            self._own_delays.record_delay(now, late_s)
+            for peer in self._peers.values():
+                peer.detector.compensate_for_local_stall(late_s, now)
+        self.delay_s = self._estimate_cluster_delay_s(now)
+        self.timeout_extension_s = compute_timeout_extension_s(self.delay_s)
         for peer in self._peers.values():
             detector = peer.detector
-            if late_s > STANDSTILL_S:
-                detector.compensate_for_local_stall(late_s, now)
+            detector.extension_s = self.timeout_extension_s
             before = detector.status
             after = detector.update_status(now)
             if after is not before:
                 self._on_status_change(peer, before, after)
             elif self._ticks % REPORT_EVERY_TICKS == 0:
                 self._update_peer_metrics(peer)
+
+    def _estimate_cluster_delay_s(self, now: float) -> float:
+        """Returns the delay of the slowest member of the fastest majority, which includes this node."""
+        detectors = [peer.detector for peer in self._peers.values()]
+        delays_s = sorted([d.delays.estimate_delay_s(now) for d in detectors if d.is_sending(now)])
+        needed = (len(detectors) + 1) // 2
+        return max([self._own_delays.estimate_delay_s(now), *delays_s[:needed]])
 
     # ---- queries ---------------------------------------------------------------------------------
     def peer_state(self, peer: str) -> PeerState:
@@ -205,13 +226,11 @@ class Membership:
     def has_no_recent_traffic(self, peer: str) -> bool:
         """Returns whether a peer was inactive for QUIET_AFTER_S. This is only a reason to prefer others."""
         known = self._peers.get(peer)
-        return (
-            known is None
-            or self._clock.monotonic() - known.detector.last_activity_at >= QUIET_AFTER_S
-        )
+        now = self._clock.monotonic() - self.timeout_extension_s
+        return known is None or now - known.detector.last_activity_at >= QUIET_AFTER_S
 
     def peers_without_recent_traffic(self) -> list[str]:
-        now = self._clock.monotonic()
+        now = self._clock.monotonic() - self.timeout_extension_s
         return [
             p.name
             for p in self._peers.values()
@@ -308,6 +327,7 @@ class Membership:
             return  # counted; the detector will time out
         known = self._peers[peer]
         known.rtt_s = rtt_s
+        known.detector.delays.record_delay(self._clock.monotonic(), rtt_s)
         self._observer.record_heartbeat_rtt(peer, rtt_s)
         self._record_heartbeat(beat)
 

@@ -43,7 +43,6 @@ from node.runtime.scheduling import call_after_pending_io, resolve_if_pending
 
 T = TypeVar("T")
 
-HANDSHAKE_S = 3.0
 STANDSTILL_S = 1.0
 # A handler should honour its deadline. One that overruns by this much is cancelled.
 OVERTIME_S = 1.0
@@ -128,7 +127,7 @@ class PeerServer:
     # ---- links --------------------------------------------------------------------------------------
     async def _serve_rpc_connection(self, stream: PeerStream) -> None:
         try:
-            async with asyncio.timeout(HANDSHAKE_S):
+            async with asyncio.timeout(limits.SLOWEST_PEER_S):
                 session = await self._authenticate_caller(stream)
         except TimeoutError:
             raise TargetFailed("handshake timed out") from None
@@ -202,7 +201,7 @@ class PeerServer:
         self, stream: PeerStream
     ) -> tuple[_InboundSession, CallContext, bytes]:
         try:
-            async with asyncio.timeout(HANDSHAKE_S):
+            async with asyncio.timeout(limits.SLOWEST_PEER_S):
                 opening = pb.Opening.FromString(await _receive_handshake_message(stream))
         except TimeoutError:
             raise TargetFailed("timed out waiting for the stream header") from None

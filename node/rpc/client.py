@@ -19,7 +19,7 @@ from node.rpc.auth import IncarnationTable
 from node.rpc.errors import PeerRefused
 from node.rpc.link import LinkState, NodeCredentials, PeerLink
 from node.rpc.methods import LANES, LINK_LANES, Lane, RpcMethod
-from node.rpc.shard_transfer import ShardDownload, ShardUpload, TransferContext
+from node.rpc.shard_transfer import ShardDownload, ShardUpload, TransferContext, has_live_transfer
 from node.runtime.interfaces import Clock, PeerTransport, Rng
 
 PATH = "peer"
@@ -99,6 +99,11 @@ class PeerClient:
         for link in self.links.values():
             link.on_peer_activity = callback
 
+    def set_timeout_extension_source(self, source: Callable[[], float]) -> None:
+        """Lets handshakes take longer while the whole cluster is slow (see node.cluster.membership)."""
+        for link in self.links.values():
+            link.get_timeout_extension_s = source
+
     def set_link_failure_callback(self, callback: Callable[[str, LinkFailure], None]) -> None:
         """Registers a callback for when the reason for a peer's connection failure changes."""
         self._on_failure = callback
@@ -107,8 +112,8 @@ class PeerClient:
         """Fails all calls to a peer that membership has declared offline."""
         self._guard.mark_offline(peer)
         for lane in LINK_LANES:
-            # Bulk streams stay open; they have their own progress timeout.
-            if lane is not Lane.BULK:
+            # Transfers that still move keep their connection; they have their own progress timeout.
+            if not has_live_transfer(self._guard.get_target("peer", peer, lane)):
                 self.links[(peer, lane)].disconnect()
 
     def on_peer_online(self, peer: str) -> None:

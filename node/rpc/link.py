@@ -113,6 +113,7 @@ class PeerLink:
         self._on_ready = on_ready
         self._on_lost = on_lost
         self.on_peer_activity: Callable[[str], None] = lambda _peer: None
+        self.get_timeout_extension_s: Callable[[], float] = float
         self._queue: collections.deque[_QueuedCall] = collections.deque()
         self._waiting: dict[int, asyncio.Future[bytes]] = {}
         self._next_id = 1
@@ -129,6 +130,11 @@ class PeerLink:
         self._worked = False  # this session completed its handshake
         self._task: asyncio.Task[None] | None = None
         self._last_error: HoldfastError = TargetFailed(f"{peer}: not connected yet")
+
+    @property
+    def connect_timeout_s(self) -> float:
+        """The time for a new session. It takes up to five round trips, so the extension counts twice."""
+        return CONNECT_S[self.lane] + 2 * self.get_timeout_extension_s()
 
     # ---- calls --------------------------------------------------------------------------------------
     def submit_call(
@@ -301,12 +307,13 @@ class PeerLink:
         connection = self._wire.dial(self.peer, self.lane)
         try:
             stream = self._stream = connection.open("frames")
+            timeout_s = self.connect_timeout_s
             try:
-                async with asyncio.timeout(CONNECT_S[self.lane]):
+                async with asyncio.timeout(timeout_s):
                     name, key = await self._authenticate(stream)
             except TimeoutError:
                 raise TargetFailed(
-                    f"{self.peer}: handshake timed out after {CONNECT_S[self.lane]:.3g} s"
+                    f"{self.peer}: handshake timed out after {timeout_s:.3g} s"
                 ) from None
             self.session = LinkSession(
                 name=name, connection=connection, openings=auth.StreamHeaderAuthenticator(key)

@@ -20,7 +20,7 @@ from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS
 from node.guard.targets import CallTarget
 from node.rpc.errors import decode_error
-from node.rpc.link import CONNECT_S, LinkSession, PeerLink
+from node.rpc.link import LinkSession, PeerLink
 from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.interfaces import Clock, PeerStream
 
@@ -71,6 +71,10 @@ class _Transfer:
         self._moved_at = now
         self._deadline = min(deadline, now + limits.TRANSFER_LIMIT_S)
 
+    @property
+    def is_aborted(self) -> bool:
+        return self._failed is not None
+
     async def _open_stream(self) -> PeerStream:
         streams = self._streams
         running = streams.running[self.name]
@@ -82,7 +86,7 @@ class _Transfer:
         self._target.waiting[self] = self._on_peer_offline
         try:
             session: LinkSession = await self._await_with_timeout(
-                self._link.wait_for_session(), CONNECT_S[self._link.lane]
+                self._link.wait_for_session(), self._link.connect_timeout_s
             )
             stream = self._stream = session.connection.open(self.name)
             left_ms = int((self._deadline - streams.clock.monotonic()) * 1000)
@@ -165,6 +169,11 @@ class _Transfer:
         streams.guard.observer.record_call_durations(PATH, self.name, outcome, seconds)
         if error is not None and self._stream is not None:
             self._stream.abort()
+
+
+def has_live_transfer(target: CallTarget) -> bool:
+    """Returns whether a transfer to a peer that was just declared offline is still making progress."""
+    return any(isinstance(each, _Transfer) and not each.is_aborted for each in target.waiting)
 
 
 def _suppress_unawaited_error(answer: asyncio.Task[bytes | None]) -> None:

@@ -1,26 +1,19 @@
-"""The gRPC transport between nodes: client connections, the server and the heartbeat sender.
+"""The gRPC transport between nodes: client connections and the server.
 
 Messages are raw bytes that node.rpc interprets. Each stream kind is a bidirectional method of `holdfast.v1.Peer`,
 and each lane to each peer has its own connection. A broken channel is replaced rather than awaited, because a new
 one resolves the name again and has no backoff.
 
-The keepalive values come from measurements. With gRPC's defaults a peer that lost power is never detected, a frozen
-one only after 60 s, and frequent pings get GOAWAY. The bulk lane relies on keepalive, which any received byte
-resets, and keeps the long ping timeout so that a late ping cannot cut a busy stream.
+Heartbeats detect a failed peer, and its connections are then closed. Keepalive only ends a connection that broke on its
+own, which gRPC's defaults never do. Its timeout is long, because pings queue behind data and wait for a starved CPU.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
-import threading
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, ClassVar, NoReturn
-
-# gRPC's INFO lines would flood the log. It reads this variable once, at import.
-os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
 
 import grpc
 from grpc import aio
@@ -46,15 +39,9 @@ STREAM_KINDS = ("frames", *BYTE_KINDS)
 # Typed aliases for untyped grpc functions.
 _unary_handler: Callable[[Any], Any] = grpc.unary_unary_rpc_method_handler
 _streams_handler: Callable[[Any], Any] = grpc.stream_stream_rpc_method_handler
-_blocking_channel: Callable[..., Any] = grpc.insecure_channel
-
-_secure_blocking_channel: Callable[..., Any] = grpc.secure_channel
 
 STOP_S = 1.0
 BYTE_LANE_RETRY_S = 30.0  # between attempts to find a peer's TCP listener
-RENEW_AFTER_S = 1.0  # a failing heartbeat channel is replaced after this long
-HEARTBEAT_TIMEOUT_S = 1.0
-HEARTBEATS_IN_FLIGHT = 3  # per peer
 
 _CALL_ERRORS = (grpc.RpcError, asyncio.InvalidStateError, aio.UsageError)
 _CLIENT_ERRORS = (*_CALL_ERRORS, asyncio.CancelledError)
@@ -70,45 +57,35 @@ _MESSAGE_OPTIONS: Options = [
     ("grpc.http2.lookahead_bytes", limits.PEER_STREAM_AHEAD_BYTES),
 ]
 
-_CLIENT_OPTIONS: Options = [
-    *_MESSAGE_OPTIONS,
+_SLOWEST_PEER_MS = int(1000 * limits.SLOWEST_PEER_S)
+
+# Any received byte resets the keepalive timeout, so a late ping cannot cut a busy stream.
+_KEEPALIVE_OPTIONS: Options = [
+    ("grpc.keepalive_time_ms", int(1000 * limits.KEEPALIVE_INTERVAL_S)),
+    ("grpc.keepalive_timeout_ms", _SLOWEST_PEER_MS),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),
+]
+
+CLIENT_OPTIONS: Options = [
+    *_MESSAGE_OPTIONS,
+    *_KEEPALIVE_OPTIONS,
     ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.min_reconnect_backoff_ms", 1000),
+    ("grpc.min_reconnect_backoff_ms", _SLOWEST_PEER_MS),  # despite its name, the connect timeout
     ("grpc.max_reconnect_backoff_ms", 1000),
     ("grpc.use_local_subchannel_pool", 1),  # otherwise channels to one peer share a connection
     ("grpc.enable_http_proxy", 0),
     ("grpc.enable_retries", 0),  # retries belong to a higher layer
 ]
 
-_FAST_KEEPALIVE: Options = [
-    ("grpc.keepalive_time_ms", 3000),
-    ("grpc.keepalive_timeout_ms", 2000),
-    ("grpc.http2.ping_timeout_ms", 2000),
-]
-
-_BULK_KEEPALIVE: Options = [
-    ("grpc.keepalive_time_ms", 5000),
-    ("grpc.keepalive_timeout_ms", 3000),
-    ("grpc.http2.ping_timeout_ms", 60_000),
-]
-
 _SERVER_OPTIONS: Options = [
     *_MESSAGE_OPTIONS,
+    *_KEEPALIVE_OPTIONS,
+    # Otherwise frequent pings get GOAWAY.
     ("grpc.http2.min_recv_ping_interval_without_data_ms", 500),
     ("grpc.http2.max_ping_strikes", 0),
-    ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.so_reuseport", 0),
-    # The server's pings detect callers that lost power. Received data resets them.
-    ("grpc.keepalive_time_ms", 5000),
-    ("grpc.keepalive_timeout_ms", 3000),
-    ("grpc.http2.max_pings_without_data", 0),
 ]
-
-
-def channel_options(lane: str) -> Options:
-    return _CLIENT_OPTIONS + (_BULK_KEEPALIVE if lane == "bulk" else _FAST_KEEPALIVE)
 
 
 def _raise_stream_error(error: BaseException) -> NoReturn:
@@ -186,13 +163,12 @@ class GrpcConnection:
 
     _tasks: ClassVar[set[asyncio.Task[None]]] = set()  # keeps tasks from being garbage-collected
 
-    def __init__(self, peer: str, lane: str, certificates: CertificateStore | None = None) -> None:
-        options = channel_options(lane)
+    def __init__(self, peer: str, certificates: CertificateStore | None = None) -> None:
         if certificates is None:
-            self._channel = aio.insecure_channel(peer, options=options)
+            self._channel = aio.insecure_channel(peer, options=CLIENT_OPTIONS)
         else:
             self._channel = aio.secure_channel(
-                peer, client_credentials(certificates), options=options
+                peer, client_credentials(certificates), options=CLIENT_OPTIONS
             )
         self._calls: dict[str, Any] = {}
         self._open = True
@@ -237,7 +213,7 @@ class GrpcTransport:
         self._certificates = certificates
 
     def dial(self, peer: str, lane: str) -> GrpcConnection:
-        return GrpcConnection(peer, lane, self._certificates)
+        return GrpcConnection(peer, self._certificates)
 
 
 # ---- the listening side -----------------------------------------------------------------------------
@@ -378,132 +354,3 @@ class GrpcServer:
 
 def _is_grpc_handler_task(task: asyncio.Task[Any]) -> bool:
     return getattr(task.get_coro(), "__name__", "") == "_schedule_rpc_coro"
-
-
-# ---- heartbeats -----------------------------------------------------------------------------------------
-class _HeartbeatChannel:
-    """The heartbeat channel to one peer. The sender's thread opens and closes it, and pool threads use it."""
-
-    def __init__(self, peer: str, certificates: CertificateStore | None) -> None:
-        self.peer = peer
-        self._certificates = certificates
-        self._channel: Any = None
-        self._ask: Any = None
-        self._opened_at = 0.0
-        self.has_failed = False
-        self._in_flight = 0
-        self._lock = threading.Lock()
-
-    def try_reserve_in_flight_slot(self, limit: int) -> bool:
-        """Reserves a heartbeat slot, if fewer than `limit` are in flight. The caller must release it."""
-        with self._lock:
-            if self._in_flight >= limit:
-                return False
-            self._in_flight += 1
-            return True
-
-    def release_in_flight_slot(self) -> None:
-        with self._lock:
-            self._in_flight -= 1
-
-    def get_stub(self) -> Callable[..., bytes]:
-        """Returns a blocking call for heartbeats, which costs a third less than gRPC's thread per callback."""
-        now = time.monotonic()
-        # A failed channel may be backing off or using an old address, so replace it.
-        if self._channel is not None and self.has_failed and now - self._opened_at > RENEW_AFTER_S:
-            self.close()
-        if self._channel is None:
-            options = channel_options("heartbeat")
-            if self._certificates is None:
-                self._channel = _blocking_channel(self.peer, options=options)
-            else:
-                proof = client_credentials(self._certificates)
-                self._channel = _secure_blocking_channel(self.peer, proof, options=options)
-            self._ask = self._channel.unary_unary(BEAT)
-            self._opened_at = now
-            self.has_failed = False
-        stub: Callable[..., bytes] = self._ask
-        return stub
-
-    def close(self) -> None:
-        if self._channel is not None:
-            self._channel.close()
-            self._channel = None
-
-
-class GrpcHeartbeatSender:
-    """Implements HeartbeatSender with its own thread and blocking gRPC, so that a busy loop delays nothing."""
-
-    def __init__(self, certificates: CertificateStore | None = None) -> None:
-        self._certificates = certificates
-        self._stopping = threading.Event()
-        self._thread: threading.Thread | None = None
-        self._loop: asyncio.AbstractEventLoop | None = None
-
-    def start(
-        self,
-        peers: Sequence[str],
-        interval_s: float,
-        build_heartbeat: Callable[[str], bytes],
-        on_reply: Callable[[str, bytes, float], None],
-    ) -> None:
-        self._loop = asyncio.get_running_loop()
-        lanes = [_HeartbeatChannel(peer, self._certificates) for peer in peers]
-        self._thread = threading.Thread(
-            target=self._send_periodically,
-            args=(lanes, interval_s, build_heartbeat, on_reply),
-            name="heartbeats",
-            daemon=True,
-        )
-        self._thread.start()
-
-    def stop(self) -> None:
-        """Stops the thread and waits briefly for it."""
-        self._stopping.set()
-        if self._thread is not None:
-            self._thread.join(STOP_S)
-
-    def _send_periodically(
-        self,
-        lanes: list[_HeartbeatChannel],
-        interval_s: float,
-        build_heartbeat: Callable[[str], bytes],
-        on_reply: Callable[[str, bytes, float], None],
-    ) -> None:
-        due = time.monotonic()
-        pool = ThreadPoolExecutor(
-            max(1, HEARTBEATS_IN_FLIGHT * len(lanes)), thread_name_prefix="heartbeat"
-        )
-        while not self._stopping.wait(max(0.0, due - time.monotonic())):
-            due = max(due + interval_s, time.monotonic() + interval_s / 2)
-            for lane in lanes:
-                beat = build_heartbeat(lane.peer)
-                if beat and lane.try_reserve_in_flight_slot(HEARTBEATS_IN_FLIGHT):
-                    pool.submit(self._send_heartbeat, lane, lane.get_stub(), beat, on_reply)
-        for lane in lanes:
-            lane.close()  # cancels heartbeats in flight
-        pool.shutdown(wait=False, cancel_futures=True)
-
-    def _send_heartbeat(
-        self,
-        lane: _HeartbeatChannel,
-        stub: Callable[..., bytes],
-        beat: bytes,
-        on_reply: Callable[[str, bytes, float], None],
-    ) -> None:
-        """Sends one heartbeat, on a pool thread."""
-        sent_at = time.monotonic()
-        try:
-            answer = stub(beat, timeout=HEARTBEAT_TIMEOUT_S)
-        except (grpc.RpcError, ValueError):  # ValueError: the channel was closed meanwhile
-            lane.has_failed = True
-            return
-        finally:
-            lane.release_in_flight_slot()
-        lane.has_failed = False
-        loop = self._loop
-        if loop is not None and not self._stopping.is_set() and not loop.is_closed():
-            try:
-                loop.call_soon_threadsafe(on_reply, lane.peer, answer, time.monotonic() - sent_at)
-            except RuntimeError:
-                self._stopping.set()  # the loop has just been closed

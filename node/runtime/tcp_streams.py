@@ -30,14 +30,14 @@ from node.runtime.buffers import alloc_uninitialized
 from node.runtime.scheduling import resolve_if_pending
 from node.runtime.tls import CertificateBundle, CertificateStore
 
-CONNECT_S = 2.0
-OPENING_S = 3.0  # for a new connection to open its first stream
+CONNECT_S = 2.0  # if connecting takes longer, later streams use gRPC
+OPENING_S = limits.SLOWEST_PEER_S  # for a new connection to open its first stream
 IDLE_S = 60.0  # the listener closes connections idle for this long
 SPARE_S = 30.0  # callers reuse only younger connections, to avoid racing with that
 SPARE = 8  # idle connections kept per peer
 ACCEPTED = 4096  # limit for all peers; further connections are closed and use gRPC
 STOP_S = 1.0  # wait for cancelled handlers at shutdown
-ENDING_S = 5.0  # for the caller to end a stream after the listener has
+ENDING_S = 30.0  # for the caller to read what is still in transit and end the stream
 
 _HEAD = struct.Struct(">BI")
 _PORT_BYTES = 2
@@ -332,7 +332,7 @@ class TcpConnectionPool:
         port, self._greeting = int.from_bytes(address[:_PORT_BYTES], "big"), address[_PORT_BYTES:]
         if port:
             # Not pooled: the listener closes a connection on which no stream begins within OPENING_S.
-            (await self._connect(port)).abort()
+            (await self._connect(port, CONNECT_S)).abort()
             self._port = port
 
     def open(self, kind: str) -> OutboundTcpStream:
@@ -344,17 +344,22 @@ class TcpConnectionPool:
             pipe.abort()
 
     async def acquire_connection(self) -> FramedConnection:
-        since = asyncio.get_running_loop().time() - SPARE_S
+        now = asyncio.get_running_loop().time
+        began = now()
         while self._spare:
             pipe = self._spare.pop()
-            if not pipe.lost and pipe.spare_since > since:
+            if not pipe.lost and pipe.spare_since > began - SPARE_S:
                 return pipe
             pipe.abort()
         try:
-            return await self._connect(self._port)
+            return await self._connect(self._port, limits.SLOWEST_PEER_S)
         except TargetFailed:
             self._port = 0  # use gRPC until the listener is found again
             raise
+        finally:
+            # The network is slow, or the transfer gave up on a port that a firewall now blocks.
+            if now() - began >= CONNECT_S:
+                self._port = 0
 
     def release_connection(self, pipe: FramedConnection) -> None:
         if self.is_usable and len(self._spare) < SPARE:
@@ -363,13 +368,13 @@ class TcpConnectionPool:
         else:
             pipe.abort()
 
-    async def _connect(self, port: int) -> FramedConnection:
+    async def _connect(self, port: int, timeout_s: float) -> FramedConnection:
         context = None
         if self._certificates is not None:
             context = self._certificates.bundle.build_peer_tls_context(ssl.PROTOCOL_TLS_CLIENT)
         pipe = FramedConnection()
         try:
-            async with asyncio.timeout(CONNECT_S):
+            async with asyncio.timeout(timeout_s):
                 await asyncio.get_running_loop().create_connection(
                     lambda: pipe, self._host, port, ssl=context
                 )

@@ -155,7 +155,7 @@ class CountingWire(GrpcTransport):
 
                 return SimpleNamespace(send=send, receive=stream.receive, abort=stream.abort)
 
-        return Connection(peer, lane)
+        return Connection(peer)
 
 
 async def test_queued_calls_are_batched() -> None:

@@ -8,13 +8,18 @@ import threading
 import time
 from collections.abc import AsyncIterator, Callable
 
+import pytest
+
+from node import limits
 from node.cluster.failure_detector import DetectorTimeouts, PeerStatus
 from node.cluster.membership import Membership
 from node.observe.metrics import Metrics
 from node.rpc.auth import ClusterKeys, IncarnationTable
 from node.rpc.errors import WRONG_SECRET
 from node.rpc.link import NodeCredentials
-from node.runtime.grpc_transport import GrpcHeartbeatSender, GrpcServer
+from node.runtime import grpc_heartbeats
+from node.runtime.grpc_heartbeats import HEARTBEATS_IN_FLIGHT, TRIAL_TIMEOUT_S, GrpcHeartbeatSender
+from node.runtime.grpc_transport import GrpcServer
 from tests.contract.wire_harness import CLOCK, SECRET
 from tests.fakes.waiting import until
 
@@ -173,3 +178,66 @@ async def test_heartbeats_continue_and_report_lag_while_the_loop_is_blocked() ->
         stop.set()
         await asyncio.to_thread(thread.join, 20)
         await a.stop()
+
+
+class Relay:
+    """Forwards TCP connections to a port, `delay_s` late in each direction."""
+
+    def __init__(self, port: int) -> None:
+        self.delay_s = 0.0
+        self.writers: list[asyncio.StreamWriter] = []
+        self.stalled: set[asyncio.StreamWriter] = set()  # their data is dropped without a reset
+        self._port = port
+
+    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        far_reader, far_writer = await asyncio.open_connection("127.0.0.1", self._port)
+        self.writers += writer, far_writer
+        with contextlib.suppress(ConnectionError):
+            await asyncio.gather(self._copy(reader, far_writer), self._copy(far_reader, writer))
+
+    async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        while data := await reader.read(65536):
+            if writer not in self.stalled:
+                asyncio.get_running_loop().call_later(self.delay_s, self._write, writer, data)
+
+    def _write(self, writer: asyncio.StreamWriter, data: bytes) -> None:
+        if not writer.is_closing():
+            writer.write(data)
+
+
+@contextlib.asynccontextmanager
+async def relayed_heartbeats(delay_s: float) -> AsyncIterator[tuple[Relay, list[float]]]:
+    """Sends heartbeats to an echo server through a relay, and yields the relay and the round-trip times."""
+    server, sender = GrpcServer(no_streams, lambda beat: beat), GrpcHeartbeatSender()
+    relay, rtts_s = Relay(await server.start("127.0.0.1", 0)), []
+    relay.delay_s = delay_s
+    listener = await asyncio.start_server(relay.serve, "127.0.0.1", 0)
+    name = f"127.0.0.1:{listener.sockets[0].getsockname()[1]}"
+    sender.start([name], 0.1, lambda _: b"beat", lambda _peer, _beat, rtt_s: rtts_s.append(rtt_s))
+    try:
+        yield relay, rtts_s
+    finally:
+        await asyncio.to_thread(sender.stop)
+        listener.close()
+        for writer in relay.writers:
+            writer.close()
+        await server.stop(0)
+
+
+async def test_heartbeats_connect_and_return_over_a_slow_network() -> None:
+    async with relayed_heartbeats(delay_s=0.6) as (_, rtts_s):
+        await until(lambda: len(rtts_s) > HEARTBEATS_IN_FLIGHT)
+        assert min(rtts_s) > TRIAL_TIMEOUT_S
+
+
+async def test_stalled_heartbeat_connection_is_replaced_without_waiting_for_a_timeout(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(limits, "SLOWEST_PEER_S", 3600.0)
+    monkeypatch.setattr(grpc_heartbeats, "CLIENT_OPTIONS", [("grpc.use_local_subchannel_pool", 1)])
+    async with relayed_heartbeats(delay_s=0.0) as (relay, rtts_s):
+        await until(lambda: len(rtts_s) > 1)
+        relay.stalled.update(relay.writers)
+        rtts_s.clear()
+        await until(lambda: len(rtts_s) > 2 * HEARTBEATS_IN_FLIGHT)
+        assert len(relay.writers) > len(relay.stalled)

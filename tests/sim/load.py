@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from node.cluster.membership import PeerStatus
 from node.drives.dispatcher import DriveState, LocalDriveStatus
 from node.limits import KIB, MIB
-from tests.sim.world import SimulatedCluster
+from tests.sim.world import SimulatedCluster, simulate
 
 SMALL = random.Random(1).randbytes(4 * KIB)
 MEDIUM = random.Random(2).randbytes(200 * KIB)
@@ -200,3 +200,17 @@ class Load:
         chosen = self.select(prefix)
         slow = sorted((r for r in chosen if r.seconds > limit_s), key=lambda r: -r.seconds)
         assert chosen and not slow, f"requests took over {limit_s} s, {self.describe(slow)}"
+
+
+def run_with_load(
+    scenario: Callable[[SimulatedCluster, Load], Awaitable[None]], workers: int = 1, seed: int = 1
+) -> None:
+    """Runs the scenario on a started cluster with a prepared `Load`, and requires that it has no anomaly."""
+
+    async def prepared(world: SimulatedCluster) -> None:
+        await world.start()
+        load = Load(world)
+        await load.prepare()
+        await scenario(world, load)
+
+    assert simulate(prepared, seed=seed, workers=workers).anomalies == []

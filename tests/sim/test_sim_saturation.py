@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-from collections.abc import Awaitable, Callable
 
 import pytest
 
 from node.limits import MIB
 from tests.sim.device import HARD_DISK, THROTTLED, DeviceModel
-from tests.sim.load import LARGE, SMALL, Load
+from tests.sim.load import LARGE, SMALL, Load, run_with_load
 from tests.sim.saturation import freeze_file_systems, hang_drive, limit_drives, list_drives
-from tests.sim.world import SimulatedCluster, simulate
+from tests.sim.world import SimulatedCluster
 
 pytestmark = pytest.mark.system
 
@@ -25,18 +24,6 @@ WORKERS = pytest.mark.parametrize("workers", [1, 2], ids=["one process", "worker
 # operation takes as long.
 SCALED_THROTTLED = dataclasses.replace(THROTTLED, bytes_per_s=THROTTLED.bytes_per_s / 4)
 SCALED_HARD_DISK = dataclasses.replace(HARD_DISK, bytes_per_s=HARD_DISK.bytes_per_s / 4)
-
-
-def run_with_load(
-    scenario: Callable[[SimulatedCluster, Load], Awaitable[None]], workers: int = 1
-) -> None:
-    async def prepared(world: SimulatedCluster) -> None:
-        await world.start()
-        load = Load(world)
-        await load.prepare()
-        await scenario(world, load)
-
-    assert simulate(prepared, seed=1, workers=workers).anomalies == []
 
 
 def count_queued_repairs(world: SimulatedCluster) -> int:

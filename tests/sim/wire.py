@@ -13,22 +13,22 @@ import collections
 import contextvars
 import random
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from node.errors import HoldfastError, TargetFailed
+from node.limits import KEEPALIVE_INTERVAL_S, SLOWEST_PEER_S
+from node.runtime.grpc_heartbeats import HEARTBEATS_IN_FLIGHT, TRIAL_TIMEOUT_S
 from tests.sim.loop import SimProcess
 from tests.sim.uplink import Uplink
 
 Accept = Callable[[str, Any], Awaitable[None]]
 Beat = Callable[[bytes], bytes]
 
-KEEPALIVE_S = {"bulk": 8.0}
-_KEEPALIVE_S = 5.0
+KEEPALIVE_S = KEEPALIVE_INTERVAL_S + SLOWEST_PEER_S
 _CONNECT_S = 20.0
 _WATCH_S = 1.0
 _WINDOW = 4  # messages in flight per stream
-_BEAT_BOUND_S = 1.0
 
 
 @dataclass(eq=False, slots=True)
@@ -239,7 +239,7 @@ class Connection:
             self._silent_since = None
         elif self._silent_since is None:
             self._silent_since = now
-        elif now - self._silent_since >= KEEPALIVE_S.get(self.lane, _KEEPALIVE_S):
+        elif now - self._silent_since >= KEEPALIVE_S:
             self.break_both("keepalive: the peer does not answer")
 
 
@@ -427,6 +427,7 @@ class SimHeartbeatSender:
     proc: SimProcess
     name: str
     _stopped: bool = False
+    _unanswered: dict[str, list[float]] = field(default_factory=dict)  # send times, by peer
     _make: Callable[[str], bytes] | None = None
     _answered: Callable[[str, bytes, float], None] | None = None
 
@@ -454,6 +455,13 @@ class SimHeartbeatSender:
         if not beat:
             return
         sent_at, network = loop.time(), self.network
+        # As in node.runtime.grpc_heartbeats, a stalled connection leaves only short trials of new ones.
+        waiting = self._unanswered.setdefault(peer, [])
+        waiting[:] = [at for at in waiting if sent_at - at <= SLOWEST_PEER_S]
+        is_trial = len(waiting) >= HEARTBEATS_IN_FLIGHT
+        timeout_s = TRIAL_TIMEOUT_S if is_trial else SLOWEST_PEER_S
+        if not is_trial:
+            waiting.append(sent_at)
         network.sent(self.name, peer)
         if not self.proc.alive or not network.is_reachable(self.name, peer):
             return
@@ -464,7 +472,7 @@ class SimHeartbeatSender:
                 host.proc.soon(receive, host)
 
         def receive(host: Host) -> None:
-            if host.beat is None or loop.time() - sent_at > _BEAT_BOUND_S:
+            if host.beat is None or loop.time() - sent_at > timeout_s:
                 return
             try:
                 answer = host.beat(beat)
@@ -478,7 +486,8 @@ class SimHeartbeatSender:
 
         def back(answer: bytes) -> None:
             rtt_s = loop.time() - sent_at
-            if not self._stopped and rtt_s <= _BEAT_BOUND_S and self._answered is not None:
+            if not self._stopped and rtt_s <= timeout_s and self._answered is not None:
+                waiting[:] = [at for at in waiting if at > sent_at]
                 self._answered(peer, answer, rtt_s)
 
         def leave() -> None:

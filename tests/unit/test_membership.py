@@ -451,3 +451,53 @@ def test_errors_open_breakers_only_as_far_as_a_quorum_can_spare() -> None:
     targets[1].breaker.record_failure(0, clock.now_s, 0.0)
     assert targets[1].breaker.state is BreakerState.OPEN, "a dead peer's breaker is not held closed"
     assert math.isfinite(targets[1].breaker.seconds_until_probe(clock.now_s))
+
+
+# ---- a slow cluster -----------------------------------------------------------------------------------------
+def respond_slowly(
+    clock: ManualClock, seconds: float, node: Node, rtts_s: dict[Node, float]
+) -> None:
+    """Advances time, while each peer in `rtts_s` responds to `node` every half second with its round-trip time."""
+    for tick in range(round(seconds / TICK_S)):
+        clock.now_s += TICK_S
+        node.membership.update_peer_statuses()
+        for peer, rtt_s in rtts_s.items() if tick % 5 == 0 else ():
+            response = peer.membership.handle_heartbeat(node.membership.make_heartbeat(peer.name))
+            node.membership.on_heartbeat_response(peer.name, response, rtt_s)
+        for peer in rtts_s:
+            peer.membership.update_peer_statuses()
+
+
+@pytest.mark.parametrize(
+    ("rtts_s", "low_s", "high_s"),
+    [
+        pytest.param((0.4, 0.4, 0.4), 2.0, 3.0, id="a little late"),
+        pytest.param((0.001, 0.001, 5.0), 2.0, 3.0, id="one slow peer"),
+        pytest.param((0.001, 1.5, 1.5), 5.0, 8.0, id="no fast majority"),
+        pytest.param((14.0, 14.0, 14.0), 12.0, 15.0, id="the limit"),
+    ],
+)
+def test_timeouts_grow_only_with_a_delay_that_no_majority_avoids(
+    rtts_s: tuple[float, ...], low_s: float, high_s: float
+) -> None:
+    clock = ManualClock()
+    a, *peers = (Node(name, clock) for name in NAMES)
+    responding = dict(zip(peers, rtts_s, strict=True))
+    respond_slowly(clock, 10.0, a, responding)
+    del responding[peers[2]]
+    respond_slowly(clock, low_s, a, responding)
+    assert not a.membership.is_offline(NAMES[3])
+    respond_slowly(clock, high_s - low_s, a, responding)
+    assert a.membership.is_offline(NAMES[3])
+
+
+@pytest.mark.parametrize(("stalls", "is_offline"), [(1, True), (3, False)])
+def test_only_repeated_local_stalls_extend_timeouts(stalls: int, is_offline: bool) -> None:
+    clock = ManualClock()
+    a, b = pair(clock)
+    for _ in range(stalls):
+        talk(clock, 2.0, a, b)
+        clock.now_s += 2.0
+    talk(clock, 1.0, a, b)
+    talk(clock, 3.0, a)
+    assert a.membership.is_offline(NAMES[1]) is is_offline

@@ -9,6 +9,8 @@ import msgspec
 from node.observe.ring_buffers import TracedRequest
 from node.observe.worker_metrics import MetricsReport
 
+REPORT_INTERVAL_S = 0.5  # between a worker's reports to the main process
+
 
 class MessageType(enum.IntEnum):
     """Message types. Both ends run the same version, so the numbers may change."""

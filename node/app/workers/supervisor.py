@@ -5,7 +5,8 @@ clients. Each has its own listening socket on the shared port, which the main pr
 wait while a worker is replaced. Workers receive every heartbeat. Their reports give the main process the oldest
 placement in use, request counts, metrics and logs.
 
-A worker is killed if it is unresponsive for WORKER_TIMEOUT_S or does not confirm a bucket change in time.
+A worker is killed if it is unresponsive for WORKER_TIMEOUT_S or does not confirm a bucket change in time. Both limits
+grow while the machine is starved, when a replacement would be no faster.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from node.app.workers.request_relay import handle_relayed_request
 from node.app.workers.shared_epoch_cache import SharedEpochCache
 from node.buckets.registry import BucketRegistry
 from node.buckets.throttle import BackgroundThrottle
+from node.cluster.delay_history import DelayHistory, compute_timeout_extension_s
 from node.drives.format_file import DriveFormat, encode_format
 from node.drives.startup_classification import DriveClassification
 from node.errors import HoldfastError
@@ -86,6 +88,7 @@ class WorkerSlot:
         self.is_early = False  # the worker listens before it is ready
         self.process: WorkerHandle | None = None
         self.last_seen_at = 0.0
+        self.delays = DelayHistory()  # of its reports
         self.report: ipc.WorkerReport | None = None
         # The format, view and placement revisions that the worker uses until its first report.
         self.initial_revisions = (NO_REVISION, NO_REVISION, NO_REVISION)
@@ -283,16 +286,23 @@ class WorkerSupervisor:
                 if now - due > _STALL_S:
                     # Reports that arrived during the stall are still unread.
                     slot.last_seen_at = now
-                elif slot.process is not None and now - slot.last_seen_at > WORKER_TIMEOUT_S:
+                elif slot.process is not None and (
+                    now - slot.last_seen_at > WORKER_TIMEOUT_S + self._compute_extension_s(slot)
+                ):
                     self._log.warning("worker unresponsive; killing it", worker=slot.index)
                     slot.kill()
+
+    def _compute_extension_s(self, slot: WorkerSlot) -> float:
+        delay_s = slot.delays.estimate_delay_s(self._clock.monotonic())
+        return max(compute_timeout_extension_s(delay_s), self._node.membership.timeout_extension_s)
 
     async def notify_bucket_change(self, notice: bytes, deadline: float) -> bool:
         """Returns whether all workers dropped the cached bucket by the deadline. A worker that is late is killed."""
         requests = self._call_all_workers(MessageType.BUCKET, notice)
         for response, slot in requests.items():
+            timeout_s = _NOTIFY_TIMEOUT_S + self._node.membership.timeout_extension_s
             asyncio.get_running_loop().call_later(
-                _NOTIFY_TIMEOUT_S, self._kill_worker_if_no_response, slot, slot.number, response
+                timeout_s, self._kill_worker_if_no_response, slot, slot.number, response
             )
         return await self._await_confirmations(requests, deadline)
 
@@ -379,14 +389,18 @@ class WorkerSupervisor:
         """Passes a worker's bucket change to this node's processes. The worker notifies the peers."""
         engine = self._require_engine()
         engine.buckets.handle_invalidation(None, notice)
-        await self.notify_bucket_change(notice, self._clock.monotonic() + _NOTIFY_TIMEOUT_S)
+        timeout_s = _NOTIFY_TIMEOUT_S + self._node.membership.timeout_extension_s
+        await self.notify_bucket_change(notice, self._clock.monotonic() + timeout_s)
         return b""
 
     def _on_worker_report(
         self, slot: WorkerSlot, metric_receiver: MetricsMerger, payload: bytes
     ) -> bytes:
         report = ipc.decode_report(payload)
-        slot.last_seen_at, slot.report = self._clock.monotonic(), report
+        now = self._clock.monotonic()
+        if slot.report is not None:
+            slot.delays.record_delay(now, now - slot.last_seen_at - ipc.REPORT_INTERVAL_S)
+        slot.last_seen_at, slot.report = now, report
         slot.is_early &= not report.serving
         metric_receiver.merge_report(report.share)
         for line in report.lines:

@@ -1,0 +1,121 @@
+"""Tests that a slow network and starved CPUs take nothing out of service, and that real failures are still detected."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+from collections.abc import Callable
+
+import pytest
+
+from node.cluster.delay_history import WINDOW_S
+from node.cluster.membership import Membership
+from node.rpc.methods import LINK_LANES
+from tests.sim.load import SMALL, Load, run_with_load
+from tests.sim.saturation import slow_network, starve_cpus
+from tests.sim.world import SimulatedCluster
+
+pytestmark = pytest.mark.system
+
+Fault = Callable[[SimulatedCluster], contextlib.AbstractContextManager[None]]
+
+OFFLINE_S = 3.0
+SLOWEST_OFFLINE_S = 15.0
+HIGH_LATENCY: Fault = functools.partial(slow_network, delay_s=0.6)
+
+
+def get_membership(world: SimulatedCluster, number: int) -> Membership:
+    node = world.boxes[number].node
+    assert node is not None
+    return node.membership
+
+
+async def wait_until_offline(world: SimulatedCluster, gone: int, timeout_s: float) -> None:
+    """Waits until all other running nodes have declared a node offline."""
+    others = [get_membership(world, n) for n, box in world.boxes.items() if n != gone and box.node]
+    name = world.boxes[gone].name
+    await world.until(lambda: all(each.is_offline(name) for each in others), timeout_s)
+
+
+def count_worker_restarts(world: SimulatedCluster) -> int:
+    return sum("worker exited" in line for line in world.log)
+
+
+async def starve_increasingly(world: SimulatedCluster, seconds: float) -> None:
+    """Lets the pauses grow, because a first pause of 3 s looks exactly like a power failure."""
+    for longest_pause_s, for_s in ((1.5, 20.0), (2.5, 20.0), (4.0, seconds)):
+        with starve_cpus(world, longest_pause_s):
+            await asyncio.sleep(for_s)
+
+
+@pytest.mark.parametrize("workers", [1, 2], ids=["one process", "workers"])
+def test_starved_cpus_take_no_node_or_worker_out_of_service(workers: int) -> None:
+    async def scenario(world: SimulatedCluster, load: Load) -> None:
+        await starve_increasingly(world, 60.0)
+        assert not [line for line in load.demotions if "offline" in line]
+        assert count_worker_restarts(world) == 0
+
+    run_with_load(scenario, workers)
+
+
+def test_links_reconnect_and_nodes_stay_online_while_latency_grows() -> None:
+    async def scenario(world: SimulatedCluster, load: Load) -> None:
+        for delay_s in (0.6, 1.2, 2.5):
+            with slow_network(world, delay_s=delay_s):
+                await asyncio.sleep(10.0)
+        with slow_network(world, delay_s=2.5):
+            assert world.network.drop_connections(world.names[0], world.names[1])
+            await asyncio.sleep(12.0)
+            node = world.boxes[1].node
+            assert node is not None
+            assert all(node.peers.is_connected(world.names[1], lane) for lane in LINK_LANES)
+        load.assert_no_demotions()
+
+    run_with_load(scenario)
+
+
+@pytest.mark.parametrize("fault", [HIGH_LATENCY, starve_cpus], ids=["latency", "starved"])
+def test_slow_cluster_detects_a_dead_node_and_becomes_quick_again(fault: Fault) -> None:
+    async def scenario(world: SimulatedCluster, _load: Load) -> None:
+        with fault(world):
+            await asyncio.sleep(20.0)
+            world.power_off(4)
+            # A starved node does not count the time in which it could not listen.
+            await wait_until_offline(
+                world, 4, SLOWEST_OFFLINE_S * (2 if fault is starve_cpus else 1)
+            )
+        await asyncio.sleep(WINDOW_S + 3.0)
+        world.power_off(3)
+        await wait_until_offline(world, 3, OFFLINE_S)
+
+    run_with_load(scenario)
+
+
+def test_two_dead_nodes_extend_no_timeout_and_give_an_immediate_503() -> None:
+    async def scenario(world: SimulatedCluster, _load: Load) -> None:
+        load = Load(world, nodes=(1, 2))
+        world.power_off(3)
+        world.power_off(4)
+        await wait_until_offline(world, 3, OFFLINE_S)
+        await wait_until_offline(world, 4, 0.2)
+        await load.repeat(lambda: load.put(SMALL), 3.0)
+        assert all(result.failure.startswith("503") for result in load.results)
+        load.assert_faster_than(0.1)
+
+    run_with_load(scenario)
+
+
+@pytest.mark.parametrize("is_deaf", [True, False], ids=["deaf", "mute"])
+def test_partitioned_node_notices_on_a_slow_network(is_deaf: bool) -> None:
+    async def scenario(world: SimulatedCluster, _load: Load) -> None:
+        with HIGH_LATENCY(world):
+            await asyncio.sleep(10.0)
+            alone, *others = world.names
+            for other in others:
+                world.network.block(*((other, alone) if is_deaf else (alone, other)))
+            membership = get_membership(world, 1)
+            await world.until(lambda: not membership.online_peers(), SLOWEST_OFFLINE_S)
+            await wait_until_offline(world, 1, SLOWEST_OFFLINE_S)
+
+    run_with_load(scenario)
