@@ -31,7 +31,7 @@ INVENTORY_FILE_BYTES = 16 * MIB  # compressed; held in memory until it is writte
 EVENTS_DOCUMENT_BYTES = 64 * KIB  # one outbox document of pending events
 EVENTS_DOCUMENTS = 512  # outbox documents in the cluster, divided among its nodes
 EVENTS_TRIES = 8  # documents tried in search of a free one
-EVENTS_WRITE_S = 5.0
+EVENTS_WRITE_S = 15.0  # outlasts a stall of the drives
 EVENTS_INTERVAL_S = 0.5  # between polls of the outboxes
 EVENTS_CONCURRENCY = 8  # keys whose events are sent concurrently
 MAX_EVENTS_BACKOFF_S = 300.0
@@ -136,12 +136,11 @@ COMPACTION_NICE = 10  # added to the niceness of compaction threads
 DRIVE_FILE_THREADS = 4
 DRIVE_WRITE_BEHIND_BYTES = 4 * MIB  # dirty data per shard file before writeback starts
 DRIVE_DIRECT_FILE_BYTES = 1 * MIB  # shard files of at least this size bypass the page cache
-DRIVE_BULK_GROUPS = 8  # stripes in progress on a node's drives; others wait
+DRIVE_BULK_GROUPS = 8  # most stripes in progress on a node's drives of one set; others wait
 DRIVE_OPEN_STAGES = 1024  # shard files being written concurrently
 DRIVE_INLINE_SYNC_MAX_S = 0.0005  # a faster log sync is not worth a thread
 DRIVE_LAZY_SYNC_S = 0.5  # longest delay until flags and queue rows are durable
 DRIVE_STAGE_IDLE_S = 6 * 3600.0  # an unfinished shard file is deleted after this idle time
-ATTEMPT_LIFE_S = 12.0  # from a write's first commit, even if queued, to its last valid vote
 DRIVE_RECALL_S = 20.0  # how long a drive remembers superseded commits, in memory only
 DRIVE_SUPERSEDED_KEPT = 32_768  # most superseded commits remembered
 DRIVE_STAGED_KEEP_S = 24 * 3600.0  # retention of a finished shard file that has no record
@@ -159,13 +158,21 @@ DRIVE_RESPAWN_MAX_S = 10.0
 # ---- adaptive timeouts ---------------------------------------------------------------------------
 # Upper limits; node.quorum.latency_tracker derives shorter timeouts from observed latencies.
 STRAGGLER_TIMEOUT_S = 0.25  # wait for spare shards after a write has reached quorum
-SHARD_WRITER_LAG_S = 1.0  # a shard writer this far behind the others is dropped
-SHARD_READER_LAG_S = 0.5  # a shard stream without a frame for this long is replaced
+SHARD_WRITER_LAG_S = 0.4  # a shard writer this far behind the others is dropped
+SHARD_READER_LAG_S = 0.4  # a shard stream without a frame for this long is replaced
 MAX_SHARD_READER_LAG_S = 4.0  # the same if no replacement is left
 HEDGE_FLOOR_S = 0.02
 HEDGE_CEILING_S = 0.25
 SLOW_FACTOR = 3.0  # a node is slow if its latency is this multiple of the others'
 SLOW_KEEP_S = 10.0  # how long a slow node is avoided
+
+# ---- backpressure --------------------------------------------------------------------------------
+NOTICEABLE_DELAY_S = 0.25  # shorter delays extend no timeout
+STALL_TIMEOUT_S = 15.0  # a drive or peer that a quorum needs may make no progress for this long
+MAX_CALL_S = 60.0  # one call to a drive or peer that makes progress
+MAX_QUEUE_WAIT_S = (
+    120.0  # one wait for admission, a buffer or a stream while the cluster is saturated
+)
 
 # ---- repair --------------------------------------------------------------------------------------
 REPAIR_INTERVAL_S = 2.0

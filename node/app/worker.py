@@ -342,6 +342,7 @@ class _ReadOnlyIdentityStore(LocalDirectoryCopies):
 def _build_worker_jobs(worker: S3Worker, engine: NodeEngine) -> Iterable[PeriodicJob]:
     async def evaluate_peers() -> None:
         engine.cluster.latencies.update_slow_nodes(worker.metrics.quorum)
+        engine.cluster.backpressure.refresh()
 
     return (
         make_periodic_job("gauges", GAUGES_INTERVAL_S, evaluate_peers),

@@ -34,7 +34,7 @@ from node.errors import (
 )
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
-from node.limits import BUCKET_CACHE_ENTRIES, BUCKET_CACHE_S, BUCKET_NOTIFY_TIMEOUT_S
+from node.limits import BUCKET_CACHE_ENTRIES, BUCKET_CACHE_S, BUCKET_NOTIFY_TIMEOUT_S, MAX_CALL_S
 from node.model.buckets import BucketInfo
 from node.model.conditions import Condition
 from node.model.names import check_dns_labels
@@ -126,7 +126,7 @@ class BucketRegistry:
 
         try:
             document = await self._guard.run_with_retries(
-                "config", "config_read", policy, None, attempt, deadline=began + policy.total_s
+                "config", "config_read", policy, None, attempt, deadline=began + MAX_CALL_S
             )
         except DeadlineExceeded:
             self._observer.count_config_timeout("config")

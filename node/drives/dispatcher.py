@@ -8,14 +8,15 @@ DRIVE_UNRESPONSIVE_CHECK_S. The states are:
 
 - ONLINE: the last check succeeded.
 - STARTING: the process was just started and operations queue. One good check and the rollback check make it ONLINE.
-- HUNG: a check timed out or the circuit breaker is open. Operations fail immediately, so that no client request
-  serves as the probe. Three consecutive good checks make it ONLINE.
+- HUNG: the drive made no progress while a check was outstanding, or its circuit breaker is open. Operations fail
+  immediately, so that no client request serves as the probe. Three consecutive good checks make it ONLINE.
 - CONDEMNED: a sync or write failed. Operations are rejected, and the process is restarted and rereads the device
   (node.storage_engine.sync_failure_recovery). Three good checks make it ONLINE.
 - UNFORMATTED, FOREIGN, WRONG, CORRUPT: reported by the check. The drive itself rejects operations.
 
-A check that is still outstanding when the next is due, or that the breaker rejects, counts as another timeout. One
-hung drive therefore produces two timeouts in three seconds, which is the threshold of the alert.
+A check that is still outstanding when the next is due, or that the breaker rejects, counts as a timeout. One hung
+drive therefore produces two timeouts in three seconds, which is the threshold of the alert. A drive that makes
+progress, or that stalls together with its peers, stays ONLINE and is reported as saturated (node.guard.backpressure).
 """
 
 from __future__ import annotations
@@ -23,11 +24,12 @@ from __future__ import annotations
 import asyncio
 import enum
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol, TypeVar
 
-from node.errors import DeadlineExceeded, DriveFailed, HoldfastError, TargetDown, TargetFailed
+from node.errors import DeadlineExceeded, DriveFailed, HoldfastError, Shed, TargetDown, TargetFailed
+from node.guard.adaptive_window import AdaptiveWindow
 from node.guard.breaker import CLOSED, BreakerState
 from node.guard.calls import PENDING, Outcome, Send
 from node.guard.guard import Guard
@@ -40,6 +42,8 @@ from node.limits import (
     DRIVE_STATE_CHECK_S,
     DRIVE_UNRESPONSIVE_CHECK_S,
     LATE_DRIVE_S,
+    MAX_CALL_S,
+    NOTICEABLE_DELAY_S,
     START_PER_DRIVE_S,
 )
 from node.observe.metrics.drives import DriveMetrics
@@ -56,8 +60,12 @@ NO_DRIVE = bytes(16)
 _GOOD_CHECKS = 3
 NEXT_PROBE_S = 0.3  # between the checks that bring a drive back online
 _FIRST_PROBE_S = 1.2  # after a drive is marked hung; its breaker admits a probe by then
+_STRIPE_TARGET_S = 0.5  # the stripes in progress on a drive should take no longer than this
+# A drive gets no more work while this many operations have waited this long, and its peers are faster.
+_BACKLOG_CALLS, _BACKLOG_S = 16, 1.5
+_TIMER_SLACK_S = 0.01
 _SAMPLE = 8  # one in this many small operations is timed; bulk operations always are
-_LATE = drive_ops.encode(drive_ops.Failed(DriveFault.IO, "timed out"))
+LATE_REPLY = drive_ops.encode(drive_ops.Failed(DriveFault.IO, "timed out"))
 _OPERATIONS: dict[int, str] = {
     int(op.__struct_config__.tag): drive_ops.metric_label(op) for op in drive_ops.DriveOp.__args__
 }
@@ -135,6 +143,7 @@ class _MonitoredDrive:
         self.index = index
         self.path = path
         self.label = f"0-{index}"
+        self.set_index = 0
         self.process = service
         self.target = target
         self.drive_id = b""
@@ -149,6 +158,7 @@ class _MonitoredDrive:
         self.started_at = 0.0
         self.changes = 0  # process starts and exits; a check result applies to one process
         self.check: asyncio.Future[bytes] | None = None  # outstanding at the drive
+        self.check_sent_at = 0.0
         self.due_at = float("-inf")  # next check, unless the drive is unresponsive
         self.restart_at = 0.0
         self.restart_pause_s = DRIVE_STATE_CHECK_S
@@ -166,7 +176,7 @@ class DriveDispatcher:
         metrics: DriveMetrics,
         groups: int = DRIVE_BULK_GROUPS,
     ) -> None:
-        """`drives` lists (path, service) in volume order. `groups` limits the stripes in flight."""
+        """`drives` lists (path, service) in volume order. `groups` limits the stripes in flight per set."""
         self._guard = guard
         self._clock = clock
         self._metrics = metrics
@@ -178,7 +188,13 @@ class DriveDispatcher:
         self._task: asyncio.Task[None] | None = None
         self._listeners: list[Callable[[LocalDriveStatus], None]] = []
         self._full_listeners: list[Callable[[LocalDriveStatus], None]] = []
-        self._stripe_permits = asyncio.Semaphore(groups)
+        self._policies = {
+            name: replace(policy, max_running=policy.max_running * max(1, len(drives)))
+            for name, policy in DRIVE_OPERATIONS.items()
+        }
+        self._groups = groups
+        self._stripe_windows: dict[int, AdaptiveWindow] = {}  # by erasure set
+        self.backpressure = guard.backpressure
 
     # ---- lifecycle ----
     def start(self) -> None:
@@ -214,7 +230,7 @@ class DriveDispatcher:
         if drive_id:
             self._by_id[drive_id] = drive
         if label is not None:
-            drive.label = label
+            drive.label, drive.set_index = label, int(label.partition("-")[0])
 
     def check_health_now(self, drive_id: bytes) -> None:
         """Checks a drive immediately, because it may have become ready."""
@@ -228,7 +244,17 @@ class DriveDispatcher:
         self._full_listeners.append(listener)
 
     def local_drives(self) -> tuple[LocalDriveStatus, ...]:
-        return tuple(_build_drive_status(drive) for drive in self._drives)
+        return tuple(map(self._build_status, self._drives))
+
+    def drive_delays_s(self) -> list[float]:
+        """Returns how long operations wait at each drive, by index."""
+        now = self._clock.monotonic()
+        return [drive.target.delay_s(now) for drive in self._drives]
+
+    def stripe_queue_delay_s(self) -> float:
+        """Returns how long stripes wait before they are sent to the drives."""
+        now = self._clock.monotonic()
+        return max((each.queue_delay_s(now) for each in self._stripe_windows.values()), default=0.0)
 
     def online_drives_bitmask(self) -> int:
         return sum([1 << d.index for d in self._drives if d.state is DriveState.ONLINE])
@@ -265,12 +291,13 @@ class DriveDispatcher:
         *,
         operation: str,
         deadline: float,
-        late_s: float = LATE_DRIVE_S,
+        max_late: int | None = None,
         slabs: Sequence[Slab] = (),
     ) -> asyncio.Future[T]:
         """Sends each (drive id, encoded operation) and passes the encoded replies, in order, to `combine_replies`.
 
-        A drive that fails, is rejected or lags behind the others yields an encoded Failed.
+        A drive that fails, is rejected or lags behind the others yields an encoded Failed. `max_late` limits how
+        many drives are left out for lagging.
         """
         sends: list[tuple[CallTarget, Send] | HoldfastError] = []
         for drive_id, op in calls:
@@ -284,6 +311,9 @@ class DriveDispatcher:
             if drive.state in _REFUSING:
                 sends.append(TargetDown(f"drive {drive.path} is {drive.state.name.lower()}"))
                 continue
+            if drive.target.is_late and self._has_backlog(drive):
+                sends.append(Shed(f"drive {drive.path} is falling behind the other drives"))
+                continue
             drive.count += 1
             if slabs or not drive.count % _SAMPLE:
                 send: Send = partial(
@@ -295,26 +325,41 @@ class DriveDispatcher:
         return self._guard.start_call_group(
             "drive",
             operation,
-            DRIVE_OPERATIONS[operation],
+            self._policies[operation],
             sends,
             combine_replies,
             stand_in=_encode_reply_or_error,
-            late_s=late_s,
+            late_s=LATE_DRIVE_S,
+            max_late=max_late,
             deadline=deadline,
         )
 
-    async def send_stripe_throttled(self, call_group: Callable[[], asyncio.Future[T]]) -> T:
-        """Waits for a permit, sends a stripe, and holds the permit until the drives reply.
+    def _has_backlog(self, drive: _MonitoredDrive) -> bool:
+        waited_s = drive.target.waited_s(self._clock.monotonic(), _BACKLOG_CALLS)
+        return waited_s > _BACKLOG_S and waited_s > self.backpressure.extend_for_drives(_BACKLOG_S)
 
-        Without this limit, concurrent uploads would queue past the timeout and healthy drives would appear hung.
-        """
-        await self._stripe_permits.acquire()
+    async def send_stripe_throttled(
+        self, drive_id: bytes, call_group: Callable[[], asyncio.Future[T]]
+    ) -> T:
+        """Waits for room in the window of the drive's erasure set, and holds it until the drives reply."""
+        drive = self._by_id.get(drive_id)
+        set_index = 0 if drive is None else drive.set_index
+        if (window := self._stripe_windows.get(set_index)) is None:
+            window = self._stripe_windows[set_index] = AdaptiveWindow(
+                "stripe writes",
+                self._clock,
+                self.backpressure,
+                target_s=_STRIPE_TARGET_S,
+                least=2,  # keeps the drives busy between two stripes
+                most=self._groups,
+            )
+        release = await window.acquire()
         try:
             sent = call_group()
         except BaseException:
-            self._stripe_permits.release()
+            release()
             raise
-        sent.add_done_callback(lambda _: self._stripe_permits.release())
+        sent.add_done_callback(lambda _: release())
         return await asyncio.shield(sent)  # the drives continue even if the caller is cancelled
 
     def _mark_hung_if_breaker_open(self, drive: _MonitoredDrive) -> None:
@@ -386,7 +431,7 @@ class DriveDispatcher:
         if slabs:
             send = partial(_pin_buffers_and_submit, drive.process.submit, frame, slabs)
         future = self._guard.start_call(
-            "drive", name, DRIVE_OPERATIONS[name], drive.target, send, deadline=deadline
+            "drive", name, self._policies[name], drive.target, send, deadline=deadline
         )
         drive.count += 1
         if slabs or not drive.count % _SAMPLE:
@@ -426,9 +471,17 @@ class DriveDispatcher:
         elif drive.check is not None:
             self._metrics.count_state_check_timeout(drive.label)
             self._metrics.record_state_check(DRIVE_STATE_CHECK_S)
-            self._set_state(drive, DriveState.HUNG, "a health check timed out")
+            if self._has_stalled(drive):
+                self._set_state(drive, DriveState.HUNG, "a health check timed out")
         else:
             self._send_health_check(drive)
+
+    def _has_stalled(self, drive: _MonitoredDrive) -> bool:
+        """Returns whether the drive has made no progress for too long since its last check was sent."""
+        stalled_at = self.backpressure.call_expires_at(
+            drive.target, drive.check_sent_at, DRIVE_STATE_CHECK_S
+        )
+        return self._clock.monotonic() >= stalled_at - _TIMER_SLACK_S
 
     def _send_health_check(self, drive: _MonitoredDrive) -> None:
         """Sends one check. `drive.check` stays set until the drive replies."""
@@ -436,7 +489,7 @@ class DriveDispatcher:
 
         def begin() -> asyncio.Future[bytes]:
             sent = drive.process.submit(frame)
-            drive.check = sent
+            drive.check, drive.check_sent_at = sent, began
             outer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
             def on_reply(future: asyncio.Future[bytes]) -> None:
@@ -453,10 +506,10 @@ class DriveDispatcher:
         checked = self._guard.start_call(
             "drive",
             "Check",
-            DRIVE_OPERATIONS["Check"],
+            self._policies["Check"],
             drive.target,
             begin,
-            deadline=began + DRIVE_STATE_CHECK_S,
+            deadline=began + MAX_CALL_S,
         )
         changes = drive.changes
 
@@ -478,6 +531,8 @@ class DriveDispatcher:
         seconds = self._clock.monotonic() - began
         if isinstance(error, DeadlineExceeded | TargetDown) and self._is_starting(drive):
             return  # format reads that time out meanwhile may also have opened the breaker
+        if isinstance(error, DeadlineExceeded) and not self._has_stalled(drive):
+            return
         if isinstance(error, DeadlineExceeded | TargetDown):
             # A check that the breaker rejected counts as a timeout too.
             self._metrics.count_state_check_timeout(drive.label)
@@ -501,7 +556,7 @@ class DriveDispatcher:
         drive.usage = usage
         if usage.full is not was_full:
             for listener in self._full_listeners:
-                listener(_build_drive_status(drive))
+                listener(self._build_status(drive))
         drive.checked_at = self._clock.monotonic()
         drive.fault = ""
         drive.passed_checks += 1
@@ -583,7 +638,26 @@ class DriveDispatcher:
         drive.state = state
         self._metrics.set_drive_state(drive.path, int(state))
         for listener in self._listeners:
-            listener(_build_drive_status(drive))
+            listener(self._build_status(drive))
+
+    def _build_status(self, drive: _MonitoredDrive) -> LocalDriveStatus:
+        delay_s = drive.target.delay_s(self._clock.monotonic())
+        delay_s = delay_s if delay_s >= NOTICEABLE_DELAY_S else 0.0
+        # A drive that its peers have left behind is not merely busy.
+        is_busy = drive.state is DriveState.ONLINE and not drive.target.is_late
+        return LocalDriveStatus(
+            index=drive.index,
+            path=drive.path,
+            label=drive.label,
+            drive_id=drive.drive_id,
+            state=drive.state,
+            detail=drive.detail,
+            usage=drive.usage,
+            checked_at=drive.checked_at,
+            fault=drive.fault,
+            delay_s=delay_s,
+            saturated=is_busy and delay_s > 0,
+        )
 
 
 def _state_after_good_check(
@@ -645,7 +719,7 @@ def _encode_reply_or_error(response: Outcome) -> bytes:
     if isinstance(response, bytes):
         return response
     if response is PENDING:
-        return _LATE
+        return LATE_REPLY
     if isinstance(response, DriveFailed):
         return drive_ops.encode(drive_ops.Failed(response.fault, response.detail))
     return drive_ops.encode(
@@ -664,17 +738,3 @@ def may_leave_shard_file_open(op: drive_ops.DriveOp, failed: drive_ops.Failed) -
 
 def peek_operation_name(data: bytes) -> str | None:
     return _OPERATIONS.get(data[1]) if len(data) > 1 else None
-
-
-def _build_drive_status(drive: _MonitoredDrive) -> LocalDriveStatus:
-    return LocalDriveStatus(
-        index=drive.index,
-        path=drive.path,
-        label=drive.label,
-        drive_id=drive.drive_id,
-        state=drive.state,
-        detail=drive.detail,
-        usage=drive.usage,
-        checked_at=drive.checked_at,
-        fault=drive.fault,
-    )

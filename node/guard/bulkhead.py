@@ -32,6 +32,10 @@ class Bulkhead:
     def free_permits(self) -> int:
         return self._max_running - self.running
 
+    def resize(self, max_running: int) -> None:
+        """Changes the limit. Waiters are admitted at the next release."""
+        self._max_running = max_running
+
     def try_acquire(self, weight: int = 1) -> bool:
         if self.running + weight > self._max_running or self._queue:
             return False

@@ -9,7 +9,8 @@ classification, and a retry if the policy, budget and deadline allow. Each call 
 - `run_with_retries` applies all steps to a coroutine (jobs, configuration reads, the console).
 
 TargetFailed and timeouts count against the target. A ClientError, or any error that the target itself returned
-(`answered` is set), shows that it is healthy. Cancellations and short caller deadlines are neutral.
+(`answered` is set), shows that it is healthy. Cancellations and short caller deadlines are neutral. Timeouts grow
+while the whole cluster is slow (node.guard.backpressure).
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from node.errors import (
     TargetFailed,
     Unavailable,
 )
+from node.guard.backpressure import Backpressure
 from node.guard.breaker import (
     CLOSED,
     PASS,
@@ -39,20 +41,18 @@ from node.guard.breaker import (
     BreakerThresholds,
     CircuitBreaker,
 )
-from node.guard.calls import PENDING, Call, CallGroup, Outcome, Send
+from node.guard.calls import BLAME_SHARE, PENDING, Call, CallGroup, Outcome, Send
 from node.guard.policy import CallPolicy as CallPolicy
 from node.guard.policy import RetryPolicy
 from node.guard.retry import backoff_delay_s
 from node.guard.targets import CallTarget, InFlightCount, PolicyState, RequestStats
 from node.guard.timer_wheel import TimerWheel
+from node.limits import MAX_CALL_S
 from node.observe.metrics import Metrics
 from node.observe.metrics.calls_and_peers import CallMetrics
 from node.runtime.interfaces import Clock, Rng
 
 T = TypeVar("T")
-
-# A timeout counts against the target only if it had at least this share of the policy's attempt time.
-BLAME_SHARE = 0.5
 
 RETRYABLE: tuple[type[HoldfastError], ...] = (TargetFailed, DeadlineExceeded, QuorumLost)
 
@@ -93,6 +93,7 @@ class Guard:
         self._may_open: Callable[[CallTarget], bool] | None = None
         self.requests = RequestStats()
         self.timers = TimerWheel(clock)
+        self.backpressure = Backpressure(clock)
 
     # ---- targets ------------------------------------------------------------------------------------
     def get_target(self, kind: str, name: str, klass: str) -> CallTarget:
@@ -175,11 +176,12 @@ class Guard:
         except HoldfastError as error:
             future = asyncio.get_running_loop().create_future()
             future.set_exception(error)
-        blames = bound >= BLAME_SHARE * policy.attempt_s
-        call = Call(self, path, name, row, target, ticket, now, bound, blames, future)
+        deadline = min(deadline, now + MAX_CALL_S)
+        call = Call(self, path, name, row, target, ticket, now, policy.attempt_s, deadline, future)
         row.running += 1
         if target is not None:
             target.waiting[call] = call.fail
+            target.waiting_since[call] = now
         if future.done():
             # Record it now: a caller that retries in a tight loop may never let callbacks run.
             call.on_done(future)
@@ -198,22 +200,25 @@ class Guard:
         *,
         stand_in: Callable[[Outcome], bytes] | None = None,
         late_s: float,
+        max_late: int | None = None,
         deadline: float,
     ) -> asyncio.Future[T]:
         """Makes one guarded attempt at each of several targets. The future resolves to `combine(responses)`, in order.
 
         Each item of `sends` is a target with its send function, or the error that prevents sending. A missing
-        response is a HoldfastError, or PENDING if it lags the others by `late_s`; `stand_in` converts both.
+        response is a HoldfastError, or PENDING if it lags the others by `late_s`; `stand_in` converts both. At most
+        `max_late` responses are PENDING, and never more than half.
         """
         now = self.clock.monotonic()
-        bound = min(policy.attempt_s, deadline - now) if self._enabled else policy.attempt_s
+        deadline = min(deadline, now + MAX_CALL_S) if self._enabled else now + policy.attempt_s
+        bound = min(policy.attempt_s, deadline - now)
         row = self.calls[path, name]
-        blames = bound >= BLAME_SHARE * policy.attempt_s
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         answers: list[Outcome] = [PENDING] * len(sends)
         group = CallGroup(
-            self, path, name, row, combine, stand_in, now, bound, blames, late_s, future, answers
-        )
+            self, path, name, row, combine, stand_in, now, policy.attempt_s, deadline, late_s,
+            len(sends) if max_late is None else max_late, future, answers,
+        )  # fmt: skip
         for index, item in enumerate(sends):
             try:
                 if isinstance(item, HoldfastError):
@@ -233,14 +238,17 @@ class Guard:
             answered = partial(group.on_response, index)
             group.sent[index] = target, ticket, answered
             target.waiting[answered] = answered
+            target.waiting_since[answered] = now
+            if target.is_late:
+                group.has_late_target = True
             row.running += 1
             send(answered)  # may call back synchronously
         if not group.sent:
             group.deliver_responses()
             return future
         group.cancel_bound = self.timers.add(now + bound, group.on_timeout)
-        if len(group.sent) <= group.good:
-            group.cancel_late = self.timers.add(now + late_s, group.deliver_responses)
+        if len(group.sent) <= min(group.good, group.max_late):
+            group.wait_for_late_responses(now)
         return future
 
     def _reject_call(self, path: str, name: str, error: HoldfastError) -> asyncio.Future[T]:
@@ -305,16 +313,19 @@ class Guard:
         if not self._enabled:
             return await attempt(deadline)
         clock = self.clock
-        deadline = min(deadline, clock.monotonic() + policy.total_s)
         if (row := self.rows.get((path, name))) is None:
             row = self.rows[path, name] = PolicyState(path, name, policy)
         began = clock.monotonic()
         outcome = "error"
         try:
-            await self._acquire_bulkhead_permit(row, path, name, deadline)
+
+            def latest_deadline() -> float:
+                return min(deadline, began + self._extend_for_policy(policy, policy.total_s))
+
+            await self._acquire_bulkhead_permit(row, path, name, latest_deadline())
             try:
                 result = await self._run_retry_loop(
-                    row, path, name, policy, target, attempt, deadline, retry_on
+                    row, path, name, policy, target, attempt, latest_deadline, retry_on
                 )
                 outcome = "ok"
                 return result
@@ -328,6 +339,9 @@ class Guard:
             raise
         finally:
             self.observer.record_call_durations(path, name, outcome, clock.monotonic() - began)
+
+    def _extend_for_policy(self, policy: RetryPolicy, timeout_s: float) -> float:
+        return self.backpressure.extend(timeout_s) if policy.waits_for_quorum else timeout_s
 
     async def _acquire_bulkhead_permit(
         self, row: PolicyState, path: str, name: str, deadline: float
@@ -352,19 +366,19 @@ class Guard:
         policy: RetryPolicy,
         target: CallTarget | None,
         attempt: Callable[[float], Awaitable[T]],
-        deadline: float,
+        deadline: Callable[[], float],
         retry_on: tuple[type[HoldfastError], ...],
     ) -> T:
         row.budget.record_call()
         retry = 0
         while True:
             try:
-                return await self._run_attempt(path, name, policy, target, attempt, deadline)
+                return await self._run_attempt(path, name, policy, target, attempt, deadline())
             except retry_on:
                 if retry >= policy.retries or not policy.idempotent:
                     raise
                 pause_s = backoff_delay_s(policy.backoff_s, retry, self._rng.uniform(0.0, 1.0))
-                if self.clock.monotonic() + pause_s >= deadline:
+                if self.clock.monotonic() + pause_s >= deadline():
                     raise
                 if not row.budget.try_spend_token():
                     raise
@@ -382,7 +396,7 @@ class Guard:
         deadline: float,
     ) -> T:
         now = self.clock.monotonic()
-        bound = min(policy.attempt_s, deadline - now)
+        bound = min(self._extend_for_policy(policy, policy.attempt_s), deadline - now)
         if bound <= 0:
             raise DeadlineExceeded(f"{path} {name}: deadline exceeded")
         ticket = 0 if target is None else self._take_breaker_ticket(target, now)

@@ -20,7 +20,8 @@ HOUR_S = 3600.0
 class CallPolicy:
     """Limits for a call to a peer or drive. The guard makes one attempt; the caller decides whether to retry.
 
-    `attempt_s` is the timeout. Calls beyond `max_running` are rejected.
+    `attempt_s` is the timeout while the cluster is not saturated. Calls beyond `max_running`, which for drive
+    operations is per drive, are rejected.
     """
 
     attempt_s: float
@@ -39,6 +40,7 @@ class RetryPolicy:
     max_running: int = 1
     max_waiting: int = 0
     idempotent: bool = True
+    waits_for_quorum: bool = False  # both timeouts grow while the whole cluster is slow
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -187,7 +189,9 @@ JOBS: dict[str, RetryPolicy] = {
     "collect": RetryPolicy(60.0, 60.0),
     "readings": RetryPolicy(10.0, 10.0),
     "scrub": RetryPolicy(60.0, 60.0),
-    "identity_refresh": RetryPolicy(3.0, 10.0, retries=2, backoff_s=(0.1, 0.2), max_running=4),
+    "identity_refresh": RetryPolicy(
+        3.0, 10.0, retries=2, backoff_s=(0.1, 0.2), max_running=4, waits_for_quorum=True
+    ),
     "key_uses": RetryPolicy(10.0, 10.0),
     "access_log": RetryPolicy(60.0, 60.0),
     "usage": RetryPolicy(60.0, 60.0),
@@ -202,11 +206,21 @@ JOBS: dict[str, RetryPolicy] = {
 # ---- console and admin API requests, and the calls that they make ----
 ADMIN: dict[str, RetryPolicy] = {
     "config_read": RetryPolicy(
-        3.0, 10.0, retries=2, backoff_s=(0.1, 0.2), max_running=64, max_waiting=256
+        3.0,
+        10.0,
+        retries=2,
+        backoff_s=(0.1, 0.2),
+        max_running=64,
+        max_waiting=256,
+        waits_for_quorum=True,
     ),
-    "change": RetryPolicy(10.0, 10.0, max_running=16, max_waiting=64, idempotent=False),
+    "change": RetryPolicy(
+        10.0, 10.0, max_running=16, max_waiting=64, idempotent=False, waits_for_quorum=True
+    ),
     "census": RetryPolicy(60.0, 60.0, max_running=2, max_waiting=4),
-    "query": RetryPolicy(15.0, 15.0, max_running=256, max_waiting=256, idempotent=False),
+    "query": RetryPolicy(
+        15.0, 15.0, max_running=256, max_waiting=256, idempotent=False, waits_for_quorum=True
+    ),
     "issuer_keys": RetryPolicy(4.0, 4.0, max_running=8, max_waiting=64),
     "transfer": RetryPolicy(DAY_S, DAY_S, max_running=16, max_waiting=16, idempotent=False),
     "DEFAULT": RetryPolicy(5.0, 5.0, max_running=64, max_waiting=64, idempotent=False),

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
+from itertools import islice
 
 from node.errors import HoldfastError
 from node.guard.breaker import CircuitBreaker
@@ -10,11 +12,30 @@ from node.guard.bulkhead import Bulkhead
 from node.guard.policy import RetryPolicy
 from node.guard.retry import RetryBudget
 
+_DELAY_HALF_LIFE_S = 2.0
+
+
+class RecentDelay:
+    """The longest recent delay. It fades slowly, so that timeouts do not shrink between two slow operations."""
+
+    __slots__ = ("_at", "_seconds")
+
+    def __init__(self) -> None:
+        self._seconds = self._at = 0.0
+
+    def record(self, seconds: float, now: float) -> None:
+        self._seconds, self._at = max(seconds, self.value_s(now)), now
+
+    def value_s(self, now: float) -> float:
+        return self._seconds and self._seconds * math.exp2((self._at - now) / _DELAY_HALF_LIFE_S)
+
 
 class CallTarget:
     """A peer connection, drive or remote endpoint with its own circuit breaker. Created by Guard.get_target."""
 
-    __slots__ = ("breaker", "kind", "klass", "name", "waiting")
+    __slots__ = (
+        "_recent_delay", "breaker", "is_late", "kind", "klass", "name", "progress_at", "waiting", "waiting_since",
+    )  # fmt: skip
 
     def __init__(self, kind: str, name: str, klass: str, breaker: CircuitBreaker) -> None:
         self.kind = kind
@@ -23,6 +44,23 @@ class CallTarget:
         self.breaker = breaker
         # Callbacks that fail each call in flight when the target is declared offline.
         self.waiting: dict[object, Callable[[HoldfastError], None]] = {}
+        self.waiting_since: dict[object, float] = {}  # calls and stream steps, oldest first
+        # The last delayed response. A prompt one proves no progress, because it may come from a cache.
+        self.progress_at = -math.inf
+        self.is_late = False  # a call group gave up on it, and it has not responded since
+        self._recent_delay = RecentDelay()
+
+    def record_delayed_response(self, seconds: float, now: float) -> None:
+        self.progress_at = now
+        self._recent_delay.record(seconds, now)
+
+    def waited_s(self, now: float, position: int = 0) -> float:
+        """Returns how long the oldest call, or the one at `position` behind it, has waited."""
+        return now - next(islice(self.waiting_since.values(), position, None), now)
+
+    def delay_s(self, now: float) -> float:
+        """Returns how long calls are waiting, or have recently waited."""
+        return max(self.waited_s(now), self._recent_delay.value_s(now))
 
     def __repr__(self) -> str:
         return f"<Target {self.kind} {self.name} {self.klass} {self.breaker.state.name}>"

@@ -8,6 +8,7 @@ from functools import partial
 from locks.messages import decode as decode_lock
 from locks.round import Round
 from node.errors import OutcomeUnknown
+from node.limits import DRIVE_RECALL_S
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
@@ -60,7 +61,7 @@ class CommitAttempt:
         self.is_unanimous = True  # every response so far was a lock grant and all yes
         self.no: set[int] = set()
         self.gone: set[int] = set()  # refused because of the bucket generation
-        # Refused by drives that were reopened since the attempt began: they may have accepted it before.
+        # Refused by drives that do not remember the attempt's whole life: they may have accepted it before.
         self.uncertain: set[int] = set()
         self.unstaged: set[int] = set()  # missing shard files that the record refers to
         self.full: set[int] = set()  # out of space
@@ -316,7 +317,7 @@ class CommitAttempt:
         if vote.bucket_gone:
             return self.gone
         age_ms = (self._cluster.clock.monotonic() - self.began) * 1000
-        forgot = vote.recalls_ms and vote.recalls_ms <= age_ms + _CLOCKS_DIFFER_MS
+        forgot = (vote.recalls_ms or DRIVE_RECALL_S * 1000) <= age_ms + _CLOCKS_DIFFER_MS
         return self.uncertain if forgot else self.no
 
     def in_doubt_error(self) -> OutcomeUnknown:
@@ -338,5 +339,5 @@ class CommitAttempt:
         for node, error in self._fan_out.errors.items():
             return f"{node}: {error}"
         if self.uncertain:
-            return "the key was overwritten, and recently restarted drives may have accepted this write"
+            return "the key was overwritten, and some drives may have accepted this write before"
         return "responses timed out"

@@ -14,6 +14,8 @@ drives. They have accepted the holder's write by then, so the attempt is decided
 
 With all nodes online, the acknowledgement waits briefly until k drives plus one node's worth have the write, so
 that any node may fail immediately. With sites, it also waits for k drives outside each site, if that many exist.
+While the cluster is saturated it waits for every responsive node, or the slowest one would fall further and further
+behind.
 """
 
 from __future__ import annotations
@@ -25,10 +27,10 @@ from collections.abc import Callable, Collection, Mapping
 from locks.round import Round, RoundState
 from node.errors import LockContended, NoSuchBucket, OutcomeUnknown, QuorumLost, Unavailable
 from node.limits import (
-    ATTEMPT_LIFE_S,
     COMMIT_ATTEMPTS,
     FINISH_TIMEOUT_S,
     LOCK_LATE_S,
+    STALL_TIMEOUT_S,
     STRAGGLER_TIMEOUT_S,
     UNLOCK_DELAY_S,
 )
@@ -51,7 +53,8 @@ from node.quorum.key_locks import (
 from node.quorum.lookup import LookupResult, QuorumLookup
 
 COMMIT_RESEND_DELAYS_S = (0.1, 0.2, 0.4)  # before resending a commit whose response was lost
-COMMIT_RESEND_WINDOW_S = 5.0  # lost votes are requested again for this long
+COMMIT_RESEND_WINDOW_S = 5.0  # lost votes are requested again until an attempt is this old,
+_LAST_RESEND_S = 2.0  # and at least for this long
 
 # System keys whose epoch numbers are not used as versions: uploads, parts and noncurrent versions.
 _UNNUMBERED = ("multipart/", "part/", records.VERSION_PREFIX)
@@ -77,6 +80,7 @@ class WriteCoordinator:
         self._attempts = attempts
         self._observer = observer
         self.epochs = epochs
+        self._backpressure = cluster.backpressure
 
     async def write(
         self,
@@ -220,8 +224,6 @@ class WriteCoordinator:
         writers keep the lock: a reader may still complete what some drives accepted.
         """
         view = attempt.view
-        # Drives remember accepted commits for longer than this. Later votes would prove nothing.
-        deadline = min(deadline, self._clock.monotonic() + ATTEMPT_LIFE_S)
         reach = self._cluster.reachability(view)
         able = sum(map(len, map(attempt.slots_with_data, reach.lock_servers)))
         if not reach.can_lock or able < attempt.quorum:
@@ -270,7 +272,8 @@ class WriteCoordinator:
             )
             if not enough() and round_.contended and attempt.pending:
                 left = deadline - self._clock.monotonic()
-                await attempt.wait_until(enough, min(left, LOCK_LATE_S))  # as in KeyLocks.acquire
+                late_s = self._backpressure.extend(LOCK_LATE_S)  # as in KeyLocks.acquire
+                await attempt.wait_until(enough, min(left, late_s))
         except asyncio.CancelledError:
             self.locks.send_release(round_.close(), release, deadline)
             raise
@@ -377,6 +380,9 @@ class WriteCoordinator:
         ):
             wanted = min(attempt.record.k + view.drives_per_node, attempt.contacted)
             full = self._cluster.reachability(view).slots == view.n
+            delay_s = self._backpressure.latest.drives_s
+            if delay_s:
+                wanted = attempt.contacted
 
             def has_spare_shards() -> bool:
                 return full and len(attempt.yes) >= wanted and attempt.survives_site_loss()
@@ -388,7 +394,7 @@ class WriteCoordinator:
                         has_spare_shards()
                         or not attempt.is_awaiting_responsive_node(self._cluster.is_straggler)
                     ),
-                    STRAGGLER_TIMEOUT_S,
+                    min(STRAGGLER_TIMEOUT_S + delay_s, deadline - self._clock.monotonic()),
                 )
                 if attempt.pending and not has_spare_shards():
                     # A node is unresponsive. The client's next write of this key must not wait for it.
@@ -410,17 +416,21 @@ class WriteCoordinator:
         self, attempt: CommitAttempt, enough: Callable[[], bool], lock: bytes, deadline: float
     ) -> None:
         """Waits for the votes and requests lost ones again, with `lock` if the lock is still to be won."""
-        clock = self._clock
-        until = min(deadline, attempt.began + COMMIT_RESEND_WINDOW_S)
+        clock, until = self._clock, 0.0
         for pause_s in COMMIT_RESEND_DELAYS_S:
             await self._wait_for_responses(
                 attempt, lambda: enough() or attempt.has_lost_votes, deadline
             )
             if enough():
                 return
+            if not until:
+                least = clock.monotonic() + self._backpressure.extend(_LAST_RESEND_S)
+                until = min(deadline, max(least, attempt.began + COMMIT_RESEND_WINDOW_S))
             again_at = clock.monotonic() + pause_s
             if not attempt.has_lost_votes or again_at >= until:
                 break
+            if self._backpressure.refresh().drives_s > STALL_TIMEOUT_S - _LAST_RESEND_S:
+                break  # the drives have stalled, and the vote was not lost on its way
             await attempt.wait_until(enough, pause_s)
             if enough():
                 return
@@ -457,7 +467,8 @@ class WriteCoordinator:
             if attempt.pending:
                 self.locks.unlock_on_all_servers(locked)
         if attempt.pending:
-            await attempt.wait_until(lambda: not attempt.pending, FINISH_TIMEOUT_S)
+            wait_s = self._backpressure.extend(FINISH_TIMEOUT_S)
+            await attempt.wait_until(lambda: not attempt.pending, wait_s)
         attempt.tally_received_responses()
         deadline = self._clock.monotonic() + FINISH_TIMEOUT_S
         self._notify_and_unlock(attempt.view, locked, deadline, attempt)

@@ -22,6 +22,7 @@ from node.cluster.pools import LEVEL
 from node.cluster.topology import ErasureSet, Topology
 from node.config.feature_levels import OLDEST
 from node.errors import PlacementChanged
+from node.guard.backpressure import Backpressure
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
@@ -144,6 +145,7 @@ class Cluster:
         membership: Membership,
         clock: Clock,
         local: LocalState,
+        backpressure: Backpressure,
     ) -> None:
         self.me = topology.me
         self.cluster_id = topology.cluster_id
@@ -154,6 +156,7 @@ class Cluster:
         self.peers = peers
         self.membership = membership
         self.clock = clock
+        self.backpressure = backpressure
         self.latencies = LatencyTracker(clock, lambda node: self.topology.sites.get(node, ""))
         self.own_drives = local.online_drives
         self.own_rebuilding = local.rebuilding_drives

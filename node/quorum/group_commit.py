@@ -157,7 +157,8 @@ class GroupCommitter:
         self, view: SetView, accepted: Sequence[CommitAttempt], votes: _GroupVotes
     ) -> None:
         """Waits for late votes first, because the commit notification lists the slots that missed a write."""
-        await votes.wait_until(lambda: False, self._clock.monotonic() + FINISH_TIMEOUT_S)
+        wait_s = self._cluster.backpressure.extend(FINISH_TIMEOUT_S)
+        await votes.wait_until(lambda: False, self._clock.monotonic() + wait_s)
         self._notify_committed(view, accepted)
 
     def _notify_committed(self, view: SetView, accepted: Sequence[CommitAttempt]) -> None:

@@ -87,7 +87,9 @@ class KeyLocks:
         if not view.by_node.keys() <= set(self._cluster.lock_servers):
             # Nodes of a pool that is joining or draining grant no locks, so the epochs are read after locking.
             return await self.wait_for_lock_and_read_epochs(view, key, name, epochs, deadline)
-        wait_s = min(LOCK_ATTEMPT_S, deadline - self._clock.monotonic())
+        wait_s = min(
+            self._cluster.backpressure.extend(LOCK_ATTEMPT_S), deadline - self._clock.monotonic()
+        )
         resource = key_lock_resource(name)
         request, release = self.encode_acquire_and_release(resource, deadline)
         fan_out: FanOut[str, bytes] = FanOut()
@@ -111,7 +113,9 @@ class KeyLocks:
             if won and round_.state is RoundState.PENDING:
                 # The lock is contended. Healthy servers respond immediately, and waiting for an offline one would
                 # cost both writers the whole attempt.
-                won = await fan_out.wait_until(enough, min(wait_s, LOCK_LATE_S))
+                won = await fan_out.wait_until(
+                    enough, min(wait_s, self._cluster.backpressure.extend(LOCK_LATE_S))
+                )
         except asyncio.CancelledError:
             self.send_release(round_.close(), release, deadline)
             raise
@@ -144,12 +148,20 @@ class KeyLocks:
     async def _acquire_from_lock_service(
         self, resources: Collection[str], cls: str, *, taken: bool, deadline: float
     ) -> HeldLock:
-        try:
-            return await self._locks.acquire(resources, LockMode.WRITE, deadline, cls, taken=taken)
-        except LockTimeout as error:
-            raise QuorumLost("timed out waiting for a quorum of lock servers") from error
-        except LockError as error:
-            raise LockContended("the key is locked by other writers") from error
+        while True:
+            began = self._clock.monotonic()
+            try:
+                return await self._locks.acquire(
+                    resources, LockMode.WRITE, deadline, cls, taken=taken
+                )
+            except LockTimeout as error:
+                raise QuorumLost("timed out waiting for a quorum of lock servers") from error
+            except LockError as error:
+                # On a saturated cluster the holder is slow rather than greedy. A prompt refusal is a limit.
+                now = self._clock.monotonic()
+                has_queued = now - began >= LOCK_ATTEMPT_S and deadline - now >= LOCK_ATTEMPT_S
+                if not (has_queued and self._cluster.backpressure.delay_s):
+                    raise LockContended("the key is locked by other writers") from error
 
     async def acquire_all(self, resources: Collection[str], deadline: float) -> HeldLock:
         """Takes many locks; each server grants all or none. Raises QuorumLost or LockContended."""

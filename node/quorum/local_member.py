@@ -22,7 +22,6 @@ from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.epoch_cache import EpochCache
 
-BATCH_STRAGGLER_TIMEOUT_S = 1.0  # replaces LATE_DRIVE_S for a batch of operations
 NOTIFY_BATCH_DELAY_S = 0.02  # commit notifications are collected for this long
 NOTIFY_PIGGYBACK_S = 0.03  # and then wait this long for a commit to travel with
 NOTIFY_BATCH_SIZE = 256
@@ -164,11 +163,7 @@ class LocalSetMember:
             for drive, which in places.items()
         ]
         return self._drives.submit_to_drives(
-            calls,
-            split_replies,
-            operation=name,
-            deadline=deadline,
-            late_s=BATCH_STRAGGLER_TIMEOUT_S,
+            calls, split_replies, operation=name, deadline=deadline
         )
 
     async def _run_mixed_ops(

@@ -455,7 +455,8 @@ class QuorumLookup:
             if slot not in collected.states
         ]
         if missing:
-            again_by = min(deadline, self._clock.monotonic() + _RETRY_TIMEOUT_S)
+            timeout_s = self._cluster.backpressure.extend(_RETRY_TIMEOUT_S)
+            again_by = min(deadline, self._clock.monotonic() + timeout_s)
             await self._query_slots(collected, missing, op, again_by, wait_for_slow=True)
         return bool(missing)
 

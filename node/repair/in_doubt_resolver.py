@@ -46,6 +46,7 @@ class InDoubtResolver:
         observer: RepairMetrics,
     ) -> None:
         self._clock = cluster.clock
+        self._backpressure = cluster.backpressure
         self._pending = DriveQueueReader(cluster, dispatcher, writes=True)
         self._repairer = repairer
         self._observer = observer
@@ -75,9 +76,10 @@ class InDoubtResolver:
         self._observer.set_in_doubt_writes(depth, self.status.oldest_s)
 
     def _is_due(self, page: QueuePage, entry: drive_ops.PendingEntry) -> bool:
-        if self._pending.age_s(entry) < RESOLVE_AFTER_S:
+        after_s = self._backpressure.extend(RESOLVE_AFTER_S)
+        if self._pending.age_s(entry) < after_s:
             return False  # the usual case: its coordinator is still working
-        return self._pending.is_due(page, entry, RESOLVE_AFTER_S)
+        return self._pending.is_due(page, entry, after_s)
 
     async def _resolve_all(self, view: SetView, entries: list[drive_ops.PendingEntry]) -> None:
         limit = asyncio.Semaphore(REPAIR_CONCURRENCY)

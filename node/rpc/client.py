@@ -15,6 +15,7 @@ from node.errors import HoldfastError, TargetDown
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS, validate_policy_tables
 from node.guard.targets import CallTarget
+from node.limits import MAX_CALL_S
 from node.rpc.auth import IncarnationTable
 from node.rpc.errors import PeerRefused
 from node.rpc.link import LinkState, NodeCredentials, PeerLink
@@ -147,7 +148,8 @@ class PeerClient:
     def call(
         self, peer: str, method: RpcMethod, payload: bytes, *, deadline: float
     ) -> asyncio.Future[bytes]:
-        """Calls a peer. The future always completes by the deadline or the method's timeout.
+        """Calls a peer. The future always completes by the deadline or the method's timeout, which
+        saturation extends.
 
         It fails with the handler's error (`answered` is set), with TargetDown or Shed if nothing was sent, or with
         TargetFailed or DeadlineExceeded if the effect is unknown.
@@ -159,7 +161,13 @@ class PeerClient:
             return unlisted
         link, target = route
         policy = _POLICIES[method]
-        expires_at = min(deadline, self._clock.monotonic() + policy.attempt_s)
+        # The peer decides itself how long to wait for its drives.
+        limit_s = (
+            MAX_CALL_S
+            if link.lane is Lane.FAST
+            else self._guard.backpressure.extend(policy.attempt_s)
+        )
+        expires_at = min(deadline, self._clock.monotonic() + limit_s)
         send = partial(link.submit_call, method, payload, expires_at, self._request_id())
         return self._guard.start_call(PATH, _NAMES[method], policy, target, send, deadline=deadline)
 

@@ -4,8 +4,8 @@ An upload is an Opening, raw data messages, an empty end marker, and the peer's 
 the receiver cannot distinguish a half-close from a cancellation. A download is an Opening, the peer's Ending
 (accepted or rejected), raw data messages and the end of the stream.
 
-A transfer fails with TargetFailed after `attempt_s` without progress. When the peer is declared offline, only
-stalled transfers fail, so that a late heartbeat cannot cut a busy stream.
+A transfer fails with TargetFailed after `attempt_s` without progress, unless the cluster is saturated. When the peer
+is declared offline, only stalled transfers fail, so that a late heartbeat cannot cut a busy stream.
 """
 
 from __future__ import annotations
@@ -106,24 +106,44 @@ class _Transfer:
         return stream
 
     async def _await_with_timeout(self, step: Awaitable[T], timeout_s: float) -> T:
-        """Awaits one step of the transfer for at most `timeout_s`, and never past the deadline."""
-        clock = self._streams.clock
-        left_s = self._deadline - clock.monotonic()
-        timeout = asyncio.timeout(max(0.0, min(timeout_s, left_s)))
+        """Awaits one step of the transfer for `timeout_s`, or longer on a saturated cluster, up to the deadline."""
+        clock, backpressure, target = (
+            self._streams.clock,
+            self._streams.guard.backpressure,
+            self._target,
+        )
+        began = target.waiting_since[self] = clock.monotonic()
+        left_s = self._deadline - began
+
+        def extended_s() -> float:
+            delays = backpressure.refresh()
+            if not delays.streams_s:
+                return min(timeout_s, left_s)
+            # Drives that stall stop counting as saturated, so the peer is still making progress.
+            progress_at = clock.monotonic() if delays.drives_s else max(began, target.progress_at)
+            return min(
+                progress_at - began + limits.STALL_TIMEOUT_S, limits.MAX_QUEUE_WAIT_S, left_s
+            )
+
         try:
-            async with timeout:
+            async with backpressure.time_limit(max(0.0, min(timeout_s, left_s)), extended_s):
                 result = await step
         except TimeoutError:
-            if left_s <= timeout_s:
+            waited_s = clock.monotonic() - began
+            if left_s <= max(timeout_s, waited_s):
                 raise DeadlineExceeded(f"{self.peer}: {self.name} reached its deadline") from None
             raise TargetFailed(
-                f"{self.peer}: {self.name} made no progress for {timeout_s:.3g} s"
+                f"{self.peer}: {self.name} made no progress for {waited_s:.2g} s"
             ) from None
         except TargetFailed as error:
             if self._failed is not None:
                 raise self._failed from error
             raise
-        self._moved_at = clock.monotonic()
+        finally:
+            target.waiting_since.pop(self, None)
+        self._moved_at = now = clock.monotonic()
+        if now - began >= limits.NOTICEABLE_DELAY_S:
+            target.record_delayed_response(now - began, now)
         return result
 
     def _parse_reply(self, message: bytes | None) -> bytes:

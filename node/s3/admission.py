@@ -8,6 +8,9 @@ recent release rate or, for transfers, from the progress and speed of the runnin
 they have just started). If the estimate exceeds the class's limit, the request is rejected immediately, or within
 STUCK_AFTER_S if there is no data yet. Rejections are therefore fast, and queued requests are normally admitted.
 
+Requests that wait for slow drives or peers are no reason to reject others. The estimate is then ignored, and while
+the cluster is saturated the queue waits for as long as it takes (node.guard.backpressure).
+
 Unused memory is lent to downloads for read-ahead, and recalled as soon as a request of the class does not fit.
 
 A very slow client still holds a permit. While requests are queued, clients that have been waited on for
@@ -24,6 +27,7 @@ from typing import TypeVar
 
 from node import limits
 from node.errors import Shed
+from node.guard.backpressure import Backpressure
 from node.guard.bulkhead import Bulkhead
 from node.guard.policy import S3_LANES, AdmissionClass
 from node.observe.metrics.requests import RequestMetrics
@@ -162,7 +166,12 @@ class AdmissionQueue:
     """The permits and the wait queue of one traffic class."""
 
     def __init__(
-        self, traffic: TrafficClass, lane: AdmissionClass, memory_bytes: int, clock: Clock
+        self,
+        traffic: TrafficClass,
+        lane: AdmissionClass,
+        memory_bytes: int,
+        clock: Clock,
+        backpressure: Backpressure,
     ) -> None:
         capacity = int(memory_bytes * lane.share)
         self.traffic = traffic
@@ -172,6 +181,7 @@ class AdmissionQueue:
         self._capacity = capacity
         self._least = capacity // lane.max_running
         self._clock = clock
+        self._backpressure = backpressure
         self._lends_from = 0.0
         self.freed = 0
         # Samples of (time, permits released so far), taken while the class is full.
@@ -207,26 +217,25 @@ class AdmissionQueue:
         if self.permits.free_permits >= weight and not self.permits.waiter_count:
             return False
         position = self.permits.waiter_count + 1
-        return (
-            self._count_pending_evictions() + len(self.find_slow_clients()) < position
-            and self._estimate_queue_wait_s(position) > self.wait_s
-        )
+        return self._count_pending_evictions() + len(
+            self.find_slow_clients()
+        ) < position and self._is_wait_too_long(position)
 
     async def wait_for_permit(self, weight: int) -> None:
         """Waits for a permit. Raises Shed if none is expected or obtained in time."""
         position = self.permits.waiter_count + 1
         given = self._count_pending_evictions()
         given += self.evict_slow_clients(position - given)
-        if given < position and self._estimate_queue_wait_s(position) > self.wait_s:
+        if given < position and self._is_wait_too_long(position):
             raise Shed(f"{position} {self.traffic} requests would have to wait for a permit")
         loop = asyncio.get_running_loop()
-        time_limit = asyncio.timeout(self.wait_s)
+        time_limit = asyncio.timeout(None)  # expires only if the estimate worsens
         timer: asyncio.TimerHandle
 
         def recheck_wait() -> None:
             # For transfers, estimate this request's own wait. For other classes, check that the queue moves.
             ahead = position if self.traffic in _TRANSFERS else 1
-            if not time_limit.expired() and self._estimate_queue_wait_s(ahead) > self.wait_s:
+            if self._is_wait_too_long(ahead):
                 time_limit.reschedule(loop.time())
             else:
                 evict_periodically()
@@ -238,7 +247,7 @@ class AdmissionQueue:
 
         timer = loop.call_later(1.1 * limits.STUCK_AFTER_S, recheck_wait)
         try:
-            async with time_limit:
+            async with time_limit, self._backpressure.wait_in_queue(self.wait_s):
                 await self.permits.acquire(weight)
         except TimeoutError:
             raise Shed("timed out waiting for a permit") from None
@@ -246,6 +255,10 @@ class AdmissionQueue:
             timer.cancel()
 
     # ---- wait estimates --------------------------------------------------------------------------
+    def _is_wait_too_long(self, position: int) -> bool:
+        is_long = self._estimate_queue_wait_s(position) > self.wait_s
+        return is_long and not self._backpressure.refresh().is_waiting
+
     def _estimate_queue_wait_s(self, position: int) -> float:
         """Estimates the wait at a queue position. Without enough data, returns the shortest possible wait."""
         now = self._clock.monotonic()
@@ -308,12 +321,14 @@ class AdmissionController:
         observer: RequestMetrics,
         memory_bytes: int,
         lanes: Mapping[str, AdmissionClass] = S3_LANES,
+        backpressure: Backpressure | None = None,
     ) -> None:
         """`memory_bytes` is the memory available to all requests together."""
         self._clock = clock
         self._observer = observer
+        backpressure = backpressure or Backpressure(clock)
         self.queues = {
-            traffic: AdmissionQueue(traffic, lanes[traffic], memory_bytes, clock)
+            traffic: AdmissionQueue(traffic, lanes[traffic], memory_bytes, clock, backpressure)
             for traffic in TrafficClass
         }
 

@@ -85,7 +85,9 @@ class S3Pipeline:
         self._metrics = metrics
         self._log = log if log is not None else get_logger("s3")
         self._trace = trace if trace is not None else RingBuffer(limits.RECENT_REQUESTS)
-        self.admission = AdmissionController(services.clock, metrics, memory_bytes)
+        self.admission = AdmissionController(
+            services.clock, metrics, memory_bytes, backpressure=guard.backpressure
+        )
         self._host_header = (b"x-amz-id-2", services.host_id.encode("ascii"))
 
     def would_reject_upload(self, scope: Scope) -> bool:
@@ -208,6 +210,8 @@ class S3Pipeline:
         They differ for a download: the handler only opens the object, and the store's deadline covers the whole
         stream.
         """
+        if self._guard.backpressure.latest.streams_s:  # the wait for admission does not count then
+            began = self._services.clock.monotonic() + self._guard.backpressure.extend(0.0)
         request.deadline = began + self._timeouts_s[operation.policy]
         if operation.body is BodyKind.PAYLOAD:
             request.deadline = min(request.deadline, began + _transfer_timeout_s(size_bytes))

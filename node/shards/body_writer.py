@@ -14,10 +14,12 @@ from erasure.geometry import Geometry
 from erasure.stripe import StripeLayout
 from node.drives.dispatcher import DriveDispatcher
 from node.errors import QuorumLost, Shed
+from node.guard.adaptive_window import AdaptiveWindow
 from node.guard.thread_timeout import await_with_timeout
 from node.limits import (
     BUFFER_WAIT_S,
     INLINE_SHARD_BYTES,
+    KIB,
     LARGE_STRIPE_DATA_BYTES,
     MIB,
     SMALL_BODY_BYTES,
@@ -31,6 +33,7 @@ from node.quorum.erasure_sets import Cluster, SetView
 from node.runtime.arena import Arena, Slab, SlabQuota
 from node.runtime.interfaces import CpuExecutor, Rng
 from node.shards import stripes
+from node.shards.buffers import wait_for_buffer
 from node.shards.upload_writers import ShardAssignment, ShardWriters, Stripe
 
 LARGE_OBJECT_BYTES = 32 * MIB
@@ -39,6 +42,9 @@ LARGE_STRIPE_UPLOADS = 4
 MAX_STAGING_UPLOADS = 64  # bodies of any origin that hold stripe buffers
 # An admitted upload waits this long for a stripe buffer: it is slowed down rather than refused.
 UPLOAD_BUFFER_TIMEOUT_S = 60.0
+# Commits with larger inline shards wait for `commit_window`. For smaller ones, admission keeps the queue short.
+THROTTLED_SHARD_BYTES = 16 * KIB
+_COMMIT_TARGET_S = 1.0  # the commits in flight should take no longer than this
 
 
 class StagedBody(msgspec.Struct, frozen=True, kw_only=True):
@@ -72,6 +78,14 @@ class BodyWriter:
         self._rng = rng
         self._staging = 0  # uploads that hold stripe buffers now
         self._large = 0  # those of them with large stripes
+        self.commit_window = AdaptiveWindow(
+            "commits",
+            cluster.clock,
+            cluster.backpressure,
+            target_s=_COMMIT_TARGET_S,
+            least=4,
+            most=256,
+        )
 
     def check_writable(self, view: SetView, geometry: Geometry) -> None:
         """Raises QuorumLost before any of the body is read if no write can succeed now."""
@@ -195,10 +209,12 @@ class BodyWriter:
         try:
             for index in range(layout.stripes):
                 frame_bytes = layout.frame_bytes(index)
-                slab = await self._arena.alloc(
+                slab = await wait_for_buffer(
+                    self._arena,
+                    self._cluster.backpressure,
                     n * frame_bytes,
-                    deadline=self._clock.monotonic() + UPLOAD_BUFFER_TIMEOUT_S,
-                    share=SlabQuota.CLIENT,
+                    SlabQuota.CLIENT,
+                    UPLOAD_BUFFER_TIMEOUT_S,
                 )
                 rows = stripes.shard_payload_views(slab.view, layout.k, frame_bytes)
                 for row, carried in layout.data_bytes_per_row(index):

@@ -10,14 +10,14 @@ import asyncio
 import struct
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
-from contextlib import aclosing
+from contextlib import AbstractAsyncContextManager, aclosing
 from dataclasses import dataclass
 from functools import partial
 
 from erasure.stripe import StripeLayout
 from node.drives.dispatcher import DriveDispatcher
 from node.errors import HoldfastError, TargetFailed
-from node.limits import BUFFER_WAIT_S, PEER_FRAME_BYTES, STRIPE_BATCH, TRANSFER_LIMIT_S
+from node.limits import BUFFER_WAIT_S, MAX_CALL_S, PEER_FRAME_BYTES, STRIPE_BATCH, TRANSFER_LIMIT_S
 from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.erasure_sets import Cluster
@@ -25,11 +25,13 @@ from node.quorum.latency_tracker import RequestKind
 from node.runtime.arena import Arena, Slab, SlabQuota
 from node.runtime.interfaces import Clock
 from node.shards.active_reads import ActiveReads
+from node.shards.buffers import wait_for_buffer
 from node.shards.stripes import stripes_per_batch
 
 ROW_READ_CONCURRENCY = 16  # for clients in row-by-row mode
 ROW_REBUILD_CONCURRENCY = 4  # of those, rows being reconstructed
 SHARD_READ_AHEAD = 2  # stripes that a shard stream prefetches
+TimeLimit = Callable[[], AbstractAsyncContextManager[object]]  # entered only if there is a wait
 _MESSAGE = struct.Struct("<IBBH")
 
 
@@ -106,9 +108,12 @@ class LocalShardReader:
     async def _read_batch(self, stripes: range) -> list[StripeFrames]:
         """Reads the first stripe, and as many more as spare memory allows, with one operation per drive."""
         sizes = list(map(self.layout.frame_bytes, stripes))
-        deadline = self.clock.monotonic() + BUFFER_WAIT_S
         wanted = [self.lead + size * len(self.drives) for size in sizes]
-        slabs = [await self.arena.alloc(wanted[0], deadline=deadline, share=self.share)]
+        slabs = [
+            await wait_for_buffer(
+                self.arena, self.dispatcher.backpressure, wanted[0], self.share, BUFFER_WAIT_S
+            )
+        ]
         while len(slabs) < len(wanted) and (
             slab := self.arena.try_alloc_low_priority(wanted[len(slabs)])
         ):
@@ -126,7 +131,11 @@ class LocalShardReader:
             calls.append((drive, drive_ops.encode(op)))
         try:
             answers = await self.dispatcher.submit_to_drives(
-                calls, tuple, operation="ShardRead", deadline=deadline, slabs=slabs
+                calls,
+                tuple,
+                operation="ShardRead",
+                deadline=self.clock.monotonic() + MAX_CALL_S,
+                slabs=slabs,
             )
         except BaseException:
             _release_frames(read)
@@ -227,10 +236,10 @@ class ShardStream:
         finally:
             await frames.aclose()
 
-    async def next_stripe(self, timeout_s: float) -> StripeFrames:
+    async def next_stripe(self, time_limit: TimeLimit) -> StripeFrames:
         """Returns the next stripe's frames. Raises HoldfastError if the stream failed, TimeoutError if it is late."""
         if self._ready.empty():
-            async with asyncio.timeout(timeout_s):
+            async with time_limit():
                 item = await self._ready.get()
         else:
             item = self._ready.get_nowait()

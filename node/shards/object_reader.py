@@ -16,6 +16,7 @@ import asyncio
 import mmap
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
+from functools import partial
 
 from erasure.frame import verify_frames
 from erasure.stripe import StripeLayout
@@ -276,8 +277,11 @@ class ShardedObjectReader:
         )
         # Reconstructing a late row reads k shards. Spare a busy machine that work if the client is slow anyway.
         timeout_s = SHARD_READER_LAG_S if self._speed.is_fast() else MAX_SHARD_READER_LAG_S
+        extended_s = partial(cluster.backpressure.extend, timeout_s)
         try:
-            frames = await stream.next_stripe(timeout_s)
+            frames = await stream.next_stripe(
+                partial(cluster.backpressure.time_limit, timeout_s, extended_s)
+            )
         except TimeoutError:
             self._read_repair(slot, "late")
             return None

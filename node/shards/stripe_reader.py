@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Container, Iterable
+from contextlib import AbstractAsyncContextManager
 
 from erasure.errors import NotEnoughShards
 from erasure.frame import verify_frames
@@ -158,11 +159,21 @@ class StripeReader:
         intact_blocks: dict[int, memoryview],
     ) -> None:
         """Awaits the streams one by one under a shared deadline. They fetch concurrently in their own tasks."""
-        time = asyncio.get_running_loop().time
-        until = time() + self._lag_s
+        time, backpressure = asyncio.get_running_loop().time, self._sources.cluster.backpressure
+        began = time()
+        # Once every shard has been tried, replacing a stream would only put it at the end of a queue.
+        is_last_resort = self._lag_s > SHARD_READER_LAG_S
+        extend = backpressure.extend_for_streams if is_last_resort else backpressure.extend
+
+        def time_limit() -> AbstractAsyncContextManager[None]:
+            spent_s = time() - began
+            return backpressure.time_limit(
+                self._lag_s - spent_s, lambda: extend(self._lag_s) - spent_s
+            )
+
         for stream in streams:
             try:
-                frames = await stream.next_stripe(until - time())
+                frames = await stream.next_stripe(time_limit)
             except (TimeoutError, HoldfastError) as error:
                 reason = "late" if isinstance(error, TimeoutError) else "failed"
                 self._mark_failed(stream.shards, reason)

@@ -13,14 +13,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from erasure.stripe import StripeLayout
-from node.drives.dispatcher import DriveDispatcher, may_leave_shard_file_open
+from node.drives.dispatcher import LATE_REPLY, DriveDispatcher, may_leave_shard_file_open
 from node.errors import TargetFailed
-from node.limits import BUFFER_WAIT_S, SHARD_WRITER_LAG_S, STRIPES_IN_FLIGHT, SYNC_BUDGET_S
+from node.limits import BUFFER_WAIT_S, MAX_CALL_S, STRIPES_IN_FLIGHT, SYNC_BUDGET_S
 from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.erasure_sets import ignore_result
 from node.runtime.arena import PAGE_BYTES, Arena, Slab, SlabQuota
 from node.runtime.interfaces import Clock
+from node.shards.buffers import wait_for_buffer
 from node.shards.stripes import stripes_per_batch
 
 _SKIPPED = drive_ops.Failed(drive_ops.DriveFault.BAD_REQUEST, "row has no drive on this node")
@@ -65,6 +66,8 @@ class ShardReceiver:
         self._layout = StripeLayout(header.size, header.k, header.stripe_bytes)
         self._rows = header.rows
         self.faults = {row: _SKIPPED for row, (drive, _) in enumerate(header.rows) if not drive}
+        # Each node drops lagging drives on its own. A quarter each leaves a quorum even if a node is dropped too.
+        self._max_late = max(1, len(header.rows) // 4)
         self._writing: deque[asyncio.Task[None]] = deque()
         self._stripe = 0  # the first stripe that has no slab yet
         self._filling: tuple[_StripeBatch, Slab] | None = None
@@ -146,8 +149,9 @@ class ShardReceiver:
     async def _wait_for_buffer(self) -> None:
         batch = _StripeBatch.from_layout(self._layout, self._stripe, 1)
         size = batch.buffer_bytes(len(self._rows))
-        deadline = self._clock.monotonic() + BUFFER_WAIT_S
-        slab = await self._arena.alloc(size, deadline=deadline, share=SlabQuota.PEER)
+        slab = await wait_for_buffer(
+            self._arena, self._drives.backpressure, size, SlabQuota.PEER, BUFFER_WAIT_S
+        )
         self._start_batch(batch, slab)
 
     def _start_batch(self, batch: _StripeBatch, slab: Slab) -> None:
@@ -194,14 +198,16 @@ class ShardReceiver:
                 [(self._rows[row][0], drive_ops.encode(ops_by_row[row])) for row in chosen],
                 tuple,
                 operation=type(ops_by_row[chosen[0]]).__name__,
-                deadline=self._clock.monotonic() + SYNC_BUDGET_S,
-                late_s=SHARD_WRITER_LAG_S,
+                deadline=self._clock.monotonic() + MAX_CALL_S,
+                max_late=self._max_late,
                 slabs=(slab,) if slab is not None else (),
             )
 
-        answers = await (
-            call_group() if slab is None else self._drives.send_stripe_throttled(call_group)
-        )
+        if isinstance(ops_by_row[chosen[0]], drive_ops.StageOpen):
+            answers = await call_group()
+        else:  # for a small file it is the sync that writes the data
+            answers = await self._drives.send_stripe_throttled(self._rows[chosen[0]][0], call_group)
+        self._max_late -= answers.count(LATE_REPLY)
         for row, reply in zip(chosen, map(drive_ops.decode_reply, answers), strict=True):
             if isinstance(reply, drive_ops.Failed):
                 self.faults.setdefault(row, reply)

@@ -3,7 +3,8 @@
 The producer hands over stripe buffers. Each node has a sink that sends its slice of every buffer to that node's
 ShardReceiver, over one stream for a peer. A buffer returns to the arena when the last sink is
 done with it. A sink is dropped if it fails, or lags for SHARD_WRITER_LAG_S while enough others are ahead: the
-producer waits for W drives, never for all. Quiet or slow nodes may prolong an upload by half at most. `sync` makes
+producer waits for W drives, never for all. Quiet or slow nodes may prolong an upload by half at most. Other nodes get
+more time while the cluster is saturated. `sync` makes
 the shards of the remaining sinks durable and returns the slots that have them.
 """
 
@@ -31,7 +32,8 @@ from node.rpc.shard_transfer import ShardUpload
 from node.runtime.arena import Arena, Slab
 from node.shards.upload_receiver import ShardReceiver
 
-SHARD_SYNC_GRACE_S = 1.0  # extra time for slower drives once a quorum of shards is durable
+# Peers seem to be ahead while network buffers take their data, until their heartbeats report their delays.
+_LOCAL_LAG_S = 1.5
 _MOMENT_S = 0.0005  # shorter waits are skipped
 
 
@@ -313,10 +315,12 @@ class ShardWriters:
             if left is not None:
                 self._waited_s += self._clock.monotonic() - now
 
-    def _remaining_wait_s(self, behind: Iterable[ShardSink], lagging_s: float) -> float:
+    def _remaining_wait_s(self, behind: Sequence[ShardSink], lagging_s: float) -> float:
         """Returns how much longer to wait for sinks that only add spare shards."""
         if not all(self._cluster.is_straggler(sink.node) for sink in behind):
-            return SHARD_WRITER_LAG_S - lagging_s
+            is_local = all(sink.node == self._cluster.me for sink in behind)
+            lag_s = _LOCAL_LAG_S if is_local else SHARD_WRITER_LAG_S
+            return self._cluster.backpressure.extend_for_streams(lag_s) - lagging_s
         worked_s = self._clock.monotonic() - self._began - self._waited_s
         allowed_s = self._cluster.latencies.adaptive_timeout_s(RequestKind.STORE) + worked_s / 2
         return min(STRAGGLER_TIMEOUT_S - lagging_s, allowed_s - self._waited_s)
@@ -365,9 +369,9 @@ class ShardWriters:
         self, fan_out: FanOut[str, tuple[int, ...]], waited_for: set[str]
     ) -> None:
         """Gives slower drives extra time after a quorum is durable; very little if quiet or already `waited_for`."""
-        until = self._clock.monotonic() + SHARD_SYNC_GRACE_S
+        began, extend = self._clock.monotonic(), self._cluster.backpressure.extend_for_streams
         timeout_s = self._cluster.latencies.adaptive_timeout_s(RequestKind.STORE)
-        while (left := until - self._clock.monotonic()) > 0:
+        while (left := began + extend(SHARD_WRITER_LAG_S) - self._clock.monotonic()) > 0:
             await fan_out.wait_until(lambda: False, min(left, timeout_s))
             late = {sink.node for sink in self.sinks if sink.node in fan_out.pending}
             if all(map(self._cluster.is_straggler, late - waited_for)):

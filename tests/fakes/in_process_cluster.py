@@ -29,7 +29,14 @@ from node.errors import HoldfastError, TargetDown, TargetFailed
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS
 from node.identity.directory_encryption import KeyEncryptionKeys
-from node.limits import DRIVE_UNLINK_AFTER_S, MIB, OFFLINE_AFTER_S, QUIET_AFTER_S, SUSPECT_AFTER_S
+from node.limits import (
+    DRIVE_UNLINK_AFTER_S,
+    MAX_CALL_S,
+    MIB,
+    OFFLINE_AFTER_S,
+    QUIET_AFTER_S,
+    SUSPECT_AFTER_S,
+)
 from node.model.objects import NewObjectMetadata
 from node.objects.store import ObjectStore
 from node.observe.failure_prediction import AvoidanceLevel
@@ -200,7 +207,7 @@ class FakePeers:
     ) -> asyncio.Future[bytes]:
         guard = self._node.guard
         policy = PEER_METHODS[method.name]
-        expires = min(deadline, asyncio.get_running_loop().time() + policy.attempt_s)
+        expires = min(deadline, asyncio.get_running_loop().time() + MAX_CALL_S)
         return guard.start_call(
             "peer",
             method.name,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.limits import ATTEMPT_LIFE_S, DRIVE_RECALL_S, DRIVE_SUPERSEDED_KEPT
+from node.limits import DRIVE_RECALL_S, DRIVE_SUPERSEDED_KEPT
 from node.protocol import drive_ops
 from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.catalog.superseded_commits import SupersededEpochs
@@ -52,7 +52,6 @@ def test_late_commit_is_definitely_refused_only_if_never_accepted() -> None:
 
 
 def test_epochs_are_kept_while_votes_count_or_the_gap_is_reported() -> None:
-    assert DRIVE_RECALL_S > ATTEMPT_LIFE_S
     clock = Clock()
     superseded = SupersededEpochs(clock)
     clock.now_s += DRIVE_RECALL_S

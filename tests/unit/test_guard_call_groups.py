@@ -113,9 +113,9 @@ def test_late_target_does_not_delay_the_others_and_still_times_out() -> None:
         for _ in range(3):
             answers = await world.call_group(sends)
             assert answers == [b"/d0", b"/d1", b"/d2", PENDING]
-        assert world.guard.clock.monotonic() - began == pytest.approx(
-            3 * (0.01 + LATE_S), abs=6 * TICK_S
-        )
+        # Only the first group waits for the late target.
+        elapsed_s = world.guard.clock.monotonic() - began
+        assert elapsed_s == pytest.approx(3 * 0.01 + LATE_S, abs=2 * TICK_S)
         assert world.states() == [BreakerState.CLOSED] * 4
         await asyncio.sleep(2.5)  # past the timeout of the late calls
         assert world.states() == [BreakerState.CLOSED] * 3 + [BreakerState.OPEN]

@@ -476,7 +476,7 @@ def test_cancelled_upload_leaks_no_buffer_on_slow_receiver() -> None:
         for disk in world.disks[slow]:
             disk.delay_s = 0.6
         put = asyncio.ensure_future(world.put("k", make_data(16 * MIB)))
-        await asyncio.sleep(0.8)
+        await asyncio.sleep(0.3)
         (stream,) = [stream for stream in world.streams if stream.peer == slow]
         assert stream.task is not None
         stream.task.cancel()  # as gRPC does

@@ -25,6 +25,7 @@ from node.quorum.group_commit import GroupCommitter
 from node.quorum.key_locks import KeyLocks
 from node.quorum.local_member import LocalSetMember
 from node.quorum.lookup import QuorumLookup
+from node.quorum.quorum_delay import QuorumDelayMeter
 from node.repair.key_repair import KeyRepairer
 from node.repair.relocate import KeyRelocator
 from node.shards.body_writer import BodyWriter
@@ -85,7 +86,12 @@ def build_quorum_cluster(node: NodeComponents, topology: Topology, locks: LockSe
         worker_revisions=node.oldest_worker_topology_revisions,
     )
     member = LocalSetMember(node.gate, locks, node.epochs)
-    return Cluster(topology, member, node.peers, node.membership, node.clock, local)
+    backpressure = node.guard.backpressure
+    cluster = Cluster(
+        topology, member, node.peers, node.membership, node.clock, local, backpressure
+    )
+    backpressure.measure = QuorumDelayMeter(cluster, node.gate, node.guard).measure
+    return cluster
 
 
 def build_data_path(node: NodeComponents, cluster: Cluster, lock_service: LockService) -> DataPath:

@@ -29,7 +29,7 @@ from node.objects.use_cases.base import StoreOperations
 from node.protocol import record as records
 from node.protocol.record import Record, RecordKind
 from node.quorum.erasure_sets import Cluster
-from node.shards.body_writer import BodyWriter
+from node.shards.body_writer import THROTTLED_SHARD_BYTES, BodyWriter
 from node.shards.upload_bodies import BytesBody, CopySourceBody
 
 PLAIN_TEXT = NewObjectMetadata(headers={"content-type": "text/plain"})
@@ -204,6 +204,9 @@ class WriteOperations(StoreOperations):
                 system=dict(system),
             )
 
+        release = None
+        if stored.inline and stored.part.size > stored.geometry.k * THROTTLED_SHARD_BYTES:
+            release = await body_writer.commit_window.acquire()
         try:
             condition = None if conditions is NO_CONDITIONS else build_write_condition(conditions)
             written = await self.commits.commit(
@@ -221,6 +224,9 @@ class WriteOperations(StoreOperations):
             # No attempt can still commit. After OutcomeUnknown one can, so the shards must be kept.
             body_writer.discard_staged(view, stored)
             raise
+        finally:
+            if release is not None:
+                release()
         assert written is not None
         if stored.part not in written.parts:  # the replica already existed
             body_writer.discard_staged(view, stored)

@@ -1,0 +1,123 @@
+"""Extends timeouts while the whole cluster is slow, so that clients are slowed down instead of failed.
+
+A drive or node is judged by comparison. The reference is the quorum delay: how long operations have recently waited
+at the slowest drive that a write quorum needs (node.quorum.quorum_delay). Each timeout grows by SLOW_FACTOR times that
+delay. One slow drive or node does not raise it and is skipped as usual. If it is needed for a quorum, the delay rises
+with its own, so it is waited for until it has made no progress for STALL_TIMEOUT_S.
+
+The delay is measured on demand, when a timeout is about to expire, so a healthy request pays nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
+
+from node.guard.targets import CallTarget
+from node.limits import MAX_CALL_S, MAX_QUEUE_WAIT_S, SLOW_FACTOR, STALL_TIMEOUT_S
+from node.runtime.interfaces import Clock
+
+RECHECK_S = 0.25  # between checks whether an extended timeout still holds
+_MEASURE_EVERY_S = 0.04
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class QuorumDelays:
+    """The delays that a write quorum cannot avoid. Each is 0 if it is below NOTICEABLE_DELAY_S."""
+
+    drives_s: float = 0.0  # at the drives alone
+    calls_s: float = 0.0  # at the drives, on the network and in the peers' event loops
+    streams_s: float = 0.0  # also in the queues of shard streams
+    local_drives_s: float = 0.0  # at a typical drive of this node, which is known before the others
+    # Whether requests have just been waiting for a quorum, even if only briefly.
+    is_waiting: bool = False
+
+
+class Backpressure:
+    """Derives timeouts from the quorum delays. `measure` reports none until the cluster is known."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.measure: Callable[[], QuorumDelays] = QuorumDelays
+        self.latest = QuorumDelays()  # at most GAUGES_INTERVAL_S old, for paths that must be cheap
+        self._clock = clock
+        self._measured_at = -math.inf
+
+    def refresh(self) -> QuorumDelays:
+        now = self._clock.monotonic()
+        if now - self._measured_at >= _MEASURE_EVERY_S:
+            self._measured_at = now
+            self.latest = self.measure()
+        return self.latest
+
+    @property
+    def delay_s(self) -> float:
+        return self.refresh().calls_s
+
+    @property
+    def is_saturated(self) -> bool:
+        return self.refresh().streams_s > 0
+
+    def extend(self, timeout_s: float) -> float:
+        """Returns a timeout for work that involves peers, extended for the current delay."""
+        return timeout_s + min(SLOW_FACTOR * self.refresh().calls_s, MAX_CALL_S)
+
+    def extend_for_drives(self, timeout_s: float) -> float:
+        """Like `extend`, for a local drive. Waits for peers are left out, because those may be waiting for it."""
+        return timeout_s + min(SLOW_FACTOR * self.refresh().drives_s, MAX_CALL_S)
+
+    def extend_for_late_drives(self, timeout_s: float) -> float:
+        """Like `extend_for_drives`, for the time that a drive may lag behind the others of this node."""
+        local_s = timeout_s + SLOW_FACTOR * self.refresh().local_drives_s
+        return max(local_s, self.extend_for_drives(timeout_s))
+
+    def extend_for_streams(self, timeout_s: float) -> float:
+        return timeout_s + min(SLOW_FACTOR * self.refresh().streams_s, MAX_QUEUE_WAIT_S)
+
+    def call_expires_at(self, target: CallTarget, began: float, timeout_s: float) -> float:
+        """Returns when a call counts as timed out, judging by what is known now."""
+        progress_at = max(began, target.progress_at)
+        if target.kind == "drive":  # time in the queue of a drive that makes progress is ours
+            limit = progress_at + self.extend_for_drives(timeout_s)
+        else:
+            limit = began + self.extend(timeout_s)
+        return min(limit, progress_at + max(STALL_TIMEOUT_S, timeout_s))
+
+    def record_slow_response(self, target: CallTarget, began: float, now: float) -> float:
+        """Records a noticeably delayed response. Returns the seconds that count against the target."""
+        since = max(began, target.progress_at) if target.kind == "drive" else began
+        target.record_delayed_response(now - began, now)
+        excused_s = self.extend_for_drives(0.0) if target.kind == "drive" else self.extend(0.0)
+        return max(0.0, now - since - excused_s)
+
+    def wait_in_queue(self, timeout_s: float) -> contextlib.AbstractAsyncContextManager[None]:
+        """Limits a wait in one of this node's queues. Saturation extends it, up to MAX_QUEUE_WAIT_S."""
+        return self.time_limit(
+            timeout_s, lambda: MAX_QUEUE_WAIT_S if self.is_saturated else timeout_s
+        )
+
+    @contextlib.asynccontextmanager
+    async def time_limit(
+        self, timeout_s: float, extended_s: Callable[[], float]
+    ) -> AsyncIterator[None]:
+        """Like asyncio.timeout, but after `timeout_s` it lasts for as long as `extended_s()` allows."""
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        timer: asyncio.TimerHandle
+
+        def check() -> None:
+            nonlocal timer
+            left_s = began + extended_s() - loop.time()
+            if left_s > 0.001:
+                timer = loop.call_later(min(left_s, RECHECK_S), check)
+            else:
+                limit.reschedule(loop.time())
+
+        async with asyncio.timeout(None) as limit:
+            timer = loop.call_later(timeout_s, check)
+            try:
+                yield
+            finally:
+                timer.cancel()
