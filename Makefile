@@ -86,6 +86,10 @@ surface: setup ## For a release: add new public names to tests/golden/surface.tx
 bench: setup ## Run the benchmarks and store the results in bench-results/
 	$(BIN)/python -m bench.run
 
+.PHONY: bench-busy
+bench-busy: setup test-setup ## Compare with MinIO on throttled and frozen drives (needs root)
+	$(BIN)/python -m bench.busy_drives --json bench-results/busy-drives.json
+
 .PHONY: bench-guard
 bench-guard: setup ## Measure the overhead of timeouts and circuit breakers
 	$(BIN)/python -m bench.guard

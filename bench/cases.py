@@ -9,7 +9,8 @@ from dataclasses import dataclass
 class Case:
     """One benchmark case: arguments for bench.s3load, or another `kind` that run.py implements.
 
-    `aim` is the target for `metric`: server_cpu_ms_per_mib, server_cpu_ms_per_op or node_pss_mib.
+    `aim` is the target for `metric`: server_cpu_ms_per_mib, server_cpu_ms_per_op, node_pss_mib or
+    written_per_client_byte.
     """
 
     name: str
@@ -26,8 +27,22 @@ class Case:
     baseline: bool = False  # run on a disk, interleaved with rclone if it is installed
     baseline_aim: float | None = None  # target as a multiple of rclone's result
 
+    @property
+    def on_disk(self) -> bool:
+        return self.baseline or self.metric == WRITTEN
+
+    @property
+    def only_adds_objects(self) -> bool:
+        """Whether the growth of the drives can be compared with the bytes that were uploaded."""
+        return (
+            self.kind == "load"
+            and self.load[:2] == ("--op", "put")
+            and "--prepare" not in self.load
+        )
+
 
 PER_MIB = "server_cpu_ms_per_mib"
+WRITTEN = "written_per_client_byte"
 
 
 def _load(text: str) -> tuple[str, ...]:
@@ -39,6 +54,7 @@ def _sizes() -> list[Case]:
     found = []
     for name, size, one, many in [
         ("64k", "64K", 300, 2000),
+        ("256k", "256K", 200, 1000),
         ("1m", "1M", 100, 400),
         ("64m", "64M", 0, 32),
         ("1g", "1G", 3, 0),
@@ -93,6 +109,23 @@ def _large() -> list[Case]:
     return found
 
 
+def _fills() -> list[Case]:
+    """Returns the cases that store 200 MiB per drive as small objects. The target is 1.3 bytes per shard byte."""
+    return [
+        Case(
+            name=f"put-{size.lower()}-fill",
+            durability="strict",
+            load=_load(
+                f"--op put --size {size} --conns 32 --count {count} --keys {count} --settle 5"
+            ),
+            metric=WRITTEN,
+            aim=2.6,
+            full=size != "256K",
+        )
+        for size, count in (("64K", 25600), ("256K", 6400), ("1M", 1600))
+    ]
+
+
 def _workers() -> list[Case]:
     """Returns the cases that compare one worker with two on a single node."""
     keys = "--prepare --prepare-conns 32 --keys 2000"
@@ -130,6 +163,7 @@ CASES: tuple[Case, ...] = (
     ),
     *_large(),
     *_sizes(),
+    *_fills(),
     Case(
         name="multipart-1g",
         durability="relaxed",

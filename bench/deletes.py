@@ -10,6 +10,7 @@ from typing import Any
 
 from bench import procfs
 from bench.cluster import BenchCluster, ClusterFailed
+from bench.keys import name_key
 from chaos.signer import Query, Signer
 
 KEYS = 1000
@@ -47,8 +48,8 @@ def create_bucket(cluster: BenchCluster, bucket: str, *, versioned: bool) -> Non
 
 
 def measure_bulk_delete(cluster: BenchCluster, bucket: str) -> dict[str, Any]:
-    """Deletes the bucket's KEYS numbered objects in one request and returns the measurements."""
-    keys = "".join(f"<Object><Key>{number:08d}</Key></Object>" for number in range(KEYS))
+    """Deletes the bucket's KEYS objects in one request and returns the measurements."""
+    keys = "".join(f"<Object><Key>{name_key(number)}</Key></Object>" for number in range(KEYS))
     document = f"<Delete><Quiet>true</Quiet>{keys}</Delete>".encode()
     time.sleep(_SETTLED_S)
     pids = cluster.pids()

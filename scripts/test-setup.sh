@@ -55,6 +55,7 @@ need() { # COMMAND PACKAGE
 need ip iproute2
 need nft nftables
 need mkfs.ext4 e2fsprogs
+need mkfs.xfs xfsprogs
 need losetup mount
 need unshare util-linux
 need chromium-headless-shell chromium-headless-shell

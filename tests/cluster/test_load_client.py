@@ -70,6 +70,35 @@ def test_head_list_delete_and_mixed(store: FaultyS3Server) -> None:
     assert gone["ops"] == 250
 
 
+@pytest.mark.parametrize("options", [[], ["--sorted-keys"]])
+def test_keys_are_written_in_random_order_by_default(
+    store: FaultyS3Server, options: list[str]
+) -> None:
+    s3load(store, "--op", "put", "--count", "30", *options)
+    written = list(store.objects)
+    assert len(written) == 30 and (written == sorted(written)) == bool(options)
+
+
+def test_stored_bytes_are_the_growth_of_the_data_directory(
+    store: FaultyS3Server, tmp_path: Path
+) -> None:
+    (tmp_path / "earlier").write_bytes(os.urandom(1 << 20))
+    original = store.RequestHandlerClass.do_PUT
+
+    def store_three_copies(handler: Any) -> None:
+        with (tmp_path / "copies").open("ab") as file:
+            file.write(os.urandom(3 * int(handler.headers["Content-Length"])))
+        original(handler)
+
+    store.RequestHandlerClass = type(
+        "Store", (store.RequestHandlerClass,), {"do_PUT": store_three_copies}
+    )
+    put = s3load(
+        store, "--op", "put", "--size", "256K", "--count", "4", "--data-dir", str(tmp_path)
+    )
+    assert put["stored_per_client_byte"] == pytest.approx(3, abs=0.1)
+
+
 def test_signed_payloads_carry_the_bodys_hash(store: FaultyS3Server) -> None:
     seen: list[str] = []
     original = store.RequestHandlerClass.do_PUT
