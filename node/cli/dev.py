@@ -30,7 +30,7 @@ from node.config.sources import SettingValue, get_os_environ, resolve_settings
 from node.config.workers import recommended_memory_bytes
 from node.drives.format_file import FormatError, decode_format
 from node.errors import ConfigError
-from node.limits import MIB
+from node.limits import MAX_NODE_DRIVES, MIB
 from node.runtime.system_resources import SystemClock
 
 READY_TIMEOUT_S = 300.0  # until every node accepts writes
@@ -86,7 +86,9 @@ class LocalNode:
 
 def run_dev_cluster(
     nodes: Annotated[int, typer.Option(min=1, max=64, help="Number of nodes.")] = 4,
-    drives: Annotated[int, typer.Option(min=1, max=64, help="Number of drives per node.")] = 4,
+    drives: Annotated[
+        int, typer.Option(min=1, max=MAX_NODE_DRIVES, help="Number of drives per node.")
+    ] = 4,
     sites: Annotated[int, typer.Option(min=1, help="Number of simulated sites.")] = 1,
     directory: Annotated[
         Path, typer.Option("--dir", help="Directory for drives, logs and credentials.")

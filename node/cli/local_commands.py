@@ -24,6 +24,7 @@ from node.config.sizes import parse_decimal_or_binary_size
 from node.config.sources import get_os_environ, resolve_settings
 from node.config.volumes import format_host_port, node_names, parse_volumes, sites_by_node
 from node.errors import ConfigError
+from node.limits import MAX_NODE_DRIVES
 
 _STATIC_DIR = Path(__file__).with_name("static")
 
@@ -135,7 +136,9 @@ def show_config(
 
 def plan_capacity(
     nodes: Annotated[int, typer.Option(min=1, help="Number of nodes.")] = 4,
-    drives: Annotated[int, typer.Option(min=1, help="Number of drives per node.")] = 4,
+    drives: Annotated[
+        int, typer.Option(min=1, max=MAX_NODE_DRIVES, help="Number of drives per node.")
+    ] = 4,
     parity: Annotated[int | None, typer.Option(min=0, help="Show this parity only.")] = None,
     drive_size: Annotated[
         str, typer.Option(help="Size of a drive: 4TB is decimal, 4TiB is binary.")
