@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from chaos.lab.freeze import freeze_file_system, thaw_file_system
 from chaos.lab.linux_helpers import LabError, libc, run_command
 
 # With cgroup v1, writeback and the journal belong to the root group, so only a rule there limits all of a device's I/O.
 # A rule names one device and affects no other.
 BLKIO = Path("/sys/fs/cgroup/blkio")
-FIFREEZE, FITHAW = 0xC0045877, 0xC0045878
 SECTOR_BYTES = 512
 DRIVE_BYTES = 8 << 30  # the images are sparse
 MKFS_OPTIONS = {
@@ -99,19 +98,6 @@ class LoopDrive:
             for unit, rate in rates.items():
                 (BLKIO / f"blkio.throttle.{direction}_{unit}_device").write_text(f"{number} {rate}")
 
-    def freeze(self) -> None:
-        # Without this check, a missing mount would freeze the file system that holds the mount point.
-        with _open_read_only(self.mount_point) as descriptor:
-            if os.fstat(descriptor).st_dev != os.stat(self.device).st_rdev:
-                raise LabError(f"{self.device} is not mounted at {self.mount_point}")
-            fcntl.ioctl(descriptor, FIFREEZE, 0)
-
-    def thaw(self) -> None:
-        with _open_read_only(self.mount_point) as descriptor:
-            if os.fstat(descriptor).st_dev == os.stat(self.device).st_rdev:
-                with contextlib.suppress(OSError):  # it was not frozen
-                    fcntl.ioctl(descriptor, FITHAW, 0)
-
     def sync(self) -> None:
         with _open_read_only(self.mount_point) as descriptor:
             libc.syncfs(descriptor)
@@ -184,6 +170,6 @@ def freeze_drives(drives: list[LoopDrive]) -> Iterator[None]:
     """Blocks all writes to the drives for the duration of the block, as a snapshot of a virtual machine does."""
     with contextlib.ExitStack() as cleanup:
         for drive in drives:
-            cleanup.callback(drive.thaw)
-            drive.freeze()
+            cleanup.callback(thaw_file_system, drive.device, drive.mount_point)
+            freeze_file_system(drive.device, drive.mount_point)
         yield

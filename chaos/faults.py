@@ -16,10 +16,14 @@ class FaultKind(enum.StrEnum):
     UNPLUG = "unplug"
     MUTE = "mute"
     SLOW_LINK = "slow-link"
+    STARVE_CPU = "starve-cpu"
     DRIVE_STOP = "drive-stop"
     DRIVE_HANG = "drive-hang"
     DRIVE_FAIL = "drive-fail"
     DRIVE_SLOW = "drive-slow"
+    DRIVE_THROTTLE = "drive-throttle"
+    DRIVE_HDD = "drive-hdd"
+    DRIVE_FREEZE = "drive-freeze"
     DRIVE_FULL = "drive-full"
     DRIVE_READONLY = "drive-readonly"
     DRIVE_REPLACE = "drive-replace"
@@ -34,11 +38,15 @@ FAULTS: dict[FaultKind, str] = {
     FaultKind.FREEZE_HOST: "the processes are paused and the kernel stops responding",
     FaultKind.UNPLUG: "the network cable is disconnected; the processes keep running",
     FaultKind.MUTE: "one-way partition: the node receives packets, but its own are dropped",
-    FaultKind.SLOW_LINK: "adds delay_ms in each direction and drops loss_percent of all frames",
+    FaultKind.SLOW_LINK: "adds delay_ms in each direction, queues above mbit_per_s and drops loss_percent of frames",
+    FaultKind.STARVE_CPU: "the nodes together get only cpu_percent of one core",
     FaultKind.DRIVE_STOP: "the drive process is paused",
     FaultKind.DRIVE_HANG: "the device hangs and its process blocks in the kernel",
     FaultKind.DRIVE_FAIL: "every block request fails with an I/O error",
     FaultKind.DRIVE_SLOW: "every block request takes delay_ms longer",
+    FaultKind.DRIVE_THROTTLE: "the drive is limited to mb_per_s and iops",
+    FaultKind.DRIVE_HDD: "a hard disk: seek_ms for each non-sequential request, mb_per_s, and flush_ms for each flush",
+    FaultKind.DRIVE_FREEZE: "the file system is frozen as for a snapshot; writes block and reads continue",
     FaultKind.DRIVE_FULL: "the drive has only 4 MiB free",
     FaultKind.DRIVE_READONLY: "the file system becomes read-only",
     FaultKind.DRIVE_REPLACE: "the drive is permanently replaced with an empty one",
@@ -55,7 +63,18 @@ UNREACHABLE_FAULTS = frozenset(
         FaultKind.MUTE,
     }
 )
-NODE_FAULTS = UNREACHABLE_FAULTS | {FaultKind.SLOW_LINK, FaultKind.DRIVE_OLDER}
+NODE_FAULTS = UNREACHABLE_FAULTS | {
+    FaultKind.SLOW_LINK,
+    FaultKind.STARVE_CPU,
+    FaultKind.DRIVE_OLDER,
+}
+# The rates and costs that each kind of fault accepts.
+RATE_SETTINGS: dict[FaultKind, tuple[str, ...]] = {
+    FaultKind.SLOW_LINK: ("mbit_per_s",),
+    FaultKind.STARVE_CPU: ("cpu_percent",),
+    FaultKind.DRIVE_THROTTLE: ("mb_per_s", "iops"),
+    FaultKind.DRIVE_HDD: ("seek_ms", "mb_per_s", "flush_ms"),
+}
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -68,6 +87,16 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     drives: tuple[int, ...] = ()  # on each of the nodes
     delay_ms: float = 0.0
     loss_percent: float = 0.0
+    mbit_per_s: float = 0.0  # 0 means no limit, as for the next two
+    mb_per_s: float = 0.0
+    iops: float = 0.0
+    seek_ms: float = 0.0
+    flush_ms: float = 0.0
+    cpu_percent: float = 0.0
+
+    def overlaps(self, other: Fault) -> bool:
+        first, second = sorted((self, other), key=lambda fault: fault.at)
+        return first.seconds is None or first.at + first.seconds > second.at
 
     @property
     def description(self) -> str:

@@ -164,9 +164,14 @@ _LAB: Actions[LabEnvironment] = {
     ),
     FaultKind.SLOW_LINK: (
         lambda w, f: [
-            w.lab.fabric.degrade_link(n, delay=f.delay_ms, loss=f.loss_percent) for n in f.nodes
+            w.lab.fabric.degrade_link(n, delay=f.delay_ms, loss=f.loss_percent, rate=f.mbit_per_s)
+            for n in f.nodes
         ],
         _build_per_node_action(lambda w, n: w.lab.fabric.restore_link(n)),
+    ),
+    FaultKind.STARVE_CPU: (
+        lambda w, f: w.lab.cpu_limit.apply(f.nodes, f.cpu_percent),
+        lambda w, _: w.lab.cpu_limit.remove(),
     ),
     FaultKind.DRIVE_HANG: (
         _build_per_drive_action(lambda w, n, d, _: w.lab.drives.hang(n, d)),
@@ -179,6 +184,22 @@ _LAB: Actions[LabEnvironment] = {
     FaultKind.DRIVE_SLOW: (
         _build_per_drive_action(lambda w, n, d, f: w.lab.drives.delay_io(n, d, ms=f.delay_ms)),
         _DRIVE_OK,
+    ),
+    FaultKind.DRIVE_THROTTLE: (
+        _build_per_drive_action(lambda w, n, d, f: w.lab.drives.throttle(n, d, f.mb_per_s, f.iops)),
+        _DRIVE_OK,
+    ),
+    FaultKind.DRIVE_HDD: (
+        _build_per_drive_action(
+            lambda w, n, d, f: w.lab.drives.emulate_hard_disk(
+                n, d, f.seek_ms, f.mb_per_s, f.flush_ms
+            )
+        ),
+        _DRIVE_OK,
+    ),
+    FaultKind.DRIVE_FREEZE: (
+        _build_per_drive_action(lambda w, n, d, _: w.lab.drives.freeze(n, d)),
+        _build_per_drive_action(lambda w, n, d, _: w.lab.drives.thaw(n, d)),
     ),
     FaultKind.DRIVE_FULL: (
         _build_per_drive_action(

@@ -43,6 +43,13 @@ MEASUREMENTS: dict[str, MeasurementLabel] = {
     "repaired_s": MeasurementLabel(
         "time from the end of load and faults until every object is fully redundant"
     ),
+    "resumed_s": MeasurementLabel(
+        "time from the end of the last fault until writes succeed and no new request fails"
+    ),
+    "offline_nodes": MeasurementLabel("nodes that a peer declared offline", ""),
+    "offline_drives": MeasurementLabel(
+        "drives that were declared hung or otherwise not online", ""
+    ),
     "lost": MeasurementLabel("lost acknowledged writes and incorrect reads", ""),
 }
 MANDATORY_LIMITS = {"lost": 0.0}  # apply to every scenario
@@ -75,4 +82,9 @@ def measure_operations(
         found["settled_s"] = max(op[1] - op[0] for op in known)
     if refused := [op[1] - op[0] for op in known if not op[3]]:
         found["refusal_s"] = max(refused)
+    if faults:
+        ended = max(b for _, b in faults)
+        clear = max([ended, *(op[0] for op in bad)])
+        if writes := [op[1] for op in good if op[2] == "put" and op[0] > clear]:
+            found["resumed_s"] = min(writes) - ended
     return found

@@ -19,6 +19,7 @@ from chaos.injector import FaultInjector
 from chaos.lab import LabError
 from chaos.measurements import MANDATORY_LIMITS, MEASUREMENTS, measure_operations
 from chaos.monitor import ClusterMonitor, FailureTolerance
+from chaos.outages import OutageWatch
 from chaos.scenario import LoadSettings, Scenario, UploadSettings
 
 HEADER = "   s     ops   p99 ms  errors  margin"
@@ -65,6 +66,8 @@ class ScenarioRunner:
         with create_root_s3_client(self.cluster.world, self.cluster.world.nodes[0]) as s3:
             if s3.request("PUT", f"/{BUCKET}").status not in (200, 409):
                 raise LabError(f"cannot create bucket {BUCKET}")
+        logs = [self.cluster.world.log_path(node) for node in self.cluster.world.nodes]
+        outages = OutageWatch(logs) if all(log.is_file() for log in logs) else None
         self.echo(HEADER)
         self.monitor.start()
         upload = self.scenario.upload
@@ -88,6 +91,8 @@ class ScenarioRunner:
         self._record_monitor_results()
         self._wait_for_repair()
         self._verify_acknowledged_writes()
+        if outages:
+            self._record_outages(outages)
         self._check_limits()
         return self.result
 
@@ -197,6 +202,17 @@ class ScenarioRunner:
             figures["detected_s"] = detected_s
         if monitor.console_s and monitor.login_s:
             figures["console_s"], figures["login_s"] = max(monitor.console_s), max(monitor.login_s)
+
+    def _record_outages(self, outages: OutageWatch) -> None:
+        nodes, drives = outages.list_nodes_declared_offline(), outages.list_drives_not_online()
+        found = {
+            "offline_nodes": [f"{node} was declared offline" for node in nodes],
+            "offline_drives": [f"{drive} became {state}" for drive, state in drives.items()],
+        }
+        for name, lines in found.items():
+            self.result.figures[name] = float(len(lines))
+            if len(lines) > self.scenario.limits.get(name, len(lines)):
+                self.result.problems += lines[:5]
 
     def _measure_recovery(self) -> None:
         """Measures, concurrently with the load, how long the cluster takes to recover after the last fault."""

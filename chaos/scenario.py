@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import difflib
 import itertools
+import math
 import tomllib
 from collections.abc import Callable
 from pathlib import Path
@@ -11,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from chaos.faults import DRIVE_FAULTS, FAULTS, NODE_FAULTS, Fault, FaultKind
+from chaos.faults import DRIVE_FAULTS, FAULTS, NODE_FAULTS, RATE_SETTINGS, Fault, FaultKind
 from chaos.measurements import MEASUREMENTS
 
 SHIPPED = Path(__file__).with_name("scenarios")
@@ -158,13 +159,46 @@ def _find_fault_errors(scenario: Scenario) -> list[str]:
             problems.append(f"{name}: this fault applies to entire nodes; remove drives")
         if fault.delay_ms < 0 or not 0 <= fault.loss_percent <= 100:
             problems.append(f"{name}: delay_ms must be at least 0, and loss_percent from 0 to 100")
+        problems += [f"{name}: {problem}" for problem in _find_rate_errors(fault)]
+    for (one, first), (two, second) in itertools.combinations(enumerate(scenario.fault, 1), 2):
+        if first.overlaps(second) and (reason := _find_conflict(first, second)):
+            problems.append(f"faults {one} and {two} overlap, but {reason}")
     for node in range(1, NODES + 1):
         mine = [f for f in scenario.fault if f.kind in NODE_FAULTS and node in f.nodes]
         mine.sort(key=lambda fault: fault.at)
         for earlier, later in itertools.pairwise(mine):
-            if earlier.seconds is None or earlier.at + earlier.seconds > later.at:
+            if earlier.overlaps(later):
                 problems.append(f"node {node}: {later.kind} begins before {earlier.kind} has ended")
     return problems
+
+
+def _find_rate_errors(fault: Fault) -> list[str]:
+    accepted = RATE_SETTINGS.get(fault.kind, ())
+    problems = []
+    for name in sorted({name for names in RATE_SETTINGS.values() for name in names}):
+        if not 0 <= getattr(fault, name) < math.inf:
+            problems.append(f"{name} must be at least 0")
+        elif getattr(fault, name) and name not in accepted:
+            problems.append(f"{name} does not apply to this fault")
+    if fault.kind is FaultKind.STARVE_CPU and not 1 <= fault.cpu_percent <= 100:
+        problems.append("cpu_percent must be from 1 to 100")
+    elif fault.kind in DRIVE_FAULTS and accepted and not any(getattr(fault, n) for n in accepted):
+        problems.append(f"set at least one of {', '.join(accepted)}")
+    return problems
+
+
+def _find_conflict(first: Fault, second: Fault) -> str | None:
+    """Returns the reason why two faults cannot be active together, if there is one."""
+    kinds = {first.kind, second.kind}
+    if kinds == {FaultKind.STARVE_CPU}:
+        return "only one starve-cpu can be active"
+    if FaultKind.DRIVE_FREEZE in kinds and set(first.nodes) & set(second.nodes):
+        # Injecting the other fault would wait for the thaw, which the same thread performs.
+        if set(first.drives) & set(second.drives):
+            return "a frozen drive cannot have another fault"
+        if kinds & {FaultKind.KILL, FaultKind.DRIVE_OLDER}:
+            return "a process that waits for a frozen drive cannot be killed"
+    return None
 
 
 def _find_unknown_measurements(scenario: Scenario) -> list[str]:

@@ -16,6 +16,7 @@ slow 2 --delay 50 --jitter 5 --loss 1 --rate 20   (ms, ms, %, Mbit/s; each way);
 
 drive 2 1 fail [read|write|all] | slow MS | hang [read|write|all] | lie | full [BYTES_LEFT] | free
 drive 2 1 readonly | badsector FILE | flip FILE [OFFSET] | wipe | replace | ok | stats
+drive 2 1 freeze | throttle MB_PER_S [IOPS] | hdd SEEK_MS MB_PER_S FLUSH_MS
 """
 
 from __future__ import annotations
@@ -37,14 +38,17 @@ FAULTS: dict[str, Callable[..., object]] = {
     "fail": VirtualDrives.fail_io,
     "flip": VirtualDrives.flip_bit,
     "free": VirtualDrives.remove_filler_file,
+    "freeze": VirtualDrives.freeze,
     "full": VirtualDrives.fill_with_filler_file,
     "hang": VirtualDrives.hang,
+    "hdd": VirtualDrives.emulate_hard_disk,
     "lie": VirtualDrives.discard_writes,
     "ok": VirtualDrives.clear_faults,
     "readonly": VirtualDrives.make_read_only,
     "replace": VirtualDrives.replace,
     "slow": VirtualDrives.delay_io,
     "stats": VirtualDrives.fetch_io_counters,
+    "throttle": VirtualDrives.throttle,
     "wipe": VirtualDrives.wipe,
 }
 
@@ -123,7 +127,7 @@ def create_lab(args: argparse.Namespace, command: list[str]) -> int:
 
 
 def inject_drive_fault(lab: Lab, args: argparse.Namespace) -> int:
-    kinds = {"slow": float, "full": int}
+    kinds = {"slow": float, "throttle": float, "hdd": float, "full": int}
     values = [kinds.get(args.fault, str)(a) for a in args.args]
     if args.fault == "flip" and len(values) > 1:
         values[1] = int(values[1])

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from .freeze import freeze_file_system, thaw_file_system
 from .linux_helpers import LabError, run_command, wait_until
 from .state import LabContext, with_locked_state
 
@@ -104,6 +105,8 @@ class VirtualDrives:
         self.context.state.faults.get(self._drive_key_in_state(node, drive), {}).pop("hang", None)
         fuse = str(self._fuse_dir(node, drive))
         self._call_fuse_server(node, do="faults", mountpoint=fuse, faults={"fail": "all"})
+        with contextlib.suppress(OSError):  # ext4 thaws even though it cannot write its superblock
+            self.thaw(node, drive)
         with contextlib.suppress(OSError):
             fd = os.open(self.mount_point(node, drive), os.O_RDONLY | os.O_DIRECTORY)
             try:
@@ -118,6 +121,13 @@ class VirtualDrives:
             run_command("losetup", "-d", loop, check=False)
             backing = Path("/sys/block") / Path(loop).name / "loop" / "backing_file"
             wait_until(lambda: not backing.exists(), 10, f"{loop} to be released")
+
+    def thaw_all(self) -> None:
+        """Thaws every drive, because a frozen file system would outlive its mount and keep its writers alive."""
+        for key, loop in self.context.state.loops.items():
+            node, drive = map(int, key.split("."))
+            with contextlib.suppress(OSError):
+                thaw_file_system(loop, self.mount_point(node, drive))
 
     # -- faults
 
@@ -161,10 +171,38 @@ class VirtualDrives:
         self.context.state.faults[self._drive_key_in_state(node, drive)].pop("fail_writes")
 
     @with_locked_state
-    def delay_io(self, node: int, drive: int, ms: float = 0, mb_per_s: float = 0) -> None:
-        """Delays each block request by `ms` (one at a time per drive), or limits throughput."""
-        rate = {"bytes_per_s": mb_per_s * 1e6} if mb_per_s else {}
-        self._add_faults(node, drive, slow_ms=ms, **rate)
+    def delay_io(self, node: int, drive: int, ms: float) -> None:
+        """Delays each block request by `ms`. A drive serves one request at a time."""
+        self._add_faults(node, drive, slow_ms=ms)
+
+    @with_locked_state
+    def throttle(self, node: int, drive: int, mb_per_s: float, iops: float = 0) -> None:
+        """Limits the rate of reads and writes together. 0 means no limit."""
+        self._add_faults(node, drive, bytes_per_s=mb_per_s * 1e6, iops=iops)
+
+    @with_locked_state
+    def emulate_hard_disk(
+        self, node: int, drive: int, seek_ms: float, mb_per_s: float, flush_ms: float
+    ) -> None:
+        """Gives the drive the timing of a hard disk, and evicts cached file data so that reads also seek."""
+        self.drop_caches(node, drive)
+        self._add_faults(
+            node, drive, seek_ms=seek_ms, bytes_per_s=mb_per_s * 1e6, flush_ms=flush_ms
+        )
+
+    @with_locked_state
+    def freeze(self, node: int, drive: int) -> None:
+        """Blocks all changes to the file system, as the snapshot of a virtual machine does. Reads continue."""
+        loop = self.context.state.loops.get(self._drive_key_in_state(node, drive))
+        if loop is None:
+            raise LabError(f"drive {drive} of node {node} is not mounted")
+        freeze_file_system(loop, self.mount_point(node, drive))
+        self.context.log_event(node, f"drive {drive} frozen")
+
+    @with_locked_state
+    def thaw(self, node: int, drive: int) -> None:
+        if loop := self.context.state.loops.get(self._drive_key_in_state(node, drive)):
+            thaw_file_system(loop, self.mount_point(node, drive))
 
     @with_locked_state
     def hang(self, node: int, drive: int, what: str = "all") -> None:
@@ -181,6 +219,7 @@ class VirtualDrives:
         """Clears all faults and remounts a file system that has shut down."""
         had = self.context.state.faults.pop(self._drive_key_in_state(node, drive), {})
         self._send_faults_to_fuse(node, drive)
+        self.thaw(node, drive)
         self.context.log_event(node, f"drive {drive} ok")
         if not self.context.is_powered(node):
             return

@@ -13,6 +13,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from .cpu import CpuLimit
 from .drives import VirtualDrives
 from .linux_helpers import (
     LabError,
@@ -63,9 +64,9 @@ class Lab:
     """A set of virtual hosts, numbered from 1, with their virtual network and drives.
 
     Leaving the `with` block, `down()` or the exit of the owning process (which a reaper process watches) removes
-    processes, mounts, loop devices and namespaces. The next `up()` with the same name removes anything that a crash
-    left. Signals go only to processes in the laboratory's namespaces and to helpers recorded with their PID and
-    start time.
+    processes, mounts, loop devices, namespaces and its control group. The next `up()` with the same name removes
+    anything that a crash left. Signals go only to processes in the laboratory's namespaces and to helpers recorded with
+    their PID and start time.
     """
 
     def __init__(
@@ -87,6 +88,7 @@ class Lab:
         )
         self.context = LabContext(name, state)
         self.fabric, self.drives = LabNetwork(self.context), VirtualDrives(self.context)
+        self.cpu_limit = CpuLimit(self.context)
         self.keep, self.autostart = keep, autostart
         self._reaper: subprocess.Popen[bytes] | None = None
 
@@ -157,6 +159,7 @@ class Lab:
             self._reaper.wait()
             self._reaper = None
         names = context.list_netns()
+        self.drives.thaw_all()
         self._kill_all_processes(names)
         for mount in list_mounts_below(context.dir / "disks"):
             run_command("umount", "-l", mount, check=False)
@@ -173,6 +176,7 @@ class Lab:
             shutil.rmtree(f"/etc/netns/{name}", ignore_errors=True)
         with contextlib.suppress(OSError):
             os.rmdir("/etc/netns")
+        self.cpu_limit.remove()
         for sub in ("disks", "fuse", "images", "run", "home"):
             shutil.rmtree(context.dir / sub, ignore_errors=True)
         (context.dir / "state.json").unlink(missing_ok=True)

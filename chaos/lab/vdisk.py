@@ -13,6 +13,7 @@ import contextlib
 import ctypes
 import errno
 import json
+import math
 import os
 import socket
 import stat
@@ -23,6 +24,29 @@ import time
 from typing import Any
 
 libc = ctypes.CDLL(None, use_errno=True)
+
+
+class DiskTiming:
+    """Computes how long a disk with one head takes for each request. The disk serves one request at a time."""
+
+    def __init__(self) -> None:
+        self.head = 0  # the offset at which the last transfer ended
+
+    def advance(self, faults: dict[str, float], kind: str, offset: int, count: int) -> float:
+        """Moves the head and returns the request's duration in seconds.
+
+        `slow_ms` applies to every request, `flush_ms` to a flush, and `seek_ms` to a transfer that does not continue
+        the previous one. `bytes_per_s` and `iops` limit transfers, and the lower limit decides.
+        """
+        extra_ms = faults.get("slow_ms", 0)
+        if kind == "fsync":
+            extra_ms += faults.get("flush_ms", 0)
+            return extra_ms / 1000
+        if offset != self.head:
+            extra_ms += faults.get("seek_ms", 0)
+        self.head = offset + count
+        rate, iops = faults.get("bytes_per_s") or math.inf, faults.get("iops") or math.inf
+        return extra_ms / 1000 + max(count / rate, 1 / iops)
 
 
 class FuseDisk(threading.Thread):
@@ -37,6 +61,7 @@ class FuseDisk(threading.Thread):
         self.faults: dict[str, Any] = {}
         self.bad: list[tuple[int, int]] = []  # unreadable byte ranges
         self.stats = {"read": 0, "write": 0, "fsync": 0, "errors": 0}
+        self.timing = DiskTiming()
         self.wake = threading.Condition()
         self.dev = os.open("/dev/fuse", os.O_RDWR | os.O_CLOEXEC)
         options = f"fd={self.dev},rootmode=40000,user_id=0,group_id=0,allow_other"
@@ -121,8 +146,7 @@ class FuseDisk(threading.Thread):
         with self.wake:
             self.wake.wait_for(lambda: self.faults.get("hang") not in (group, "all"))
             faults = self.faults
-        delay = faults.get("slow_ms", 0) / 1000 + count / faults.get("bytes_per_s", float("inf"))
-        if delay:
+        if delay := self.timing.advance(faults, kind, offset, count):
             time.sleep(delay)
         broken = faults.get("fail") in (group, "all")
         hit = [r for r in self.bad if r[0] < offset + count and offset < r[1]]

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from chaos.lab import Lab, LabError, find_missing_requirement, wait_until
+from chaos.lab.cpu import find_cpu_hierarchy
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(120)]
 
@@ -216,6 +217,52 @@ def test_a_slow_link_stays_slow_over_a_power_cycle(lab: Lab) -> None:
         echo(sock)
         assert time.monotonic() - begun >= 0.2  # round trip
     lab.fabric.restore_link(2)
+
+
+@pytest.mark.parametrize("ending", ["thaw", "power-off"])
+def test_frozen_drive_blocks_writers_and_serves_readers(lab: Lab, ending: str) -> None:
+    drive = lab.drives.mount_point(2, 1)
+    write(drive / "before", b"kept")
+    lab.drives.freeze(2, 1)
+    writer = lab.popen(2, ["touch", str(drive / ending)])
+    with pytest.raises(subprocess.TimeoutExpired):
+        writer.wait(0.3)
+    assert (drive / "before").read_bytes() == b"kept"
+    if ending == "thaw":
+        lab.drives.thaw(2, 1)
+    else:
+        lab.poweroff(2)
+        lab.poweron(2)
+    writer.wait(10)
+    assert (drive / ending).exists() == (ending == "thaw")
+    write(drive / "after", b"writable")
+
+
+def test_throttle_limits_buffered_writes(lab: Lab) -> None:
+    lab.drives.throttle(2, 1, mb_per_s=1)
+    begun = time.monotonic()
+    write(lab.drives.mount_point(2, 1) / "throttled", bytes(300_000))
+    took_s = time.monotonic() - begun
+    lab.drives.clear_faults(2, 1)
+    assert took_s >= 0.3
+
+
+def test_cpu_limit_throttles_only_its_nodes_and_is_removed(lab: Lab) -> None:
+    root = find_cpu_hierarchy()
+    if root is None or not os.access(root, os.W_OK):
+        pytest.skip("no writable control group hierarchy has CPU quotas")
+    group = root / f"hflab-{NAME}"
+    busy = lab.popen(2, ["sh", "-c", "while :; do :; done"])
+    try:
+        wait_until(lambda: busy.pid in lab.pids(2), 10, "the busy process to start")
+        lab.cpu_limit.apply([2], 2)
+        assert set(map(int, (group / "cgroup.procs").read_text().split())) == set(lab.pids(2))
+        stat = group / "cpu.stat"
+        wait_until(lambda: "nr_throttled 0" not in stat.read_text(), 10, "the quota to run out")
+        lab.cpu_limit.remove()
+        assert not group.exists() and busy.poll() is None
+    finally:
+        busy.kill()
 
 
 def test_drive_faults_reach_the_file_system(lab: Lab) -> None:

@@ -15,13 +15,16 @@ from chaos.environments import LabEnvironment, LoopbackEnvironment
 from chaos.faults import FAULTS, Fault, FaultKind
 from chaos.injector import ACTIONS, FaultInjector, find_unsupported_faults
 from chaos.lab import LabError
+from chaos.lab.vdisk import DiskTiming
 from chaos.measurements import MEASUREMENTS, measure_operations
+from chaos.outages import OutageWatch
 from chaos.report import render_markdown, write_reports
 from chaos.runner import ScenarioResult
 from chaos.scenario import InvalidScenario, Scenario
 from node.cli.app import app
 
 HEAD = 'title = "x"\nseconds = 5\n'
+DRIVE_FAULT = "[[fault]]\nnodes = [4]\ndrives = [1]\n"
 
 
 def problems(tmp_path: Path, text: str) -> str:
@@ -76,6 +79,14 @@ def test_built_in_scenarios_are_valid_supported_and_documented() -> None:
         ),
         (HEAD + '[[fault]]\nnodes = [4]\ndrives = [1]\nkind = "kill"', "remove drives"),
         (HEAD + '[[fault]]\nnodes = [4]\nkind = "kill"\n' * 2, "before kill has ended"),
+        (HEAD + DRIVE_FAULT + 'kind = "drive-throttle"', "set at least one of mb_per_s, iops"),
+        (HEAD + DRIVE_FAULT + 'kind = "drive-hdd"\nseek_ms = -1', "seek_ms must be at least 0"),
+        (HEAD + DRIVE_FAULT + 'kind = "drive-hdd"\niops = 9', "iops does not apply"),
+        (HEAD + '[[fault]]\nnodes = [4]\nkind = "starve-cpu"', "cpu_percent must be from 1 to 100"),
+        (
+            f'{HEAD}{DRIVE_FAULT}kind = "drive-freeze"\n{DRIVE_FAULT}kind = "drive-full"',
+            "faults 1 and 2 overlap, but a frozen drive",
+        ),
         (HEAD + "[limits]\nfaled = 0", "'faled'; valid names: requests"),
         (HEAD.replace("5", "999999"), "from 1 to 3600"),
         ("title = ", "cannot read"),
@@ -140,6 +151,45 @@ def test_measurements_distinguish_stalls_gaps_and_rejections() -> None:
     assert found["refusal_s"] == found["settled_s"] == pytest.approx(0.2)
     assert found["p99_before_ms"] == pytest.approx(100)
     assert set(found) <= set(MEASUREMENTS)
+
+
+def test_service_has_resumed_only_after_the_last_failure() -> None:
+    operations = [(5.1, 5.2, "put", True), (6.0, 6.1, "get", False), (6.5, 6.6, "get", True)]
+    assert "resumed_s" not in measure_operations(operations, 0.0, 9.0, [(1.0, 5.0)])
+    found = measure_operations([*operations, (7.0, 7.5, "put", True)], 0.0, 9.0, [(1.0, 5.0)])
+    assert found["resumed_s"] == pytest.approx(2.5)
+
+
+def test_hard_disk_seeks_only_for_non_sequential_requests() -> None:
+    disk, faults = DiskTiming(), {"seek_ms": 10, "bytes_per_s": 1e6, "flush_ms": 4}
+    requests = [("write", 5000, 1000), ("fsync", 0, 0), ("write", 6000, 2000), ("read", 5000, 1000)]
+    seconds = [disk.advance(faults, *request) for request in requests]
+    assert seconds == pytest.approx([0.011, 0.004, 0.002, 0.011])
+
+
+def test_throttled_disk_obeys_the_lower_of_its_limits() -> None:
+    disk, faults = DiskTiming(), {"bytes_per_s": 5e6, "iops": 100}
+    assert disk.advance(faults, "write", 0, 4096) == pytest.approx(0.01)
+    assert disk.advance(faults, "read", 0, 1_000_000) == pytest.approx(0.2)
+    assert disk.advance({}, "read", 0, 1_000_000) == 0
+
+
+def test_outages_are_read_from_new_log_lines(tmp_path: Path) -> None:
+    def line(**fields: str) -> str:
+        return json.dumps({"event": f"{next(iter(fields))} state changed", **fields}) + "\n"
+
+    log = tmp_path / "node1.log"
+    log.write_text(line(peer="node2", now="dead"))
+    watch = OutageWatch([log])
+    with log.open("a") as file:
+        file.write("=== lab 1.0 node1: drive 1 frozen\n")
+        file.write(line(peer="node3", now="suspect") + line(peer="node4", now="dead"))
+        file.write(line(drive="/node1/disk1", now="hung", reason="slow"))
+        file.write(
+            line(drive="/node1/disk1", now="online") + line(drive="/node1/disk2", now="online")
+        )
+    assert watch.list_nodes_declared_offline() == ["node4"]
+    assert watch.list_drives_not_online() == {"node1/disk1": "hung (slow)"}
 
 
 def test_report_is_self_contained_and_escapes_html(tmp_path: Path) -> None:
