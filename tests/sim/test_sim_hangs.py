@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 
 from node.guard.policy import JOBS
-from node.limits import DRAIN_S, LOCK_LEASE_S
+from node.limits import DRAIN_S, LOCK_LEASE_S, STALL_TIMEOUT_S
 from tests.sim.branch import run_in_fork
 from tests.sim.client import Response
 from tests.sim.hangs import Call, CallInterceptor, Hang, intercept_calls
@@ -36,7 +36,8 @@ from tests.sim.world import SimulatedCluster, simulate
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]  # many short runs
 
 HERE = 1  # the node that receives the requests
-RELEASED_S = LOCK_LEASE_S + 3.0  # a lock whose release is lost expires with its lease
+# A lock whose release is lost expires with its lease, and a call that hangs everywhere counts as a stall.
+RELEASED_S = max(LOCK_LEASE_S, STALL_TIMEOUT_S) + 3.0
 NEED_EVERY_NODE = frozenset({"POST /admin/v1/pools"})  # fails unless every node responds
 BUFFERS = "bytes of stripe buffers"  # a hung drive or thread may still use them
 
