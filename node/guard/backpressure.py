@@ -16,7 +16,7 @@ import math
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 
-from node.guard.targets import CallTarget
+from node.guard.targets import CallTarget, RecentDelay
 from node.limits import MAX_CALL_S, MAX_QUEUE_WAIT_S, SLOW_FACTOR, STALL_TIMEOUT_S
 from node.runtime.interfaces import Clock
 
@@ -44,6 +44,7 @@ class Backpressure:
         self.latest = QuorumDelays()  # at most GAUGES_INTERVAL_S old, for paths that must be cheap
         self._clock = clock
         self._measured_at = -math.inf
+        self._completed_delay = RecentDelay()
 
     def refresh(self) -> QuorumDelays:
         now = self._clock.monotonic()
@@ -63,6 +64,11 @@ class Backpressure:
     def extend(self, timeout_s: float) -> float:
         """Returns a timeout for work that involves peers, extended for the current delay."""
         return timeout_s + min(SLOW_FACTOR * self.refresh().calls_s, MAX_CALL_S)
+
+    def extend_deadline(self, timeout_s: float) -> float:
+        """Returns the time for a whole request. Only delays that have ended take it beyond STALL_TIMEOUT_S."""
+        progress_s = SLOW_FACTOR * self._completed_delay.value_s(self._clock.monotonic())
+        return min(self.extend(timeout_s), max(STALL_TIMEOUT_S, timeout_s + progress_s))
 
     def extend_for_drives(self, timeout_s: float) -> float:
         """Like `extend`, for a local drive. Waits for peers are left out, because those may be waiting for it."""
@@ -89,6 +95,9 @@ class Backpressure:
         """Records a noticeably delayed response. Returns the seconds that count against the target."""
         since = max(began, target.progress_at) if target.kind == "drive" else began
         target.record_delayed_response(now - began, now)
+        # A peer also responds, with errors, when its drives have stalled.
+        if target.kind == "drive" or not self.refresh().drives_s:
+            self._completed_delay.record(now - began, now)
         excused_s = self.extend_for_drives(0.0) if target.kind == "drive" else self.extend(0.0)
         return max(0.0, now - since - excused_s)
 

@@ -210,8 +210,10 @@ class S3Pipeline:
         They differ for a download: the handler only opens the object, and the store's deadline covers the whole
         stream.
         """
-        if self._guard.backpressure.latest.streams_s:  # the wait for admission does not count then
-            began = self._services.clock.monotonic() + self._guard.backpressure.extend(0.0)
+        backpressure = self._guard.backpressure
+        if backpressure.latest.streams_s:  # the wait for admission does not count then
+            extra_s = backpressure.extend_deadline(limits.STALL_TIMEOUT_S) - limits.STALL_TIMEOUT_S
+            began = self._services.clock.monotonic() + extra_s
         request.deadline = began + self._timeouts_s[operation.policy]
         if operation.body is BodyKind.PAYLOAD:
             request.deadline = min(request.deadline, began + _transfer_timeout_s(size_bytes))
