@@ -85,7 +85,7 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
         await asyncio.gather(*(query_drive(d.path) for d in drives if d.state is DriveState.ONLINE))
 
     async def review_drives() -> None:
-        await node.bootstrap.recheck_drives()
+        await node.bootstrap.recheck_drives(lambda index: node.gate.local_drives()[index].saturated)
         node.upgrade.switch_local_drives()
 
     has_served = False

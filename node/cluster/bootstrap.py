@@ -254,12 +254,20 @@ class ClusterBootstrap:
         return replace_fields(plan, uses_segments=lowest_level >= SEGMENTS)
 
     # ---- in a formed cluster -----------------------------------------------------------------------
-    async def recheck_drives(self) -> None:
-        """Probes the local drives again, enrolls eligible empty ones and stores cluster changes."""
+    async def recheck_drives(self, is_saturated: Callable[[int], bool] = lambda _: False) -> None:
+        """Probes the local drives again, enrolls eligible empty ones and stores cluster changes.
+
+        A drive that does not respond in time keeps its classification if `is_saturated(index)`.
+        """
         async with self._lock:
             assert self.cluster is not None, "review comes after run"
+            before = self.local
             view = await self._probe_local_drives(self.cluster)
             assert view.cluster is not None
+            self.local = tuple(
+                old if new.kind is DriveStartupState.SILENT and is_saturated(new.drive) else new
+                for old, new in zip(before, view.drives, strict=True)
+            )
             await self._enroll_and_update_local_drives(view.cluster)
         if self.waiting_for:
             self._log_wait_reasons("drives excluded from the cluster")

@@ -148,8 +148,9 @@ class DeliveryJob:
         try:
             await self._poll_and_deliver()
         except* HoldfastError as errors:  # documents are read concurrently
-            reason = errors.exceptions[0]
-            self._report_problem(f"cannot read or update the outboxes: {reason}")
+            if self._sender.targets:  # without any, a slow or failed poll delays nothing
+                reason = errors.exceptions[0]
+                self._report_problem(f"cannot read or update the outboxes: {reason}")
 
     def stop(self) -> None:
         """Cancels the deliveries in progress. The next leader node repeats them."""

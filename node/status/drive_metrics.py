@@ -1,4 +1,4 @@
-"""Samples the load and the contents of this node's drives into its metrics."""
+"""Samples the load and the contents of this node's drives into its metrics and its failure prediction."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from node.status.interfaces import NodeStatusSource
 
 
 def update_drive_metrics(node: NodeStatusSource) -> None:
-    metrics, drives = node.metrics, node.gate.local_drives()
-    for drive in drives:
+    metrics = node.metrics
+    for drive in node.gate.local_drives():
         metrics.drives.set_drive_load(drive.path, drive.delay_s, saturated=drive.saturated)
         if (usage := drive.usage) is not None:
             metrics.drives.set_drive_contents(
@@ -16,5 +16,8 @@ def update_drive_metrics(node: NodeStatusSource) -> None:
                 reclaimable=usage.reclaimable_bytes,
                 unconverted=usage.unconverted_bytes,
             )
-    if 2 * sum(drive.saturated for drive in drives) > len(drives):
+    delays = node.guard.backpressure.latest  # of a whole quorum, so never of one drive or peer
+    if delays.drives_s:
         metrics.condition.drives.record_shared_slowdown()
+    if delays.calls_s > delays.drives_s:
+        metrics.condition.peers.record_shared_slowdown()

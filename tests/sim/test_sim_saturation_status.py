@@ -1,0 +1,62 @@
+"""Tests that status, health checks and alerts tell saturated drives from a failing one."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import Any
+
+from node.admin_api import models
+from node.console.health_summary import summarize_health
+from tests.sim.saturation import freeze_file_systems, hang_drive, list_drives
+from tests.sim.world import SimulatedCluster, simulate
+
+CONSOLE_PORT = 9001
+
+
+async def fetch(world: SimulatedCluster, path: str) -> Any:
+    response = await world.client.request(1, "GET", f"/admin/v1/{path}", port=CONSOLE_PORT)
+    return json.loads(response.body)
+
+
+async def fetch_status(world: SimulatedCluster) -> models.ClusterStatus:
+    await fetch(world, "cluster")  # makes the node poll its peers
+    await asyncio.sleep(3)
+    return models.ClusterStatus(**await fetch(world, "cluster"))
+
+
+async def fetch_pending_alerts(world: SimulatedCluster) -> set[str]:
+    alerts = await fetch(world, "alerts")
+    return {alert["name"] for alert in alerts["alerts"] + alerts["pending"]}
+
+
+def test_drives_that_stall_together_are_saturated_and_a_sole_one_is_failing() -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        await asyncio.sleep(20)  # until the alerts of the start-up have cleared
+        node1 = world.boxes[1].node
+        alerts: set[str] = set()
+        for _ in range(2):  # so that one stall includes an evaluation of the alerts
+            with freeze_file_systems(list_drives(world)):
+                await asyncio.sleep(9)
+                status = await fetch_status(world)
+                ready = node1.health.check_write_ready()[0]
+                metrics = node1.metrics.render().decode()
+                alerts |= await fetch_pending_alerts(world)
+            await asyncio.sleep(1)
+            drives = [drive for node in status.nodes for drive in node.drives]
+            assert {(drive.state, drive.saturated) for drive in drives} == {("online", True)}
+            assert summarize_health(status).problems == () and ready
+            assert 'holdfast_drive_saturated{drive="/node1/disk1"} 1.0' in metrics
+        assert "DrivesSaturated" in alerts
+        assert not alerts & {"DriveOffline", "ConditionDegraded", "FailurePredicted"}
+
+        await asyncio.sleep(20)
+        with hang_drive(world.drive(2, 1)):
+            await asyncio.sleep(25)
+            status = await fetch_status(world)
+            assert "DriveOffline" in await fetch_pending_alerts(world)
+        assert not any(drive.saturated for node in status.nodes for drive in node.drives)
+        assert summarize_health(status).problems[-1] == "node2:9002/node2/disk1 is hung"
+
+    assert simulate(scenario, seed=1, drives=2, console=True).anomalies == []
