@@ -341,7 +341,9 @@ class Guard:
             self.observer.record_call_durations(path, name, outcome, clock.monotonic() - began)
 
     def _extend_for_policy(self, policy: RetryPolicy, timeout_s: float) -> float:
-        return self.backpressure.extend_deadline(timeout_s) if policy.waits_for_quorum else timeout_s
+        return (
+            self.backpressure.extend_deadline(timeout_s) if policy.waits_for_quorum else timeout_s
+        )
 
     async def _acquire_bulkhead_permit(
         self, row: PolicyState, path: str, name: str, deadline: float

@@ -19,6 +19,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Mapping
+from functools import partial
 
 from erasure.errors import ShardHeaderError
 from erasure.frame import HEADER_BYTES, ShardHeader
@@ -110,6 +111,19 @@ class _LatencyAverage:
         self.is_quick = self._smoothed_s < INLINE_IO_MAX_S
 
 
+def _run_jobs(jobs: queue.SimpleQueue[Operation]) -> None:
+    while True:
+        jobs.get()()
+
+
+def _run_and_finish(work: Callable[[], drive_ops.Reply], finish: ResultCallback) -> None:
+    try:
+        result: drive_ops.Reply | DriveError = work()
+    except DriveError as error:
+        result = error
+    finish(result)
+
+
 class ShardFiles:
     """The shard files of one drive. Operations report their result to `finish`, on any thread."""
 
@@ -137,8 +151,12 @@ class ShardFiles:
         self._reads, self._writes = _LatencyAverage(), _LatencyAverage()
         self._pending_unlinks: set[bytes] = set()
         self._jobs: queue.SimpleQueue[Operation] = queue.SimpleQueue()
-        for number in range(limits.DRIVE_FILE_THREADS):
-            threading.Thread(target=self._worker_loop, name=f"files-{number}", daemon=True).start()
+        # Downloads have their own threads, so that they never queue behind syncs.
+        self._read_jobs: queue.SimpleQueue[Operation] = queue.SimpleQueue()
+        for number, jobs in enumerate((self._jobs, self._read_jobs) * limits.DRIVE_FILE_THREADS):
+            threading.Thread(
+                target=_run_jobs, args=(jobs,), name=f"files-{number}", daemon=True
+            ).start()
 
     # ---- staging ---------------------------------------------------------------------------------
     def open(
@@ -204,7 +222,8 @@ class ShardFiles:
 
     # ---- reading ---------------------------------------------------------------------------------
     def read(self, op: drive_ops.ShardRead, finish: ResultCallback) -> None:
-        self.submit_io(lambda: self._read_range(op), finish, self._reads.is_quick)
+        job = partial(_run_and_finish, partial(self._read_range, op), finish)
+        self._run_inline_or_on_pool(job, self._reads.is_quick, self._read_jobs)
 
     def verify_whole_file(self, op: drive_ops.ShardCheck, finish: ResultCallback) -> None:
         self.submit_io(lambda: self._read_and_verify_file(op), finish)
@@ -234,30 +253,18 @@ class ShardFiles:
         return layout.shard_file_path(self._path, data_id)
 
     # ---- threads ---------------------------------------------------------------------------------
-    def _worker_loop(self) -> None:
-        while True:
-            self._jobs.get()()
-
-    def _run_inline_or_on_pool(self, job: Operation, is_quick: bool) -> None:
+    def _run_inline_or_on_pool(
+        self, job: Operation, is_quick: bool, pool: queue.SimpleQueue[Operation]
+    ) -> None:
         if is_quick and self.new_batch:
             self.new_batch = False
             job()
         else:
-            self._jobs.put(job)
+            pool.put(job)
 
-    def submit_io(
-        self, work: Callable[[], drive_ops.Reply], finish: ResultCallback, is_quick: bool = False
-    ) -> None:
-        """Runs file work on the thread pool or, if it `is_quick`, possibly inline."""
-
-        def run() -> None:
-            try:
-                result: drive_ops.Reply | DriveError = work()
-            except DriveError as error:
-                result = error
-            finish(result)
-
-        self._run_inline_or_on_pool(run, is_quick)
+    def submit_io(self, work: Callable[[], drive_ops.Reply], finish: ResultCallback) -> None:
+        """Runs file work on the thread pool."""
+        self._jobs.put(partial(_run_and_finish, work, finish))
 
     def _enqueue_by_data_id(
         self,
@@ -286,7 +293,7 @@ class ShardFiles:
             if stage.running:
                 return
             stage.running = True
-        self._run_inline_or_on_pool(lambda: self._drain_file_queue(stage), is_quick)
+        self._run_inline_or_on_pool(lambda: self._drain_file_queue(stage), is_quick, self._jobs)
 
     def _drain_file_queue(self, stage: StagedFile) -> None:
         while True:
