@@ -31,6 +31,7 @@ import collections
 import contextlib
 import json
 import random
+import secrets
 import shutil
 import signal
 import sys
@@ -117,16 +118,25 @@ def start_system(
             shutil.rmtree(folder)
 
 
-def create_bucket(load: Load) -> None:
-    """Creates the bucket and waits until every node writes to it. MinIO reports readiness a moment too early."""
+def create_bucket(load: Load, cluster: Cluster) -> None:
+    """Creates the bucket and waits until every node writes to it.
+
+    MinIO reports readiness before its nodes have connected to all drives, and would write fewer shards until then.
+    """
 
     def accepts(node: int, path: str) -> bool:
         with load.connect(node) as s3:
             return s3.request("PUT", path).status in (200, 409)
 
+    def writes_all_shards(node: int) -> bool:
+        path = f"{BUCKET}/probe-{secrets.token_hex(4)}"
+        if not accepts(node, f"/{path}"):
+            return False
+        return isinstance(cluster, BenchCluster) or cluster.is_on_every_drive(path)
+
     wait_until(partial(accepts, 0, f"/{BUCKET}"), SETUP_TIMEOUT_S, "the bucket", step_s=0.2)
     for node in range(NODES):
-        wait_until(partial(accepts, node, f"/{BUCKET}/first"), SETUP_TIMEOUT_S, "a PUT", step_s=0.2)
+        wait_until(partial(writes_all_shards, node), SETUP_TIMEOUT_S, "a complete PUT", step_s=0.5)
 
 
 def upload_objects(load: Load, count: int, size: int) -> list[StoredObject]:
@@ -238,12 +248,12 @@ def measure_case(
     load = Load(
         addresses, Credentials(access_key=cluster.access_key, secret_key=cluster.secret_key)
     )
-    create_bucket(load)
+    create_bucket(load, cluster)
     readable = []
     if case.workload == "cold-get":
         readable = upload_objects(load, COLD_OBJECTS, case.size)
         restart_with_empty_caches(cluster, drives)
-        create_bucket(load)
+        create_bucket(load, cluster)
     elif case.saturated:
         readable = upload_objects(load, 32, 4 * KIB)
         load.objects.clear()  # only the case's own uploads are counted and read back

@@ -88,6 +88,10 @@ class MinioCluster:
                     return False
         return True
 
+    def is_on_every_drive(self, path: str) -> bool:
+        """Returns whether every drive has a shard of the object "bucket/key"."""
+        return all((drive / path / "xl.meta").exists() for drive in list_drives(self.folder))
+
     def stop(self) -> None:
         for process in self.processes:
             process.terminate()
