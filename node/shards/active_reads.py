@@ -1,12 +1,14 @@
 """Keeps drives from unlinking shard files that a long download is still reading.
 
-A shard file outlives its last record by DRIVE_UNLINK_AFTER_S, but a download may take hours while the object is
-overwritten or deleted. Each node therefore sends the data ids of its long reads to the drives three times in that
-period, whether or not their records still exist. If the node fails, the renewals stop and the files are unlinked.
+A shard file outlives its last record by at least DRIVE_LOW_SPACE_UNLINK_AFTER_S, but a download may take hours while
+the object is overwritten or deleted. Each node therefore sends the data ids of its long reads to the drives several
+times in that period, whether or not their records still exist. If the node fails, the renewals stop and the files are
+unlinked.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
 
 from node.limits import SHARD_KEEP_INTERVAL_S
@@ -41,7 +43,9 @@ class ActiveReads:
     async def renew_shard_pins(self, deadline: float) -> None:
         """Sends the data ids of long reads to all drives of their sets. The next renewal makes up for a lost one."""
         before = self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S
-        for view in self._cluster.views:
+        deadline = min(deadline, self._cluster.clock.monotonic() + SHARD_KEEP_INTERVAL_S)
+        cluster, requests = self._cluster, []
+        for view in cluster.views:
             wanted = {
                 data_id: None
                 for began, index, data_ids in self._readings.values()
@@ -52,4 +56,6 @@ class ActiveReads:
             for at in range(0, len(data_ids), KEEP_BATCH_SIZE):
                 keep = drive_ops.ShardPin(data_ids[at : at + KEEP_BATCH_SIZE])
                 asked = dict.fromkeys(range(view.n), (keep,))
-                await run_ops_on_slots(self._cluster, view, asked, deadline=deadline)
+                requests.append(run_ops_on_slots(cluster, view, asked, deadline=deadline))
+        # A hung drive or node must not delay the pins of other drives, in this renewal or the next.
+        await asyncio.gather(*requests)

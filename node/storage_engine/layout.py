@@ -19,8 +19,10 @@ from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine.errors import DriveError, from_os_error
 
-DRIVE_FULL_S = 60.0  # a drive is reported as full for this long after refusing data
-# Below this much space above the reserve, files are deleted without delay.
+# A drive is reported as full for this long after refusing data, or until that data fits with this share to spare.
+DRIVE_FULL_S = 60.0
+DRIVE_ROOM_FRACTION = 0.002
+# Below this much space above the reserve, deleted data is freed sooner and at a higher cost.
 DRIVE_TIGHT_FRACTION = 0.05
 FORMAT_NAME = "format.json"
 FORMAT_TEMPORARY = "format.json.new"
@@ -255,6 +257,7 @@ class FreeSpace:
         self._next = 0.0
         self._free = 0
         self._full_until = float("-inf")
+        self._refused_bytes = 0
         self.total_bytes = 0
         self.reserve_bytes = 0
 
@@ -268,10 +271,13 @@ class FreeSpace:
         self._free = stat.f_bavail * stat.f_frsize
         self.reserve_bytes = self._reserve.reserved_bytes(self.total_bytes)
         self._next = time.monotonic() + self._EVERY_S
+        spare_bytes = self._free - self.reserve_bytes - self._refused_bytes
+        if spare_bytes >= self.total_bytes * DRIVE_ROOM_FRACTION:
+            self._full_until = float("-inf")
         return self.total_bytes, self._free
 
     def is_low(self) -> bool:
-        """Returns whether space is so low that unreferenced files should be deleted immediately."""
+        """Returns whether space is so low that deleted data should be freed in a hurry."""
         if time.monotonic() >= self._next:
             self.refresh()
         return self._free - self.reserve_bytes < self.total_bytes * DRIVE_TIGHT_FRACTION
@@ -287,6 +293,7 @@ class FreeSpace:
             self.refresh()
         if self._free - count < self.reserve_bytes:
             self._full_until = time.monotonic() + DRIVE_FULL_S
+            self._refused_bytes = count
             raise DriveError(
                 DriveFault.NO_SPACE, f"{self._free} bytes free, {self.reserve_bytes} reserved"
             )

@@ -24,6 +24,7 @@ from node.storage_engine.catalog.ballast import BallastFile
 from node.storage_engine.catalog.batched_ops import run_batched_ops
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.reclaimer import CatalogReclaimer, choose_sizes_for_full_drive
 from node.storage_engine.catalog.rocksdb import CatalogLockedError, RocksDatabase
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
@@ -35,7 +36,7 @@ from node.storage_engine.catalog.watermarks import (
 )
 from node.storage_engine.errors import DriveError
 from node.storage_engine.shards import direct_io, orphan_sweep
-from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
+from node.storage_engine.shards.file_reclaimer import FileReclaimer
 from node.storage_engine.shards.files import ResultCallback, ShardFiles
 
 # Files synced this long before a failed sync (one health check interval) are verified again.
@@ -111,8 +112,9 @@ class DriveStore:
                 layout.run_health_check(options.path)
             if ack_record.has_sync_failure:
                 sync_failure_recovery.evict_page_cache(catalog)
+            sizes = choose_sizes_for_full_drive(self._space)
             engine = self._ballast.shrink_until_catalog_opens(
-                lambda: RocksDatabase(catalog, options.cache_bytes)
+                lambda: RocksDatabase(catalog, options.cache_bytes, sizes)
             )
             found = engine.latest_sequence_number()
             try:
@@ -147,7 +149,10 @@ class DriveStore:
         self._rollback_checked = False
         self._handlers = self._build_handlers()
         self._identity = layout.IamDataFile(options.path)
-        self._unlinks = DeferredUnlinks(self._is_file_referenced, options.unlink_after_s)
+        self._file_reclaimer = FileReclaimer(
+            options.path, self.catalog, self.files, self._space, options.unlink_after_s
+        )
+        self._reclaimer = CatalogReclaimer(engine, self.catalog.garbage, self._space, self._log)
         self._sweeping = False
         self._next_housekeeping = 0.0
         if not self.catalog.was_clean:
@@ -200,7 +205,6 @@ class DriveStore:
         finish = partial(self._send_reply, call)
         match op:
             case drive_ops.StageOpen():
-                self._unlink_if_space_low()
                 data = self.catalog.get_shard_file_row(_validate_data_id(op.data_id))
                 staged = op.data_id in self.catalog.staged
                 self.files.open(op, referenced=data is not None, staged=staged, finish=finish)
@@ -214,12 +218,16 @@ class DriveStore:
             case drive_ops.ShardRead():
                 self.files.read(op, finish)
             case drive_ops.ShardCheck():
-                if not self._is_file_referenced(op.data_id) and self.catalog.rebuilding and op.deep:
+                if (
+                    not self.catalog.is_file_referenced(op.data_id)
+                    and self.catalog.rebuilding
+                    and op.deep
+                ):
                     on_durable = partial(self._on_file_synced, op.data_id, op.size)
                     self.files.restore_from_old_data(
                         op, on_durable, partial(self._reply_after_flush, call)
                     )
-                elif not self._is_file_referenced(op.data_id):
+                elif not self.catalog.is_file_referenced(op.data_id):
                     # Left by an aborted upload or awaiting deletion: possibly intact, but unreferenced.
                     raise DriveError(DriveFault.NOT_FOUND, f"{op.data_id.hex()} is not stored here")
                 else:
@@ -231,10 +239,10 @@ class DriveStore:
             case drive_ops.IdentityWrite():
                 self.files.submit_io(partial(self._identity.write, op, self._space), finish)
             case drive_ops.HealthCheck():
+                self._reclaim_space()
                 threading.Thread(
                     target=self._run_health_check, args=(finish,), name="check", daemon=True
                 ).start()
-                self._unlink_if_space_low()
                 self._run_housekeeping()
             case _:
                 raise DriveError(
@@ -247,12 +255,7 @@ class DriveStore:
         """Writes the pending batch. The caller then sends `now`; replies left in `waiting` follow the flush."""
         self.files.new_batch = True
         changed = self.catalog.write_pending_batch()
-        flushed = None
-        if self.catalog.unlinks:
-            flushed, self.catalog.unlinks = self._unlinks.add(self.catalog.unlinks), []
-        if self._unlinks.batches:
-            for data_id in self._unlinks.pop_due():
-                self.files.queue_unlink(data_id)
+        flushed = self._file_reclaimer.queue_released_files() if self.catalog.unlinks else None
         if self._options.relaxed:
             self.catalog.durable = self.catalog.written  # relaxed durability never syncs
             now.extend(waiting)
@@ -279,26 +282,33 @@ class DriveStore:
         layout.mark_old_data_obsolete(self._options.path)
         return answer
 
-    def _is_file_referenced(self, data_id: bytes) -> bool:
-        return (
-            data_id in self.catalog.staged or self.catalog.get_shard_file_row(data_id) is not None
-        )
-
     def _postpone_shard_deletion(self, op: drive_ops.ShardPin) -> tuple[drive_ops.Reply, bool]:
-        self._unlinks.mark_being_read(op.data_ids)
+        self._file_reclaimer.pin(op.data_ids)
         return drive_ops.Done(), False
 
-    def _unlink_if_space_low(self) -> None:
+    def _reclaim_space(self) -> None:
+        """Continues to free deleted data. Every health check calls this, so it needs no other traffic."""
+        if not self._ack_record.has_passed_rollback_check:
+            return  # the catalog may be outdated
+        self._file_reclaimer.unlink_due_files()
         if self._space.is_low():
-            for data_id in self._unlinks.pop_due(all_of_them=True):
-                self.files.queue_unlink(data_id)
+            self._file_reclaimer.start_quarantine_purge()
+        if self.corruption_error is None:
+            self.catalog.file_space.count_next_page(self.catalog.usage.counted_s)
+            self._reclaimer.start_if_idle()
+
+    def _measure_space(self) -> tuple[int, int]:
+        """Returns the drive's (live, reclaimable) bytes, from counters."""
+        files = self.catalog.file_space
+        shares = [(files.live_bytes, files.released_bytes), self._reclaimer.measure_space()]
+        return sum(live for live, _ in shares), sum(reclaimable for _, reclaimable in shares)
 
     def _drop_staged_file(self, data_id: bytes, finish: ResultCallback) -> None:
         referenced = self.catalog.get_shard_file_row(data_id) is not None
-        if data_id in self.catalog.staged:
+        if (staged := self.catalog.staged.get(data_id)) is not None:
             self.catalog.drop_staged_file(data_id)
             if not referenced:
-                self.catalog.unlinks.append(data_id)
+                self.catalog.release_shard_file(data_id, staged.size)
         if not self.files.discard_staged(data_id, finish):
             finish(drive_ops.Done())
 
@@ -314,14 +324,11 @@ class DriveStore:
         for data_id, staged in list(self.catalog.staged.items()):
             if staged.since_s < old:
                 self._drop_staged_file(data_id, lambda _: None)
-        threading.Thread(
-            target=orphan_sweep.purge_quarantine,
-            args=(self._options.path, time.time()),
-            daemon=True,
-        ).start()
+        self._file_reclaimer.start_quarantine_purge()
 
     def close(self, timeout_s: float) -> None:
         """Closes cleanly if that is possible within the timeout. Otherwise the next start runs a sweep."""
+        self._reclaimer.stop(timeout_s)
         tidy = (
             self._flusher.stop(timeout_s)
             and not self._sweeping
@@ -332,8 +339,7 @@ class DriveStore:
             if tidy:
                 self.catalog.write_pending_batch()
                 self.catalog.engine.sync_wal()
-                for data_id in (*self.files.pending_unlinks(), *self._unlinks.pop_all()):
-                    self.files.unlink_now(data_id)
+                self._file_reclaimer.unlink_all_files()
                 written = True
         finally:
             try:
@@ -406,6 +412,7 @@ class DriveStore:
         self._ballast.adjust_size()
         total, free = self._space.refresh()
         catalog = self.catalog
+        live_bytes, reclaimable_bytes = self._measure_space()
         return drive_ops.DriveHealthReport(
             total,
             free,
@@ -419,6 +426,8 @@ class DriveStore:
             self._space.is_full,
             catalog.usage.counted_s,
             self._ack_record.has_passed_rollback_check,
+            live_bytes=live_bytes,
+            reclaimable_bytes=reclaimable_bytes,
         )
 
     def _log(self, message: str) -> None:
@@ -427,7 +436,7 @@ class DriveStore:
     def _verify_recent_files(self) -> None:
         """Verifies recent files after a failed sync, before the first reply (see `sync_failure_recovery`)."""
         recent = self._ack_record.files_synced_near_failure(RECHECK_WINDOW_S)
-        files = filter(self._is_file_referenced, recent)
+        files = filter(self.catalog.is_file_referenced, recent)
         path_of = partial(layout.shard_file_path, self._options.path)
         failed = sync_failure_recovery.quarantine_corrupt_files(self._options.path, files, path_of)
         self.catalog.restart_scrub()
@@ -437,13 +446,20 @@ class DriveStore:
     def _start_orphan_sweep(self) -> None:
         """Starts a thread that quarantines files that were unknown to the catalog when it was opened."""
         self._sweeping = True
-        staged = frozenset(self.catalog.staged)
+        known = frozenset((*self.catalog.staged, *self.catalog.file_space.released))
         seen: set[bytes] = set()
         self.files.seen = seen
         engine = self.catalog.engine
 
         def owned(data_id: bytes) -> bool:
-            return data_id in seen or data_id in staged or engine.get(b"d" + data_id) is not None
+            return (
+                data_id in seen
+                or data_id in known
+                or any(
+                    engine.get(kind + data_id) is not None
+                    for kind in (row_format.DATA, row_format.RELEASED)
+                )
+            )
 
         def run() -> None:
             try:

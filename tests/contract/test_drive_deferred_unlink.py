@@ -3,18 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import shutil
 from pathlib import Path
 
+import pytest
+
+from node.limits import DRIVE_UNLINK_AFTER_S, MIB
 from node.protocol import drive_ops
 from node.runtime.drive_client import DriveProcessOptions
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
+from node.storage_engine.shards.orphan_sweep import purge_quarantine
 from tests.contract.drive_harness import (
+    LONG_S,
     NO_RESERVE,
     DriveHarness,
     new_epoch,
     object_record,
     running_drive,
     tombstone,
+    until,
 )
 
 KEY = b"bucket\0k"
@@ -64,16 +72,18 @@ def test_files_are_unlinked_in_order_once_durable_and_old_enough() -> None:
     unlinks = DeferredUnlinks(owned.__contains__, 10.0, lambda: now)
     first, second = unlinks.add([b"a", b"owned"]), unlinks.add([b"b"])
     second()
-    assert unlinks.pop_due(all_of_them=True) == [], "the first is not durable"
+    now = 200.0
+    assert unlinks.pop_due(space_is_low=True) == [], "the first is not durable"
     first()
     assert unlinks.pop_due() == []
-    now = 109.0
+    now = 209.0
     third = unlinks.add([b"c"])
     third()
-    now = 110.0
+    now = 210.0
     assert unlinks.pop_due() == [b"a", b"b"]
     assert unlinks.pop_due() == []
-    assert unlinks.pop_due(all_of_them=True) == [b"c"]
+    now = 219.0
+    assert unlinks.pop_due() == [b"c"]
     unlinks.add([b"d", b"owned"])
     assert unlinks.pop_all() == [b"d"]
     assert unlinks.pop_all() == []
@@ -92,6 +102,62 @@ def test_unlink_is_postponed_while_a_file_is_read() -> None:
     assert unlinks.pop_due() == []
     now = 128.0
     assert unlinks.pop_due() == [b"read"], "no reader renewed it"
-    unlinks.add([b"wanted for its room"])()
-    unlinks.mark_being_read([b"wanted for its room"])
-    assert unlinks.pop_due(all_of_them=True) == [b"wanted for its room"]
+
+
+@pytest.mark.parametrize("renewal_s", [5, 25], ids=["this release", "older release"])
+def test_low_space_shortens_the_delay_and_honours_pins(renewal_s: int) -> None:
+    now = 0
+    unlinks = DeferredUnlinks(lambda _: False, DRIVE_UNLINK_AFTER_S, lambda: now)
+    unlinks.add([b"read", b"unread"])()
+    unlinked_at = {}
+    for now in range(200):
+        if 10 <= now <= 110 and (now - 10) % renewal_s == 0:
+            unlinks.mark_being_read([b"read"])
+        unlinked_at |= dict.fromkeys(unlinks.pop_due(space_is_low=True), now)
+    assert unlinked_at == {b"unread": 15, b"read": 140}
+
+
+async def report_space(world: DriveHarness) -> tuple[int, int]:
+    """Returns the (live, reclaimable) bytes in whole MiB, which hides the catalog's share."""
+    report = await world.ask(drive_ops.HealthCheck())
+    assert isinstance(report, drive_ops.DriveHealthReport)
+    return report.live_bytes // MIB, report.reclaimable_bytes // MIB
+
+
+async def test_deleted_file_is_unlinked_after_a_kill_and_never_quarantined(tmp_path: Path) -> None:
+    path, kept, orphan = tmp_path / "disk", b"k" * 16, b"o" * 16
+    first, second = new_epoch(), new_epoch(2)
+    async with running_drive(path, settings=DriveProcessOptions(reserve=NO_RESERVE)) as world:
+        for key, data_id in ((KEY, DATA), (KEY + b"2", kept)):
+            await world.stage(data_id, bytes(MIB))
+            await world.ask(drive_ops.Commit(key, object_record(first, data=(data_id,))))
+            await world.ask(drive_ops.MarkCommitted(key, first))
+        assert await report_space(world) == (2, 0)
+        await world.ask(drive_ops.Commit(KEY, tombstone(second, first)))
+        await world.ask(drive_ops.MarkCommitted(KEY, second))
+        assert await report_space(world) == (1, 1)
+        world.file(orphan).write_bytes(b"unknown")
+        await world.crash()
+        await until((path / "quarantine" / orphan.hex()).exists)  # the sweep has passed DATA
+        assert await report_space(world) == (1, 1)
+        assert await world.read(DATA, 7) == bytes(7), "a download may still need it"
+        shutil.copytree(path, tmp_path / "killed")
+    async with running_drive(tmp_path / "killed") as world:
+        await world.wait_unlinked(DATA)
+        assert os.listdir(world.path / "quarantine") == [orphan.hex()]
+        assert world.file(kept).exists()
+        async with asyncio.timeout(LONG_S):
+            while (space := await report_space(world))[1]:
+                pass
+        assert space == (1, 0)
+
+
+def test_quarantine_gives_way_oldest_first_while_space_is_low(tmp_path: Path) -> None:
+    quarantine = tmp_path / "quarantine"
+    quarantine.mkdir()
+    for name, since_s in (("a", 30), ("b", 10), ("c", 20)):
+        (quarantine / name).touch()
+        os.utime(quarantine / name, (since_s, since_s))
+    assert purge_quarantine(str(tmp_path), 40.0) == 0
+    purge_quarantine(str(tmp_path), 40.0, needs_space=lambda: len(os.listdir(quarantine)) > 1)
+    assert os.listdir(quarantine) == ["a"]

@@ -149,7 +149,7 @@ class CrashDrive(MemoryDrive):
         unreferenced, self._unreferenced = self._unreferenced, []
         if unreferenced:
             self._unlinks.add(unreferenced)()
-        for data_id in self._unlinks.pop_due(all_of_them=True):
+        for data_id in self._unlinks.pop_all():
             if data_id not in self.stages:
                 self.disk.files.pop(data_id, None)
 

@@ -321,6 +321,7 @@ class MemoryDrive:
     def _unlink_due(self) -> None:
         if self.is_running:
             for data_id in self._unlinks.pop_due():
+                self.catalog.file_space.forget_released((data_id,))
                 if data_id not in self.stages:
                     self.disk.files.pop(data_id, None)
 

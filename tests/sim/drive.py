@@ -32,8 +32,8 @@ from node.storage_engine.errors import DriveError
 from node.storage_engine.message_reader import HEAD, Message
 from node.storage_engine.server import DriveServer
 from node.storage_engine.shards import (
-    deferred_unlink,
     direct_io,
+    file_reclaimer,
     files,
     orphan_sweep,
     vectored_io,
@@ -96,7 +96,7 @@ class SimEngine:
 
     damage = ""  # only single rows get corrupted here, never a block
 
-    def __init__(self, path: str, cache_bytes: int = 0) -> None:
+    def __init__(self, path: str, cache_bytes: int = 0, sizes: object = None) -> None:
         drive = _here().drive_at(posixpath.dirname(path))
         self._drive = drive
         if "catalog" not in drive.disk.root.names:
@@ -149,6 +149,22 @@ class SimEngine:
             raise fault from error
 
     def close(self) -> None:
+        pass
+
+
+class SimReclaimer:
+    """Replaces `CatalogReclaimer`, because the simulated catalog has no files to compact."""
+
+    def __init__(self, *_: object) -> None:
+        pass
+
+    def measure_space(self) -> tuple[int, int]:
+        return 0, 0
+
+    def start_if_idle(self) -> None:
+        pass
+
+    def stop(self, timeout_s: float) -> None:
         pass
 
 
@@ -556,7 +572,6 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
     clock: Any = SimpleNamespace(monotonic=monotonic, time=lambda: room.current().wall())
     threads: Any = SimpleNamespace(Thread=_Thread, Lock=threading.Lock)
     open_: Any = SimOpen(room.os, room.files)
-    kept: Any = functools.partial(deferred_unlink.DeferredUnlinks, monotonic=monotonic)
     lock: Any = SimpleNamespace(flock=lambda *_: None, LOCK_EX=0, LOCK_NB=0)
     with contextlib.ExitStack() as stack:
         for module in (
@@ -570,9 +585,9 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
             verify,
         ):
             stack.enter_context(mock.patch.object(module, "os", room.os))
-        for module in (files, layout, store):
+        for module in (file_reclaimer, files, layout, store):
             stack.enter_context(mock.patch.object(module, "time", clock))
-        for module in (files, store, server):
+        for module in (file_reclaimer, files, store, server):
             stack.enter_context(mock.patch.object(module, "threading", threads))
         stack.enter_context(mock.patch.object(files, "start_writeback", room.os.start_writeback))
         stack.enter_context(mock.patch.object(layout, "open", open_, create=True))
@@ -586,7 +601,7 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
         for module in (store, server):
             stack.enter_context(mock.patch.object(module, "RocksDatabase", SimEngine))
         stack.enter_context(mock.patch.object(store, "WalFlusher", SimSyncer))
-        stack.enter_context(mock.patch.object(store, "DeferredUnlinks", kept))
+        stack.enter_context(mock.patch.object(store, "CatalogReclaimer", SimReclaimer))
         before, _room = _room, room
         try:
             yield room

@@ -288,7 +288,7 @@ def test_abandoned_files_expire(
     served.ask(drive_ops.HealthCheck())
     finished = time.monotonic() + LONG_S
     while any(path.exists() for path in (*paths, old)) and time.monotonic() < finished:
-        served.ask(drive_ops.Read(KEY))
+        served.ask(drive_ops.HealthCheck())
     assert not any(path.exists() for path in (*paths, old)) and young.exists()
     lost = rec.Record(
         epoch=epoch(1),
@@ -543,7 +543,8 @@ def test_clean_shutdown_unlinks_queued_files(
         served.ask(drive_ops.StageDrop(data))
         finished = time.monotonic() + LONG_S
         while not store.files.pending_unlinks() and time.monotonic() < finished:
-            served.ask(drive_ops.Read(KEY))
+            served.ask(drive_ops.HealthCheck())
+        assert store.files.pending_unlinks()
         path = Path(store.files.file_path(data))
         assert path.exists()
         served.close()

@@ -20,7 +20,9 @@ from node.protocol import record as rec
 from node.protocol.drive_ops import DriveFault
 from node.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.catalog import row_format
+from node.storage_engine.catalog.garbage_samples import GarbageSamples
 from node.storage_engine.catalog.rocksdb import RocksDatabase
+from node.storage_engine.catalog.shard_file_space import ShardFileSpace
 from node.storage_engine.catalog.usage_counters import UsageCounters
 from node.storage_engine.errors import DriveError
 
@@ -72,6 +74,8 @@ class Catalog:
         self._unsynced_most = _UNSYNCED  # prune durable rows at this size
         self.marked = 0  # the last batch with a marked row
         self.usage = UsageCounters(self)
+        self.garbage = GarbageSamples(self.put_number)
+        self.file_space = ShardFileSpace(self)
         self.was_clean = self._validate_or_init(drive_id, new_cluster, fresh=fresh)
         self.rebuilding = self.get(row_format.ROW_REBUILDING) is not None
         self._load_indexes()
@@ -130,6 +134,7 @@ class Catalog:
         self.queue_depth = sum(1 for _ in self.scan_rows(row_format.QUEUE))
         self.tombstones = sum(1 for _ in self.scan_rows(row_format.TOMBSTONE))
         self.usage.load(self.scan_rows(row_format.USAGE))
+        self.file_space.load()
         self.scrub = self._load_scrub_state()
 
     def _load_scrub_state(self) -> drive_ops.ScrubState:
@@ -361,6 +366,9 @@ class Catalog:
         value = self.get(row)
         return None if value is None else row_format.decode_data(row, value)
 
+    def is_file_referenced(self, data_id: bytes) -> bool:
+        return data_id in self.staged or self.get_shard_file_row(data_id) is not None
+
     def shard_file_size(self, data_id: bytes) -> int:
         """Returns the size of a referenced shard file, or 0 if it is unknown."""
         try:
@@ -424,12 +432,19 @@ class Catalog:
             if staged:
                 self.drop_staged_file(data_id)
             row = row_format.DATA + data_id
+            size = self.shard_file_size(data_id)
+            self.file_space.record_reference(data_id, size, None if data is None else data.size)
             if data is not None:
                 self.put(row, row_format.encode(row, data))
             else:
                 self.delete(row)
                 if data_id not in self.staged:
-                    self.unlinks.append(data_id)
+                    self.release_shard_file(data_id, size)
+
+    def release_shard_file(self, data_id: bytes, size: int) -> None:
+        """Has an unreferenced file unlinked after this batch is durable, even if the process restarts first."""
+        self.file_space.record_release(data_id, size)
+        self.unlinks.append(data_id)
 
 
 def invalid_key_error(key: bytes) -> DriveError:

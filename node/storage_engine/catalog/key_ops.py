@@ -323,6 +323,7 @@ class KeyOps:
         if after is None:
             catalog.delete(row_format.REGISTER + key)
             catalog.mark_unsynced(row_format.REGISTER + key)
+            catalog.garbage.record_dropped_entries(key, register.entries)
             catalog.unindex_tombstone(key)
             catalog.advance_epoch_floor(floor)
             self._superseded.add(epoch)
@@ -387,6 +388,7 @@ class KeyOps:
         keep: bytes = b"",
     ) -> None:
         """Deletes the in-doubt rows, tombstone hints and separate shards of dropped entries."""
+        self._catalog.garbage.record_dropped_entries(key, dropped_entries)
         if _has_tombstone(dropped_entries) and not _has_tombstone(remaining.entries):
             self._catalog.unindex_tombstone(key)
         for entry in dropped_entries:

@@ -1,14 +1,16 @@
 """A thin wrapper around RocksDB: the only importer of rocksdict, whose errors it converts to DriveError.
 
-rocksdict holds the GIL in everything except `flush_wal`. For that reason each drive has its own process, and writes
-are unsynced and flushed later by a thread (node.storage_engine.catalog.wal_flusher).
+rocksdict holds the GIL in everything except `flush_wal`, `flush` and `compact_range`. For that reason each drive has
+its own process, and writes are unsynced and flushed later by a thread (node.storage_engine.catalog.wal_flusher).
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
+import re
 from collections.abc import Callable, Iterator, Mapping
+from operator import itemgetter
 from pathlib import Path
 from typing import cast
 
@@ -16,13 +18,18 @@ import rocksdict
 
 from node import limits
 from node.protocol.drive_ops import DriveFault
+from node.storage_engine.catalog.compaction_plan import BlobFile, CatalogSizes, TableFile
 from node.storage_engine.errors import DriveError
 
-DRIVE_MEMTABLE_BYTES = 4 * limits.MIB  # for catalog rows; at most three memtables
-DRIVE_SHARD_MEMTABLE_BYTES = 8 * limits.MIB  # for inline shards in their own rows
-DRIVE_NEW_FILES = 10  # level 0 files that trigger a compaction
 DRIVE_CATALOG_FILES = 128  # files the catalog keeps open
 SHARDS = "shards"
+DEFAULT_SIZES = CatalogSizes()
+
+# Lines of the property "rocksdb.sstables", the only source that tells the files of the column families apart.
+_TABLE_LINE = re.compile(r"^ (\d+):\d+\[", re.MULTILINE)
+_BLOB_LINE = re.compile(
+    r"total_blob_count: (\d+) total_blob_bytes: (\d+) .* garbage_blob_bytes: (\d+)"
+)
 
 
 class CatalogLockedError(DriveError):
@@ -32,18 +39,27 @@ class CatalogLockedError(DriveError):
 class RocksDatabase:
     """An open RocksDB database. Thread-safe. A failed write or flush deliberately leaves it unusable."""
 
-    def __init__(self, path: str, cache_bytes: int = limits.DRIVE_CACHE_BYTES) -> None:
+    def __init__(
+        self,
+        path: str,
+        cache_bytes: int = limits.DRIVE_CACHE_BYTES,
+        sizes: CatalogSizes = DEFAULT_SIZES,
+    ) -> None:
         """Opens or creates the database. Raises DriveError (CORRUPT or IO) or CatalogLockedError."""
         self.damage = ""  # set when part of the database is unreadable and unknown rows are lost
+        self.deleted_shards = 0  # since it was opened
+        self._is_cancelled = False
         cache = rocksdict.Cache(cache_bytes)
         try:
             self._db = rocksdict.Rdict(
                 path,
-                rocksdb_options(cache, blobs=False),
-                {SHARDS: rocksdb_options(cache, blobs=True)},
+                rocksdb_options(cache, sizes, blobs=False),
+                {SHARDS: rocksdb_options(cache, sizes, blobs=True)},
             )
             self._shards = self._db.get_column_family(SHARDS)
             self._shards_handle = self._db.get_column_family_handle(SHARDS)
+            self.row_files = ColumnFamilyFiles(self._db.get_column_family("default"))
+            self.shard_files = ColumnFamilyFiles(self._db.get_column_family(SHARDS))
         except Exception as error:
             raise _classify_open_error(_to_drive_error(error, "open")) from error
         _lower_compaction_priority()
@@ -81,6 +97,7 @@ class RocksDatabase:
             for row, value in shards.items():
                 if value is None:
                     batch.delete(row, self._shards_handle)
+                    self.deleted_shards += 1
                 else:
                     batch.put(row, value, self._shards_handle)
             self._db.write(batch)
@@ -126,14 +143,132 @@ class RocksDatabase:
     def estimate_key_count(self) -> int:
         return int(self._db.property_int_value("rocksdb.estimate-num-keys") or 0)
 
+    def resize(self, sizes: CatalogSizes) -> None:
+        """Changes the sizes of the memtables, level 0 and the base level."""
+        for files, blobs in ((self.row_files, False), (self.shard_files, True)):
+            files.set_options(
+                write_buffer_size=_memtable_bytes(sizes, blobs=blobs),
+                level0_file_num_compaction_trigger=sizes.new_files,
+                level0_slowdown_writes_trigger=4 * sizes.new_files,
+                level0_stop_writes_trigger=6 * sizes.new_files,
+                max_bytes_for_level_base=sizes.base_level_bytes,
+            )
+
+    def cancel_compactions(self) -> None:
+        """Ends all flushes and compactions for good, so that closing need not wait for them."""
+        self._is_cancelled = True
+        self._db.cancel_all_background(False)
+
     def close(self) -> None:
         """Closes the database, once all iterators are dropped. Safe to call twice."""
-        try:
-            self._shards.close()
+        self.row_files.release()
+        self.shard_files.release()
+        with contextlib.suppress(rocksdict.DbClosedError, AttributeError):
             del self._shards_handle  # it also keeps the database open
-            self._db.close()
-        except (rocksdict.DbClosedError, AttributeError):
-            return
+            try:
+                self._close_handle(self._shards)
+            finally:
+                self._close_handle(self._db)
+
+    def _close_handle(self, handle: rocksdict.Rdict) -> None:
+        try:
+            handle.close()
+        except Exception as error:
+            # The handle is closed, but its memtable was not flushed. The write-ahead log has those rows.
+            if not (self._is_cancelled and "Shutdown in progress" in str(error)):
+                raise
+
+
+class ColumnFamilyFiles:
+    """Measures and compacts the files of one column family. Every method may raise DriveError."""
+
+    def __init__(self, family: rocksdict.Rdict) -> None:
+        self._family: rocksdict.Rdict | None = family
+
+    def release(self) -> None:
+        self._family = None
+
+    @contextlib.contextmanager
+    def _use(self, action: str) -> Iterator[rocksdict.Rdict]:
+        if self._family is None:
+            raise DriveError(DriveFault.IO, f"catalog {action}: the catalog is closed")
+        try:
+            yield self._family
+        except Exception as error:
+            raise _to_drive_error(error, action) from error
+
+    def _read_number(self, name: str) -> int:
+        with self._use("property") as family:
+            return int(family.property_int_value(f"rocksdb.{name}") or 0)
+
+    def _describe_files(self) -> str:
+        with self._use("property") as family:
+            return family.property_value("rocksdb.sstables") or ""
+
+    def size_bytes(self) -> int:
+        """Returns the size of all files. The memtables stand for their part of the write-ahead log."""
+        files = self._read_number("live-sst-files-size") + self._read_number("live-blob-file-size")
+        return files + self.memtable_bytes()
+
+    def memtable_bytes(self) -> int:
+        return self._read_number("cur-size-all-mem-tables")
+
+    def blob_garbage_bytes(self) -> int:
+        return self._read_number("live-blob-file-garbage-size")
+
+    def count_memtable_entries(self) -> tuple[int, int]:
+        """Returns the unflushed (puts, deletes)."""
+        entries, deletes = (
+            self._read_number(f"num-{kind}-active-mem-table")
+            + self._read_number(f"num-{kind}-imm-mem-tables")
+            for kind in ("entries", "deletes")
+        )
+        return max(0, entries - deletes), deletes
+
+    def list_tables(self) -> list[TableFile]:
+        names = {f"/{int(number):06}.sst" for number in _TABLE_LINE.findall(self._describe_files())}
+        with self._use("list files") as family:
+            files = family.live_files() if names else []
+        fields = itemgetter("name", "level", "size", "start_key", "end_key", "num_deletions")
+        return [TableFile(*fields(file)) for file in files if file["name"] in names]
+
+    def list_blob_files(self) -> list[BlobFile]:
+        """Returns the blob files, oldest first."""
+        found = _BLOB_LINE.findall(self._describe_files())
+        return [BlobFile(int(size), int(blobs), int(garbage)) for blobs, size, garbage in found]
+
+    def set_options(self, **options: float) -> None:
+        with self._use("set options") as family:
+            family.set_options({name: str(value) for name, value in options.items()})
+
+    def flush(self) -> None:
+        with self._use("flush") as family:
+            family.flush(True)
+
+    def compact(self, first: bytes | None, last: bytes | None) -> None:
+        """Merges the rows from `first` to `last` (inclusive) into the lowest level. None rewrites all tables."""
+        options = rocksdict.CompactOptions()
+        options.set_exclusive_manual_compaction(False)
+        before = self.list_tables()
+        if first is None or last is None:
+            # `force_optimized` would end at the first step that has only new files.
+            options.set_bottommost_level_compaction(rocksdict.BottommostLevelCompaction.force())
+        else:
+            lowest = max((table.level for table in before), default=0) or None
+            before = [t for t in before if t.level != lowest and t.overlaps(first, last)]
+        with self._use("compaction") as family:
+            family.compact_range(first, last, options)
+        # rocksdict discards the status, so the files are the only evidence.
+        if {(t.name, t.level) for t in before} & {(t.name, t.level) for t in self.list_tables()}:
+            raise DriveError(DriveFault.IO, "catalog compaction: RocksDB did not finish it")
+
+    def rewrite_oldest_blob_files(self, count: int, total: int) -> None:
+        """Copies the live blobs of the `count` oldest of `total` files to new ones, in key order."""
+        self.set_options(blob_garbage_collection_age_cutoff=min(1.0, (count + 0.5) / total))
+        try:
+            self.compact(None, None)
+        finally:
+            self.set_options(blob_garbage_collection_age_cutoff=0)
 
 
 class Cursor:
@@ -190,25 +325,36 @@ def _classify_open_error(error: DriveError) -> DriveError:
     return DriveError(DriveFault.CORRUPT, detail)
 
 
-def rocksdb_options(cache: rocksdict.Cache, *, blobs: bool) -> rocksdict.Options:
+def _memtable_bytes(sizes: CatalogSizes, *, blobs: bool) -> int:
+    """Returns the size of one memtable. A column family has at most three."""
+    return sizes.memtable_bytes * (2 if blobs else 1)
+
+
+def rocksdb_options(
+    cache: rocksdict.Cache, sizes: CatalogSizes = DEFAULT_SIZES, *, blobs: bool
+) -> rocksdict.Options:
     """Returns the options for catalog rows or, with `blobs`, for inline shards in their own rows."""
     options = rocksdict.Options(raw_mode=True)
     options.create_if_missing(True)
     options.create_missing_column_families(True)
     # A power failure leaves a torn log tail; everything synced precedes it.
     options.set_wal_recovery_mode(rocksdict.DBRecoveryMode.point_in_time())
-    options.set_write_buffer_size(DRIVE_SHARD_MEMTABLE_BYTES if blobs else DRIVE_MEMTABLE_BYTES)
+    options.set_write_buffer_size(_memtable_bytes(sizes, blobs=blobs))
+    options.set_max_bytes_for_level_base(sizes.base_level_bytes)
+    options.set_target_file_size_base(sizes.file_bytes)
+    options.set_max_compaction_bytes(sizes.compaction_bytes)
     options.set_max_write_buffer_number(3)
+    options.set_arena_block_size(32 * limits.KIB)  # a memtable's size is reported in whole blocks
     if not blobs:  # most written keys are new, so a Bloom filter pays off
         options.set_memtable_prefix_bloom_ratio(0.02)
         options.set_memtable_whole_key_filtering(True)
-    options.set_max_total_wal_size(4 * DRIVE_SHARD_MEMTABLE_BYTES)
+    options.set_max_total_wal_size(sizes.wal_bytes)
     options.set_max_background_jobs(2)
     # Level 0 files span all keys, so compacting them rewrites the whole catalog and should be rare. Each file costs
     # a read only one filter lookup.
-    options.set_level_zero_file_num_compaction_trigger(DRIVE_NEW_FILES)
-    options.set_level_zero_slowdown_writes_trigger(4 * DRIVE_NEW_FILES)
-    options.set_level_zero_stop_writes_trigger(6 * DRIVE_NEW_FILES)
+    options.set_level_zero_file_num_compaction_trigger(sizes.new_files)
+    options.set_level_zero_slowdown_writes_trigger(4 * sizes.new_files)
+    options.set_level_zero_stop_writes_trigger(6 * sizes.new_files)
     options.set_max_open_files(DRIVE_CATALOG_FILES)
     options.set_keep_log_file_num(2)
     options.set_max_log_file_size(limits.MIB)
@@ -234,8 +380,11 @@ def rocksdb_options(cache: rocksdict.Cache, *, blobs: bool) -> rocksdict.Options
     if blobs:
         options.set_enable_blob_files(True)
         options.set_min_blob_size(limits.DRIVE_EMBEDDED_SHARD_BYTES)
-        options.set_blob_file_size(64 * limits.MIB)
+        options.set_blob_file_size(sizes.file_bytes)
         options.set_enable_blob_gc(True)
+        # By default every compaction copies the oldest quarter of the blobs, whether or not any were deleted and
+        # whether or not they fit. The reclaimer raises the cutoff for its own compactions.
+        options.set_blob_gc_age_cutoff(0.0)
     return options
 
 

@@ -6,6 +6,8 @@
     d data_id      referenced shard file: its size and reference count
     s data_id      staged shard file: complete and synced, but not yet referenced
     t key          when a tombstone was accepted: a hint for the collector; the register is authoritative
+    x data_id      released shard file: no longer referenced, and waiting to be unlinked; its size
+    g key          a sample of obsolete register values (node.storage_engine.catalog.garbage_samples)
     b bucket       the bucket's fenced generation
     c bucket       usage counters (node.storage_engine.catalog.usage_counters)
     m name         metadata: catalog format, floor, clean shutdown
@@ -36,6 +38,7 @@ CATALOG_FORMAT = 1
 
 REGISTER, IN_DOUBT, QUEUE, DATA, STAGED, BUCKET, META = b"r", b"u", b"q", b"d", b"s", b"b", b"m"
 TOMBSTONE, USAGE = b"t", b"c"
+RELEASED, GARBAGE = b"x", b"g"
 ROW_FORMAT = META + b"format"
 ROW_FLOOR = META + b"floor"
 ROW_CLEAN = META + b"clean"
@@ -44,6 +47,7 @@ ROW_VIEW = META + b"view"  # the newest adopted view of the set
 ROW_DRIVE = META + b"drive"
 ROW_SCRUB = META + b"scrub"
 ROW_COUNTED = META + b"counted"  # time of the last recount; absent if the counters are unknown
+ROW_FILE_BYTES = META + b"files"  # the total size of the referenced shard files
 ROW_ROLLED_BACK = META + b"forgot"  # synced writes were lost; the drive must not vote
 
 SHARD_NONE = b""

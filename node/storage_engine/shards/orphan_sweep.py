@@ -1,6 +1,7 @@
 """Quarantines shard files that the catalog does not reference, after an unclean shutdown.
 
-They are kept for DRIVE_QUARANTINE_KEEP_S. Only unfinished rebuilds (".new") are deleted immediately.
+They are kept for DRIVE_QUARANTINE_KEEP_S, or until space is low. Only unfinished rebuilds (".new") are deleted
+immediately.
 """
 
 from __future__ import annotations
@@ -60,17 +61,30 @@ def _quarantine_if_orphan(
     return 0
 
 
-def purge_quarantine(path: str, now_s: float, keep_s: float = DRIVE_QUARANTINE_KEEP_S) -> int:
-    """Deletes quarantined entries whose mtime is older than `keep_s`, and returns how many."""
-    removed = 0
+def purge_quarantine(
+    path: str,
+    now_s: float,
+    keep_s: float = DRIVE_QUARANTINE_KEEP_S,
+    needs_space: Callable[[], bool] = lambda: False,
+) -> int:
+    """Deletes quarantined entries, oldest first, while they are older than `keep_s` or the drive `needs_space`.
+
+    Returns how many were deleted.
+    """
+    found: list[tuple[float, str, bool]] = []
     with contextlib.suppress(OSError), os.scandir(os.path.join(path, layout.QUARANTINE)) as entries:
-        for entry in list(entries):
+        for entry in entries:
             with contextlib.suppress(OSError):
-                found = entry.stat(follow_symlinks=False)
-                if now_s - found.st_mtime > keep_s:
-                    if stat.S_ISDIR(found.st_mode):  # the retired contents of a rebuilt drive
-                        shutil.rmtree(entry.path, ignore_errors=True)
-                    else:
-                        os.unlink(entry.path)
-                    removed += 1
+                status = entry.stat(follow_symlinks=False)
+                found.append((status.st_mtime, entry.path, stat.S_ISDIR(status.st_mode)))
+    removed = 0
+    for since_s, name, is_directory in sorted(found):
+        if now_s - since_s <= keep_s and not needs_space():
+            break
+        with contextlib.suppress(OSError):
+            if is_directory:  # the retired contents of a rebuilt drive
+                shutil.rmtree(name, ignore_errors=True)
+            else:
+                os.unlink(name)
+            removed += 1
     return removed

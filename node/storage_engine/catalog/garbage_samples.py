@@ -1,0 +1,32 @@
+"""Records where the catalog's obsolete register values are, which RocksDB does not know until it compacts them.
+
+Each time that `step_bytes` more have become obsolete, the key at hand gets a row with that amount. The rows are
+written in the same batch as the delete, so they survive a restart, and the keys of any range add up to about its
+garbage. node.storage_engine.catalog.reclaimer reads and deletes them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from node.protocol.register import RegisterEntry
+from node.storage_engine.catalog import row_format
+
+_ENTRY_BYTES = 56  # an entry's epochs and framing
+
+
+class GarbageSamples:
+    def __init__(self, put_number: Callable[[bytes, int], None]) -> None:
+        self._put_number = put_number
+        self._unsampled_bytes = 0
+        self.step_bytes = 0  # set by the reclaimer; without one, nothing is recorded
+        self.sampled_bytes = 0  # since the catalog was opened
+
+    def record_dropped_entries(self, key: bytes, entries: Iterable[RegisterEntry]) -> None:
+        for entry in entries:
+            row = entry.payload
+            self._unsampled_bytes += len(key) + len(row.record) + len(row.shard) + _ENTRY_BYTES
+        if 0 < self.step_bytes <= self._unsampled_bytes:
+            self._put_number(row_format.GARBAGE + key, self._unsampled_bytes)
+            self.sampled_bytes += self._unsampled_bytes
+            self._unsampled_bytes = 0

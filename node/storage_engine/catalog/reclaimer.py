@@ -1,0 +1,231 @@
+"""Frees the space of deleted data in the catalog, which RocksDB by itself does only when new writes push it to.
+
+Every health check starts a thread. If enough was deleted, the thread flushes the memtables, so that the
+write-ahead log can go, and compacts what compaction_plan chooses: ranges of register rows, and the blob files that hold
+the inline shards of a drive without segments. All its state is in the catalog, so it resumes after a restart.
+
+The price that it pays for a freed byte depends on the situation. While deletes continue it waits for much garbage,
+because waiting makes the work cheaper and RocksDB's own compactions may do it anyway.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from itertools import islice
+
+from node.config.drive_reserve import DEFAULT_RESERVE
+from node.limits import KIB, MIB
+from node.storage_engine.catalog import compaction_plan, row_format
+from node.storage_engine.catalog.compaction_plan import BlobFile, CatalogSizes, TableFile
+from node.storage_engine.catalog.garbage_samples import GarbageSamples
+from node.storage_engine.catalog.rocksdb import RocksDatabase
+from node.storage_engine.errors import DriveError
+from node.storage_engine.layout import FreeSpace
+
+# The most bytes rewritten for one byte freed: while deletes continue, after they have paused, and when space is low.
+BUSY_COST_RATIO, QUIET_COST_RATIO, LOW_SPACE_COST_RATIO = 4, 25, 50
+QUIET_AFTER_S = 10.0
+RETRY_AFTER_S = 30.0  # after a compaction failed
+_PLANNING_SHARE = 0.02  # of the time; planning holds the GIL and takes longer on a larger catalog
+_DELETE_BATCH_ROWS = 1000
+
+
+def choose_sizes_for_full_drive(space: FreeSpace) -> CatalogSizes:
+    """Returns sizes that work with only the reserve free. A reserve below the default does not shrink them."""
+    total_bytes, _ = space.refresh()
+    return CatalogSizes.fit_into(
+        max(space.reserve_bytes, DEFAULT_RESERVE.reserved_bytes(total_bytes))
+    )
+
+
+class CatalogReclaimer:
+    """Compacts one catalog, which must have been opened with `choose_sizes_for_full_drive`."""
+
+    def __init__(
+        self,
+        engine: RocksDatabase,
+        samples: GarbageSamples,
+        space: FreeSpace,
+        log: Callable[[str], None],
+        monotonic: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._engine = engine
+        self._rows, self._shards = engine.row_files, engine.shard_files
+        self._samples = samples
+        self._space = space
+        self._log = log
+        self._monotonic = monotonic
+        self._tight_sizes = self._sizes = choose_sizes_for_full_drive(space)
+        self._thread: threading.Thread | None = None
+        self._stopping = False
+        self._not_before = 0.0
+        self._deletes = (0, 0)
+        self._deleted_at = monotonic()
+        self._planned_for: object = None  # the situation in which the last plan found nothing to do
+        self._row_garbage_offset = 0  # the stored samples minus `samples.sampled_bytes`
+        self._unmerged_blob_bytes = 0  # deleted blobs that RocksDB does not count as garbage yet
+        self._update_sampling_step()
+
+    def measure_space(self) -> tuple[int, int]:
+        """Returns estimates of the catalog's (live, reclaimable) bytes, without reading any file."""
+        rows, shards = self._rows.size_bytes(), self._shards.size_bytes()
+        row_garbage = self._row_garbage_offset + self._samples.sampled_bytes
+        blob_garbage = self._shards.blob_garbage_bytes() + self._unmerged_blob_bytes
+        reclaimable = min(rows, max(0, row_garbage)) + min(shards, blob_garbage)
+        return rows + shards - reclaimable, reclaimable
+
+    def start_if_idle(self) -> None:
+        """Calls `run_once` in a thread, unless the previous one is still at work."""
+        if self._thread is None or not self._thread.is_alive():
+            self._thread = threading.Thread(target=self.run_once, name="reclaim", daemon=True)
+            self._thread.start()
+
+    def stop(self, timeout_s: float) -> None:
+        """Abandons the compaction in progress. The catalog must be closed next."""
+        self._stopping = True
+        if self._thread is not None:
+            self._thread.join(0.05)
+            if self._thread.is_alive():
+                self._engine.cancel_compactions()
+                self._thread.join(timeout_s)
+
+    def run_once(self) -> None:
+        """Compacts until nothing more is worth it."""
+        try:
+            while not self._stopping and self._monotonic() >= self._not_before and self._step():
+                pass
+        except DriveError as error:
+            self._not_before = self._monotonic() + RETRY_AFTER_S
+            if not self._stopping:
+                self._log(f"freeing catalog space failed: {error}")
+
+    def _step(self) -> bool:
+        """Runs the next compactions and returns whether there were any."""
+        _, free_bytes = self._space.refresh()
+        self._adapt_sizes(free_bytes)
+        cost_ratio = self._choose_cost_ratio()
+        # More free space can allow a plan that did not fit.
+        situation = (self._deletes, cost_ratio, free_bytes.bit_length())
+        if situation == self._planned_for:
+            return False
+        self._update_sampling_step()
+        began = time.thread_time()
+        compacted_rows = self._compact_rows(cost_ratio, free_bytes)
+        if self._compact_blobs(cost_ratio) or compacted_rows:
+            return True
+        self._planned_for = situation
+        planning_s = time.thread_time() - began
+        self._not_before = self._monotonic() + planning_s / _PLANNING_SHARE
+        return False
+
+    def _choose_cost_ratio(self) -> int:
+        deletes = (self._samples.sampled_bytes, self._engine.deleted_shards)
+        if deletes != self._deletes:
+            self._deletes, self._deleted_at = deletes, self._monotonic()
+        if self._space.is_low():
+            return LOW_SPACE_COST_RATIO
+        is_quiet = self._monotonic() - self._deleted_at >= QUIET_AFTER_S
+        return QUIET_COST_RATIO if is_quiet else BUSY_COST_RATIO
+
+    def _update_sampling_step(self) -> None:
+        """Aims at 256 samples for a table file that is all garbage, and at 1024 for a small catalog."""
+        step_bytes = min(self._sizes.file_bytes // 256, self._rows.size_bytes() // 1024)
+        self._samples.step_bytes = max(4 * KIB, step_bytes)
+
+    def _adapt_sizes(self, free_bytes: int) -> None:
+        """Uses the default sizes for the top levels, which write less, while a small drive has space for them."""
+        usual = CatalogSizes()
+        roomy = replace(
+            self._tight_sizes,
+            memtable_bytes=usual.memtable_bytes,
+            new_files=usual.new_files,
+            base_level_bytes=usual.base_level_bytes,
+        )
+        needed_bytes = (
+            self._space.reserve_bytes
+            + 2 * usual.new_files * usual.memtable_bytes
+            + min(self._rows.size_bytes(), 2 * usual.base_level_bytes)
+        )
+        margin_bytes = 0 if self._sizes == roomy else 16 * MIB  # prevents flapping
+        wanted = roomy if free_bytes > needed_bytes + margin_bytes else self._tight_sizes
+        if wanted != self._sizes and free_bytes > MIB:  # RocksDB stores its options in a file
+            self._sizes = wanted
+            self._engine.resize(wanted)
+
+    def _flush(self) -> None:
+        """Flushes both column families, because they share the write-ahead log."""
+        self._rows.flush()
+        self._shards.flush()
+
+    # ---- register rows ---------------------------------------------------------------------------
+    def _compact_rows(self, cost_ratio: int, free_bytes: int) -> bool:
+        tables, sampled_bytes = self._rows.list_tables(), self._samples.sampled_bytes
+        ranges = compaction_plan.group_by_bottom_file(self._read_samples(), tables)
+        self._row_garbage_offset = sum(rows.garbage_bytes for rows, _ in ranges) - sampled_bytes
+        # A memtable shrinks when it is flushed: it has an index, and every version of a row.
+        memtable = TableFile("", 0, self._rows.memtable_bytes() // 2, b"", b"\xff")
+        chosen = compaction_plan.choose_row_range(
+            ranges, [*tables, memtable], self._sizes, cost_ratio=cost_ratio, free_bytes=free_bytes
+        )
+        if chosen is None:
+            return False
+        # Rows that are sampled from here on may be too late for this compaction, and must stay.
+        first, last = (row_format.GARBAGE + row[1:] for row in (chosen.first, chosen.last))
+        covered = iter([row for row, _ in self._engine.scan(first, last + b"\0")])
+        self._flush()
+        self._rows.compact(chosen.first, chosen.last)
+        while batch := dict.fromkeys(islice(covered, _DELETE_BATCH_ROWS)):
+            self._engine.write(batch, {})
+        self._row_garbage_offset -= chosen.garbage_bytes
+        return True
+
+    def _read_samples(self) -> Iterator[tuple[bytes, int]]:
+        """Yields (register row, obsolete bytes) in order."""
+        end = row_format.prefix_upper_bound(row_format.GARBAGE)
+        for row, value in self._engine.scan(row_format.GARBAGE, end):
+            try:
+                size_bytes = row_format.decode_bucket_generation(row, value)
+            except DriveError:
+                size_bytes = self._samples.step_bytes  # only an estimate is lost
+            yield row_format.REGISTER + row[1:], size_bytes
+
+    # ---- blob files ------------------------------------------------------------------------------
+    def _compact_blobs(self, cost_ratio: int) -> bool:
+        shards = self._shards
+        tables, files = shards.list_tables(), shards.list_blob_files()
+        unflushed_puts, unflushed_deletes = shards.count_memtable_entries()
+        memtable_bytes = shards.memtable_bytes() if unflushed_puts else 0
+        blobs = sum(file.blobs for file in files) + unflushed_puts
+        blob_bytes = sum(file.size_bytes for file in files) + memtable_bytes
+        deletes = sum(table.deletions for table in tables) + unflushed_deletes
+        self._unmerged_blob_bytes = min(deletes, blobs) * blob_bytes // max(blobs, 1)
+        index_bytes = sum(table.size_bytes for table in tables)
+        _, free_bytes = self._space.refresh()
+        # Merging is cheap, but worth its flush only if it can reveal enough garbage in some file.
+        worthwhile = max(
+            compaction_plan.MIN_GARBAGE_BYTES,
+            (index_bytes + memtable_bytes + min(blob_bytes, self._sizes.file_bytes)) / cost_ratio,
+        )
+        if min(index_bytes, self._sizes.compaction_bytes) + memtable_bytes >= free_bytes:
+            return False
+        count = self._count_blob_files_to_rewrite(files, cost_ratio)
+        if not count and self._unmerged_blob_bytes < worthwhile:
+            return False
+        # Merging the deletes into the index drops the files that are all garbage, and measures the others.
+        if deletes or unflushed_puts or len({table.level for table in tables}) > 1:
+            self._flush()
+            shards.compact(None, None)
+            self._unmerged_blob_bytes = 0
+            files = shards.list_blob_files()
+            count = self._count_blob_files_to_rewrite(files, cost_ratio)
+        if count:
+            shards.rewrite_oldest_blob_files(count, len(files))
+        return True
+
+    def _count_blob_files_to_rewrite(self, files: list[BlobFile], cost_ratio: int) -> int:
+        return compaction_plan.count_blob_files_to_rewrite(
+            files, cost_ratio=cost_ratio, free_bytes=self._space.refresh()[1]
+        )

@@ -1,0 +1,283 @@
+"""Tests that a real RocksDB catalog frees deleted data without further writes, judged by the sizes of its files."""
+
+from __future__ import annotations
+
+import os
+import random
+import subprocess
+import threading
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+import pytest
+
+from node.config.drive_reserve import DEFAULT_RESERVE
+from node.limits import KIB, MIB
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
+from node.storage_engine.catalog import row_format, shard_file_space
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.reclaimer import CatalogReclaimer, choose_sizes_for_full_drive
+from node.storage_engine.catalog.rocksdb import RocksDatabase
+from node.storage_engine.errors import DriveError
+from node.storage_engine.layout import FreeSpace
+from tests.contract.drive_harness import DRIVE, new_epoch, object_record, tombstone
+
+EMBEDDED, BLOB = 2 * KIB, 32 * KIB  # shard sizes
+
+
+class Drive:
+    """A catalog and its reclaimer in virtual time. Nothing runs unless a test calls it."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.now = 0.0
+        self.shards: dict[bytes, bytes] = {}
+        self.epochs: dict[bytes, bytes] = {}
+        self.rng = random.Random(1)
+        self.errors: list[str] = []
+        self.space = FreeSpace(str(path), DEFAULT_RESERVE)
+        self.open()
+
+    def open(self) -> None:
+        sizes = choose_sizes_for_full_drive(self.space)
+        self.engine = RocksDatabase(str(self.path / "catalog"), sizes=sizes)
+        self.catalog = Catalog(self.engine, DRIVE, lambda: 1.0)
+        self.keys = KeyOps(self.catalog, self.space)
+        self.reclaimer = CatalogReclaimer(
+            self.engine, self.catalog.garbage, self.space, self.errors.append, lambda: self.now
+        )
+
+    def restart(self) -> None:
+        self.catalog.close(clean=False)
+        self.open()
+
+    def put(self, count: int, shard_bytes: int) -> None:
+        for _ in range(count):
+            key, shard = (
+                b"b\0" + self.rng.randbytes(8).hex().encode(),
+                self.rng.randbytes(shard_bytes),
+            )
+            epoch = self.epochs[key] = new_epoch()
+            vote, _ = self.keys.commit(drive_ops.Commit(key, object_record(epoch), shard))
+            assert isinstance(vote, drive_ops.CommitVote) and vote.accepted
+            self.keys.mark_committed(drive_ops.MarkCommitted(key, epoch))
+            self.catalog.write_pending_batch()
+            self.shards[key] = shard
+
+    def delete(self, keys: Iterable[bytes]) -> int:
+        """Returns the size of the deleted shards."""
+        deleted_bytes = 0
+        for key in list(keys):
+            epoch = new_epoch(2)
+            self.keys.commit(drive_ops.Commit(key, tombstone(epoch, self.epochs[key])))
+            self.keys.mark_committed(drive_ops.MarkCommitted(key, epoch))
+            self.catalog.write_pending_batch()
+            deleted_bytes += len(self.shards.pop(key))
+        return deleted_bytes
+
+    def sample(self, share: float) -> list[bytes]:
+        return self.rng.sample(list(self.shards), int(len(self.shards) * share))
+
+    def idle(self, seconds: int = 30) -> None:
+        for _ in range(0, seconds, 3):
+            self.now += 3
+            self.reclaimer.run_once()
+        assert not self.errors
+
+    def settle(self) -> None:
+        """Moves everything to the lowest level, so that the next measurement sees only the reclaimer's work."""
+        for files in (self.engine.row_files, self.engine.shard_files):
+            files.flush()
+            files.compact(None, None)
+
+    def list_files(self) -> dict[str, int]:
+        files = (self.path / "catalog").iterdir()
+        return {f.name: f.stat().st_size for f in files if f.suffix in (".sst", ".blob", ".log")}
+
+    def count_bytes(self) -> int:
+        return sum(self.list_files().values())
+
+    def check_shards(self) -> None:
+        for key, shard in self.shards.items():
+            state, _ = self.keys.read(drive_ops.Read(key, True))
+            assert isinstance(state, drive_ops.KeyState) and state.entries[0].shard == shard
+
+
+@pytest.fixture
+def drive(tmp_path: Path) -> Iterator[Drive]:
+    opened = Drive(tmp_path)
+    yield opened
+    opened.engine.close()
+
+
+@pytest.fixture
+def small_drive(tmp_path: Path) -> Iterator[Drive]:
+    """Returns a drive of 96 MiB."""
+    mount = ["mount", "-t", "tmpfs", "-o", "size=96m", "tmpfs", str(tmp_path)]
+    if os.geteuid() != 0 or subprocess.run(mount, capture_output=True, timeout=30).returncode:
+        pytest.skip("a mount needs root")
+    try:
+        opened = Drive(tmp_path)
+        yield opened
+        opened.engine.close()
+    finally:
+        subprocess.run(["umount", "-l", str(tmp_path)], check=False, timeout=30)
+
+
+@pytest.mark.parametrize("share", [1.0, 0.5, 0.1])
+@pytest.mark.parametrize(("count", "shard_bytes"), [(3000, EMBEDDED), (400, BLOB)])
+def test_deleted_shards_are_freed_after_a_restart(
+    drive: Drive, count: int, shard_bytes: int, share: float
+) -> None:
+    drive.put(count, shard_bytes)
+    drive.settle()
+    before = drive.count_bytes()
+    deleted_bytes = drive.delete(drive.sample(share))
+    drive.restart()
+    drive.idle()
+    assert before - drive.count_bytes() >= 0.9 * deleted_bytes
+    live_bytes, reclaimable_bytes = drive.reclaimer.measure_space()
+    assert live_bytes == pytest.approx(drive.count_bytes(), abs=200 * KIB)
+    assert reclaimable_bytes < 32 * KIB
+    drive.check_shards()
+
+
+@pytest.mark.parametrize(("count", "shard_bytes"), [(500, EMBEDDED), (100, BLOB)])
+def test_shards_that_are_only_in_the_log_are_freed(
+    drive: Drive, count: int, shard_bytes: int
+) -> None:
+    drive.put(count, shard_bytes)
+    deleted_bytes = drive.delete(drive.shards)
+    assert drive.count_bytes() > deleted_bytes
+    drive.idle()
+    assert drive.count_bytes() < 0.1 * deleted_bytes
+
+
+@pytest.mark.parametrize(("count", "shard_bytes"), [(3000, EMBEDDED), (800, BLOB)])
+def test_a_few_deletes_are_reported_and_rewrite_nothing(
+    drive: Drive, count: int, shard_bytes: int
+) -> None:
+    drive.put(count, shard_bytes)
+    drive.settle()
+    large = {name for name, size in drive.list_files().items() if size > MIB}
+    deleted_bytes = drive.delete(drive.sample(0.01))
+    drive.idle(120)
+    assert large and large <= drive.list_files().keys()
+    assert drive.reclaimer.measure_space()[1] == pytest.approx(deleted_bytes, rel=0.2)
+
+
+def test_continuing_deletes_wait_for_more_garbage(drive: Drive) -> None:
+    drive.put(3000, EMBEDDED)
+    drive.settle()
+    tables = {name for name in drive.list_files() if name.endswith(".sst")}
+    for _ in range(10):
+        drive.delete(drive.sample(0.01))
+        drive.idle(3)
+    assert tables <= drive.list_files().keys()
+    drive.idle()
+    assert not tables & drive.list_files().keys()
+
+
+def test_deleting_a_key_range_rewrites_only_its_files(small_drive: Drive) -> None:
+    drive = small_drive
+    drive.put(5000, EMBEDDED)
+    drive.settle()
+    before = drive.list_files()
+    deleted_bytes = drive.delete(sorted(drive.shards)[2000:2200])
+    drive.idle()
+    after = drive.list_files()
+    assert sum(before.values()) - sum(after.values()) >= 0.9 * deleted_bytes
+    assert sum(size for name, size in after.items() if name not in before) < 3 * deleted_bytes
+
+
+@pytest.mark.parametrize("shard_bytes", [EMBEDDED, BLOB])
+def test_full_drive_frees_a_tenth_within_its_reserve(small_drive: Drive, shard_bytes: int) -> None:
+    drive = small_drive
+    (drive.path / "other").write_bytes(bytes(70 * MIB))  # keeps the test short
+    for _ in range(3):  # the log and running compactions cause early refusals
+        drive.engine.row_files.flush()
+        drive.engine.shard_files.flush()
+        drive.space.refresh()
+        with pytest.raises(DriveError) as refused:
+            while True:
+                drive.put(MIB // shard_bytes, shard_bytes)
+                drive.idle(3)
+    assert refused.value.fault is DriveFault.NO_SPACE and drive.space.is_full
+    assert len(drive.shards) * shard_bytes > 2 * drive.space.reserve_bytes
+    deleted_bytes = drive.delete(drive.sample(0.1))
+    drive.idle(9)
+    assert drive.space.refresh()[1] - drive.space.reserve_bytes >= 0.8 * deleted_bytes
+    assert not drive.space.is_full
+    drive.put(MIB // shard_bytes, shard_bytes)
+    drive.check_shards()
+
+
+def test_blobs_that_are_deleted_in_key_order_make_space_for_their_copies(
+    small_drive: Drive,
+) -> None:
+    """A drive that is 90 % full moves its shards out of the catalog like this when it converts to segments."""
+    drive = small_drive
+    while drive.space.refresh()[1] > 0.1 * drive.space.total_bytes:
+        drive.put(8, BLOB)
+    with (drive.path / "copies").open("wb", buffering=0) as copies:
+        for key in sorted(drive.shards):
+            if drive.space.refresh()[1] < drive.space.reserve_bytes + BLOB:
+                drive.idle(6)
+            drive.space.reserve_space(BLOB)
+            copies.write(drive.shards[key])
+            drive.delete([key])
+    drive.idle()
+    assert drive.count_bytes() < MIB
+
+
+def test_compaction_lets_other_threads_run_and_can_be_stopped(
+    drive: Drive, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    drive.put(4000, EMBEDDED)
+    drive.settle()
+    drive.delete(drive.sample(0.3))
+    compact, began, ended = drive.engine.row_files.compact, threading.Event(), threading.Event()
+
+    def compact_until_cancelled(first: bytes, last: bytes) -> None:
+        try:
+            for _ in range(200):
+                compact(None, None)
+                began.set()
+        finally:
+            ended.set()
+
+    monkeypatch.setattr(drive.engine.row_files, "compact", compact_until_cancelled)
+    drive.reclaimer.start_if_idle()
+    assert began.wait(30)
+    # There is one table now, and a second one only while a compaction runs.
+    while len(list((drive.path / "catalog").glob("*.sst"))) < 2:
+        assert not ended.is_set(), "this thread never ran during a compaction"
+    drive.reclaimer.stop(30)
+    assert ended.is_set()
+    drive.restart()
+    drive.idle()
+    assert drive.count_bytes() < 0.8 * 4000 * (EMBEDDED + 200)
+    drive.check_shards()
+
+
+def test_shard_file_total_is_counted_in_pages_and_follows_changes(
+    drive: Drive, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(shard_file_space, "COUNT_PAGE_ROWS", 100)
+    sizes = {drive.rng.randbytes(16): drive.rng.randrange(1, 1000) for _ in range(1000)}
+    for data_id, size in sizes.items():  # as an older release wrote them
+        row = row_format.DATA + data_id
+        drive.catalog.put(row, row_format.encode(row, row_format.ShardFileRow(size, 1)))
+    for page in range(12):
+        drive.catalog.file_space.count_next_page(1.0)
+        assert drive.catalog.file_space.live_bytes == pytest.approx(sum(sizes.values()), rel=0.3)
+        gone, new = drive.rng.choice(list(sizes)), drive.rng.randbytes(16)
+        del sizes[gone]
+        sizes[new] = 77
+        changes = [(gone, None, False), (new, row_format.ShardFileRow(77, 1), False)]
+        drive.catalog.apply_refcount_changes(changes)
+        if page % 4 == 0:
+            drive.restart()
+    assert drive.catalog.file_space.live_bytes == sum(sizes.values())
