@@ -261,9 +261,10 @@ class ShardWriters:
                     await sink.arrived.wait()
                 began = self._clock.monotonic()
                 await sink.write(sink.queue[0])
-                latencies.record_latency(
-                    RequestKind.STORE, sink.node, self._clock.monotonic() - began
-                )
+                # Under saturation a write is either buffered or waits for a whole queue, whatever the node's speed.
+                if not self._cluster.backpressure.latest.streams_s:
+                    seconds = self._clock.monotonic() - began
+                    latencies.record_latency(RequestKind.STORE, sink.node, seconds)
                 sink.queue.popleft().release()
                 self._progress.set()
         except (HoldfastError, asyncio.CancelledError) as error:
