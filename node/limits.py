@@ -56,7 +56,7 @@ BUCKET_NOTIFY_TIMEOUT_S = 4.0  # long enough for an unresponsive node to be decl
 # ---- stripes -------------------------------------------------------------------------------------
 STRIPE_DATA_BYTES = 1 * MIB  # data per stripe, for objects below LARGE_OBJECT_BYTES
 LARGE_STRIPE_DATA_BYTES = 4 * MIB
-INLINE_SHARD_BYTES = 128 * KIB  # shards up to this size are stored in the catalog
+INLINE_SHARD_BYTES = 128 * KIB  # shards up to this size are sent with their commit
 UPLOAD_CONCURRENCY = 32  # uploads per node that hold stripe buffers
 TRANSFER_LIMIT_S = 7 * 86400.0  # total limit of a transfer that keeps making progress
 SYNC_BUDGET_S = 30.0  # checking or syncing a rebuilt shard file
@@ -131,7 +131,7 @@ DRIVE_UNRESPONSIVE_CHECK_S = 1.5  # between checks of an unresponsive drive
 LATE_DRIVE_S = 0.25  # a drive this far behind half of its node's drives is unresponsive
 DRIVE_MESSAGE_BYTES = 16 * MIB  # largest message to or from a drive process
 SCAN_PAGE_BYTES = 2 * MIB  # per drive, plus one record; a node sends all its pages together
-DRIVE_EMBEDDED_SHARD_BYTES = 2 * KIB  # larger inline shards get their own row
+DRIVE_EMBEDDED_SHARD_BYTES = 2 * KIB  # larger inline shards are appended to a segment
 COMPACTION_NICE = 10  # added to the niceness of compaction threads
 DRIVE_FILE_THREADS = 4  # for writes and checks, and as many again for downloads
 DRIVE_WRITE_BEHIND_BYTES = 4 * MIB  # dirty data per shard file before writeback starts

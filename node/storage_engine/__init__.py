@@ -1,16 +1,17 @@
 """The storage engine, which keeps one drive's metadata and shards and runs in a separate process per drive.
 
 The node sends drive operations (node.protocol.drive_ops) over a socket and passes bulk data in shared memory.
-Metadata and small shards are stored in a RocksDB catalog, and larger shards in files. Operations that arrive
-together form one atomic batch, and a write is acknowledged only after the sync that covers it.
+Metadata is stored in a RocksDB catalog, small shards in shared segment files, and larger shards in their own files.
+Operations that arrive together form one atomic batch, and a write is acknowledged only after the sync that covers it.
 
 - server, multi_worker_server: the request loop, for a node without and with workers
 - store: an open drive, which routes each operation to catalog/ or shards/
-- catalog/: the commit protocol's registers, scans, repair queue and usage counters
+- catalog/: the commit protocol's registers, scans, repair queue, usage counters and index of the segments
+- segment_files, segments/: the segment files, their recovery after a crash, and their compaction
 - shards/: writing, reading, verifying and deleting shard files
 - layout: the drive's directory, format.json and free space
 - ack_record, sync_failure_recovery: detection of lost writes after a failed sync
-- message_reader, worker_handoff, errors: socket framing and errors
+- message_reader, worker_handoff, vectored_io, errors: socket framing, system calls and errors
 
 A PUT goes through DriveServer.handle_batch, DriveStore.run_catalog_op, KeyOps.commit and
 DriveStore.write_batch_and_route_replies. A large object's shard file is written first, through DriveStore.start_file_op

@@ -29,13 +29,13 @@ FORMAT_TEMPORARY = "format.json.new"
 IDENTITY_NAME = "identity"
 CHECK_NAME = "check"
 SPENT = "spent"  # marker in RETIRED: the rebuild has finished
-CATALOG, SHARDS, QUARANTINE = "catalog", "shards", "quarantine"
+CATALOG, SHARDS, SEGMENTS, QUARANTINE = "catalog", "shards", "segments", "quarantine"
 # The drive's contents from before a rebuild. Intact shard files are salvaged from it.
 RETIRED = "retired"
 # Equals node.drives.format_file.VERSION, which drive processes do not import.
 FORMAT_VERSION = 3
 _OWN_FILES = frozenset({FORMAT_TEMPORARY, CHECK_NAME, RETIRED})
-_OWN_DIRECTORIES = frozenset({CATALOG, SHARDS, QUARANTINE})
+_OWN_DIRECTORIES = frozenset({CATALOG, SHARDS, SEGMENTS, QUARANTINE})
 _CHECK_BYTES = 4096
 
 
@@ -58,6 +58,26 @@ def parse_drive_id(data: bytes) -> bytes:
             "`holdfast drive rebuild`",
         ) from error
     return drive_id
+
+
+class _Pool(msgspec.Struct):
+    sets: tuple[tuple[str, ...], ...] = ()
+
+
+class _Topology(msgspec.Struct):
+    drive_id: str
+    pools: tuple[_Pool, ...] = ()
+
+
+def parse_slot(data: bytes) -> int | None:
+    """Returns the drive's position in its erasure set, or None if format.json does not list the drive."""
+    with contextlib.suppress(msgspec.MsgspecError):
+        found = msgspec.json.decode(data, type=_Topology)
+        for pool in found.pools:
+            for drives in pool.sets:
+                if found.drive_id in drives:
+                    return drives.index(found.drive_id)
+    return None
 
 
 def check_format_version(data: bytes) -> None:
@@ -83,7 +103,7 @@ def move_drive_data_aside(path: str) -> None:
             )
         os.makedirs(aside, exist_ok=True)
         # Move format.json last, so that an interrupted drive still appears damaged rather than empty.
-        for name in (CATALOG, SHARDS, QUARANTINE, IDENTITY_NAME, FORMAT_NAME):
+        for name in (CATALOG, SHARDS, SEGMENTS, QUARANTINE, IDENTITY_NAME, FORMAT_NAME):
             with contextlib.suppress(FileNotFoundError):
                 os.rename(os.path.join(path, name), os.path.join(aside, name))
             if name in (IDENTITY_NAME, FORMAT_NAME):
@@ -275,6 +295,11 @@ class FreeSpace:
         if spare_bytes >= self.total_bytes * DRIVE_ROOM_FRACTION:
             self._full_until = float("-inf")
         return self.total_bytes, self._free
+
+    @property
+    def free_bytes(self) -> int:
+        """Returns the free space at the last refresh, less the writes since."""
+        return self._free
 
     def is_low(self) -> bool:
         """Returns whether space is so low that deleted data should be freed in a hurry."""

@@ -58,7 +58,8 @@ class DriveServer:
         self._arena = arena
         self._ack_record = ack_record or AckRecord()
         self._sending = threading.Lock()
-        self._replies = ReplyChannel(self._send_replies, self._mark_drive_failed)
+        self._serving = threading.Lock()
+        self._replies = ReplyChannel(self._send_replies, self._mark_drive_failed, self._serving)
         self.store: DriveStore | None = None
         self._closed: DriveError = DriveError(DriveFault.UNFORMATTED)  # why the store is not open
         self.condemned: DriveError | None = None
@@ -73,12 +74,20 @@ class DriveServer:
         self.close()
 
     def close(self) -> None:
-        if self.store is not None and self.condemned is None:
-            self.store.close(_CLOSE_S)
+        with self._serving:
+            if self.store is not None and self.condemned is None:
+                self.store.close(_CLOSE_S)
 
     # ---- frames ------------------------------------------------------------------------------------
     def handle_batch(self, frames: Iterable[Message]) -> None:
         """Handles one batch of frames. No view of them is kept afterwards."""
+        with self._serving:
+            replies = self._run_batch(frames)
+        if replies:
+            self._send_replies(replies)
+
+    def _run_batch(self, frames: Iterable[Message]) -> list[EncodedReply]:
+        """Runs the operations, and returns the replies that need not wait."""
         now: list[EncodedReply] = []
         waiting: list[EncodedReply] = []
         for call, frame in frames:
@@ -113,8 +122,7 @@ class DriveServer:
                 drive_ops.Failed(self._fault_to_report(), self.condemned.detail)
             )
             now = [(call, failed) for call, _ in (*now, *waiting)]
-        if now:
-            self._send_replies(now)
+        return now
 
     def _handle_non_catalog_op(
         self, call: int, drive_id: bytes, op: drive_ops.DriveOp
@@ -184,6 +192,7 @@ class DriveServer:
                 self._arena,
                 self._replies,
                 self._ack_record,
+                slot=layout.parse_slot(data),
                 new_cluster=not layout.is_cluster_bootstrapped(data),
                 fresh=fresh or not layout.is_cluster_bootstrapped(data),
             )

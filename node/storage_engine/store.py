@@ -28,6 +28,7 @@ from node.storage_engine.catalog.reclaimer import CatalogReclaimer, choose_sizes
 from node.storage_engine.catalog.rocksdb import CatalogLockedError, RocksDatabase
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
+from node.storage_engine.catalog.segment_store import choose_segment_size
 from node.storage_engine.catalog.wal_flusher import EncodedReply, WalFlusher
 from node.storage_engine.catalog.watermarks import (
     WatermarkStore,
@@ -35,12 +36,17 @@ from node.storage_engine.catalog.watermarks import (
     rolled_back_error,
 )
 from node.storage_engine.errors import DriveError
+from node.storage_engine.segment_files import SegmentDirectory
+from node.storage_engine.segments.maintenance import DriveHooks, SegmentMaintenance
+from node.storage_engine.segments.recovery import recover_segments
 from node.storage_engine.shards import direct_io, orphan_sweep
 from node.storage_engine.shards.file_reclaimer import FileReclaimer
 from node.storage_engine.shards.files import ResultCallback, ShardFiles
 
 # Files synced this long before a failed sync (one health check interval) are verified again.
 RECHECK_WINDOW_S = 3.0
+# With relaxed durability, this much is appended between background syncs. It limits the check at the next start.
+RELAXED_UNSYNCED_BYTES = 32 * limits.MIB
 DRIVE_RETIRED_KEEP_S = 7 * 86400.0  # how long retired data is kept after a rebuild finishes
 
 _ALLOWED_BEFORE_ROLLBACK_CHECK = (
@@ -68,10 +74,14 @@ class DriveOptions:
 
 @dataclass(frozen=True, slots=True)
 class ReplyChannel:
-    """Thread-safe callbacks that send replies and take the drive out of service after a failed write."""
+    """Thread-safe callbacks that send replies and take the drive out of service after a failed write.
+
+    The server holds `serving_lock` during each batch of operations. Background jobs take it to use the catalog.
+    """
 
     send: Callable[[Sequence[EncodedReply]], None]
     condemn: Callable[[DriveError], None]
+    serving_lock: threading.Lock
 
 
 class DriveStore:
@@ -85,10 +95,11 @@ class DriveStore:
         replies: ReplyChannel,
         ack_record: AckRecord,
         *,
+        slot: int | None = None,
         new_cluster: bool = True,
         fresh: bool = True,
     ) -> None:
-        """See Catalog for `new_cluster` and `fresh`."""
+        """See Catalog for `slot`, `new_cluster` and `fresh`."""
         self.drive_id = drive_id
         self._options = options
         self._replies = replies
@@ -122,8 +133,20 @@ class DriveStore:
                 if engine.get(row_format.ROW_ROLLED_BACK) is not None:
                     raise rolled_back_error()
                 self.catalog = Catalog(
-                    engine, drive_id, time.time, new_cluster=new_cluster, fresh=fresh
+                    engine,
+                    drive_id,
+                    time.time,
+                    SegmentDirectory(options.path),
+                    slot=slot,
+                    new_cluster=new_cluster,
+                    fresh=fresh,
                 )
+                self.catalog.segments.segment_bytes = choose_segment_size(self._space.total_bytes)
+                lost = recover_segments(
+                    self.catalog, after_sync_failure=ack_record.has_sync_failure
+                )
+                if lost:
+                    self._log(f"{lost} recently written shards did not reach the disk")
                 if ack_record.has_sync_failure:
                     self._verify_recent_files()
             except DriveError:
@@ -153,10 +176,24 @@ class DriveStore:
             options.path, self.catalog, self.files, self._space, options.unlink_after_s
         )
         self._reclaimer = CatalogReclaimer(engine, self.catalog.garbage, self._space, self._log)
+        self._maintenance = self._start_maintenance()
         self._sweeping = False
         self._next_housekeeping = 0.0
         if not self.catalog.was_clean:
             self._start_orphan_sweep()
+
+    def _start_maintenance(self) -> SegmentMaintenance:
+        record = self._ack_record
+        hooks = DriveHooks(
+            serving_lock=self._replies.serving_lock,
+            # A catalog that may be outdated, or a drive that was condemned, must stay as it is.
+            may_run=lambda: record.has_passed_rollback_check and not record.has_sync_failure,
+            reply_after_flush=self._flusher.reply_after_flush,
+            schedule_flush=self._flusher.schedule_flush,
+            condemn=self._replies.condemn,
+            log=self._log,
+        )
+        return SegmentMaintenance(self.catalog, self._space, hooks)
 
     def _build_handlers(self) -> dict[type, Callable[..., tuple[drive_ops.Reply, bool]]]:
         keys, scans, scrubs = self._keys, self._scans, ScrubOps(self.catalog)
@@ -171,6 +208,7 @@ class DriveStore:
             drive_ops.CollectTombstones: keys.purge_tombstones,
             drive_ops.BucketFence: keys.fence_bucket,
             drive_ops.AdoptView: keys.advance_membership_version,
+            drive_ops.EnableSegments: keys.enable_segments,
             drive_ops.RestoreFence: keys.restore_fence,
             drive_ops.MarkRepaired: keys.mark_repaired,
             drive_ops.EnqueueRepair: keys.enqueue_repair,
@@ -244,6 +282,7 @@ class DriveStore:
                     target=self._run_health_check, args=(finish,), name="check", daemon=True
                 ).start()
                 self._run_housekeeping()
+                self._maintenance.wake()
             case _:
                 raise DriveError(
                     DriveFault.BAD_REQUEST, f"unknown drive operation {type(op).__name__}"
@@ -253,11 +292,17 @@ class DriveStore:
         self, waiting: list[EncodedReply], now: list[EncodedReply]
     ) -> None:
         """Writes the pending batch. The caller then sends `now`; replies left in `waiting` follow the flush."""
-        self.files.new_batch = True
+        self.files.new_batch = self._maintenance.has_clients = True
         changed = self.catalog.write_pending_batch()
+        segments = self.catalog.segments
+        if segments.was_changed:
+            segments.was_changed = False
+            self._maintenance.note_writes(waiting)
         flushed = self._file_reclaimer.queue_released_files() if self.catalog.unlinks else None
         if self._options.relaxed:
-            self.catalog.durable = self.catalog.written  # relaxed durability never syncs
+            self.catalog.durable = self.catalog.written  # no reply waits for a sync
+            if segments.appended_bytes - segments.synced_bytes > RELAXED_UNSYNCED_BYTES:
+                self._flusher.schedule_flush()
             now.extend(waiting)
             waiting.clear()
             if flushed is not None:
@@ -299,8 +344,12 @@ class DriveStore:
 
     def _measure_space(self) -> tuple[int, int]:
         """Returns the drive's (live, reclaimable) bytes, from counters."""
-        files = self.catalog.file_space
-        shares = [(files.live_bytes, files.released_bytes), self._reclaimer.measure_space()]
+        files, segments = self.catalog.file_space, self.catalog.segments.table
+        shares = [
+            (files.live_bytes, files.released_bytes),
+            (segments.live_bytes, segments.garbage_bytes),
+            self._reclaimer.measure_space(),
+        ]
         return sum(live for live, _ in shares), sum(reclaimable for _, reclaimable in shares)
 
     def _drop_staged_file(self, data_id: bytes, finish: ResultCallback) -> None:
@@ -328,9 +377,11 @@ class DriveStore:
 
     def close(self, timeout_s: float) -> None:
         """Closes cleanly if that is possible within the timeout. Otherwise the next start runs a sweep."""
+        is_maintenance_stopped = self._maintenance.stop(timeout_s)
         self._reclaimer.stop(timeout_s)
         tidy = (
             self._flusher.stop(timeout_s)
+            and is_maintenance_stopped
             and not self._sweeping
             and not self.files.count_open_files()
         )
@@ -428,6 +479,8 @@ class DriveStore:
             self._ack_record.has_passed_rollback_check,
             live_bytes=live_bytes,
             reclaimable_bytes=reclaimable_bytes,
+            uses_segments=catalog.uses_segments,
+            unconverted_bytes=catalog.estimate_unconverted_bytes(),
         )
 
     def _log(self, message: str) -> None:

@@ -23,6 +23,7 @@ from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
 from tests.contract.drive_harness import DRIVE, new_epoch, object_record, tombstone
+from tests.fakes.memory_segments import MemorySegments
 
 EMBEDDED, BLOB = 2 * KIB, 32 * KIB  # shard sizes
 
@@ -43,7 +44,7 @@ class Drive:
     def open(self) -> None:
         sizes = choose_sizes_for_full_drive(self.space)
         self.engine = RocksDatabase(str(self.path / "catalog"), sizes=sizes)
-        self.catalog = Catalog(self.engine, DRIVE, lambda: 1.0)
+        self.catalog = Catalog(self.engine, DRIVE, lambda: 1.0, MemorySegments())  # type: ignore[arg-type]
         self.keys = KeyOps(self.catalog, self.space)
         self.reclaimer = CatalogReclaimer(
             self.engine, self.catalog.garbage, self.space, self.errors.append, lambda: self.now

@@ -2,7 +2,7 @@
 
 As in node.storage_engine.catalog.wal_flusher, a write is visible immediately and durable after the next flush, and its
 response waits for that flush. A power-off keeps, loses or tears unflushed data: a prefix of the catalog's batches
-survives, and any part of a shard file that was being written.
+survives, and independently any part of a shard file or of a segment's tail.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from node.limits import DRIVE_LAZY_SYNC_S
 from node.protocol import drive_ops
 from tests.crash.points import Unsynced
 from tests.fakes.memory_drive import MemoryDisk, MemoryDrive
+from tests.fakes.memory_segments import find_accounting_errors
 
 SYNC_S = 0.0003
 _READING = frozenset(
@@ -93,14 +94,27 @@ class CrashDrive(MemoryDrive):
         self._flushing = True
         answers, self._unanswered = self._unanswered, []
         unreferenced, self._unreferenced = self._unreferenced, []
-        asyncio.get_running_loop().call_later(
-            SYNC_S,
-            self._flushed,
-            self.disk.engine.unsynced,
-            self.catalog.written,
-            answers,
-            unreferenced,
-        )
+        flush = (self.catalog.written, answers, unreferenced)
+        if self.catalog.segments.position == self.catalog.segments.marked:
+            self._sync_log(*flush)
+        else:
+            asyncio.get_running_loop().call_later(SYNC_S, self._sync_segments, *flush)
+
+    def _sync_segments(
+        self, written: int, answers: list[Callable[[], None]], unreferenced: list[bytes]
+    ) -> None:
+        if not self.is_running or not self.watch.before("segment sync", True):
+            return
+        self.catalog.sync_segments()
+        self.watch.after()
+        self._sync_log(written, answers, unreferenced)
+
+    def _sync_log(
+        self, written: int, answers: list[Callable[[], None]], unreferenced: list[bytes]
+    ) -> None:
+        batches = self.disk.engine.unsynced
+        loop = asyncio.get_running_loop()
+        loop.call_later(SYNC_S, self._flushed, batches, written, answers, unreferenced)
 
     def _flushed(
         self,
@@ -137,6 +151,7 @@ class CrashDrive(MemoryDrive):
                 engine.forget_unsynced()
             case Unsynced.TORN:
                 engine.forget_unsynced(rng.randint(0, engine.unsynced))
+        self.disk.segments.power_off(lambda tail: _left(tail, unsynced, rng))
         for data_id, written in self.stages.items():
             if unsynced is not Unsynced.LOST:
                 # A referenced file is rebuilt under a temporary name, so it stays unchanged.
@@ -145,6 +160,7 @@ class CrashDrive(MemoryDrive):
     def expire_all(self, now_s: float) -> None:
         """Removes everything that has expired at wall clock time `now_s`."""
         self.housekeep(now_s)
+        self.catalog.sync_segments()
         self.disk.engine.sync_wal()
         unreferenced, self._unreferenced = self._unreferenced, []
         if unreferenced:
@@ -164,6 +180,7 @@ class CrashDrive(MemoryDrive):
             for data_id in self.disk.files
             if catalog.get_shard_file_row(data_id) is None
         ]
+        found += find_accounting_errors(catalog)
         if catalog.queue_depth:
             found.append(f"{catalog.queue_depth} entries in the repair queue")
         return found
@@ -172,6 +189,8 @@ class CrashDrive(MemoryDrive):
 def _left(written: bytearray, unsynced: Unsynced, rng: random.Random) -> bytearray:
     if unsynced is Unsynced.KEPT:
         return bytearray(written)
+    if unsynced is Unsynced.LOST:
+        return bytearray()
     left = bytearray(written[: rng.randint(0, len(written))])
     hole = rng.randint(0, len(left))
     left[hole : hole + 4096] = bytes(len(left[hole : hole + 4096]))

@@ -1,8 +1,8 @@
-"""An in-memory drive: the real catalog code over a sorted dict, with shard files in bytearrays.
+"""An in-memory drive: the real catalog code over a sorted dict, with shard files and segments in bytearrays.
 
 Unlike tests.sim.drive, it replaces the drive process instead of running it, so tests can edit shard files and refuse
 single operations. As on a real drive, `power_off` discards unflushed writes. tests/contract/test_drive_fake.py
-compares `MemoryEngine` with RocksDB.
+compares `MemoryEngine` with RocksDB. Segments are not compacted or converted here.
 """
 
 from __future__ import annotations
@@ -29,8 +29,10 @@ from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
 from node.storage_engine.errors import DriveError
+from node.storage_engine.segments.recovery import recover_segments
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
 from node.storage_engine.shards.verify import verify_block_range
+from tests.fakes.memory_segments import MemorySegments
 
 DELAY_S = 0.0005
 
@@ -105,6 +107,9 @@ class MemoryEngine:
     def open_cursor(self, end: bytes) -> MemoryCursor:
         return MemoryCursor(self._order, self.rows, end)
 
+    def estimate_inline_shard_bytes(self) -> int:
+        return sum(map(len, self.shards.values()))
+
     def estimate_key_count(self) -> int:
         return len(self.rows)
 
@@ -133,8 +138,12 @@ class MemoryCursor:
 class MemoryDisk:
     """The state that outlives a process: catalog rows, shard files and injected faults."""
 
-    def __init__(self, drive_id: bytes, *, replaced: bool = False) -> None:
+    def __init__(
+        self, drive_id: bytes, *, replaced: bool = False, uses_segments: bool = True
+    ) -> None:
         """`replaced` marks a replacement drive in an existing cluster."""
+        self.uses_segments = uses_segments
+        self.segments = MemorySegments()
         self.drive_id = drive_id
         self.replaced = replaced
         self.engine = MemoryEngine()
@@ -165,8 +174,13 @@ class MemoryDrive:
             disk.engine,  # type: ignore[arg-type]
             disk.drive_id,
             wall,
+            disk.segments,  # type: ignore[arg-type]
             new_cluster=not disk.replaced,
         )
+        if disk.uses_segments:
+            self.catalog.enable_segments()
+        recover_segments(self.catalog)
+        self.catalog.durable = self.catalog.written
         self._arena = arena
         time = asyncio.get_running_loop().time
         keys, scans = KeyOps(self.catalog, disk, time), ScanOps(self.catalog)  # type: ignore[arg-type]
@@ -182,6 +196,7 @@ class MemoryDrive:
             drive_ops.CollectTombstones: keys.purge_tombstones,
             drive_ops.BucketFence: keys.fence_bucket,
             drive_ops.AdoptView: keys.advance_membership_version,
+            drive_ops.EnableSegments: keys.enable_segments,
             drive_ops.RestoreFence: keys.restore_fence,
             drive_ops.MarkRepaired: keys.mark_repaired,
             drive_ops.EnqueueRepair: keys.enqueue_repair,
@@ -225,6 +240,7 @@ class MemoryDrive:
         self.is_running = False
         self._cancel_lazy_flush()
         self.disk.engine.forget_unsynced()
+        self.disk.segments.power_off()
 
     def unhang(self) -> None:
         """Serves the requests that queued up while the drive was hung."""
@@ -298,6 +314,7 @@ class MemoryDrive:
         self._cancel_lazy_flush()
         if not self.is_running:
             return
+        self.catalog.sync_segments()
         self.disk.engine.sync_wal()
         self.catalog.durable = self.catalog.written
         unlinks, self.catalog.unlinks = self.catalog.unlinks, []
@@ -401,6 +418,7 @@ class MemoryDrive:
                     rebuilding=catalog.rebuilding,
                     scrub=catalog.scrub,
                     counted_s=catalog.usage.counted_s,
+                    uses_segments=catalog.uses_segments,
                 )
                 return usage, False
             case _:

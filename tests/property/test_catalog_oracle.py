@@ -22,6 +22,7 @@ from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
+from node.storage_engine.segment_files import SegmentDirectory
 from tests.contract.drive_harness import NO_RESERVE
 
 DRIVE = bytes(range(16))
@@ -161,7 +162,7 @@ class Drive:
 
     def open(self) -> None:
         self.engine = RocksDatabase(str(self.path / "catalog"))
-        self.catalog = Catalog(self.engine, DRIVE, lambda: 1000.0)
+        self.catalog = Catalog(self.engine, DRIVE, lambda: 1000.0, SegmentDirectory(str(self.path)))
         self.keys = KeyOps(self.catalog, FreeSpace(str(self.path), NO_RESERVE))
         self.handlers: dict[type, Callable[..., tuple[drive_ops.Reply, bool]]] = {
             drive_ops.Read: self.keys.read,

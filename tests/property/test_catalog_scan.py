@@ -21,6 +21,7 @@ from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.layout import FreeSpace
+from node.storage_engine.segment_files import SegmentDirectory
 from tests.contract.drive_harness import NO_RESERVE
 
 OBJECT, TOMBSTONE, UNDECIDED = "object", "tombstone", "undecided"
@@ -35,7 +36,9 @@ class Listing:
 
     def __init__(self, root: Path) -> None:
         self.engine = RocksDatabase(str(root / "catalog"))
-        self.catalog = Catalog(self.engine, bytes(range(16)), lambda: 0.0)
+        self.catalog = Catalog(
+            self.engine, bytes(range(16)), lambda: 0.0, SegmentDirectory(str(root))
+        )
         self.keys = KeyOps(self.catalog, FreeSpace(str(root), NO_RESERVE))
         self.scans = ScanOps(self.catalog)
         self.attempts = ep.AttemptIdGenerator("test", 1)

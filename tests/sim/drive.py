@@ -23,20 +23,20 @@ from node import limits
 from node.errors import HoldfastError, Shed, TargetFailed
 from node.protocol.drive_ops import DriveFault
 from node.runtime.arena import Arena
-from node.storage_engine import layout, server, store
+from node.storage_engine import layout, segment_files, server, store, vectored_io
 from node.storage_engine.ack_record import AckRecord
-from node.storage_engine.catalog import watermarks
+from node.storage_engine.catalog import segment_store, watermarks
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.wal_flusher import EncodedReply
 from node.storage_engine.errors import DriveError
 from node.storage_engine.message_reader import HEAD, Message
+from node.storage_engine.segments import maintenance
 from node.storage_engine.server import DriveServer
 from node.storage_engine.shards import (
     direct_io,
     file_reclaimer,
     files,
     orphan_sweep,
-    vectored_io,
     verify,
 )
 from node.storage_engine.store import DriveOptions
@@ -48,6 +48,7 @@ from tests.sim.loop import SimProcess, current_process
 _FAILED_TAG = 100
 _WAL = "write-ahead log"
 _DIRECT_BYTES = 180_000  # half of a scenario's shard files are longer
+_SEGMENT_BYTES = 128 * 1024  # a scenario fills several
 Answered = Callable[[bytes | HoldfastError], None]
 
 
@@ -109,6 +110,7 @@ class SimEngine:
             drive.disk.sync_directory(drive.disk.directory(path))
         self._log = log = drive.log
         self.get, self.get_inline_shard = log.get, log.get_inline_shard
+        self.estimate_inline_shard_bytes = log.estimate_inline_shard_bytes
         self.scan, self.open_cursor, self.estimate_key_count = (
             log.scan,
             log.open_cursor,
@@ -216,8 +218,30 @@ class SimSyncer:
             self._lazy = None
         answers, self._answers = self._answers, []
         afterwards, self._afterwards = self._afterwards, []
+        flush = (self._catalog.written, answers, afterwards)
+        segments = self._catalog.segments
+        if segments.position == segments.marked:
+            self._begin_log_sync(*flush)
+        else:
+            job = functools.partial(self._sync_segments, *flush)
+            asyncio.get_running_loop().call_later(self._drive.sync_s(), self._thread.run, job)
+
+    def _sync_segments(
+        self, written: int, answers: list[EncodedReply], afterwards: list[Callable[[], None]]
+    ) -> None:
+        try:
+            self._catalog.sync_segments()
+        except DriveError as error:
+            self._broken = True
+            self._fail(error, answers)
+            return
+        self._begin_log_sync(written, answers, afterwards)
+
+    def _begin_log_sync(
+        self, written: int, answers: list[EncodedReply], afterwards: list[Callable[[], None]]
+    ) -> None:
         engine: Any = self._catalog.engine
-        mark = (self._catalog.written, engine.written, answers, afterwards)
+        mark = (written, engine.written, answers, afterwards)
         asyncio.get_running_loop().call_later(self._drive.sync_s(), self._flush, *mark)
 
     def _flush(self, *mark: Any) -> None:
@@ -252,12 +276,42 @@ class SimSyncer:
         engine: Any = self._catalog.engine
         if self._broken:
             return False
+        self._catalog.sync_segments()
         engine.sync_wal()
         answers, self._answers = self._answers, []
         self._broken = True  # stops further flushes
         if answers:
             self._send(answers)
         return True
+
+
+class SimMaintenanceThread:
+    """Implements `node.storage_engine.segments.worker.MaintenanceThread` with timers."""
+
+    def __init__(self, run_step: Callable[[], float | None]) -> None:
+        self._run_step = run_step
+        self._drive = _here().current()
+        self._thread = SimThreads()
+        self._is_running = False
+
+    def wake(self) -> None:
+        if not self._is_running:
+            self._is_running = True
+            self._continue_after(0.0)
+
+    def stop(self) -> None:
+        """Does nothing, because the next step reports that there is no more work."""
+
+    def _continue_after(self, pause_s: float) -> None:
+        loop = asyncio.get_running_loop()
+        loop.call_later(pause_s + self._drive.work_s(), self._thread.run, self._step)
+
+    def _step(self) -> None:
+        pause_s = self._run_step()
+        if pause_s is None:
+            self._is_running = False
+        else:
+            after_io(functools.partial(self._continue_after, pause_s))
 
 
 class _Jobs:
@@ -576,6 +630,7 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
     with contextlib.ExitStack() as stack:
         for module in (
             direct_io,
+            segment_files,
             files,
             layout,
             store,
@@ -585,7 +640,13 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
             verify,
         ):
             stack.enter_context(mock.patch.object(module, "os", room.os))
-        for module in (file_reclaimer, files, layout, store):
+        stack.enter_context(mock.patch.object(segment_files, "punch_hole", room.os.punch_hole))
+        stack.enter_context(
+            mock.patch.object(maintenance, "MaintenanceThread", SimMaintenanceThread)
+        )
+        for name in ("MIN_SEGMENT_BYTES", "MAX_SEGMENT_BYTES"):
+            stack.enter_context(mock.patch.object(segment_store, name, _SEGMENT_BYTES))
+        for module in (file_reclaimer, files, layout, maintenance, store):
             stack.enter_context(mock.patch.object(module, "time", clock))
         for module in (file_reclaimer, files, store, server):
             stack.enter_context(mock.patch.object(module, "threading", threads))

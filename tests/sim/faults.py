@@ -415,10 +415,10 @@ async def bit_rot(faults: FaultInjector) -> None:
 
 
 def rot_files(disk: SimDisk, rng: Random) -> int:
-    """Flips one bit in about half of a disk's shard files. Returns their number."""
+    """Flips one bit in about half of a disk's shard files and segments. Returns their number."""
     count = 0
     for path, inode in disk.files():
-        if path.startswith("shards/") and inode.data and rng.random() < 0.5:
+        if path.startswith(("shards/", "segments/")) and inode.data and rng.random() < 0.5:
             place, bit = rng.randrange(len(inode.data)), 1 << rng.randrange(8)
             inode.data[place] ^= bit
             if place < len(inode.durable):

@@ -47,6 +47,7 @@ class Inode:
     durable: bytes = b""
     writes: list[tuple[int, bytes | None]] = field(default_factory=list)
     mtime_s: float = 0.0
+    holes: set[int] = field(default_factory=set)  # punched pages
 
 
 @dataclass(eq=False, slots=True)
@@ -74,6 +75,7 @@ class SimDisk:
         self.size_bytes = 1 << 34
         self.used_bytes = 1 << 30
         self.full = False
+        self.can_punch_holes = True
         self.device = Device()
         self.direct_writes = 0  # a power-off can lose these too, because the device has a cache
         # Called before each operation that touches the disk; may raise OSError.
@@ -279,7 +281,8 @@ class SimOs:
 
     O_RDONLY, O_RDWR, O_CREAT = os.O_RDONLY, os.O_RDWR, os.O_CREAT
     O_DIRECTORY, O_CLOEXEC, O_DIRECT = os.O_DIRECTORY, os.O_CLOEXEC, os.O_DIRECT
-    POSIX_FADV_DONTNEED = 4
+    O_EXCL = os.O_EXCL
+    POSIX_FADV_RANDOM, POSIX_FADV_DONTNEED = 1, 4
     path = posixpath
 
     def __init__(self, files: FileSystem, urandom: Callable[[int], bytes]) -> None:
@@ -305,6 +308,9 @@ class SimOs:
                 raise
             found = Inode(next(disk.numbers))
             disk.link(*disk.parent(path), found)
+        else:
+            if flags & os.O_EXCL:
+                raise _fail(errno.EEXIST, path)
         if flags & os.O_DIRECTORY and not isinstance(found, Directory):
             raise _fail(errno.ENOTDIR, path)
         descriptor = self._files.open(disk, path, found)
@@ -321,6 +327,17 @@ class SimOs:
             opened.disk.sync_directory(opened.what)
         else:
             opened.disk.sync(opened.what)
+
+    fdatasync = fsync
+
+    def punch_hole(self, descriptor: int, offset: int, length: int) -> None:
+        disk, inode = self._inode("write", descriptor)
+        if not disk.can_punch_holes:
+            raise _fail(errno.EOPNOTSUPP)
+        disk.device.charge_change()
+        end = min(offset + length, len(inode.data))
+        disk.write(inode, bytes(max(0, end - offset)), offset)
+        inode.holes.update(range(-(-offset // _PAGE), end // _PAGE))
 
     def fstat(self, descriptor: int) -> Any:
         return _stat(self._files.opened(descriptor).what)

@@ -13,13 +13,20 @@ from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.layout import FreeSpace
+from node.storage_engine.segment_files import SegmentDirectory
 from tests.contract.drive_harness import NO_RESERVE
 
 DRIVE = bytes(range(16))
 
 
 def opened(path: Path, *, fresh: bool = False) -> Catalog:
-    return Catalog(RocksDatabase(str(path / "catalog")), DRIVE, lambda: 1.0, fresh=fresh)
+    return Catalog(
+        RocksDatabase(str(path / "catalog")),
+        DRIVE,
+        lambda: 1.0,
+        SegmentDirectory(str(path)),
+        fresh=fresh,
+    )
 
 
 def test_prefilled_bucket_is_listed_and_counted(tmp_path: Path) -> None:

@@ -25,22 +25,24 @@ from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
-from node.storage_engine.catalog import catalog as catalogs
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.errors import DriveError
+from node.storage_engine.segments.recovery import recover_segments
 from tests.fakes.memory_drive import MemoryEngine
+from tests.fakes.memory_segments import MemorySegments
 
 DIRECTORY = Path(__file__).parent.parent / "golden" / "drive"
 GOLDEN: dict[str, Any] = json.loads((DIRECTORY / "format-1.json").read_text())
 GOLDEN_2: dict[str, Any] = json.loads((DIRECTORY / "format-2.json").read_text())
 GOLDEN_3: dict[str, Any] = json.loads((DIRECTORY / "format-3.json").read_text())
+GOLDEN_SEGMENTS: dict[str, Any] = json.loads((DIRECTORY / "segments.json").read_text())
 OLD, NEW = ep.make_epoch(3, bytes(range(16))), ep.make_epoch(4, bytes(range(16, 32)))
 DATA = bytes(range(100, 116))
 RECORDS = {name: bytes.fromhex(text) for name, text in GOLDEN["records"].items()}
 STORED = {
     name: (bytes.fromhex(each["row"]), bytes.fromhex(each["value"]))
-    for name, each in GOLDEN["rows"].items()
+    for name, each in (GOLDEN["rows"] | GOLDEN_SEGMENTS["rows"]).items()
 }
 
 
@@ -128,7 +130,7 @@ def filled() -> MemoryEngine:
 
 
 def test_a_catalog_of_format_1_opens_with_everything_in_it() -> None:
-    catalog = Catalog(filled(), DATA, lambda: 0.0)  # type: ignore[arg-type]
+    catalog = Catalog(filled(), DATA, lambda: 0.0, MemorySegments())  # type: ignore[arg-type]
     assert (catalog.floor, catalog.view, catalog.queue_depth) == (OLD, 4, 1)
     assert (
         catalog.generations == {b"bucket": 9} and not catalog.was_clean and not catalog.rebuilding
@@ -140,36 +142,30 @@ def test_a_catalog_of_format_1_opens_with_everything_in_it() -> None:
     assert [e.decided for e in register.entries] == [True, False]
 
 
+def test_a_catalog_of_format_2_opens_and_reads_its_segment() -> None:
+    engine, files = filled(), MemorySegments()
+    engine.write(dict(STORED[name] for name in GOLDEN_SEGMENTS["rows"]), {})
+    files.create(6).write(0, [memoryview(bytes.fromhex(GOLDEN_SEGMENTS["segment_6"]))])
+    catalog = Catalog(engine, DATA, lambda: 0.0, files)  # type: ignore[arg-type]
+    assert catalog.uses_segments and catalog.is_converting
+    assert catalog.segments.load_mark() == (6, 33)
+    assert recover_segments(catalog) == 0
+    (entry,) = catalog.load_key_state(b"bucket\0segment").entries
+    assert catalog.read_inline_shard(b"bucket\0segment", entry) == b"a shard in a segment"
+    assert catalog.segments.table.get(6) == (33, 28, 0, 5) and catalog.segments.next_number == 9
+    assert list(catalog.segments.table.scan_shards(6)) == [((6, 5, 28), b"bucket\0segment", NEW)]
+
+
 def test_a_catalog_of_a_newer_format_is_refused_and_nothing_in_it_changes() -> None:
     engine = filled()
     engine.write(
-        {row_format.ROW_FORMAT: row_format.encode_bucket_generation(row_format.ROW_FORMAT, 2)}, {}
+        {row_format.ROW_FORMAT: row_format.encode_bucket_generation(row_format.ROW_FORMAT, 3)}, {}
     )
     engine.write({row_format.ROW_CLEAN: row_format.append_checksum(row_format.ROW_CLEAN, b"")}, {})
     before = dict(engine.rows)
     with pytest.raises(DriveError, match="format is not supported"):
-        Catalog(engine, DATA, lambda: 0.0)  # type: ignore[arg-type]
+        Catalog(engine, DATA, lambda: 0.0, MemorySegments())  # type: ignore[arg-type]
     assert engine.rows == before
-
-
-def test_older_catalog_is_migrated_when_opened(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    def step(catalog: Catalog) -> None:
-        catalog.put(row_format.ROW_FLOOR, row_format.append_checksum(row_format.ROW_FLOOR, NEW))
-
-    monkeypatch.setattr(row_format, "CATALOG_FORMAT", 2)
-    monkeypatch.setitem(catalogs.STEPS, 1, step)
-    engine = filled()
-    assert Catalog(engine, DATA, lambda: 0.0).floor == NEW  # type: ignore[arg-type]
-    assert (
-        row_format.decode_bucket_generation(
-            row_format.ROW_FORMAT, engine.rows[row_format.ROW_FORMAT]
-        )
-        == 2
-    )
-    monkeypatch.delitem(catalogs.STEPS, 1)  # the migration must not run again
-    assert Catalog(engine, DATA, lambda: 0.0).floor == NEW  # type: ignore[arg-type]
 
 
 def test_older_record_is_migrated_when_read(
@@ -182,14 +178,13 @@ def test_older_record_is_migrated_when_read(
 
 def test_every_format_has_a_migration_step() -> None:
     assert set(rec.STEPS) == set(range(1, rec.FORMAT))
-    assert set(catalogs.STEPS) == set(range(1, row_format.CATALOG_FORMAT))
     assert set(formats.STEPS) == set(range(1, VERSION))
 
 
 def test_empty_catalog_of_a_used_drive_is_corrupt() -> None:
     engine = MemoryEngine()
     with pytest.raises(DriveError, match="holdfast drive rebuild") as found:
-        Catalog(engine, DATA, lambda: 0.0, new_cluster=False, fresh=False)  # type: ignore[arg-type]
+        Catalog(engine, DATA, lambda: 0.0, MemorySegments(), new_cluster=False, fresh=False)  # type: ignore[arg-type]
     assert found.value.fault is DriveFault.CORRUPT and not engine.rows
 
 

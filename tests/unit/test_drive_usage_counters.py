@@ -30,7 +30,7 @@ class Drive:
         self.open()
 
     def open(self) -> None:
-        self.catalog = Catalog(self.disk.engine, DRIVE, lambda: 7.0)  # type: ignore[arg-type]
+        self.catalog = Catalog(self.disk.engine, DRIVE, lambda: 7.0, self.disk.segments)  # type: ignore[arg-type]
         self.keys = KeyOps(self.catalog, self.disk)  # type: ignore[arg-type]
 
     def epoch(self) -> bytes:

@@ -35,6 +35,7 @@ def stored(world: InProcessCluster) -> bytes:
     for disks in world.disks.values():
         for disk in disks:
             found += [bytes(data) for data in disk.files.values()]
+            found += [bytes(file.data) for file in disk.segments.files.values()]
             found += [*disk.engine.rows.values(), *disk.engine.shards.values()]
     return b"".join(found)
 

@@ -6,7 +6,8 @@ changed by a synced operation is marked with its batch number, and replies about
 no reply reveals state that a power failure could undo. Commit flags, discards and queue rows are not marked, because
 they stay true even if this drive loses them.
 
-Only the serving thread uses this class, except for `durable` (the flusher) and `add_staged_file` (file threads).
+Callers hold the serving lock, except for `durable` and `sync_segments` (the flusher) and `add_staged_file` (file
+threads).
 """
 
 from __future__ import annotations
@@ -22,9 +23,11 @@ from node.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.garbage_samples import GarbageSamples
 from node.storage_engine.catalog.rocksdb import RocksDatabase
+from node.storage_engine.catalog.segment_store import SegmentStore
 from node.storage_engine.catalog.shard_file_space import ShardFileSpace
 from node.storage_engine.catalog.usage_counters import UsageCounters
 from node.storage_engine.errors import DriveError
+from node.storage_engine.segment_files import SegmentDirectory
 
 DRIVE_REGISTERS_KEPT = 1024  # decoded registers cached for the next operation
 
@@ -44,14 +47,20 @@ class Catalog:
         engine: RocksDatabase,
         drive_id: bytes,
         wall: Callable[[], float],
+        segment_directory: SegmentDirectory,
         *,
+        slot: int | None = None,
         new_cluster: bool = True,
         fresh: bool = True,
     ) -> None:
         """`new_cluster` means that an empty catalog needs no rebuild, because the cluster is being bootstrapped.
 
-        `fresh` means that the drive was just formatted. Otherwise an empty catalog has lost its data.
+        `fresh` means that the drive was just formatted. Otherwise an empty catalog has lost its data. `slot` is the
+        drive's position in its erasure set. The caller must run `recover_segments` before it uses the catalog.
         """
+        self._slot = slot
+        self.uses_segments = False
+        self.segments = SegmentStore(self, segment_directory)
         self.engine = engine
         self.wall = wall
         self.in_doubt: dict[bytes, dict[bytes, float]] = {}
@@ -77,6 +86,7 @@ class Catalog:
         self.garbage = GarbageSamples(self.put_number)
         self.file_space = ShardFileSpace(self)
         self.was_clean = self._validate_or_init(drive_id, new_cluster, fresh=fresh)
+        self.is_converting = self.get(row_format.ROW_CONVERSION) is not None
         self.rebuilding = self.get(row_format.ROW_REBUILDING) is not None
         self._load_indexes()
 
@@ -91,7 +101,7 @@ class Catalog:
                     "with `holdfast drive rebuild`",
                 )
             self.put_with_checksum(row_format.ROW_DRIVE, drive_id)
-            self.put_number(row_format.ROW_FORMAT, row_format.CATALOG_FORMAT)
+            self.put_number(row_format.ROW_FORMAT, row_format.BLOB_FORMAT)
             if not new_cluster:
                 self.put_with_checksum(row_format.ROW_REBUILDING, b"")
             self.usage.mark_accurate()
@@ -100,24 +110,30 @@ class Catalog:
             if row_format.verify_checksum(row_format.ROW_DRIVE, known) != drive_id:
                 raise DriveError(DriveFault.CORRUPT, "the catalog belongs to another drive")
             stored = self._get_number(row_format.ROW_FORMAT)
-            if not 1 <= stored <= row_format.CATALOG_FORMAT:
+            if stored not in (row_format.BLOB_FORMAT, row_format.SEGMENT_FORMAT):
                 raise DriveError(
                     DriveFault.CORRUPT, "the catalog's format is not supported by this release"
                 )
-            self._upgrade_format(stored)
+            self.uses_segments = stored == row_format.SEGMENT_FORMAT
             clean = self.get(row_format.ROW_CLEAN) is not None
         self.delete(row_format.ROW_CLEAN)
         self.write_pending_batch()
         self.engine.sync_wal()
         return clean
 
-    def _upgrade_format(self, stored: int) -> None:
-        for version in range(stored, row_format.CATALOG_FORMAT):
-            STEPS[version](self)
-            # The version is written in the same batch, so a power failure cannot leave a step half done.
-            self.put_number(row_format.ROW_FORMAT, version + 1)
-            self.write_pending_batch()
-            self.engine.sync_wal()
+    def enable_segments(self) -> None:
+        """Switches to format 2, and schedules the conversion of the shards that format 1 has stored."""
+        if not self.uses_segments:
+            self.uses_segments = self.is_converting = True
+            self.put_number(row_format.ROW_FORMAT, row_format.SEGMENT_FORMAT)
+            self.put_with_checksum(row_format.ROW_CONVERSION, b"")
+            self.mark_unsynced(row_format.ROW_FORMAT)
+
+    def estimate_unconverted_bytes(self) -> int:
+        """Returns the size of the blob shards, which is 0 exactly when none is left to convert. Thread-safe."""
+        if self.uses_segments and not self.is_converting:
+            return 0
+        return max(int(self.is_converting), self.engine.estimate_inline_shard_bytes())
 
     def _load_indexes(self) -> None:
         floor = self.get(row_format.ROW_FLOOR)
@@ -159,12 +175,14 @@ class Catalog:
 
     def close(self, *, clean: bool) -> None:
         """Writes the last batch and closes. `clean` means that the next start needs no sweep."""
-        if clean:
-            self.put_with_checksum(row_format.ROW_CLEAN, b"")
         try:
+            self.sync_segments()
+            if clean:
+                self.put_with_checksum(row_format.ROW_CLEAN, b"")
             self.write_pending_batch()
             self.engine.sync_wal()
         finally:
+            self.segments.close()
             self.engine.close()
 
     # ---- rows ------------------------------------------------------------------------------------
@@ -189,24 +207,12 @@ class Catalog:
     def delete(self, row: bytes) -> None:
         self._rows[row] = None
 
-    def get_inline_shard_row(self, row: bytes) -> drive_ops.Shard:
-        """Returns an inline shard stored in its own row, or b"" if it is missing or corrupt."""
-        try:
-            value = self._shards[row] if row in self._shards else self.engine.get_inline_shard(row)
-            return b"" if value is None else row_format.verify_checksum(row, memoryview(value))
-        except DriveError:
-            return b""  # the reader uses another drive and reports this one
-
-    def put_inline_shard_row(self, row: bytes, shard: drive_ops.Shard) -> None:
-        self._shards[row] = row_format.append_checksum(row, shard)
-
-    def delete_inline_shard_row(self, row: bytes) -> None:
-        self._shards[row] = None
-
     def write_pending_batch(self) -> bool:
         """Writes the pending batch and returns False if it was empty. A DriveError condemns the drive."""
         if self.usage.changed:
             self.usage.write_changes()
+        if self.segments.table.changed:
+            self.segments.table.write_changes()
         if not self._rows and not self._shards:
             return False
         batch, shards = self._rows, self._shards
@@ -216,6 +222,11 @@ class Catalog:
         return True
 
     # ---- durability tracking ----
+    def sync_segments(self) -> None:
+        """Syncs new shards. It must precede a sync of the log that acknowledges them."""
+        if self.segments.position != self.segments.marked:
+            self.segments.sync()
+
     def mark_unsynced(self, row: bytes) -> None:
         """Records that a synced operation changes this row in the pending batch."""
         if self.marked <= self.durable:
@@ -275,14 +286,6 @@ class Catalog:
         entries = tuple(map(_payload, register.entries))
         self._rows[row] = row_format.encode(row, row_format.RegisterRow(register.highest, entries))
 
-    def read_inline_shard(self, key: bytes, entry: RegisterEntry) -> drive_ops.Shard:
-        field = entry.payload.shard
-        if field == row_format.SHARD_NONE:
-            return b""
-        if field == row_format.SHARD_APART:
-            return self.get_inline_shard_row(key + entry.epoch)
-        return row_format.decode_inline_shard_field(field)
-
     def clear_in_doubt_marker(self, key: bytes, epoch: bytes) -> None:
         epochs = self.in_doubt.get(key)
         if epochs is None or epochs.pop(epoch, None) is None:
@@ -292,6 +295,46 @@ class Catalog:
             del self.in_doubt[key]
             self.alone.pop(key, None)
         self._rows[row_format.make_in_doubt_row_key(key, epoch)] = None
+
+    # ---- inline shards ---------------------------------------------------------------------------
+    def read_inline_shard(
+        self, key: bytes, entry: RegisterEntry, *, evict: bool = False
+    ) -> drive_ops.Shard:
+        """Returns an entry's shard, or b"" if it is missing or corrupt. `evict` keeps it out of the page cache."""
+        field = entry.payload.shard
+        if field == row_format.SHARD_APART:
+            return self._read_blob_shard(key + entry.epoch)
+        if shard := row_format.decode_inline_shard_field(field):
+            return shard
+        location = row_format.decode_shard_location(field)
+        if location is None:
+            return b""
+        return self.segments.read(location, key, entry.epoch, evict=evict)
+
+    def _read_blob_shard(self, row: bytes) -> drive_ops.Shard:
+        try:
+            value = self._shards[row] if row in self._shards else self.engine.get_inline_shard(row)
+            return b"" if value is None else row_format.verify_checksum(row, memoryview(value))
+        except DriveError:
+            return b""  # the reader uses another drive and reports this one
+
+    def store_inline_shard(self, key: bytes, epoch: bytes, shard: drive_ops.Shard) -> bytes:
+        """Stores a shard that is too large to embed, and returns the entry's shard field. Raises DriveError."""
+        if self.uses_segments:
+            return row_format.encode_shard_location(self.segments.append(key, epoch, shard))
+        self._shards[key + epoch] = row_format.append_checksum(key + epoch, shard)
+        return row_format.SHARD_APART
+
+    def release_inline_shard(self, key: bytes, epoch: bytes, field: bytes) -> None:
+        """Frees the shard that an entry's shard field refers to, if it is not embedded."""
+        if field == row_format.SHARD_APART:
+            self._shards[key + epoch] = None
+        elif (location := row_format.decode_shard_location(field)) is not None:
+            self.segments.release(location)
+
+    def is_in_missing_segment(self, field: bytes) -> bool:
+        location = row_format.decode_shard_location(field)
+        return location is not None and location.segment in self.segments.missing
 
     # ---- tombstones ------------------------------------------------------------------------------
     def index_tombstone(self, key: bytes, *, known: bool) -> None:
@@ -344,6 +387,12 @@ class Catalog:
                 missed = tuple(sorted({*old.missed, *missed}))
         row = row_format.QUEUE + key
         self.put(row, row_format.encode(row, row_format.RepairQueueRow(epoch, since_s, missed)))
+
+    def enqueue_own_repair(self, key: bytes, epoch: bytes) -> None:
+        """Queues the repair of a version on this drive. It joins an entry for a newer version, if there is one."""
+        if self._slot is not None:
+            old = self.get_repair_entry(key)
+            self.enqueue_repair(key, epoch if old is None else max(epoch, old.epoch), (self._slot,))
 
     def dequeue_repair(self, key: bytes, epoch: bytes, slots: tuple[int, ...] = ()) -> None:
         """Removes `slots`, or all slots if it is empty, from a key's repair entry."""
@@ -455,7 +504,3 @@ def shard_file_ids(record: rec.Record) -> frozenset[bytes]:
     if record.inline:
         return frozenset()
     return frozenset(part.data_id for part in record.parts if part.data_id)
-
-
-# Upgrades from each catalog format to the next, applied on opening. The first format is 1.
-STEPS: dict[int, Callable[[Catalog], None]] = {}

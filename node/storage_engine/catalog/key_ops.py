@@ -9,14 +9,18 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from node.limits import DRIVE_EMBEDDED_SHARD_BYTES
 from node.protocol import drive_ops
 from node.protocol import record as rec
 from node.protocol import register as reg
 from node.protocol.drive_ops import DriveFault
 from node.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.catalog import row_format
-from node.storage_engine.catalog.catalog import MAX_KEY_BYTES, Catalog, invalid_key_error
+from node.storage_engine.catalog.catalog import (
+    MAX_KEY_BYTES,
+    Catalog,
+    References,
+    invalid_key_error,
+)
 from node.storage_engine.catalog.superseded_commits import SupersededEpochs
 from node.storage_engine.catalog.usage_counters import usage_of_key_state
 from node.storage_engine.errors import DriveError
@@ -52,7 +56,9 @@ class KeyOps:
         for entry in register.entries:
             row = entry.payload
             shard = catalog.read_inline_shard(key, entry) if op.inline else b""
-            bare = row.shard == row_format.SHARD_LOST
+            bare = row.shard == row_format.SHARD_LOST or (
+                bool(catalog.segments.missing) and catalog.is_in_missing_segment(row.shard)
+            )
             entries.append(
                 drive_ops.StoredEntry(entry.epoch, row.base, entry.decided, row.record, shard, bare)
             )
@@ -96,6 +102,10 @@ class KeyOps:
             catalog.mark_unsynced(row_format.ROW_VIEW)
         found = ((name.decode(), number) for name, number in catalog.generations.items())
         return drive_ops.FenceState(catalog.floor, tuple(found)), catalog.has_unsynced_rows()
+
+    def enable_segments(self, _op: drive_ops.EnableSegments) -> OpResult:
+        self._catalog.enable_segments()
+        return drive_ops.Done(), self._catalog.is_unsynced(row_format.ROW_FORMAT)
 
     def restore_fence(self, op: drive_ops.RestoreFence) -> OpResult:
         """Restores a promise, but only for a register that this drive has lost."""
@@ -175,16 +185,20 @@ class KeyOps:
             )
             vote = drive_ops.CommitVote(False, highest, recalls_ms=recalls_ms)
             return vote, self._must_flush_before_reply(key, register)
+        plan: References = []
         if record.inline:
             # A delete in a versioned bucket preserves the previous version. That write may use the reserve, like
             # records without data; otherwise users could not free space on a full drive.
             if not key.startswith(_NONCURRENT_PREFIX):
                 self._space.reserve_space(len(shard) + _ROW_BYTES)
         elif isinstance(record, rec.Record):
-            catalog.apply_refcount_changes(catalog.compute_refcount_changes(record, ()))
-        catalog.store_in_doubt_write(key, after, epoch)
+            plan = catalog.compute_refcount_changes(record, ())
         if row.shard == row_format.SHARD_APART:
-            catalog.put_inline_shard_row(key + epoch, shard)
+            field = catalog.store_inline_shard(key, epoch, shard)
+            after = row_format.replace_shard_field(after, epoch, field)
+        if plan:
+            catalog.apply_refcount_changes(plan)
+        catalog.store_in_doubt_write(key, after, epoch)
         if record.kind == _TOMBSTONE:
             catalog.index_tombstone(key, known=_has_tombstone(register.entries))
         if register.entries:
@@ -231,6 +245,8 @@ class KeyOps:
         if known is not None:  # its references are recounted with the new record's
             dropped_entries = (*dropped_entries, known)
         plan = catalog.compute_refcount_changes(record, dropped_entries, bare=op.bare)
+        if op.shard:
+            after = self._store_repaired_shard(op, after, record.epoch, known)
         catalog.alone.pop(key, None)  # an older version may be added below an in-doubt one
         if lost:
             self._clean_up_corrupt_key(key)
@@ -238,13 +254,32 @@ class KeyOps:
         self._delete_dropped_version_rows(key, dropped_entries, after, keep=record.epoch)
         catalog.store_key_state(key, after)
         catalog.clear_in_doubt_marker(key, record.epoch)
-        if len(op.shard) > DRIVE_EMBEDDED_SHARD_BYTES:
-            catalog.put_inline_shard_row(key + record.epoch, op.shard)
         if record.kind == rec.RecordKind.TOMBSTONE:
             catalog.index_tombstone(key, known=catalog.get(row_format.TOMBSTONE + key) is not None)
         catalog.apply_refcount_changes(plan)
         catalog.mark_unsynced(row_format.REGISTER + key)
         return drive_ops.RepairDone(verdict), True
+
+    def _store_repaired_shard(
+        self, op: drive_ops.Repair, register: KeyRegister, epoch: bytes, known: RegisterEntry | None
+    ) -> KeyRegister:
+        """Stores a repair's shard in place of the `known` entry's, and returns the register that refers to it."""
+        catalog = self._catalog
+        field = row_format.encode_inline_shard_field(op.shard)
+        if known is not None and self._has_same_shard_in_place(op, known):
+            # Until it is synced, a new copy is less safe than the acknowledged one that it would replace.
+            return row_format.replace_shard_field(register, epoch, known.payload.shard)
+        if field == row_format.SHARD_APART:
+            field = catalog.store_inline_shard(op.key, epoch, op.shard)
+        if known is not None and known.payload.shard != field:
+            catalog.release_inline_shard(op.key, epoch, known.payload.shard)
+        return row_format.replace_shard_field(register, epoch, field)
+
+    def _has_same_shard_in_place(self, op: drive_ops.Repair, known: RegisterEntry) -> bool:
+        catalog = self._catalog
+        if not catalog.uses_segments or catalog.is_in_missing_segment(known.payload.shard):
+            return False
+        return bytes(catalog.read_inline_shard(op.key, known)) == op.shard
 
     def mark_committed(self, op: drive_ops.MarkCommitted) -> OpResult:
         failed: DriveError | None = None
@@ -396,8 +431,7 @@ class KeyOps:
                 continue
             if not entry.decided:
                 self._catalog.clear_in_doubt_marker(key, entry.epoch)
-            if entry.payload.shard == row_format.SHARD_APART:
-                self._catalog.delete_inline_shard_row(key + entry.epoch)
+            self._catalog.release_inline_shard(key, entry.epoch, entry.payload.shard)
             self._superseded.add(entry.epoch)
 
 

@@ -140,6 +140,10 @@ class RocksDatabase:
             self.damage = error.detail
         return error
 
+    def estimate_inline_shard_bytes(self) -> int:
+        """Returns the size of the inline shards in their own rows. Recently deleted ones may be included."""
+        return self.shard_files.size_bytes() - self.shard_files.blob_garbage_bytes()
+
     def estimate_key_count(self) -> int:
         return int(self._db.property_int_value("rocksdb.estimate-num-keys") or 0)
 

@@ -10,8 +10,13 @@
     g key          a sample of obsolete register values (node.storage_engine.catalog.garbage_samples)
     b bucket       the bucket's fenced generation
     c bucket       usage counters (node.storage_engine.catalog.usage_counters)
-    m name         metadata: catalog format, floor, clean shutdown
+    e segment      a segment's byte counters (node.storage_engine.catalog.segment_table)
+    i segment offset     reverse index: the length, epoch and key of a live shard in a segment
+    m name         metadata: catalog format, floor, clean shutdown, synced mark
     (shards) key epoch   inline shards too large to embed, in a column family with blob files
+
+Format 1 stores such shards in that column family, and format 2 in segment files. A catalog keeps format 1, which older
+releases can open, until it receives EnableSegments.
 
 Every value ends with an XXH3-64 checksum seeded by the row's key, which detects corrupt and misplaced rows.
 """
@@ -20,7 +25,7 @@ from __future__ import annotations
 
 import struct
 from functools import partial
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 import msgspec
 from xxhash import xxh3_64_digest, xxh3_64_intdigest
@@ -29,16 +34,18 @@ from node.limits import DRIVE_EMBEDDED_SHARD_BYTES
 from node.protocol import epoch as ep
 from node.protocol.drive_ops import DriveFault, ScrubState, UsageCounts
 from node.protocol.register import EntryRow as EntryRow
+from node.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.errors import DriveError
 
 T = TypeVar("T")
 B = TypeVar("B", bytes, memoryview)
 
-CATALOG_FORMAT = 1
+BLOB_FORMAT, SEGMENT_FORMAT = 1, 2
 
 REGISTER, IN_DOUBT, QUEUE, DATA, STAGED, BUCKET, META = b"r", b"u", b"q", b"d", b"s", b"b", b"m"
 TOMBSTONE, USAGE = b"t", b"c"
 RELEASED, GARBAGE = b"x", b"g"
+SEGMENT, SEGMENT_INDEX = b"e", b"i"
 ROW_FORMAT = META + b"format"
 ROW_FLOOR = META + b"floor"
 ROW_CLEAN = META + b"clean"
@@ -49,11 +56,23 @@ ROW_SCRUB = META + b"scrub"
 ROW_COUNTED = META + b"counted"  # time of the last recount; absent if the counters are unknown
 ROW_FILE_BYTES = META + b"files"  # the total size of the referenced shard files
 ROW_ROLLED_BACK = META + b"forgot"  # synced writes were lost; the drive must not vote
+ROW_SYNCED_MARK = META + b"synced"  # the segment and offset up to which appends are durable
+ROW_NEXT_SEGMENT = META + b"segment"  # the lowest unused segment number
+ROW_CONVERSION = META + b"converting"  # the last converted key, while blob shards remain
 
 SHARD_NONE = b""
 SHARD_APART = b"\x01"  # stored in its own row
-SHARD_LOST = b"\x02"  # the record was repaired without its shard
+SHARD_LOST = b"\x02"  # the shard was unreadable, or the record was repaired without it
 _EMBEDDED = b"\x00"
+_IN_SEGMENT = b"\x03"  # followed by a ShardLocation
+
+
+class ShardLocation(NamedTuple):
+    """The place of a shard in a segment file. `length` includes the checksum that follows the shard."""
+
+    segment: int
+    offset: int
+    length: int
 
 
 class RegisterRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -89,6 +108,11 @@ _encoder = msgspec.msgpack.Encoder()
 _LOST_AT_THE_END = _encoder.encode(SHARD_LOST)
 _SINCE = struct.Struct(">d")
 _GENERATION = struct.Struct(">q")
+_LOCATION = struct.Struct(">III")
+
+
+def compute_checksum(row: bytes, payload: bytes | memoryview) -> bytes:
+    return xxh3_64_digest(payload, xxh3_64_intdigest(row))
 
 
 def append_checksum(row: bytes, payload: bytes | memoryview) -> bytes:
@@ -171,15 +195,34 @@ def parse_in_doubt_row_key(row: bytes) -> tuple[bytes, bytes]:
 
 
 def encode_inline_shard_field(shard: bytes | memoryview) -> bytes:
-    """Returns an entry's shard field: empty, a small shard itself, or a marker that the shard has its own row."""
+    """Returns an entry's shard field: empty, a small shard itself, or SHARD_APART for a larger one."""
     if not shard:
         return SHARD_NONE
     return SHARD_APART if len(shard) > DRIVE_EMBEDDED_SHARD_BYTES else _EMBEDDED + shard
 
 
 def decode_inline_shard_field(field: bytes) -> bytes:
-    """Returns the shard embedded in an entry's shard field, or no bytes if the field is empty or only a marker."""
-    return field[1:]
+    """Returns the shard embedded in an entry's shard field, or no bytes if it is stored elsewhere or not at all."""
+    return field[1:] if field[:1] == _EMBEDDED else b""
+
+
+def encode_shard_location(location: ShardLocation) -> bytes:
+    return _IN_SEGMENT + _LOCATION.pack(*location)
+
+
+def decode_shard_location(field: bytes) -> ShardLocation | None:
+    """Returns the location in an entry's shard field, or None if the shard is not in a segment."""
+    return ShardLocation(*_LOCATION.unpack_from(field, 1)) if field[:1] == _IN_SEGMENT else None
+
+
+def replace_shard_field(register: KeyRegister, epoch: bytes, field: bytes) -> KeyRegister:
+    entries = [
+        RegisterEntry(epoch, e.decided, EntryRow(epoch, e.payload.base, e.payload.record, field))
+        if e.epoch == epoch
+        else e
+        for e in register.entries
+    ]
+    return KeyRegister(register.highest, tuple(entries))
 
 
 def prefix_upper_bound(prefix: bytes) -> bytes:

@@ -107,7 +107,8 @@ class ScanOps:
         """Lists keys. A key with a corrupt row or lost data has kind 0 and an empty epoch, and needs repair."""
         catalog = self._catalog
         catalog.write_pending_batch()
-        if op.known and not op.epochs and self._compute_catalog_page_digest(op) == op.known:
+        may_match = op.known and not op.epochs and not catalog.segments.missing
+        if may_match and self._compute_catalog_page_digest(op) == op.known:
             return drive_ops.CatalogPage(
                 (), catalog.floor, False, True
             ), catalog.has_unsynced_rows()
@@ -156,7 +157,9 @@ class ScanOps:
             record = rec.decode(newest.record)
         except (DriveError, rec.RecordError):
             return drive_ops.CatalogEntry(key, ep.ZERO, b"", False, 0, False)
-        if newest.shard == row_format.SHARD_LOST:
+        if newest.shard == row_format.SHARD_LOST or self._catalog.is_in_missing_segment(
+            newest.shard
+        ):
             return drive_ops.CatalogEntry(key, register.highest, b"", False, 0, False)
         data = [
             (data_id, self._catalog.shard_file_size(data_id))

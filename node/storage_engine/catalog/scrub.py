@@ -1,7 +1,8 @@
 """Scrubs a drive's catalog: verifies metadata and inline shards, and lists the shard files to verify.
 
 Pages are limited by key count and inline bytes, so that client operations are not delayed for long. A corrupt row
-is reported by its key. Every stored version is checked, not only the newest.
+is reported by its key. Every stored version is checked, not only the newest. A pass restores the index rows of shards
+in segments, and ends by requesting an audit of the segments' counters.
 """
 
 from __future__ import annotations
@@ -60,12 +61,17 @@ class ScrubOps:
             if keys >= op.keys or size_bytes >= op.inline_bytes or len(files) >= _MAX_FILES:
                 after = key
                 break
+        if not after:
+            catalog.segments.audit_from = 0
         return drive_ops.ScrubPage(tuple(faults), tuple(files), after, keys, size_bytes), False
 
     def _verify_inline_shard(
         self, key: bytes, entry: RegisterEntry, record: rec.Record, op: drive_ops.Scrub
     ) -> tuple[bool, int]:
-        shard = self._catalog.read_inline_shard(key, entry)
+        location = row_format.decode_shard_location(entry.payload.shard)
+        if location is not None:
+            self._catalog.segments.table.ensure_indexed(location, key, entry.epoch)
+        shard = self._catalog.read_inline_shard(key, entry, evict=True)
         index = shard_of_slot(op.slot, record.rotation, op.drives_per_node, record.n)
         good = bool(shard) and frame.verify_inline(
             shard, data_id=record.parts[0].data_id, shard=index

@@ -1,8 +1,9 @@
 """Syncs the RocksDB write-ahead log (WAL) to disk, with one sync for all waiting writes (group commit).
 
 The serving thread writes a batch without a sync and hands over the replies that need durability. The flusher takes
-all waiting replies, notes the latest batch, flushes, and then sends them. Replies that arrive during a flush wait
-for the next. Changes that no reply waits for are flushed within DRIVE_LAZY_SYNC_S.
+all waiting replies, notes the latest batch, syncs the segments that have new shards and then the log, and sends the
+replies. Replies that arrive during a flush wait for the next.
+Changes that no reply waits for are flushed within DRIVE_LAZY_SYNC_S.
 
 On a device with a protected cache the handover costs more than the flush, so the serving thread flushes inline.
 When flushes average more than DRIVE_INLINE_SYNC_MAX_S, they move back to the flusher so that reads are not blocked.
@@ -51,7 +52,9 @@ class WalFlusher:
     def flush(self, *, answers: bool) -> None:
         """Makes all writes durable. `answers` means that replies wait for it. A DriveError condemns the drive."""
         began, catalog = time.monotonic(), self._catalog
-        written, newest = catalog.written, catalog.engine.latest_sequence_number()
+        written = catalog.written
+        catalog.sync_segments()
+        newest = catalog.engine.latest_sequence_number()  # includes the synced mark
         catalog.engine.sync_wal()
         self._ack_record.record_catalog_sync(newest)
         if answers:

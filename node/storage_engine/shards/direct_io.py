@@ -15,7 +15,7 @@ import mmap
 import os
 
 from node.limits import MIB
-from node.storage_engine.shards.vectored_io import write_all
+from node.storage_engine.vectored_io import write_all
 
 DRIVE_ALLOCATE_AHEAD_BYTES = 16 * MIB  # space is preallocated this far ahead
 

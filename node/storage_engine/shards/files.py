@@ -29,8 +29,8 @@ from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
 from node.storage_engine.errors import DriveError, from_os_error
 from node.storage_engine.shards.direct_io import DirectFile
-from node.storage_engine.shards.vectored_io import read_all, write_all
 from node.storage_engine.shards.writeback import start_writeback
+from node.storage_engine.vectored_io import read_all, write_all
 from node.storage_engine.worker_handoff import ARENA_SHIFT
 
 INLINE_IO_MAX_S = 0.002  # I/O that averages less than this runs on the serving thread

@@ -1,0 +1,223 @@
+"""Appends shards to segments, reads them back, and records up to where they are durable (the synced mark).
+
+A shard is written before any row changes, so a full file system refuses only that operation. `sync` runs before
+every sync of the write-ahead log that acknowledges a write. The log can still reach the disk first, so the mark tells
+the next process which shards may never have arrived (node.storage_engine.segments.recovery).
+
+Segments with even numbers take the shards of commits and repairs. Those with odd numbers take the copies that
+compaction and conversion make, which are synced before any row refers to them, so the mark does not apply to them.
+"""
+
+from __future__ import annotations
+
+import struct
+import threading
+from dataclasses import dataclass
+
+from node.limits import MIB
+from node.protocol import drive_ops
+from node.protocol.drive_ops import DriveFault
+from node.storage_engine.catalog import row_format
+from node.storage_engine.catalog.row_format import ShardLocation
+from node.storage_engine.catalog.segment_table import SegmentTable
+from node.storage_engine.catalog.usage_counters import CatalogRows
+from node.storage_engine.errors import DriveError, from_os_error
+from node.storage_engine.segment_files import SegmentDirectory, SegmentFile
+
+MIN_SEGMENT_BYTES = 4 * MIB
+MAX_SEGMENT_BYTES = 256 * MIB
+SEGMENTS_PER_DRIVE = (
+    1024  # a segment is at most a tenth of the default reserve, on all but tiny drives
+)
+OPEN_SEGMENTS = 128  # descriptors kept for reads
+
+Position = tuple[int, int]  # segment, offset
+_POSITION = struct.Struct(">II")
+_NUMBER = struct.Struct(">I")
+
+
+def choose_segment_size(drive_bytes: int) -> int:
+    return min(MAX_SEGMENT_BYTES, max(MIN_SEGMENT_BYTES, drive_bytes // SEGMENTS_PER_DRIVE))
+
+
+def holds_copies(number: int) -> bool:
+    return number % 2 == 1
+
+
+def sync_error(error: OSError) -> DriveError:
+    """Returns the error for a failed sync, which condemns the drive even if the cause is a lack of space."""
+    return DriveError(DriveFault.IO, f"syncing a segment: {error.strerror or error}", condemns=True)
+
+
+@dataclass(slots=True, eq=False)
+class _WrittenSegment:
+    """A segment that takes appends, or whose last ones are not synced yet."""
+
+    number: int
+    file: SegmentFile
+    size: int = 0
+    synced: int = 0
+    is_sealed: bool = False
+
+
+class SegmentStore:
+    """The shards in a drive's segments. Callers hold the serving lock, except for `sync`."""
+
+    def __init__(self, catalog: CatalogRows, directory: SegmentDirectory) -> None:
+        self._catalog = catalog
+        self.directory = directory
+        self.table = SegmentTable(catalog)
+        self.segment_bytes = MIN_SEGMENT_BYTES
+        self.next_number = 0
+        self.missing: set[int] = set()  # segments whose file is gone
+        self.audit_from: int | None = None  # the next segment whose counter is to be audited
+        self.position: Position = (0, 0)  # the end of the last append
+        self.marked = self.position
+        self.appended_bytes = 0
+        self.synced_bytes = 0
+        self.was_changed = False  # by an operation; maintenance resets it
+        self._active: _WrittenSegment | None = None
+        self._written: list[_WrittenSegment] = []
+        self._syncing = threading.Lock()
+        self._sync_failure: DriveError | None = None
+        self._readers: dict[int, SegmentFile] = {}  # least recently used first
+
+    # ---- writing ----
+    def append(self, key: bytes, epoch: bytes, shard: drive_ops.Shard) -> ShardLocation:
+        """Stores a shard. If it raises DriveError (NO_SPACE or IO), no shard or counter has changed."""
+        checksum = row_format.compute_checksum(key + epoch, shard)
+        try:
+            active = self._active or self._start_segment()
+            active.file.write(active.size, [memoryview(shard), memoryview(checksum)])
+        except OSError as error:
+            raise from_os_error(error, "appending to a segment", writing=True) from error
+        location = ShardLocation(active.number, active.size, len(shard) + len(checksum))
+        active.size += location.length
+        self.position = (active.number, active.size)
+        self.appended_bytes += location.length
+        self.was_changed = True
+        self.table.add_shard(location, key, epoch)
+        if active.size >= self.segment_bytes:
+            self.seal(active.number)
+        return location
+
+    def release(self, location: ShardLocation) -> None:
+        self.was_changed = True
+        self.table.release_shard(location)
+
+    def _start_segment(self) -> _WrittenSegment:
+        number = self.allocate_number(for_copies=False)
+        self._active = _WrittenSegment(number, self.directory.create(number))
+        self._written.append(self._active)
+        return self._active
+
+    def allocate_number(self, *, for_copies: bool) -> int:
+        """Returns a number that no segment has had."""
+        number = self.next_number + (holds_copies(self.next_number) != for_copies)
+        self.next_number = number + 1
+        row = row_format.ROW_NEXT_SEGMENT
+        self._catalog.put(row, row_format.append_checksum(row, _NUMBER.pack(self.next_number)))
+        return number
+
+    def load_next_number(self) -> int:
+        payload = self._load_row(row_format.ROW_NEXT_SEGMENT)
+        return _NUMBER.unpack(payload)[0] if payload else 0
+
+    @property
+    def active_number(self) -> int | None:
+        return None if self._active is None else self._active.number
+
+    def seal(self, number: int) -> None:
+        """Ends the appends to a segment. The next `sync` closes it."""
+        if self._active is not None and self._active.number == number:
+            self._active.is_sealed = True
+            self._active = None
+
+    # ---- durability ----
+    def sync(self) -> None:
+        """Syncs all appends, then writes the mark. It is durable with the next sync of the log. Thread-safe."""
+        # The kernel reports a failure to only one sync, so syncs must not overlap, and none may follow a failure.
+        with self._syncing:
+            if self._sync_failure is not None:
+                raise self._sync_failure
+            position, appended = self.position, self.appended_bytes
+            try:
+                for segment in tuple(self._written):
+                    self._sync_segment(segment)
+            except OSError as error:
+                self._sync_failure = sync_error(error)
+                raise self._sync_failure from error
+            if position != self.marked:
+                self.write_mark(position)
+            self.synced_bytes = appended
+
+    def _sync_segment(self, segment: _WrittenSegment) -> None:
+        is_sealed = segment.is_sealed  # read first: the size is final once it is set
+        size = segment.size
+        if size > segment.synced:
+            segment.file.sync()
+            if not segment.synced:
+                self.directory.sync()
+            segment.synced = size
+        if is_sealed:
+            self._written.remove(segment)
+            segment.file.close()
+
+    def write_mark(self, position: Position) -> None:
+        row = row_format.ROW_SYNCED_MARK
+        mark = row_format.append_checksum(row, _POSITION.pack(*position))
+        self._catalog.engine.write({row: mark}, {})
+        self.marked = position
+
+    def load_mark(self) -> Position | None:
+        """Returns the stored mark, or None if its row is corrupt."""
+        payload = self._load_row(row_format.ROW_SYNCED_MARK)
+        if payload is None:
+            return None
+        number, offset = _POSITION.unpack(payload) if payload else (0, 0)
+        return number, offset
+
+    def _load_row(self, row: bytes) -> bytes | None:
+        """Returns a row's payload: empty if there is no row, and None if it is corrupt."""
+        value = self._catalog.get(row)
+        try:
+            return b"" if value is None else row_format.verify_checksum(row, value)
+        except DriveError:
+            return None
+
+    # ---- reading ----
+    def read(
+        self, location: ShardLocation, key: bytes, epoch: bytes, *, evict: bool = False
+    ) -> drive_ops.Shard:
+        """Returns a shard, or b"" if it is unreadable. `evict` keeps it out of the page cache."""
+        number, offset, length = location
+        try:
+            file = self._readers.pop(number, None) or self._open_reader(number)
+            self._readers[number] = file
+            data = file.read(offset, length)
+            if evict:
+                file.evict(offset, length)
+            return row_format.verify_checksum(key + epoch, memoryview(data))
+        except (OSError, DriveError):
+            return b""  # the reader uses another drive and reports this one
+
+    def _open_reader(self, number: int) -> SegmentFile:
+        file = self.directory.open(number)
+        file.disable_readahead()
+        if len(self._readers) >= OPEN_SEGMENTS:
+            self.close_reader(next(iter(self._readers)))
+        return file
+
+    def close_reader(self, number: int) -> None:
+        """Closes a segment's descriptor, which would keep a deleted file's space in use."""
+        if (file := self._readers.pop(number, None)) is not None:
+            file.close()
+
+    def close(self) -> None:
+        for number in tuple(self._readers):
+            self.close_reader(number)
+        with self._syncing:
+            for segment in self._written:
+                segment.file.close()
+            self._written.clear()
+            self._active = None
