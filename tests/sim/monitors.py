@@ -55,7 +55,8 @@ class LeaseMonitor:
         # A lock server responds as soon as its process runs, long before its node serves clients.
         others = sum(
             other.proc is not None
-            and other.proc.running
+            and other.proc.alive
+            and not other.proc.frozen
             and world.network.is_reachable(me.name, other.name)
             and world.network.is_reachable(other.name, me.name)
             for other in world.boxes.values()

@@ -35,6 +35,7 @@ from tests.sim.history import (
 from tests.sim.loop import START_S
 from tests.sim.monitors import LeaseMonitor, collect_tombstones
 from tests.sim.rule_switches import disable_rule
+from tests.sim.saturation_faults import saturate
 from tests.sim.scripted_faults import GUIDED
 from tests.sim.world import SimulatedCluster, simulate
 
@@ -73,6 +74,7 @@ class Plan:
         ("list", 3),
     )
     nemeses: tuple[str, ...] | None = None
+    saturated: bool = False  # also run the faults of tests.sim.saturation_faults
     without: str = ""  # the name of a protocol rule to switch off
     collect: bool = False  # collect tombstones as early as the protocol allows
     guided: str = ""  # a key of GUIDED, run instead of random faults
@@ -377,13 +379,18 @@ async def inject_faults(world: SimulatedCluster, plan: Plan) -> None:
         weights = [every[name][1] for name in names]
         until = world.now + plan.storm_s
         running: list[asyncio.Task[None]] = []
+        # Its own generator keeps the other faults of a seed the same.
+        slowing = FaultInjector(world, Random(f"{world.seed}/saturation"))
+        background = [asyncio.ensure_future(saturate(slowing))] if plan.saturated else []
         while world.now < until:
             name = rng.choices(names, weights)[0]
             running = [task for task in running if not task.done()]
             if len(running) < 2:
                 world.note("nemesis", name)
                 running.append(asyncio.ensure_future(_work(faults, name)))
-            await faults.pause(0.5, 6)
+            # Fewer outages leave time for slow requests to finish.
+            await faults.pause(0.5, 24 if plan.saturated else 6)
+        running += background
         for task in running:
             task.cancel()
         await asyncio.gather(*running, return_exceptions=True)
@@ -452,7 +459,7 @@ async def check_redundancy(world: SimulatedCluster) -> None:
 
 def run_seed(seed: int, plan: Plan | None = None) -> Result:
     """Runs one seed. An exception in the run counts as an anomaly."""
-    plan = plan or Plan(workers=2 if seed % 4 == 3 else 1)
+    plan = plan or Plan(workers=2 if seed % 4 == 3 else 1, saturated=seed % 3 == 2)
     result = Result(seed=seed, anomalies=[], log=[])
     kept: list[SimulatedCluster] = []
 
