@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,3 +37,14 @@ class LockPolicy:
         assert 0 <= self.jitter < 1
         # A queued request is repeated halfway through the round.
         assert 0.5 < self.gate_share <= self.answer_share <= 1
+
+    def extend(self, extra_s: float) -> LockPolicy:
+        """Returns the policy for a slow network: each wait for responses is `extra_s` longer, if the lease allows."""
+        longest_s = max(self.total_s, 0.9 * self.lease_s)
+        return replace(
+            self,
+            attempt_s=min(self.attempt_s + extra_s, longest_s),
+            total_s=min(self.total_s + extra_s, longest_s),
+            late_s=min(self.late_s + extra_s, longest_s),
+            release_timeout_s=self.release_timeout_s + extra_s,
+        )

@@ -127,6 +127,7 @@ class Membership:
         self._tick_at = now  # read by the heartbeat thread
         self._ticks = 0
         self._own_delays = DelayHistory()
+        self.stall_s = 0.0  # how long this process has repeatedly stalled; 0 unless it is starved
         self.delay_s = 0.0  # the recurring delay that no majority avoids; 0 on a healthy cluster
         self.timeout_extension_s = (
             0.0  # what that delay adds to timeouts that wait for a sign of life
@@ -170,7 +171,8 @@ class Membership:
             self._own_delays.record_delay(now, late_s)
             for peer in self._peers.values():
                 peer.detector.compensate_for_local_stall(late_s, now)
-        self.delay_s = self._estimate_cluster_delay_s(now)
+        self.stall_s = self._own_delays.estimate_delay_s(now)
+        self.delay_s = max(self.stall_s, self._estimate_majority_delay_s(now))
         self.timeout_extension_s = compute_timeout_extension_s(self.delay_s)
         for peer in self._peers.values():
             detector = peer.detector
@@ -182,12 +184,12 @@ class Membership:
             elif self._ticks % REPORT_EVERY_TICKS == 0:
                 self._update_peer_metrics(peer)
 
-    def _estimate_cluster_delay_s(self, now: float) -> float:
+    def _estimate_majority_delay_s(self, now: float) -> float:
         """Returns the delay of the slowest member of the fastest majority, which includes this node."""
         detectors = [peer.detector for peer in self._peers.values()]
         delays_s = sorted([d.delays.estimate_delay_s(now) for d in detectors if d.is_sending(now)])
         needed = (len(detectors) + 1) // 2
-        return max([self._own_delays.estimate_delay_s(now), *delays_s[:needed]])
+        return max(delays_s[:needed], default=0.0)
 
     # ---- queries ---------------------------------------------------------------------------------
     def peer_state(self, peer: str) -> PeerState:

@@ -141,7 +141,8 @@ class BatchDeleter:
 
     async def _acquire_locks(self, resources: Collection[str], deadline: float) -> HeldLock:
         """Takes the locks. Waits GROUP_LOCK_S for another holder, but until the deadline for a lock quorum."""
-        until = min(deadline, self._clock.monotonic() + GROUP_LOCK_S)
+        wait_s = self._cluster.backpressure.extend(GROUP_LOCK_S)
+        until = min(deadline, self._clock.monotonic() + wait_s)
         try:
             return await self._locks.acquire_all(resources, until)
         except QuorumLost:

@@ -62,6 +62,7 @@ class KeyLocks:
         self._clock = cluster.clock
         self._lookup = lookup
         self._locks = locks
+        self._usual_policy = locks.policy
         self._epochs = epochs
         self._incarnation = incarnation
         self._observer = observer
@@ -150,18 +151,29 @@ class KeyLocks:
     ) -> HeldLock:
         while True:
             began = self._clock.monotonic()
+            extra_s = self._cluster.backpressure.extend(0.0)
+            self._locks.policy = (
+                self._usual_policy.extend(extra_s) if extra_s else self._usual_policy
+            )
             try:
                 return await self._locks.acquire(
                     resources, LockMode.WRITE, deadline, cls, taken=taken
                 )
             except LockTimeout as error:
-                raise QuorumLost("timed out waiting for a quorum of lock servers") from error
+                if not self._may_try_again(began, deadline):
+                    raise QuorumLost("timed out waiting for a quorum of lock servers") from error
             except LockError as error:
-                # On a saturated cluster the holder is slow rather than greedy. A prompt refusal is a limit.
-                now = self._clock.monotonic()
-                has_queued = now - began >= LOCK_ATTEMPT_S and deadline - now >= LOCK_ATTEMPT_S
-                if not (has_queued and self._cluster.backpressure.delay_s):
+                if not self._may_try_again(began, deadline):
                     raise LockContended("the key is locked by other writers") from error
+
+    def _may_try_again(self, began: float, deadline: float) -> bool:
+        """Returns whether the cluster is saturated, so that holders and servers are only slow.
+
+        A prompt failure is a limit or a missing quorum, which waiting does not fix.
+        """
+        now = self._clock.monotonic()
+        has_waited = now - began >= LOCK_ATTEMPT_S and deadline - now >= LOCK_ATTEMPT_S
+        return has_waited and self._cluster.backpressure.delay_s > 0
 
     async def acquire_all(self, resources: Collection[str], deadline: float) -> HeldLock:
         """Takes many locks; each server grants all or none. Raises QuorumLost or LockContended."""

@@ -2,7 +2,8 @@
 
 Each node publishes in its heartbeats how long operations wait at each of its drives, and how long stripes queue for
 them. A coordinator adds how long its own calls and streams wait for each peer. The delay of an erasure set is that of
-its W-th fastest online drive, and the slowest set counts.
+its W-th fastest online drive, and the slowest set counts. Late heartbeats show a slow network or starved CPUs even while
+no call is waiting, so their delay is the minimum.
 """
 
 from __future__ import annotations
@@ -47,11 +48,14 @@ class QuorumDelayMeter:
         now = cluster.clock.monotonic()
         if streams_s >= _BRIEF_DELAY_S:
             self._waiting_until = now + _WAITING_HOLD_S
+        membership = cluster.membership
         return QuorumDelays(
             drives_s=_zero_unless_noticeable(drives_s),
-            calls_s=_zero_unless_noticeable(calls_s),
-            streams_s=_zero_unless_noticeable(streams_s),
+            calls_s=_zero_unless_noticeable(max(calls_s, membership.delay_s)),
+            streams_s=_zero_unless_noticeable(max(streams_s, membership.delay_s)),
             local_drives_s=_zero_unless_noticeable(statistics.median_low(local_s)),
+            heartbeats_s=membership.delay_s,
+            stalls_s=membership.stall_s,
             is_waiting=now < self._waiting_until,
         )
 

@@ -119,8 +119,10 @@ class _Transfer:
             delays = backpressure.refresh()
             if not delays.streams_s:
                 return min(timeout_s, left_s)
-            # Drives that stall stop counting as saturated, so the peer is still making progress.
-            progress_at = clock.monotonic() if delays.drives_s else max(began, target.progress_at)
+            # Drives that stall stop counting as saturated, so the peer is still making progress. On a congested
+            # network, one frame can take longer than a stall may.
+            is_slow = delays.drives_s or delays.heartbeats_s
+            progress_at = clock.monotonic() if is_slow else max(began, target.progress_at)
             return min(
                 progress_at - began + limits.STALL_TIMEOUT_S, limits.MAX_QUEUE_WAIT_S, left_s
             )

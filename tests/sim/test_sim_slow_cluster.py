@@ -11,8 +11,9 @@ import pytest
 
 from node.cluster.delay_history import WINDOW_S
 from node.cluster.membership import Membership
+from node.limits import MIB
 from node.rpc.methods import LINK_LANES
-from tests.sim.load import SMALL, Load, run_with_load
+from tests.sim.load import LARGE, SMALL, Load, run_with_load
 from tests.sim.saturation import slow_network, starve_cpus
 from tests.sim.world import SimulatedCluster
 
@@ -22,6 +23,7 @@ Fault = Callable[[SimulatedCluster], contextlib.AbstractContextManager[None]]
 
 OFFLINE_S = 3.0
 SLOWEST_OFFLINE_S = 15.0
+WORKERS = pytest.mark.parametrize("workers", [1, 2], ids=["one process", "workers"])
 HIGH_LATENCY: Fault = functools.partial(slow_network, delay_s=0.6)
 
 
@@ -49,11 +51,53 @@ async def starve_increasingly(world: SimulatedCluster, seconds: float) -> None:
             await asyncio.sleep(for_s)
 
 
-@pytest.mark.parametrize("workers", [1, 2], ids=["one process", "workers"])
+@pytest.mark.parametrize(
+    ("size", "workers"), [(MIB, 1), (MIB, 2), (len(LARGE), 1)], ids=["1 MiB", "workers", "large"]
+)
+def test_10_mbit_per_node_slows_uploads_down(size: int, workers: int) -> None:
+    async def scenario(world: SimulatedCluster, load: Load) -> None:
+        began = world.now
+        with slow_network(world, bits_per_s=10e6):
+            await load.run_uploads(bytes(size), 15.0)
+        load.assert_no_failures()
+        load.assert_no_demotions()
+        # A coordinator sends three quarters of twice the object's size to its peers.
+        used = len(load.select("PUT")) * 1.5 * size * 8 / (world.now - began) / (4 * 10e6)
+        assert used > 0.5, f"the uploads used {used:.0%} of the bandwidth"
+
+    run_with_load(scenario, workers)
+
+
+@WORKERS
+def test_sudden_high_latency_fails_no_request(workers: int) -> None:
+    async def scenario(world: SimulatedCluster, load: Load) -> None:
+        clients = asyncio.create_task(load.run_mixed(20.0))
+        await asyncio.sleep(1.0)
+        with HIGH_LATENCY(world):
+            await clients
+        load.assert_no_failures()
+        load.assert_no_demotions()
+        await world.wait_healthy(60.0)
+
+    run_with_load(scenario, workers)
+
+
+@WORKERS
+def test_starved_cpus_fail_no_request(workers: int) -> None:
+    async def scenario(world: SimulatedCluster, load: Load) -> None:
+        await asyncio.gather(starve_increasingly(world, 20.0), load.run_mixed(55.0, pause_s=2.0))
+        load.assert_no_failures()
+        load.assert_no_demotions()
+        await world.wait_healthy(60.0)
+
+    run_with_load(scenario, workers)
+
+
+@WORKERS
 def test_starved_cpus_take_no_node_or_worker_out_of_service(workers: int) -> None:
     async def scenario(world: SimulatedCluster, load: Load) -> None:
         await starve_increasingly(world, 60.0)
-        assert not [line for line in load.demotions if "offline" in line]
+        load.assert_no_demotions()
         assert count_worker_restarts(world) == 0
 
     run_with_load(scenario, workers)
@@ -88,6 +132,22 @@ def test_slow_cluster_detects_a_dead_node_and_becomes_quick_again(fault: Fault) 
         await asyncio.sleep(WINDOW_S + 3.0)
         world.power_off(3)
         await wait_until_offline(world, 3, OFFLINE_S)
+
+    run_with_load(scenario)
+
+
+def test_one_slow_node_extends_no_timeout_and_is_skipped() -> None:
+    async def scenario(world: SimulatedCluster, _load: Load) -> None:
+        load, slow = Load(world, nodes=(1, 3, 4)), world.names[1]
+        for other in world.names:
+            world.network.clog[slow, other] = world.network.clog[other, slow] = 0.6
+        await load.run_mixed(6.0, pause_s=1.0, shared_key=False)
+        load.assert_no_failures()
+        load.results.clear()
+        await load.run_mixed(3.0, pause_s=1.0, shared_key=False)
+        load.assert_faster_than(0.55)
+        world.power_off(4)
+        await wait_until_offline(world, 4, SLOWEST_OFFLINE_S)
 
     run_with_load(scenario)
 
