@@ -120,18 +120,20 @@ class LockService:
         *,
         wait: bool = True,
         taken: bool = False,
+        total_s: float | None = None,
     ) -> HeldLock:
         """Acquires all of `resources`, or raises LockBusy, LockTimeout or LockLost (this process was superseded).
 
         `deadline_s` is an absolute monotonic time. With `wait` false the request is never queued.
         `taken` means that the lock was just found held, so the request queues immediately.
         `lock_class` labels errors and metrics, and defaults to the first resource's class.
+        `total_s` replaces the policy's, for a caller that would otherwise try again and lose its queue position.
         """
         wanted = normalize_resources(resources)
         assert wanted, "nothing to lock"
         named = lock_class if lock_class is not None else resource_class(wanted[0])
         begun_s = self.clock.monotonic()
-        deadline_s = min(deadline_s, begun_s + self.policy.total_s)
+        deadline_s = min(deadline_s, begun_s + (total_s or self.policy.total_s))
         delays_s = self.policy.retry_delays_s
         for number in range(1, len(delays_s) + 2):
             attempt = Attempt(self, wanted, mode, deadline_s)

@@ -105,8 +105,10 @@ class FailureDetector:
         return self.status
 
     def is_sending(self, now: float) -> bool:
-        """Returns whether anything arrived recently, which a DEAD peer's late heartbeats can do too."""
-        return now - self.last_activity_at - self.extension_s < self._offline_timeout_s()
+        """Returns whether the peer is online, or DEAD only because of what its heartbeats report."""
+        if self.status is PeerStatus.DEAD:
+            return now - self.last_activity_at < self._rules.dead_s
+        return self.status is not PeerStatus.UNKNOWN
 
     def suspicion_level(self, now: float) -> float:
         """Returns a value from 0 (just seen) to 1 (offline)."""

@@ -78,6 +78,7 @@ class _TrackedPeer:
         "rtt_s",
         "sequence",
         "sequences",
+        "unreported_rtt_s",
         "versions",
     )
 
@@ -91,6 +92,7 @@ class _TrackedPeer:
         self.sequence = 0
         self.sequences = itertools.count(1)  # next() is atomic across both threads
         self.rtt_s = 0.0
+        self.unreported_rtt_s = 0.0  # a peer that only responds cannot measure it
         self.versions: dict[str, int] = {}
 
 
@@ -127,7 +129,6 @@ class Membership:
         self._tick_at = now  # read by the heartbeat thread
         self._ticks = 0
         self._own_delays = DelayHistory()
-        self.stall_s = 0.0  # how long this process has repeatedly stalled; 0 unless it is starved
         self.delay_s = 0.0  # the recurring delay that no majority avoids; 0 on a healthy cluster
         self.timeout_extension_s = (
             0.0  # what that delay adds to timeouts that wait for a sign of life
@@ -171,8 +172,8 @@ class Membership:
             self._own_delays.record_delay(now, late_s)
             for peer in self._peers.values():
                 peer.detector.compensate_for_local_stall(late_s, now)
-        self.stall_s = self._own_delays.estimate_delay_s(now)
-        self.delay_s = max(self.stall_s, self._estimate_majority_delay_s(now))
+        own_s = self._own_delays.estimate_delay_s(now)
+        self.delay_s = max(own_s, self._estimate_majority_delay_s(now))
         self.timeout_extension_s = compute_timeout_extension_s(self.delay_s)
         for peer in self._peers.values():
             detector = peer.detector
@@ -301,6 +302,7 @@ class Membership:
         known = self._peers[peer]
         now = self._clock.monotonic()
         last_seen_at = known.last_seen_at
+        rtt_s, known.unreported_rtt_s = known.unreported_rtt_s, 0.0
         beat = pb.Beat(
             node=self._me.node,
             target=peer,
@@ -309,6 +311,7 @@ class Membership:
             lag_ms=int(1000 * max(0.0, now - self._tick_at - TICK_S)),
             heard_ms=-1 if last_seen_at is None else int(1000 * max(0.0, now - last_seen_at)),
             versions=self._versions,
+            rtt_ms=int(1000 * rtt_s),
         )
         body = beat.SerializeToString()
         sealed = pb.Sealed(body=body, macs=self._me.keys.sign_heartbeat(body))
@@ -328,7 +331,7 @@ class Membership:
         except PeerRefused:
             return  # counted; the detector will time out
         known = self._peers[peer]
-        known.rtt_s = rtt_s
+        known.rtt_s = known.unreported_rtt_s = rtt_s
         known.detector.delays.record_delay(self._clock.monotonic(), rtt_s)
         self._observer.record_heartbeat_rtt(peer, rtt_s)
         self._record_heartbeat(beat)
@@ -379,6 +382,7 @@ class Membership:
         peer.sequence = beat.sequence
         peer.last_seen_at = now
         peer.versions = dict(beat.versions)
+        peer.detector.delays.record_delay(now, beat.rtt_ms / 1000)
         before = peer.detector.status
         unseen_s = None if beat.heard_ms < 0 else beat.heard_ms / 1000
         after = peer.detector.record_heartbeat(now, beat.lag_ms / 1000, unseen_s)

@@ -33,7 +33,6 @@ class QuorumDelays:
     streams_s: float = 0.0  # also in the queues of shard streams
     local_drives_s: float = 0.0  # at a typical drive of this node, which is known before the others
     heartbeats_s: float = 0.0  # on the network and in event loops alone
-    stalls_s: float = 0.0  # of this process, which its drive processes share on a starved machine
     # Whether requests have just been waiting for a quorum, even if only briefly.
     is_waiting: bool = False
 
@@ -74,8 +73,8 @@ class Backpressure:
 
     def extend_for_drives(self, timeout_s: float) -> float:
         """Like `extend`, for a local drive. Waits for peers are left out, because those may be waiting for it."""
-        delays = self.refresh()
-        return timeout_s + min(SLOW_FACTOR * max(delays.drives_s, delays.stalls_s), MAX_CALL_S)
+        delays = self.refresh()  # late heartbeats may mean that the drive processes are starved too
+        return timeout_s + min(SLOW_FACTOR * max(delays.drives_s, delays.heartbeats_s), MAX_CALL_S)
 
     def extend_for_late_drives(self, timeout_s: float) -> float:
         """Like `extend_for_drives`, for the time that a drive may lag behind the others of this node."""

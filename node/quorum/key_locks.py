@@ -19,7 +19,7 @@ from locks.messages import decode as decode_lock
 from locks.messages import encode as encode_lock
 from locks.round import LossCause, Round, RoundState
 from node.errors import LockContended, QuorumLost
-from node.limits import FINISH_TIMEOUT_S, LOCK_ATTEMPT_S, LOCK_LATE_S
+from node.limits import FINISH_TIMEOUT_S, LOCK_ATTEMPT_S, LOCK_LATE_S, MAX_CALL_S
 from node.observe.metrics.locks import LockMetrics
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
@@ -155,9 +155,10 @@ class KeyLocks:
             self._locks.policy = (
                 self._usual_policy.extend(extra_s) if extra_s else self._usual_policy
             )
+            total_s = MAX_CALL_S if extra_s else None
             try:
                 return await self._locks.acquire(
-                    resources, LockMode.WRITE, deadline, cls, taken=taken
+                    resources, LockMode.WRITE, deadline, cls, taken=taken, total_s=total_s
                 )
             except LockTimeout as error:
                 if not self._may_try_again(began, deadline):

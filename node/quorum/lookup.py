@@ -20,6 +20,7 @@ from typing import Protocol
 import msgspec
 
 from node.errors import DeadlineExceeded, PlacementChanged, QuorumLost, Undecided
+from node.limits import HEDGE_CEILING_S
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
@@ -270,13 +271,19 @@ class QuorumLookup:
         for some in (members[:first], members[first:]):
             left = {key: one for key, one in collected.items() if key not in versions}
             if left and some:
-                await self._query_keys_on_members(
-                    view, left, some, deadline, without=self._cluster.is_straggler
-                )
+                without = partial(self._is_node_late, self._clock.monotonic())
+                await self._query_keys_on_members(view, left, some, deadline, without=without)
                 for key, one in self._build_conclusive_results(left.values()).items():
                     if not whole or one.record is None or len(one.holders) >= one.record.k:
                         versions[key] = one
         return versions
+
+    def _is_node_late(self, asked_at: float, node: str) -> bool:
+        """Returns whether to continue without a node. One that is not known to be slow gets the hedge delay."""
+        waited_s = self._clock.monotonic() - asked_at
+        return self._cluster.is_straggler(node) or (
+            waited_s > self._cluster.backpressure.extend(HEDGE_CEILING_S)
+        )
 
     async def _query_keys_on_members(
         self,

@@ -2,8 +2,8 @@
 
 Each node publishes in its heartbeats how long operations wait at each of its drives, and how long stripes queue for
 them. A coordinator adds how long its own calls and streams wait for each peer. The delay of an erasure set is that of
-its W-th fastest online drive, and the slowest set counts. Late heartbeats show a slow network or starved CPUs even while
-no call is waiting, so their delay is the minimum.
+its W-th fastest online drive, and the slowest set counts. Late heartbeats show a slow network or starved CPUs even
+while no call is waiting, so their delay is the minimum.
 """
 
 from __future__ import annotations
@@ -55,7 +55,6 @@ class QuorumDelayMeter:
             streams_s=_zero_unless_noticeable(max(streams_s, membership.delay_s)),
             local_drives_s=_zero_unless_noticeable(statistics.median_low(local_s)),
             heartbeats_s=membership.delay_s,
-            stalls_s=membership.stall_s,
             is_waiting=now < self._waiting_until,
         )
 

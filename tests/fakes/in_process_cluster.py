@@ -111,7 +111,7 @@ class NodeProcess:
 class FakeMembership:
     """One node's view of the others."""
 
-    stall_s = delay_s = timeout_extension_s = 0.0
+    delay_s = timeout_extension_s = 0.0
 
     def __init__(self, world: InProcessCluster, me: str) -> None:
         self._world = world

@@ -501,3 +501,10 @@ def test_only_repeated_local_stalls_extend_timeouts(stalls: int, is_offline: boo
     talk(clock, 1.0, a, b)
     talk(clock, 3.0, a)
     assert a.membership.is_offline(NAMES[1]) is is_offline
+
+
+def test_node_that_only_responds_learns_the_round_trip_from_its_peer() -> None:
+    clock = ManualClock()
+    a, b = pair(clock)
+    respond_slowly(clock, 5.0, a, {b: 1.5})
+    assert b.membership.delay_s == 1.5

@@ -117,7 +117,7 @@ class Ending(_message.Message):
     def __init__(self, payload: _Optional[bytes] = ..., error: _Optional[str] = ..., detail: _Optional[str] = ...) -> None: ...
 
 class Beat(_message.Message):
-    __slots__ = ("node", "target", "incarnation", "sequence", "lag_ms", "heard_ms", "versions")
+    __slots__ = ("node", "target", "incarnation", "sequence", "lag_ms", "heard_ms", "versions", "rtt_ms")
     class VersionsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -132,6 +132,7 @@ class Beat(_message.Message):
     LAG_MS_FIELD_NUMBER: _ClassVar[int]
     HEARD_MS_FIELD_NUMBER: _ClassVar[int]
     VERSIONS_FIELD_NUMBER: _ClassVar[int]
+    RTT_MS_FIELD_NUMBER: _ClassVar[int]
     node: str
     target: str
     incarnation: int
@@ -139,7 +140,8 @@ class Beat(_message.Message):
     lag_ms: int
     heard_ms: int
     versions: _containers.ScalarMap[str, int]
-    def __init__(self, node: _Optional[str] = ..., target: _Optional[str] = ..., incarnation: _Optional[int] = ..., sequence: _Optional[int] = ..., lag_ms: _Optional[int] = ..., heard_ms: _Optional[int] = ..., versions: _Optional[_Mapping[str, int]] = ...) -> None: ...
+    rtt_ms: int
+    def __init__(self, node: _Optional[str] = ..., target: _Optional[str] = ..., incarnation: _Optional[int] = ..., sequence: _Optional[int] = ..., lag_ms: _Optional[int] = ..., heard_ms: _Optional[int] = ..., versions: _Optional[_Mapping[str, int]] = ..., rtt_ms: _Optional[int] = ...) -> None: ...
 
 class Sealed(_message.Message):
     __slots__ = ("body", "macs")
