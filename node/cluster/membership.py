@@ -43,6 +43,7 @@ __all__ = ["Membership", "PeerState", "PeerStatus"]
 
 TICK_S = 0.1
 REPORT_EVERY_TICKS = 10
+ESTIMATE_EVERY_TICKS = 3
 # A node that responded to a peer's heartbeat within this many intervals need not initiate one.
 ANSWERED_INTERVALS = 1.2
 # A tick this late is a stall of this node, not scheduling noise.
@@ -172,9 +173,10 @@ class Membership:
             self._own_delays.record_delay(now, late_s)
             for peer in self._peers.values():
                 peer.detector.compensate_for_local_stall(late_s, now)
-        own_s = self._own_delays.estimate_delay_s(now)
-        self.delay_s = max(own_s, self._estimate_majority_delay_s(now))
-        self.timeout_extension_s = compute_timeout_extension_s(self.delay_s)
+        if late_s > STANDSTILL_S or self._ticks % ESTIMATE_EVERY_TICKS == 0:
+            own_s = self._own_delays.estimate_delay_s(now)
+            self.delay_s = max(own_s, self._estimate_majority_delay_s(now))
+            self.timeout_extension_s = compute_timeout_extension_s(self.delay_s)
         for peer in self._peers.values():
             detector = peer.detector
             detector.extension_s = self.timeout_extension_s
