@@ -235,6 +235,11 @@ class CommitAttempt:
             for member in self._cluster.online_members(self.view)
         )
 
+    @property
+    def has_lost_uploaded_shards(self) -> bool:
+        """Whether drives dropped uploaded shards with an earlier, overwritten attempt, and k still have them."""
+        return self._staged is not None and bool(self.unstaged) and len(self.yes) >= self.record.k
+
     def wait_until(self, enough: Callable[[], bool], timeout_s: float) -> Awaitable[bool]:
         """Waits until `enough()` holds after a response, the timeout expires or no response is pending."""
         return self._fan_out.wait_until(self._count_votes_before(enough), timeout_s)

@@ -449,7 +449,7 @@ class WriteCoordinator:
 
     async def _try_complete_in_doubt_write(self, attempt: CommitAttempt, deadline: float) -> bool:
         """Returns whether a lookup completes an in-doubt write by rebuilding its data on the drives left out."""
-        if not attempt.has_drives_without_data:
+        if not (attempt.has_drives_without_data or attempt.has_lost_uploaded_shards):
             return False
         with contextlib.suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(deadline - self._clock.monotonic()):
