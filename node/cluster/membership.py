@@ -24,7 +24,7 @@ from dataclasses import dataclass, field
 
 from google.protobuf.message import DecodeError
 
-from node.cluster.delay_history import DelayHistory, compute_timeout_extension_s
+from node.cluster.delay_history import CALM_S, PROMPT_S, DelayHistory, compute_timeout_extension_s
 from node.cluster.failure_detector import DetectorTimeouts, FailureDetector, PeerStatus
 from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
@@ -169,13 +169,13 @@ class Membership:
         late_s = now - self._tick_at - TICK_S
         self._tick_at = now
         self._ticks += 1
-        if late_s > STANDSTILL_S:
+        if late_s > PROMPT_S:
             self._own_delays.record_delay(now, late_s)
+        if late_s > STANDSTILL_S:
             for peer in self._peers.values():
                 peer.detector.compensate_for_local_stall(late_s, now)
         if late_s > STANDSTILL_S or self._ticks % ESTIMATE_EVERY_TICKS == 0:
-            own_s = self._own_delays.estimate_delay_s(now)
-            self.delay_s = max(own_s, self._estimate_majority_delay_s(now))
+            self.delay_s = self._estimate_cluster_delay_s(now)
             self.timeout_extension_s = compute_timeout_extension_s(self.delay_s)
         for peer in self._peers.values():
             detector = peer.detector
@@ -187,12 +187,19 @@ class Membership:
             elif self._ticks % REPORT_EVERY_TICKS == 0:
                 self._update_peer_metrics(peer)
 
-    def _estimate_majority_delay_s(self, now: float) -> float:
+    def _estimate_cluster_delay_s(self, now: float) -> float:
         """Returns the delay of the slowest member of the fastest majority, which includes this node."""
-        detectors = [peer.detector for peer in self._peers.values()]
-        delays_s = sorted([d.delays.estimate_delay_s(now) for d in detectors if d.is_sending(now)])
-        needed = (len(detectors) + 1) // 2
-        return max(delays_s[:needed], default=0.0)
+        own, needed = self._own_delays, (len(self._peers) + 1) // 2
+        peers = [p.detector.delays for p in self._peers.values() if p.detector.is_sending(now)]
+        delays_s = sorted([history.estimate_delay_s(now) for history in peers])[:needed]
+        delay_s = max([own.estimate_delay_s(now), *delays_s])
+        if delay_s:
+            late_at = sorted([history.last_late_at for history in peers])[:needed]
+            if now - max([own.last_late_at, *late_at]) >= CALM_S:
+                for history in (own, *peers):
+                    history.clear()
+                return 0.0
+        return delay_s
 
     # ---- queries ---------------------------------------------------------------------------------
     def peer_state(self, peer: str) -> PeerState:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import pytest
 
-from node.cluster.delay_history import WINDOW_S
+from node.cluster.delay_history import CALM_S
 from node.cluster.membership import Membership
 from node.limits import MIB
 from node.rpc.methods import LINK_LANES
@@ -136,7 +136,7 @@ def test_slow_cluster_detects_a_dead_node_and_becomes_quick_again(fault: Fault) 
             await wait_until_offline(
                 world, 4, SLOWEST_OFFLINE_S * (2 if fault is starve_cpus else 1)
             )
-        await asyncio.sleep(WINDOW_S + 3.0)
+        await asyncio.sleep(CALM_S + 4.0)
         world.power_off(3)
         await wait_until_offline(world, 3, OFFLINE_S)
 
