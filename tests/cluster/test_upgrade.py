@@ -1,6 +1,7 @@
 """Upgrades a cluster of each released commit node by node under load, and downgrades it the same way.
 
-A client that retries on another node sees no failure, and each version reads what the other stored.
+A client that retries on another node sees no failure, and each version reads what the other stored. A downgrade
+remains possible until the upgrade is finalized.
 """
 
 from __future__ import annotations
@@ -10,13 +11,14 @@ import random
 from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from .dev_cluster import CREDENTIALS, ROOT, DevCluster
 from .ledger_client import LedgerClient
 from .mixed_requests import alternate_requests
-from .release import LEVELS, unpack_release
+from .release import LEVELS, RELEASED, unpack_release
 from .snapshots import (
     Snapshot,
     account_snapshot,
@@ -134,6 +136,96 @@ def test_rolling_upgrade_and_downgrade(world: DevCluster, released: Path, tmp_pa
     replace(world, (4, 3, 2, 1), released)
     assert diff_snapshots(upgraded, snapshot(world, 3)) == []
     stop_and_verify(world, ledger)
+
+
+def restart_all(world: DevCluster, programs: dict[int, Path]) -> None:
+    """Restarts nodes together, which is quicker than a rolling restart."""
+    for node in programs:
+        assert world.stop(node) == 0
+    world.programs |= programs
+    for node in programs:
+        world.start(node)
+    world.wait_ready(*world.numbers)
+
+
+def write_small_objects(world: DevCluster, prefix: str) -> dict[str, bytes]:
+    """Writes objects whose shards belong in segment files, and returns them by key."""
+    chance, s3 = random.Random(prefix), world.client(1)
+    bodies = {f"{prefix}/{n}": chance.randbytes((256 if n % 2 else 64) << 10) for n in range(12)}
+    for key, body in bodies.items():
+        s3.put_object(Bucket="small", Key=key, Body=body)
+    return bodies
+
+
+def assert_readable(world: DevCluster, node: int, bodies: dict[str, bytes]) -> None:
+    s3 = world.client(node)
+    for key, body in bodies.items():
+        assert s3.get_object(Bucket="small", Key=key)["Body"].read() == body, key
+
+
+def upgrade_status(world: DevCluster) -> Any:
+    return json.loads(world.command("upgrade", "status", "--json"))
+
+
+def read_files(drive: Path) -> dict[Path, bytes]:
+    return {file: file.read_bytes() for file in drive.rglob("*") if file.is_file()}
+
+
+@pytest.mark.parametrize(
+    "commit", [pytest.param(RELEASED, marks=pytest.mark.full), "ebd8a24"], indirect=True
+)
+def test_downgrade_is_possible_until_the_upgrade_is_finalized(released: Path) -> None:
+    with DevCluster(drives=1, program=released) as world:
+        world.client(1).create_bucket(Bucket="small")
+        bodies = write_small_objects(world, "released")
+
+        restart_all(world, dict.fromkeys((1, 2, 3), ROOT))
+        assert world.name(4) in world.command("upgrade", "finalize", "--yes", code=1)
+
+        def reported_drives() -> list[Any]:
+            drives = json.loads(world.command("drive", "list", "--json"))["drives"]
+            return drives if all(drive["state"] == "online" for drive in drives) else []
+
+        *new, old = world.until(reported_drives, "a report of every drive")
+        assert (old["live_bytes"], old["reclaimable_bytes"]) == (None, None)
+        assert all(drive["live_bytes"] > 0 for drive in new)
+
+        # Upgrading every node is not enough to change the format.
+        restart_all(world, {4: ROOT})
+        world.until(lambda: not upgrade_status(world)["blockers"], "all nodes to be at level 5")
+        bodies |= write_small_objects(world, "upgraded")
+        assert upgrade_status(world)["finalized"] is False
+        restart_all(world, dict.fromkeys(world.numbers, released))
+        assert_readable(world, 2, bodies)
+
+        restart_all(world, dict.fromkeys(world.numbers, ROOT))
+        world.until(lambda: not upgrade_status(world)["blockers"], "all nodes to be at level 5")
+        world.command("upgrade", "finalize", "--yes")
+        bodies |= write_small_objects(world, "converting")
+        world.until(lambda: upgrade_status(world)["converted_drives"] == 4, "the conversion")
+        assert_readable(world, 3, bodies)
+        world.wait_repaired()
+
+        # The released version refuses a converted drive, and leaves it as it is.
+        assert world.stop(4) == 0
+        before = read_files(world.drive(4, 1))
+        assert any(file.parent.name == "segments" and data for file, data in before.items())
+        world.programs[4] = released
+        world.start(4)
+        world.until(lambda: "version 3" in world.log(4), "the released version to refuse")
+        assert not world.ready(4, "ready")
+        world.wait_ready(1, 2, 3)
+        assert world.stop(4) == 0
+        assert read_files(world.drive(4, 1)) == before
+
+        # With two nodes off, every read needs that drive.
+        world.programs[4] = ROOT
+        world.start(4)
+        world.wait_ready(*world.numbers)
+        world.wait_redundant()
+        for node in (1, 2):
+            assert world.stop(node) == 0
+        assert_readable(world, 4, bodies)
 
 
 @pytest.mark.full

@@ -91,7 +91,10 @@ def test_upgraded_cluster_switches_only_when_finalized_with_every_node_ready() -
         for node in NODES:
             world.power_on(node)
         await world.until(lambda: upgrade.switched == DRIVES, 60)
-        assert (await upgrade.finalize())[0] == 200
+        await world.wait_healthy(60)
+        await asyncio.sleep(15)  # until the drive checks and the status reports have caught up
+        status, again = await upgrade.finalize()
+        assert (status, again["converted_drives"], again["drives"]) == (200, 4, 4)
 
     run(scenario)
 
