@@ -126,7 +126,7 @@ class LoopDrive:
 
 @contextlib.contextmanager
 def create_loop_drives(
-    images: Path, mount_points: list[Path], file_system: str
+    images: Path, mount_points: list[Path], file_system: str, size_bytes: int = DRIVE_BYTES
 ) -> Iterator[list[LoopDrive]]:
     """Mounts a new file system at each mount point, and removes the mounts, devices and images afterwards."""
     images.mkdir(parents=True, exist_ok=True)
@@ -137,7 +137,7 @@ def create_loop_drives(
             cleanup.callback(image.unlink, missing_ok=True)
             cleanup.callback(_detach_devices, image)
             with image.open("wb") as file:
-                file.truncate(DRIVE_BYTES)
+                file.truncate(size_bytes)
             device = run_command("losetup", "--find", "--show", str(image)).strip()
             # On the device, unlike on the image, mkfs zeroes the journal without allocating it.
             run_command(f"mkfs.{file_system}", *MKFS_OPTIONS[file_system], device)

@@ -138,11 +138,8 @@ class MemoryCursor:
 class MemoryDisk:
     """The state that outlives a process: catalog rows, shard files and injected faults."""
 
-    def __init__(
-        self, drive_id: bytes, *, replaced: bool = False, uses_segments: bool = True
-    ) -> None:
+    def __init__(self, drive_id: bytes, *, replaced: bool = False) -> None:
         """`replaced` marks a replacement drive in an existing cluster."""
-        self.uses_segments = uses_segments
         self.segments = MemorySegments()
         self.drive_id = drive_id
         self.replaced = replaced
@@ -177,8 +174,7 @@ class MemoryDrive:
             disk.segments,  # type: ignore[arg-type]
             new_cluster=not disk.replaced,
         )
-        if disk.uses_segments:
-            self.catalog.enable_segments()
+        self.catalog.enable_segments()
         recover_segments(self.catalog)
         self.catalog.durable = self.catalog.written
         self._arena = arena
