@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from node.app.engine import NodeEngine
 from node.app.job_runner import PeriodicJob
 from node.app.node_components import NodeComponents
-from node.drives.dispatcher import DriveState
+from node.drives.monitored_drive import DriveState
 from node.limits import (
     BOOTSTRAP_REPORT_S,
     COLLECT_INTERVAL_S,

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Protocol
 
 from node.config.tls import TlsFiles
-from node.drives.dispatcher import DriveProcessClient
+from node.drives.monitored_drive import DriveProcessClient
 from node.http.asgi import Receive, Scope, Send
 from node.http.server import HttpServer
 from node.runtime.arena import Arena

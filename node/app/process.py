@@ -17,8 +17,8 @@ from node.app.storage_node import Node, StaleIncarnationError
 from node.app.workers.fork_server import ForkServer
 from node.app.workers.launcher import ForkingLauncher, WorkerLauncher
 from node.config.settings import Settings
-from node.drives.dispatcher import DriveProcessClient
 from node.drives.format_file import FormatError
+from node.drives.monitored_drive import DriveProcessClient
 from node.errors import CannotListen, ConfigError
 from node.observe.log import configure, get_logger
 from node.runtime.drive_client import DriveProcess

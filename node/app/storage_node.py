@@ -33,8 +33,9 @@ from node.cluster.upgrade import UpgradeFinalizer
 from node.config.settings import Settings
 from node.config.volumes import volume_list_hash
 from node.console.lazy_loading import LazyConsole
-from node.drives.dispatcher import DriveDispatcher, DriveProcessClient, DriveState, LocalDriveStatus
+from node.drives.dispatcher import DriveDispatcher
 from node.drives.format_file import DriveFormat, FormatError
+from node.drives.monitored_drive import DriveProcessClient, DriveState, LocalDriveStatus
 from node.drives.startup_classification import DriveClassification
 from node.errors import CannotListen, HoldfastError, Unavailable
 from node.guard.guard import Guard

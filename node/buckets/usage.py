@@ -14,7 +14,8 @@ import asyncio
 from collections.abc import Sequence
 
 from node.buckets.throttle import BackgroundThrottle
-from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDriveStatus
+from node.drives.dispatcher import DriveDispatcher
+from node.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.errors import HoldfastError, QuorumLost
 from node.limits import RECOUNT_EVERY_S
 from node.model.buckets import BucketUsage

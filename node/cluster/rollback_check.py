@@ -24,7 +24,8 @@ import msgspec
 
 from node.cluster.membership import Membership, PeerStatus
 from node.cluster.topology import Topology
-from node.drives.dispatcher import DriveDispatcher, DriveState
+from node.drives.dispatcher import DriveDispatcher
+from node.drives.monitored_drive import DriveState
 from node.errors import ClientError, HoldfastError
 from node.limits import OFFLINE_AFTER_S, WATERMARK_INTERVAL_S, WATERMARK_PEER_TIMEOUT_S
 from node.protocol import drive_ops, watermarks

@@ -18,7 +18,8 @@ from node.cluster.membership import Membership
 from node.cluster.pools import LEVEL
 from node.config.feature_levels import OLDEST, SEGMENTS
 from node.config.settings import Settings
-from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDriveStatus
+from node.drives.dispatcher import DriveDispatcher
+from node.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.errors import ClientError, HoldfastError, Unavailable
 from node.limits import BOOTSTRAP_TIMEOUT_S
 from node.observe.log import Log

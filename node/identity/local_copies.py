@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 
-from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDriveStatus
+from node.drives.dispatcher import DriveDispatcher
+from node.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.errors import HoldfastError
 from node.protocol import drive_ops
 from node.runtime.interfaces import Clock

@@ -26,7 +26,8 @@ from dataclasses import dataclass, field
 
 from node.buckets.repair_pause import RepairPauseFlag
 from node.buckets.throttle import BackgroundThrottle
-from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDriveStatus
+from node.drives.dispatcher import DriveDispatcher
+from node.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.errors import HoldfastError, QuorumLost
 from node.limits import MAX_REBUILD_RETRY_KEYS, REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
 from node.observe.log import Log

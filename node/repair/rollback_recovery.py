@@ -10,7 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from node.drives.dispatcher import DriveDispatcher, LocalDriveStatus
+from node.drives.dispatcher import DriveDispatcher
+from node.drives.monitored_drive import LocalDriveStatus
 from node.errors import HoldfastError
 from node.limits import ROLLBACK_WARN_AFTER_S
 from node.observe.log import Log

@@ -16,7 +16,8 @@ from dataclasses import dataclass
 import msgspec
 
 from node.buckets.throttle import BackgroundThrottle
-from node.drives.dispatcher import DriveDispatcher, DriveState, LocalDriveStatus
+from node.drives.dispatcher import DriveDispatcher
+from node.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.errors import DriveFailed, HoldfastError
 from node.limits import MIB, REPAIR_DEADLINE_S, SCRUB_EVERY_S
 from node.observe.log import Log

@@ -18,7 +18,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from node.drives.dispatcher import DriveDispatcher, DriveState
+from node.drives.dispatcher import DriveDispatcher
+from node.drives.monitored_drive import DriveState
 from node.errors import HoldfastError, QuorumLost
 from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S, REPAIR_DEADLINE_S
 from node.observe.metrics.repair import RepairMetrics

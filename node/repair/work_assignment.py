@@ -12,7 +12,8 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from hashlib import blake2b
 
-from node.drives.dispatcher import DriveDispatcher, DriveState
+from node.drives.dispatcher import DriveDispatcher
+from node.drives.monitored_drive import DriveState
 from node.errors import HoldfastError
 from node.limits import REPAIR_DEADLINE_S
 from node.protocol import drive_ops

@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from node.drives.dispatcher import DriveState, LocalDriveStatus
+from node.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.errors import ClientError, DriveFailed, Unavailable
 from node.limits import ADMIN_PAGE, BOOTSTRAP_TIMEOUT_S, STATUS_REPORT_IDLE_INTERVAL_S
 from node.object_jobs.lifecycle import LifecycleStatus

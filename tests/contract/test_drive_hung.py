@@ -11,7 +11,9 @@ from pathlib import Path
 import pytest
 
 from node.drives import dispatcher as drive_gate
-from node.drives.dispatcher import DriveDispatcher, DriveState
+from node.drives import health_monitor
+from node.drives.dispatcher import DriveDispatcher
+from node.drives.monitored_drive import DriveState
 from node.errors import DeadlineExceeded, TargetDown
 from node.guard.guard import Guard
 from node.guard.policy import DRIVE_OPERATIONS
@@ -29,7 +31,7 @@ async def test_hung_drive_fails_fast_and_recovers(
 ) -> None:
     rows = {n: replace(r, attempt_s=r.attempt_s / 6) for n, r in DRIVE_OPERATIONS.items()}
     monkeypatch.setattr(drive_gate, "DRIVE_OPERATIONS", rows)
-    monkeypatch.setattr(drive_gate, "DRIVE_STATE_CHECK_S", 0.5)
+    monkeypatch.setattr(health_monitor, "DRIVE_STATE_CHECK_S", 0.5)
     clock, arena, metrics = SystemClock(), Arena(1 << 20), Metrics()
     settings = DriveProcessOptions(reserve=NO_RESERVE)
     paths = [tmp_path / "a", tmp_path / "b"]

@@ -399,7 +399,7 @@ class SimDrive:
 
 
 class SimDriveService:
-    """The part of `node.drives.dispatcher.DriveProcessClient` that is the same for nodes and workers."""
+    """The part of `node.drives.monitored_drive.DriveProcessClient` that is the same for nodes and workers."""
 
     on_change: Callable[[bool], None] | None = None
     on_failed: Callable[[bytes], None] | None = None
@@ -423,7 +423,7 @@ def resolve_future(future: asyncio.Future[bytes], result: bytes | HoldfastError)
 
 
 class SimDriveProcess(SimDriveService):
-    """Implements `node.drives.dispatcher.DriveProcessClient`, including the drive process behind it."""
+    """Implements `node.drives.monitored_drive.DriveProcessClient`, including the drive process behind it."""
 
     def __init__(
         self, drive: SimDrive, arena: Arena, owner: SimProcess, *, unlink_after_s: float

@@ -18,7 +18,8 @@ from dataclasses import dataclass
 from typing import Any
 from unittest import mock
 
-from node.drives.dispatcher import NO_DRIVE, peek_operation_name
+from node.drives.dispatcher import peek_operation_name
+from node.drives.monitored_drive import NO_DRIVE
 from node.rpc.methods import RpcMethod
 from tests.sim import world as worlds
 from tests.sim.drive import SimDriveProcess

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 from node.cluster.membership import PeerStatus
-from node.drives.dispatcher import DriveState, LocalDriveStatus
+from node.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.limits import KIB, MIB
 from tests.sim.world import SimulatedCluster, simulate
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from node.drives.dispatcher import DriveState
+from node.drives.monitored_drive import DriveState
 from node.identity.local_copies import LocalDirectoryCopies
 from node.protocol.drive_ops import FileContents, IdentityRead
 from node.runtime.smart_health import SMARTCTL_TIMEOUT_S

@@ -111,7 +111,7 @@ def _as_received(error: BaseException) -> HoldfastError:
 
 
 class SimSharedDrive(SimDriveService):
-    """Implements `node.drives.dispatcher.DriveProcessClient` for a worker."""
+    """Implements `node.drives.monitored_drive.DriveProcessClient` for a worker."""
 
     def __init__(self, node: SimDriveProcess, proc: SimProcess, number: int, arena: Arena) -> None:
         self._node, self._life, self._number, self._arena = node, proc, number, arena

@@ -38,7 +38,7 @@ from node.config.options import Secret
 from node.config.settings import Settings
 from node.config.volumes import Volume
 from node.config.workers import extra_drive_memory_bytes
-from node.drives.dispatcher import DriveState
+from node.drives.monitored_drive import DriveState
 from node.guard.breaker import BreakerState
 from node.limits import MIB
 from node.runtime.shutdown import ShutdownSignal

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from bench.prediction import evaluate
-from node.drives.dispatcher import DriveState
+from node.drives.monitored_drive import DriveState
 from node.observe.cascading_failures import FailureEvent
 from node.observe.failure_prediction import (
     WARMUP_WINDOWS,

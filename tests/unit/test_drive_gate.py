@@ -8,8 +8,9 @@ from dataclasses import replace
 
 import pytest
 
-from node.drives import dispatcher
-from node.drives.dispatcher import DriveDispatcher, DriveState
+from node.drives import dispatcher, health_monitor
+from node.drives.dispatcher import DriveDispatcher
+from node.drives.monitored_drive import DriveState
 from node.errors import DeadlineExceeded, DriveFailed, HoldfastError, TargetDown, TargetFailed
 from node.guard.guard import Guard
 from node.guard.policy import DRIVE_OPERATIONS
@@ -146,9 +147,9 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[GateHarness]:
         name: replace(row, attempt_s=row.attempt_s / 60) for name, row in DRIVE_OPERATIONS.items()
     }
     monkeypatch.setattr(dispatcher, "DRIVE_OPERATIONS", rows)
-    monkeypatch.setattr(dispatcher, "DRIVE_STATE_CHECK_S", CHECK_S)
-    monkeypatch.setattr(dispatcher, "DRIVE_UNRESPONSIVE_CHECK_S", CHECK_S / 2)
-    monkeypatch.setattr(dispatcher, "NEXT_PROBE_S", CHECK_S / 10)
+    monkeypatch.setattr(health_monitor, "DRIVE_STATE_CHECK_S", CHECK_S)
+    monkeypatch.setattr(health_monitor, "DRIVE_UNRESPONSIVE_CHECK_S", CHECK_S / 2)
+    monkeypatch.setattr(health_monitor, "NEXT_PROBE_S", CHECK_S / 10)
     one = GateHarness()
     one.gate.start()
     one.gate.bind_drive_id(0, DRIVE, "2-7")
@@ -354,7 +355,7 @@ async def test_a_process_that_takes_long_to_start_is_not_hung(
     world.drive.release(USAGE)
     await world.until(DriveState.ONLINE)
     world.drive.up(False)
-    monkeypatch.setattr(dispatcher, "DRIVE_START_S", 2 * CHECK_S)
+    monkeypatch.setattr(health_monitor, "DRIVE_START_S", 2 * CHECK_S)
     world.drive.reply = lambda op: None
     world.drive.up(True)
     await world.until(DriveState.HUNG)
@@ -377,3 +378,29 @@ async def test_state_follows_the_health_check(world: GateHarness) -> None:
     world.drive.reply = FakeDrive.healthy
     await world.until(DriveState.ONLINE)
     assert seen[-1] is DriveState.ONLINE and world.drive.restarts == 0
+
+
+def test_slow_drive_stays_online_and_its_queue_stays_short() -> None:
+    """It completes 10 of the 200 operations that arrive each second, while no quorum needs it."""
+
+    async def scenario() -> None:
+        world = GateHarness(LoopClock())
+        world.gate.start()
+        world.gate.bind_drive_id(0, DRIVE)
+        await asyncio.sleep(1.0)
+        world.drive.reply = lambda op: USAGE if isinstance(op, drive_ops.HealthCheck) else None
+        commit, longest = drive_ops.encode(drive_ops.Commit(b"k", b"")), 0
+        for tick in range(200 * 30):
+            deadline = asyncio.get_running_loop().time() + 60
+            world.gate.submit_to_drives(
+                [(DRIVE, commit)], len, operation="Commit", deadline=deadline
+            )
+            if tick % 20 == 19:
+                world.drive.held.pop(0).set_result(drive_ops.encode(drive_ops.Done()))
+            longest = max(longest, len(world.drive.held))
+            await asyncio.sleep(0.005)
+        assert world.metrics.states == [DriveState.ONLINE]
+        assert longest < 2 * 200, "more than two seconds of arrivals were queued"
+        world.gate.stop()
+
+    run_virtual(scenario())

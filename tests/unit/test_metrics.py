@@ -12,7 +12,7 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.parser import text_string_to_metric_families
 
 from locks.ports import LockObserver
-from node.drives.dispatcher import DriveState
+from node.drives.monitored_drive import DriveState
 from node.limits import METRIC_CHILDREN
 from node.observe.metric_types import CounterFamily
 from node.observe.metrics import Metrics

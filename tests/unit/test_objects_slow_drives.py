@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from node.drives.dispatcher import DriveState
+from node.drives.monitored_drive import DriveState
 from node.limits import DRIVE_BULK_GROUPS
 from node.protocol import drive_ops
 from tests.fakes.in_process_cluster import InProcessCluster, simulate

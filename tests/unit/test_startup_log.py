@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 
 from node.app.storage_node import Node
 from node.cluster.membership import PeerStatus
-from node.drives.dispatcher import DriveState, LocalDriveStatus
+from node.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.observe.log import get_logger
 
 

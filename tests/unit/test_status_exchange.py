@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.drives.dispatcher import DriveState, LocalDriveStatus
+from node.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.errors import Unavailable
 from node.limits import STATUS_REPORT_IDLE_INTERVAL_S, STATUS_REPORT_INTERVAL_S
 from node.status.reports import ActivateDriveRequest, NodeReport, StatusExchange

@@ -12,7 +12,7 @@ import msgspec
 
 from node.cluster.membership import PeerStatus
 from node.cluster.rollback_check import RollbackCheck, WatermarkMessage
-from node.drives.dispatcher import DriveState
+from node.drives.monitored_drive import DriveState
 from node.errors import ClientError, DriveFailed, TargetDown
 from node.limits import (
     OFFLINE_AFTER_S,
