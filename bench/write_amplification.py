@@ -18,6 +18,7 @@ import json
 import os
 import random
 import select
+import signal
 import sys
 import tempfile
 import time
@@ -174,6 +175,7 @@ def main() -> None:
     parser.add_argument("--file-system", choices=("ext4", "xfs"), default="ext4")
     parser.add_argument("--blobs", action="store_true", help="keep catalog format 1, to compare")
     options = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the mount is removed
     if (missing := find_missing_facility(throttle=False)) is not None:
         sys.exit(missing)
     size_bytes = (options.drive_gib or (1 if options.overwrite else 8)) * GIB
