@@ -108,11 +108,12 @@ async def two_partial_writes(work: Workload) -> None:
     await asyncio.sleep(2)
     etag, value = next(iter(work.etags.items()))
     for writer, offline, full in ((1, (3, 4), (2, 1)), (3, (1, 2), (4, 1))):
+        await world.until(lambda: all("in doubt" in each for each in world.problems()), 60)
         with _full(world.drive(*full)), _power_off_at_commit(world, writer, offline):
             await work.write(f"half{writer}", writer, KEY, Kind.REPLACE, etag=etag, expected=value)
         for number in offline:
             world.power_on(number)
-        await world.until(lambda: all("in doubt" in each for each in world.problems()), 60)
+    await world.until(world.all_serving, 60)
 
 
 async def power_off_after_ack(work: Workload) -> None:
