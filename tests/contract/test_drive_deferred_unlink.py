@@ -117,6 +117,18 @@ def test_low_space_shortens_the_delay_and_honours_pins(renewal_s: int) -> None:
     assert unlinked_at == {b"unread": 15, b"read": 140}
 
 
+def test_files_deleted_on_a_full_drive_keep_the_short_delay_once_it_has_space() -> None:
+    now = 0
+    unlinks = DeferredUnlinks(lambda _: False, DRIVE_UNLINK_AFTER_S, lambda: now)
+    deleted_at = {0: b"first", 5: b"second", 50: b"later"}
+    unlinked_at: dict[bytes, int] = {}
+    for now in range(200):
+        if now in deleted_at:
+            unlinks.add([deleted_at[now]])()
+        unlinked_at |= dict.fromkeys(unlinks.pop_due(space_is_low=not unlinked_at), now)
+    assert unlinked_at == {b"first": 15, b"second": 20, b"later": 110}
+
+
 async def report_space(world: DriveHarness) -> tuple[int, int]:
     """Returns the (live, reclaimable) bytes in whole MiB, which hides the catalog's share."""
     report = await world.ask(drive_ops.HealthCheck())

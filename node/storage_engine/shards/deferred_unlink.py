@@ -34,6 +34,7 @@ class DeferredUnlinks:
         self._keep_s = keep_s
         self._monotonic = monotonic
         self._batches: deque[_UnlinkBatch] = deque()
+        self._hurry_until = float("-inf")
         self._pinned: set[bytes] = set()  # due, but still being read
         self._read_at: dict[bytes, float] = {}  # by data id, oldest first
 
@@ -57,10 +58,13 @@ class DeferredUnlinks:
     def pop_due(self, *, space_is_low: bool = False) -> list[bytes]:
         """Removes and returns the files that may be deleted now."""
         keep_s = pin_s = self._keep_s
+        now = self._monotonic()
         if space_is_low:
+            # The first unlinks may end the shortage, but the files deleted with them should not wait longer for that.
+            self._hurry_until = now + DRIVE_LOW_SPACE_PIN_S
+        if now < self._hurry_until:
             keep_s = min(keep_s, DRIVE_LOW_SPACE_UNLINK_AFTER_S)
             pin_s = min(pin_s, DRIVE_LOW_SPACE_PIN_S)
-        now = self._monotonic()
         due = self._expire_pins(now - pin_s)
         while self._batches:
             durable_at = self._batches[0].durable_at
