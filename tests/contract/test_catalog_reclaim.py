@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import random
+import shutil
 import subprocess
 import threading
 from collections.abc import Iterable, Iterator
@@ -15,6 +17,7 @@ from node.config.drive_reserve import DEFAULT_RESERVE
 from node.limits import KIB, MIB
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
+from node.runtime.drive_client import DriveProcessOptions
 from node.storage_engine.catalog import row_format, shard_file_space
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
@@ -22,7 +25,7 @@ from node.storage_engine.catalog.reclaimer import CatalogReclaimer, choose_sizes
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
-from tests.contract.drive_harness import DRIVE, new_epoch, object_record, tombstone
+from tests.contract.drive_harness import DRIVE, new_epoch, object_record, running_drive, tombstone
 from tests.fakes.memory_segments import MemorySegments
 
 EMBEDDED, BLOB = 2 * KIB, 32 * KIB  # shard sizes
@@ -114,17 +117,20 @@ def drive(tmp_path: Path) -> Iterator[Drive]:
 
 
 @pytest.fixture
-def small_drive(tmp_path: Path) -> Iterator[Drive]:
-    """Returns a drive of 96 MiB."""
+def small_path(tmp_path: Path) -> Iterator[Path]:
+    """Mounts a file system of 96 MiB."""
     mount = ["mount", "-t", "tmpfs", "-o", "size=96m", "tmpfs", str(tmp_path)]
     if os.geteuid() != 0 or subprocess.run(mount, capture_output=True, timeout=30).returncode:
         pytest.skip("a mount needs root")
-    try:
-        opened = Drive(tmp_path)
-        yield opened
-        opened.engine.close()
-    finally:
-        subprocess.run(["umount", "-l", str(tmp_path)], check=False, timeout=30)
+    yield tmp_path
+    subprocess.run(["umount", "-l", str(tmp_path)], check=False, timeout=30)
+
+
+@pytest.fixture
+def small_drive(small_path: Path) -> Iterator[Drive]:
+    opened = Drive(small_path)
+    yield opened
+    opened.engine.close()
 
 
 @pytest.mark.parametrize("share", [1.0, 0.5, 0.1])
@@ -215,22 +221,34 @@ def test_full_drive_frees_a_tenth_within_its_reserve(small_drive: Drive, shard_b
     drive.check_shards()
 
 
-def test_blobs_that_are_deleted_in_key_order_make_space_for_their_copies(
-    small_drive: Drive,
-) -> None:
-    """A drive that is 90 % full moves its shards out of the catalog like this when it converts to segments."""
-    drive = small_drive
-    while drive.space.refresh()[1] > 0.1 * drive.space.total_bytes:
-        drive.put(8, BLOB)
-    with (drive.path / "copies").open("wb", buffering=0) as copies:
-        for key in sorted(drive.shards):
-            if drive.space.refresh()[1] < drive.space.reserve_bytes + BLOB:
-                drive.idle(6)
-            drive.space.reserve_space(BLOB)
-            copies.write(drive.shards[key])
-            drive.delete([key])
-    drive.idle()
-    assert drive.count_bytes() < MIB
+async def test_drive_that_is_nine_tenths_full_converts_to_segments(small_path: Path) -> None:
+    """Conversion deletes the blobs in key order, so each blob file loses only a few at a time."""
+    rng, shards = random.Random(1), {}
+    async with running_drive(small_path, settings=DriveProcessOptions()) as world:
+        await world.ask(drive_ops.HealthCheck())  # allocates the ballast
+        while (usage := shutil.disk_usage(small_path)).free > 0.1 * usage.total:
+            key, epoch = b"b\0" + rng.randbytes(8).hex().encode(), new_epoch()
+            shards[key] = rng.randbytes(BLOB)
+            vote, _ = await world.call_group(
+                drive_ops.Commit(key, object_record(epoch), shards[key]),
+                drive_ops.MarkCommitted(key, epoch),
+            )
+            assert isinstance(vote, drive_ops.CommitVote) and vote.accepted
+        assert len(shards) * BLOB > 0.8 * usage.total
+        assert await world.ask(drive_ops.EnableSegments()) == drive_ops.Done()
+        async with asyncio.timeout(40):
+            while count_blob_files(small_path):
+                report = await world.ask(drive_ops.HealthCheck())
+                assert isinstance(report, drive_ops.DriveHealthReport)
+                await asyncio.sleep(0.02)
+        for key, shard in shards.items():
+            state = await world.ask(drive_ops.Read(key, True))
+            assert isinstance(state, drive_ops.KeyState) and state.entries[0].shard == shard
+        assert world.drive.starts == 1
+
+
+def count_blob_files(path: Path) -> int:
+    return len(list((path / "catalog").glob("*.blob")))
 
 
 def test_compaction_lets_other_threads_run_and_can_be_stopped(

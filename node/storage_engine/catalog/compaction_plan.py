@@ -26,6 +26,8 @@ class CatalogSizes:
     file_bytes: int = 64 * MIB
     compaction_bytes: int = 1600 * MIB
     wal_bytes: int = 32 * MIB
+    # Rewritten blobs are sorted. With many files to a step, deletes in key order empty whole files.
+    blob_file_bytes: int = 64 * MIB
 
     @classmethod
     def fit_into(cls, reserve_bytes: int) -> CatalogSizes:
@@ -39,6 +41,7 @@ class CatalogSizes:
             min(most.file_bytes, max(256 * KIB, reserve_bytes // 16)),
             min(most.compaction_bytes, max(MIB, reserve_bytes * 3 // 8)),
             min(most.wal_bytes, max(MIB, reserve_bytes // 2)),
+            min(most.blob_file_bytes, max(64 * KIB, reserve_bytes // 64)),
         )
 
 
@@ -155,8 +158,8 @@ def count_blob_files_to_rewrite(
     for count, file in enumerate(files, start=1):
         live += file.size_bytes - file.garbage_bytes
         garbage += file.garbage_bytes
-        # The other half of the free space is for the index, the segments and the clients.
-        if live <= free_bytes // 2 or (count == 1 and live <= free_bytes * 3 // 4):
+        # The rest is for the index and the segments. RocksDB also takes more files as their number grows.
+        if live <= free_bytes // 3 or (count == 1 and live <= free_bytes * 3 // 4):
             fitting = count
         has_garbage = file.garbage_bytes * 2 * cost_ratio >= file.size_bytes
         if has_garbage and garbage >= max(MIN_GARBAGE_BYTES, live / cost_ratio):

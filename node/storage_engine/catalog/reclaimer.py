@@ -207,7 +207,8 @@ class CatalogReclaimer:
         # Merging is cheap, but worth its flush only if it can reveal enough garbage in some file.
         worthwhile = max(
             compaction_plan.MIN_GARBAGE_BYTES,
-            (index_bytes + memtable_bytes + min(blob_bytes, self._sizes.file_bytes)) / cost_ratio,
+            (index_bytes + memtable_bytes + min(blob_bytes, self._sizes.blob_file_bytes))
+            / cost_ratio,
         )
         if min(index_bytes, self._sizes.compaction_bytes) + memtable_bytes >= free_bytes:
             return False
@@ -226,6 +227,9 @@ class CatalogReclaimer:
         return True
 
     def _count_blob_files_to_rewrite(self, files: list[BlobFile], cost_ratio: int) -> int:
+        _, free_bytes = self._space.refresh()
+        # Clients and conversion may fill the space above the reserve during the step.
+        usable_bytes = min(free_bytes, max(self._space.reserve_bytes, free_bytes // 4))
         return compaction_plan.count_blob_files_to_rewrite(
-            files, cost_ratio=cost_ratio, free_bytes=self._space.refresh()[1]
+            files, cost_ratio=cost_ratio, free_bytes=usable_bytes
         )

@@ -384,7 +384,7 @@ def rocksdb_options(
     if blobs:
         options.set_enable_blob_files(True)
         options.set_min_blob_size(limits.DRIVE_EMBEDDED_SHARD_BYTES)
-        options.set_blob_file_size(sizes.file_bytes)
+        options.set_blob_file_size(sizes.blob_file_bytes)
         options.set_enable_blob_gc(True)
         # By default every compaction copies the oldest quarter of the blobs, whether or not any were deleted and
         # whether or not they fit. The reclaimer raises the cutoff for its own compactions.

@@ -6,7 +6,7 @@ The cursor is a catalog row that follows the entries it has passed in the log, s
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import islice
 
@@ -22,9 +22,12 @@ PAGE_KEYS = 256
 
 
 class BlobConverter:
-    def __init__(self, catalog: Catalog, copier: ShardCopier) -> None:
+    def __init__(
+        self, catalog: Catalog, copier: ShardCopier, measure_room: Callable[[], int]
+    ) -> None:
         self._catalog = catalog
         self._copier = copier
+        self._measure_room = measure_room
         self._had_read_error = False  # in the page at the cursor
 
     def convert_next_page(self) -> Job:
@@ -33,7 +36,10 @@ class BlobConverter:
         # A read error may be transient, so a shard is given up only at the second attempt.
         is_last_attempt = self._had_read_error
         while shards:
-            read = yield partial(self._read_shards, shards, is_last_attempt)
+            step_bytes = min(self._copier.step_bytes, self._measure_room())
+            if step_bytes <= 0:
+                return  # the page is listed again later, without the shards that have moved
+            read = yield partial(self._read_shards, shards, step_bytes, is_last_attempt)
             yield from self._copier.move_shards(read)
             shards = shards[len(read) :]
         self._had_read_error = False
@@ -68,11 +74,11 @@ class BlobConverter:
             return b""  # only progress is lost
 
     def _read_shards(
-        self, shards: Sequence[StoredShard], is_last_attempt: bool
+        self, shards: Sequence[StoredShard], step_bytes: int, is_last_attempt: bool
     ) -> list[tuple[StoredShard, bytes | None]]:
         """Reads the first shards, up to the size of a step. A lost one has None instead of its bytes."""
         found: list[tuple[StoredShard, bytes | None]] = []
-        left = self._copier.step_bytes
+        left = step_bytes
         for shard in shards[:PAGE_KEYS]:
             row = shard.key + shard.epoch
             try:

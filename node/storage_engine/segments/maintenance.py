@@ -38,6 +38,7 @@ IDLE_AFTER_S = 5.0  # without a shard being stored or released
 # Space is low below this much above the reserve. More would leave less room for garbage, and so raise the copying.
 LOW_SPACE_FRACTION = 0.02
 LOW_SPACE_SEGMENTS = 4
+CLIENT_SPACE_FRACTION = 0.01  # above the reserve; conversion leaves it to the clients
 THROTTLE_SHORTAGE = 0.25  # the rest of the low space absorbs the writes in flight
 THROTTLE_GARBAGE_SHARE = (
     0.1  # with less, the drive is really full, and delaying writes would not help
@@ -72,7 +73,7 @@ class SegmentMaintenance:
         self._copier = ShardCopier(catalog, time.monotonic)
         self._compactor = Compactor(catalog, self._copier)
         self._puncher = HolePuncher(catalog)
-        self._converter = BlobConverter(catalog, self._copier)
+        self._converter = BlobConverter(catalog, self._copier, self._measure_room_to_convert)
         self._auditor = SegmentAuditor(catalog, self._copier, hooks.log)
         self.has_clients = False
         self._job: Job | None = None
@@ -210,15 +211,20 @@ class SegmentMaintenance:
             self._subject, self._job = _AUDIT, self._auditor.check_files()
         elif (found := self._choose_reclamation(now, is_low)) is not None:
             self._subject, self._job = found
-        elif self._may_convert(is_low):
+        elif self._may_convert():
             self._subject, self._job = _CONVERSION, self._converter.convert_next_page()
         elif audit_from is not None:
             self._subject, self._job = _AUDIT, self._auditor.audit_next_counter(audit_from)
         return self._job is not None
 
-    def _may_convert(self, is_low: bool) -> bool:
+    def _may_convert(self) -> bool:
         is_due = self._catalog.is_converting and _CONVERSION not in self._retry_at
-        return is_due and not is_low and not self._space.is_low()
+        return is_due and self._measure_room_to_convert() > 0
+
+    def _measure_room_to_convert(self) -> int:
+        """Returns how much conversion may write now. Converted blobs are freed in bulk, once there are enough of them."""
+        total_bytes, free_bytes = self._space.refresh()
+        return free_bytes - self._space.reserve_bytes - int(CLIENT_SPACE_FRACTION * total_bytes)
 
     def _measure_shortage(self) -> float:
         """Returns 0 where space becomes low, and 1 where it reaches the reserve."""
