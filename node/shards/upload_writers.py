@@ -22,7 +22,13 @@ from erasure.frame import ShardHeader
 from erasure.stripe import StripeLayout
 from node.drives.dispatcher import DriveDispatcher
 from node.errors import DeadlineExceeded, HoldfastError, QuorumLost, TargetFailed
-from node.limits import PEER_FRAME_BYTES, SHARD_WRITER_LAG_S, STRAGGLER_TIMEOUT_S, STRIPES_IN_FLIGHT
+from node.limits import (
+    BUFFER_WAIT_S,
+    PEER_FRAME_BYTES,
+    SHARD_WRITER_LAG_S,
+    STRAGGLER_TIMEOUT_S,
+    STRIPES_IN_FLIGHT,
+)
 from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.erasure_sets import Cluster, SetView
@@ -187,6 +193,7 @@ class ShardWriters:
         self._clock = cluster.clock
         self._needed = needed
         self._view = view
+        self._data_id = data_id
         self._k = layout.k
         self._tasks: list[asyncio.Task[None]] = []
         self._began = self._clock.monotonic()
@@ -362,6 +369,11 @@ class ShardWriters:
             )
             lost = self._quorum_error(shard_count, message, fan_out.errors)
             if lost.drives_full or not self._can_reconstruct(shard_count):
+                # A peer that has synced its files no longer hears of an abort, and would keep them for a day.
+                drop = drive_ops.StageDrop(self._data_id)
+                self._cluster.send_one_way_ops(
+                    self._view, slots(), drop, deadline=self._clock.monotonic() + BUFFER_WAIT_S
+                )
                 raise lost
         self._synced = True
         return frozenset(slots())

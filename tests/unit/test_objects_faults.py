@@ -16,7 +16,7 @@ from node.errors import (
     NoSuchKey,
     Unavailable,
 )
-from node.limits import LATE_DRIVE_S, MIB, QUIET_AFTER_S
+from node.limits import DRIVE_UNLINK_AFTER_S, LATE_DRIVE_S, MIB, QUIET_AFTER_S
 from node.model.listings import CompletedPart
 from node.model.objects import NewObjectMetadata
 from node.observe.failure_prediction import AvoidanceLevel
@@ -201,6 +201,20 @@ def test_full_drives(size: int) -> None:
         await world.repair()
         census = await world.census()
         assert not census.degraded_keys and set(census.objects_by_shard_count) == {16}
+
+    simulate(scenario)
+
+
+def test_upload_that_fits_on_too_few_drives_leaves_no_files() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        for slot in range(0, 16, 2):
+            world.disk(slot).full = True
+        with pytest.raises(Unavailable):
+            await world.put("too much", make_data(LARGE))
+        assert any(world.disk(slot).files for slot in range(16))
+        await asyncio.sleep(DRIVE_UNLINK_AFTER_S + 5)
+        assert not any(world.disk(slot).files for slot in range(16))
 
     simulate(scenario)
 
