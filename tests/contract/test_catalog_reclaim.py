@@ -8,6 +8,7 @@ import random
 import shutil
 import subprocess
 import threading
+import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
@@ -89,6 +90,19 @@ class Drive:
             self.now += 3
             self.reclaimer.run_once()
         assert not self.errors
+
+    def wait_for_compactions(self) -> None:
+        """Lets RocksDB's own compactions catch up, as they do at the rate of a drive process."""
+        sizes, deadline = choose_sizes_for_full_drive(self.space), time.monotonic() + 60
+        while True:
+            tables = self.engine.row_files.list_tables()
+            lowest = max((table.level for table in tables), default=0)
+            top = min((table.level for table in tables if 0 < table.level < lowest), default=0)
+            waiting_bytes = sum(table.size_bytes for table in tables if table.level <= top)
+            if waiting_bytes <= 2 * sizes.base_level_bytes:
+                return
+            assert time.monotonic() < deadline
+            time.sleep(0.005)
 
     def settle(self) -> None:
         """Moves everything to the lowest level, so that the next measurement sees only the reclaimer's work."""
@@ -209,7 +223,8 @@ def test_full_drive_frees_a_tenth_within_its_reserve(small_drive: Drive, shard_b
         drive.space.refresh()
         with pytest.raises(DriveError) as refused:
             while True:
-                drive.put(MIB // shard_bytes, shard_bytes)
+                drive.put(256 * KIB // shard_bytes, shard_bytes)
+                drive.wait_for_compactions()
                 drive.idle(3)
     assert refused.value.fault is DriveFault.NO_SPACE and drive.space.is_full
     assert len(drive.shards) * shard_bytes > 2 * drive.space.reserve_bytes

@@ -222,7 +222,7 @@ class SegmentMaintenance:
         return is_due and self._measure_room_to_convert() > 0
 
     def _measure_room_to_convert(self) -> int:
-        """Returns how much conversion may write now. Converted blobs are freed in bulk, once there are enough of them."""
+        """Returns how much conversion may write now. The converted blobs are freed later, in bulk."""
         total_bytes, free_bytes = self._space.refresh()
         return free_bytes - self._space.reserve_bytes - int(CLIENT_SPACE_FRACTION * total_bytes)
 
