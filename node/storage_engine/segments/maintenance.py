@@ -33,7 +33,8 @@ BUSY_GARBAGE_SHARE = 0.5  # copying then writes at most one byte for each that i
 IDLE_GARBAGE_SHARE = 0.05
 MIN_GARBAGE_SHARE = 0.01  # even when space is low
 NEW_GARBAGE_SHARE = 1 / 256  # of a segment, before its index is searched for holes again
-MIN_PUNCHED_SHARE = 0.9  # of a segment's garbage; holes free only whole blocks
+# Of a segment's garbage. Holes free only whole blocks, and the tombstones take some of the freed space.
+MIN_PUNCHED_SHARE = 0.93
 IDLE_AFTER_S = 5.0  # without a shard being stored or released
 # Space is low below this much above the reserve. More would leave less room for garbage, and so raise the copying.
 LOW_SPACE_FRACTION = 0.02
