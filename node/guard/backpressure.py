@@ -10,17 +10,15 @@ The delay is measured on demand, when a timeout is about to expire, so a healthy
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import math
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from dataclasses import dataclass
 
+from node.guard.extensible_timeout import ExtensibleTimeout
 from node.guard.targets import CallTarget, RecentDelay
 from node.limits import MAX_CALL_S, MAX_QUEUE_WAIT_S, SLOW_FACTOR, STALL_TIMEOUT_S
 from node.runtime.interfaces import Clock
 
-RECHECK_S = 0.25  # between checks whether an extended timeout still holds
 _MEASURE_EVERY_S = 0.04
 
 
@@ -66,10 +64,16 @@ class Backpressure:
         """Returns a timeout for work that involves peers, extended for the current delay."""
         return timeout_s + min(SLOW_FACTOR * self.refresh().calls_s, MAX_CALL_S)
 
-    def extend_deadline(self, timeout_s: float) -> float:
-        """Returns the time for a whole request. Only delays that have ended take it beyond STALL_TIMEOUT_S."""
+    def extend_for_progress(self, timeout_s: float) -> float:
+        """Like `extend`, but only delays that have ended count, so a stall does not prolong itself."""
         progress_s = SLOW_FACTOR * self._completed_delay.value_s(self._clock.monotonic())
-        return min(self.extend(timeout_s), max(STALL_TIMEOUT_S, timeout_s + progress_s))
+        return min(self.extend(timeout_s), timeout_s + progress_s)
+
+    def extend_deadline(self, timeout_s: float) -> float:
+        """Returns the time for a whole request. Only progress takes it beyond STALL_TIMEOUT_S."""
+        return max(
+            min(self.extend(timeout_s), STALL_TIMEOUT_S), self.extend_for_progress(timeout_s)
+        )
 
     def extend_for_drives(self, timeout_s: float) -> float:
         """Like `extend`, for a local drive. Waits for peers are left out, because those may be waiting for it."""
@@ -103,32 +107,8 @@ class Backpressure:
         excused_s = self.extend_for_drives(0.0) if target.kind == "drive" else self.extend(0.0)
         return max(0.0, now - since - excused_s)
 
-    def wait_in_queue(self, timeout_s: float) -> contextlib.AbstractAsyncContextManager[None]:
+    def wait_in_queue(self, timeout_s: float) -> ExtensibleTimeout:
         """Limits a wait in one of this node's queues. Saturation extends it, up to MAX_QUEUE_WAIT_S."""
-        return self.time_limit(
+        return ExtensibleTimeout(
             timeout_s, lambda: MAX_QUEUE_WAIT_S if self.is_saturated else timeout_s
         )
-
-    @contextlib.asynccontextmanager
-    async def time_limit(
-        self, timeout_s: float, extended_s: Callable[[], float]
-    ) -> AsyncIterator[None]:
-        """Like asyncio.timeout, but after `timeout_s` it lasts for as long as `extended_s()` allows."""
-        loop = asyncio.get_running_loop()
-        began = loop.time()
-        timer: asyncio.TimerHandle
-
-        def check() -> None:
-            nonlocal timer
-            left_s = began + extended_s() - loop.time()
-            if left_s > 0.001:
-                timer = loop.call_later(min(left_s, RECHECK_S), check)
-            else:
-                limit.reschedule(loop.time())
-
-        async with asyncio.timeout(None) as limit:
-            timer = loop.call_later(timeout_s, check)
-            try:
-                yield
-            finally:
-                timer.cancel()

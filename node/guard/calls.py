@@ -18,7 +18,8 @@ from typing import Generic, Protocol, TypeVar
 import msgspec
 
 from node.errors import DeadlineExceeded, HoldfastError
-from node.guard.backpressure import RECHECK_S, Backpressure
+from node.guard.backpressure import Backpressure
+from node.guard.extensible_timeout import RECHECK_S, ROUNDING_S
 from node.guard.targets import CallTarget, InFlightCount
 from node.guard.timer_wheel import Cancel, TimerWheel
 from node.limits import NOTICEABLE_DELAY_S, SLOW_FACTOR
@@ -31,7 +32,6 @@ Send = Callable[[Answered], None]
 
 # A timeout counts against the target only if it had at least this share of the policy's attempt time.
 BLAME_SHARE = 0.5
-_ROUNDING_S = 0.001
 
 
 class CallMonitor(Protocol):
@@ -74,7 +74,7 @@ class Call(msgspec.Struct, Generic[T], eq=False):
         now, expires_at = guard.clock.monotonic(), 0.0
         if target is not None:
             expires_at = guard.backpressure.call_expires_at(target, self.began, self.timeout_s)
-        if (expires_at := min(expires_at, self.deadline)) > now + _ROUNDING_S:
+        if (expires_at := min(expires_at, self.deadline)) > now + ROUNDING_S:
             self.cancel_bound = guard.timers.add(min(expires_at, now + RECHECK_S), self.on_timeout)
         else:
             self.fail(_timeout_error(self.path, self.name, now - self.began))
@@ -127,7 +127,7 @@ def _is_to_blame(
     if target is None:
         return False
     at = guard.backpressure.call_expires_at(target, began, BLAME_SHARE * timeout_s)
-    return guard.clock.monotonic() + _ROUNDING_S >= at
+    return guard.clock.monotonic() + ROUNDING_S >= at
 
 
 class _PendingResponse:
@@ -210,7 +210,7 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
         guard = self.guard
         now = guard.clock.monotonic()
         late_at = since + guard.backpressure.extend_for_late_drives(self.late_s)
-        if late_at > now + _ROUNDING_S:
+        if late_at > now + ROUNDING_S:
             again = partial(self._on_late, since)
             self.cancel_late = guard.timers.add(min(late_at, now + RECHECK_S), again)
             return
@@ -224,7 +224,7 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
         next_at = now + RECHECK_S
         for index, (target, _, _) in tuple(self.sent.items()):
             expires_at = guard.backpressure.call_expires_at(target, self.began, self.timeout_s)
-            if (expires_at := min(expires_at, self.deadline)) > now + _ROUNDING_S:
+            if (expires_at := min(expires_at, self.deadline)) > now + ROUNDING_S:
                 next_at = min(next_at, expires_at)
             else:
                 self.on_response(index, _timeout_error(self.path, self.name, now - self.began))

@@ -70,6 +70,7 @@ class CommitAttempt:
         self._faults: dict[int, str] = {}
         self._cluster = cluster
         self.began = cluster.clock.monotonic()  # no drive can have received it earlier
+        self.resend_until = 0.0  # set by the coordinator when the first vote is lost
         self._encoded = records.encode(record)
         self._usual_yes = drive_ops.encode(drive_ops.CommitVote(True, record.epoch))
         # Fixed at the first message: votes from two views do not add up to a quorum.

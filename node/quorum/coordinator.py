@@ -416,18 +416,21 @@ class WriteCoordinator:
         self, attempt: CommitAttempt, enough: Callable[[], bool], lock: bytes, deadline: float
     ) -> None:
         """Waits for the votes and requests lost ones again, with `lock` if the lock is still to be won."""
-        clock, until = self._clock, 0.0
+        clock = self._clock
         for pause_s in COMMIT_RESEND_DELAYS_S:
             await self._wait_for_responses(
                 attempt, lambda: enough() or attempt.has_lost_votes, deadline
             )
             if enough():
                 return
-            if not until:
-                least = clock.monotonic() + self._backpressure.extend(_LAST_RESEND_S)
-                until = min(deadline, max(least, attempt.began + COMMIT_RESEND_WINDOW_S))
+            if not attempt.has_lost_votes:
+                break
+            if not attempt.resend_until:
+                least = clock.monotonic() + self._backpressure.extend_for_progress(_LAST_RESEND_S)
+                attempt.resend_until = max(least, attempt.began + COMMIT_RESEND_WINDOW_S)
+            until = min(deadline, attempt.resend_until)
             again_at = clock.monotonic() + pause_s
-            if not attempt.has_lost_votes or again_at >= until:
+            if again_at >= until:
                 break
             if self._backpressure.refresh().drives_s > STALL_TIMEOUT_S - _LAST_RESEND_S:
                 break  # the drives have stalled, and the vote was not lost on its way

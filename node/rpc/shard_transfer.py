@@ -16,6 +16,7 @@ from typing import TypeVar
 
 from node import limits
 from node.errors import DeadlineExceeded, HoldfastError, Shed, TargetFailed
+from node.guard.extensible_timeout import ExtensibleTimeout
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS
 from node.guard.targets import CallTarget
@@ -128,7 +129,7 @@ class _Transfer:
             )
 
         try:
-            async with backpressure.time_limit(max(0.0, min(timeout_s, left_s)), extended_s):
+            async with ExtensibleTimeout(max(0.0, min(timeout_s, left_s)), extended_s):
                 result = await step
         except TimeoutError:
             waited_s = clock.monotonic() - began

@@ -212,8 +212,7 @@ class S3Pipeline:
         """
         backpressure = self._guard.backpressure
         if backpressure.latest.streams_s:  # the wait for admission does not count then
-            extra_s = backpressure.extend_deadline(limits.STALL_TIMEOUT_S) - limits.STALL_TIMEOUT_S
-            began = self._services.clock.monotonic() + extra_s
+            began = self._services.clock.monotonic() + backpressure.extend_for_progress(0.0)
         request.deadline = began + self._timeouts_s[operation.policy]
         if operation.body is BodyKind.PAYLOAD:
             request.deadline = min(request.deadline, began + _transfer_timeout_s(size_bytes))

@@ -10,13 +10,14 @@ import asyncio
 import struct
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
-from contextlib import AbstractAsyncContextManager, aclosing
+from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
 
 from erasure.stripe import StripeLayout
 from node.drives.dispatcher import DriveDispatcher
 from node.errors import HoldfastError, TargetFailed
+from node.guard.extensible_timeout import ExtensibleTimeout
 from node.limits import BUFFER_WAIT_S, MAX_CALL_S, PEER_FRAME_BYTES, STRIPE_BATCH, TRANSFER_LIMIT_S
 from node.protocol import drive_ops
 from node.quorum import messages
@@ -31,7 +32,7 @@ from node.shards.stripes import stripes_per_batch
 ROW_READ_CONCURRENCY = 16  # for clients in row-by-row mode
 ROW_REBUILD_CONCURRENCY = 4  # of those, rows being reconstructed
 SHARD_READ_AHEAD = 2  # stripes that a shard stream prefetches
-TimeLimit = Callable[[], AbstractAsyncContextManager[object]]  # entered only if there is a wait
+TimeLimit = Callable[[], ExtensibleTimeout]  # entered only if there is a wait
 _MESSAGE = struct.Struct("<IBBH")
 
 

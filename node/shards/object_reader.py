@@ -21,6 +21,7 @@ from functools import partial
 from erasure.frame import verify_frames
 from erasure.stripe import StripeLayout
 from node.errors import HoldfastError
+from node.guard.extensible_timeout import ExtensibleTimeout
 from node.limits import MAX_SHARD_READER_LAG_S, MIB, SHARD_READER_LAG_S, SLOW_ROW_S
 from node.model.objects import MemoryCredit
 from node.protocol.record import Part, Record
@@ -279,9 +280,7 @@ class ShardedObjectReader:
         timeout_s = SHARD_READER_LAG_S if self._speed.is_fast() else MAX_SHARD_READER_LAG_S
         extended_s = partial(cluster.backpressure.extend, timeout_s)
         try:
-            frames = await stream.next_stripe(
-                partial(cluster.backpressure.time_limit, timeout_s, extended_s)
-            )
+            frames = await stream.next_stripe(partial(ExtensibleTimeout, timeout_s, extended_s))
         except TimeoutError:
             self._read_repair(slot, "late")
             return None

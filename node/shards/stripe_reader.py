@@ -10,13 +10,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Container, Iterable
-from contextlib import AbstractAsyncContextManager
 
 from erasure.errors import NotEnoughShards
 from erasure.frame import verify_frames
 from erasure.plan import ReadPlan, ShardSource, pick_replacements, plan_read
 from erasure.stripe import StripeLayout
 from node.errors import DataCorrupt, HoldfastError, QuorumLost
+from node.guard.extensible_timeout import ExtensibleTimeout
 from node.limits import MAX_SHARD_READER_LAG_S, SHARD_READER_LAG_S
 from node.protocol.record import Part, Record
 from node.quorum.erasure_sets import SetView
@@ -165,11 +165,9 @@ class StripeReader:
         is_last_resort = self._lag_s > SHARD_READER_LAG_S
         extend = backpressure.extend_for_streams if is_last_resort else backpressure.extend
 
-        def time_limit() -> AbstractAsyncContextManager[None]:
+        def time_limit() -> ExtensibleTimeout:
             spent_s = time() - began
-            return backpressure.time_limit(
-                self._lag_s - spent_s, lambda: extend(self._lag_s) - spent_s
-            )
+            return ExtensibleTimeout(self._lag_s - spent_s, lambda: extend(self._lag_s) - spent_s)
 
         for stream in streams:
             try:

@@ -218,7 +218,7 @@ async def run_node(node, ending):
 
 process._run_node, ending.STOP_S = run_node, 0.1
 process.Node = lambda settings, **_: None
-process.serve(SimpleNamespace(log_level="info", node="n", warnings=()))
+process.serve(SimpleNamespace(log_level="info", node="n", warnings=(), workers=1, local_drive_paths=()))
 """
     done = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False

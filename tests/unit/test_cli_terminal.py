@@ -30,7 +30,7 @@ def test_a_pipe_gets_one_line_for_each_row(node: str) -> None:
     done = holdfast("status", "--console", node, **ROOT)
     assert done.returncode == 0, done.stderr
     row = next(line for line in done.stdout.splitlines() if LONG in line)
-    assert row.split() == [f"node4:9002{LONG}", "0", "online", "1", "GiB"]
+    assert row.split() == [f"node4:9002{LONG}", "0", "online", "1", "GiB", "unknown", "unknown"]
 
 
 def test_status_names_the_command_for_an_unformatted_drive(node: str) -> None:

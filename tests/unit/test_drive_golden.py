@@ -87,7 +87,7 @@ def again(name: str) -> bytes:
             return row_format.encode_timestamp(row, row_format.decode_timestamp(row, value))
         case "scrub":
             return row_format.encode(row, row_format.decode_scrub(row, value))
-        case "bucket" | "format" | "view":
+        case "bucket" | "format" | "view" | "released_file" | "garbage_sample":
             return row_format.encode_bucket_generation(
                 row, row_format.decode_bucket_generation(row, value)
             )
@@ -230,6 +230,13 @@ def test_format_json_migrations_preserve_ids_and_sets() -> None:
         assert newest["version"] == VERSION and json.dumps(stored) == before
         assert newest["cluster_id"] == stored["cluster_id"]
         assert [p["sets"] for p in newest["pools"]] == [p["sets"] for p in stored["pools"]]
+
+
+def test_shard_file_space_rows_load() -> None:
+    engine = filled()
+    engine.write(dict(STORED[name] for name in ("released_file", "file_bytes")), {})
+    space = Catalog(engine, DATA, lambda: 0.0, MemorySegments()).file_space  # type: ignore[arg-type]
+    assert (space.live_bytes, space.released) == (123456, {DATA: 123456})
 
 
 def test_every_row_type_has_a_golden_sample() -> None:

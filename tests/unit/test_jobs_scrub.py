@@ -119,8 +119,8 @@ def test_pass_resumes_after_power_off() -> None:
                 seen.append(op.after)
 
         world.disk(4).seen = note
-        # At this speed, one run ends in the middle of the pass.
-        world.disk(4).delay_s = 1.5
+        # At this speed, two runs end in the middle of the pass.
+        world.disk(4).delay_s = 2.4
         await scrub(world, 2)
         drive = next(d for d in node.drives if d.disk is world.disk(4))
         before = drive.catalog.scrub

@@ -12,7 +12,7 @@ from collections.abc import Awaitable
 import pytest
 
 from node.errors import HoldfastError, NoSuchKey, TargetFailed
-from node.limits import QUIET_AFTER_S, SUSPECT_AFTER_S
+from node.limits import QUIET_AFTER_S, SHARD_WRITER_LAG_S, SUSPECT_AFTER_S
 from node.rpc.methods import RpcMethod
 from tests.fakes.in_process_cluster import HOP_S, InProcessCluster, make_data, simulate
 
@@ -179,7 +179,7 @@ def test_write_retries_broken_link_without_waiting_for_offline_node(
     simulate(scenario)
 
 
-@pytest.mark.parametrize("cut_after_s", [0.2, 0.6, 0.95])
+@pytest.mark.parametrize("cut_after_s", [0.05, 0.2, SHARD_WRITER_LAG_S - 0.05])
 def test_upload_uses_skipped_node_without_waiting_for_offline_node(
     cut_after_s: float,
 ) -> None:
