@@ -1,11 +1,10 @@
 """Streams the shards of an upload to the nodes of an erasure set, dropping nodes that fail or lag.
 
 The producer hands over stripe buffers. Each node has a sink that sends its slice of every buffer to that node's
-ShardReceiver, over one stream for a peer. A buffer returns to the arena when the last sink is
-done with it. A sink is dropped if it fails, or lags for SHARD_WRITER_LAG_S while enough others are ahead: the
-producer waits for W drives, never for all. Quiet or slow nodes may prolong an upload by half at most. Other nodes get
-more time while the cluster is saturated. `sync` makes
-the shards of the remaining sinks durable and returns the slots that have them.
+ShardReceiver, over one stream for a peer. A buffer returns to the arena when the last sink is done with it. A sink is
+dropped if it fails, or lags for SHARD_WRITER_LAG_S while enough others are ahead: the producer waits for W drives,
+never for all. Quiet or slow nodes may prolong an upload by half at most. Other nodes get more time while the cluster is
+saturated. `sync` makes the shards of the remaining sinks durable and returns the slots that have them.
 """
 
 from __future__ import annotations
