@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import math
 
 import pytest
 
-from node.limits import DRIVE_RECALL_S
+from node.limits import DRIVE_RECALL_S, MIB
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.quorum.group_commit import tombstone_factory
 from node.quorum.quorum_delay import DRIVE_DELAY
-from tests.fakes.in_process_cluster import InProcessCluster, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 
 
 @pytest.mark.parametrize(
@@ -52,5 +53,30 @@ def test_refusals_prove_an_abort_only_while_drives_remember_the_attempt(age_s, i
         for member in view.members[1:]:
             attempt.count_votes(member.slots, (refused,) * 4)
         assert attempt.is_refused is is_refused
+
+    simulate(scenario)
+
+
+def test_upload_completes_if_half_of_the_drives_dropped_its_shards_before_the_commit(monkeypatch):
+    """Drives drop them if another writer overwrites an earlier attempt, which slow nodes make likely."""
+
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        writer = world.node(1).engine.data_path.writer
+        write = writer.write
+        dropped = []
+
+        async def drop_shards_and_write(*arguments, **options):
+            await asyncio.sleep(1.0)  # every drive has synced its shard file
+            for drive in (*world.node(3).drives, *world.node(4).drives):
+                dropped.extend(drive.catalog.staged)
+                drive.housekeep(now_s=math.inf)
+            return await write(*arguments, **options)
+
+        monkeypatch.setattr(writer, "write", drop_shards_and_write)
+        data = make_data(2 * MIB + 77)
+        await world.put("key", data)
+        assert len(dropped) == 8
+        assert await world.get("key", at=3) == data
 
     simulate(scenario)
