@@ -19,10 +19,10 @@ import threading
 from node.config.drive_reserve import DriveReserve
 from node.limits import DRIVE_CACHE_BYTES
 from node.storage_engine.ack_record import BYTES, AckRecord
+from node.storage_engine.drive_opening import DriveOptions
 from node.storage_engine.message_reader import FramingError
 from node.storage_engine.multi_worker_server import MultiWorkerServer
 from node.storage_engine.server import DriveServer
-from node.storage_engine.store import DriveOptions
 
 
 def main(arguments: list[str]) -> None:

@@ -5,6 +5,7 @@ Metadata is stored in a RocksDB catalog, small shards in shared segment files, a
 Operations that arrive together form one atomic batch, and a write is acknowledged only after the sync that covers it.
 
 - server, multi_worker_server: the request loop, for a node without and with workers
+- drive_opening: locking a drive, opening its catalog, and the checks after a crash
 - store: an open drive, which routes each operation to catalog/ or shards/
 - catalog/: the commit protocol's registers, scans, repair queue, usage counters and index of the segments
 - segment_files, segments/: the segment files, their recovery after a crash, and their compaction

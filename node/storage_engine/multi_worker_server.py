@@ -25,9 +25,9 @@ import msgspec
 from node.protocol import drive_ops
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.wal_flusher import EncodedReply
+from node.storage_engine.drive_opening import DriveOptions
 from node.storage_engine.message_reader import HEAD, Message, MessageReader
 from node.storage_engine.server import DRIVE_ID_BYTES, DriveServer
-from node.storage_engine.store import DriveOptions
 from node.storage_engine.worker_handoff import HANDOFF_MESSAGE
 
 _CALL_BITS = 32

@@ -25,9 +25,10 @@ from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.catalog.wal_flusher import EncodedReply
 from node.storage_engine.catalog.watermarks import accept_lost_writes
+from node.storage_engine.drive_opening import DriveOptions
 from node.storage_engine.errors import DriveError
 from node.storage_engine.message_reader import HEAD, Message, MessageReader
-from node.storage_engine.store import DriveOptions, DriveStore, ReplyChannel
+from node.storage_engine.store import DriveStore, ReplyChannel
 
 DRIVE_ID_BYTES = 16
 NO_DRIVE = bytes(DRIVE_ID_BYTES)

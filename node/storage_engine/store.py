@@ -1,9 +1,7 @@
-"""Opens a drive's metadata catalog and shard files, and routes each drive operation to one of them."""
+"""An open drive, which routes each drive operation to its metadata catalog or its shard files."""
 
 from __future__ import annotations
 
-import contextlib
-import fcntl
 import mmap
 import os
 import sys
@@ -14,37 +12,27 @@ from dataclasses import dataclass
 from functools import partial
 
 from node import limits
-from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from node.storage_engine import layout, sync_failure_recovery
+from node.storage_engine import layout
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import row_format
-from node.storage_engine.catalog.ballast import BallastFile
 from node.storage_engine.catalog.batched_ops import run_batched_ops
-from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
-from node.storage_engine.catalog.reclaimer import CatalogReclaimer, choose_sizes_for_full_drive
-from node.storage_engine.catalog.rocksdb import CatalogLockedError, RocksDatabase
+from node.storage_engine.catalog.reclaimer import CatalogReclaimer
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
-from node.storage_engine.catalog.segment_store import choose_segment_size
 from node.storage_engine.catalog.wal_flusher import EncodedReply, WalFlusher
 from node.storage_engine.catalog.watermarks import (
     WatermarkStore,
-    mark_rolled_back,
-    rolled_back_error,
 )
+from node.storage_engine.drive_opening import DriveOptions, open_drive
 from node.storage_engine.errors import DriveError
-from node.storage_engine.segment_files import SegmentDirectory
 from node.storage_engine.segments.maintenance import DriveHooks, SegmentMaintenance
-from node.storage_engine.segments.recovery import recover_segments
 from node.storage_engine.shards import direct_io, orphan_sweep
 from node.storage_engine.shards.file_reclaimer import FileReclaimer
 from node.storage_engine.shards.files import ResultCallback, ShardFiles
 
-# Files synced this long before a failed sync (one health check interval) are verified again.
-RECHECK_WINDOW_S = 3.0
 # With relaxed durability, this much is appended between background syncs. It limits the check at the next start.
 RELAXED_UNSYNCED_BYTES = 32 * limits.MIB
 DRIVE_RETIRED_KEEP_S = 7 * 86400.0  # how long retired data is kept after a rebuild finishes
@@ -58,18 +46,6 @@ _ALLOWED_BEFORE_ROLLBACK_CHECK = (
     drive_ops.IdentityRead,
     drive_ops.IdentityWrite,
 )
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DriveOptions:
-    """The command-line options of a drive process."""
-
-    path: str
-    relaxed: bool = False
-    direct_io: bool = True
-    reserve: DriveReserve = DEFAULT_RESERVE
-    unlink_after_s: float = limits.DRIVE_UNLINK_AFTER_S
-    cache_bytes: int = limits.DRIVE_CACHE_BYTES
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,57 +80,19 @@ class DriveStore:
         self._options = options
         self._replies = replies
         self._ack_record = ack_record
-        self._directory = _lock_directory(options.path)
-        catalog = os.path.join(options.path, layout.CATALOG)
-        try:
-            there = RocksDatabase.exists(catalog)
-            if not fresh and not there:
-                # A new catalog under the same drive id would have lost every promise.
-                raise DriveError(
-                    DriveFault.CORRUPT,
-                    "its catalog is missing: restore it, or rebuild the drive with `holdfast drive rebuild`",
-                )
-            ack_record.bind_to_drive(drive_id, empty=not there)
-            self._space = layout.FreeSpace(options.path, options.reserve)
-            self._ballast = BallastFile(catalog, self._space)
-            self._ballast.adjust_size()
-            layout.create_shard_directories(options.path)
-            if not options.relaxed:
-                layout.run_health_check(options.path)
-            if ack_record.has_sync_failure:
-                sync_failure_recovery.evict_page_cache(catalog)
-            sizes = choose_sizes_for_full_drive(self._space)
-            engine = self._ballast.shrink_until_catalog_opens(
-                lambda: RocksDatabase(catalog, options.cache_bytes, sizes)
-            )
-            found = engine.latest_sequence_number()
-            try:
-                _raise_if_acked_writes_lost(engine, ack_record)
-                if engine.get(row_format.ROW_ROLLED_BACK) is not None:
-                    raise rolled_back_error()
-                self.catalog = Catalog(
-                    engine,
-                    drive_id,
-                    time.time,
-                    SegmentDirectory(options.path),
-                    slot=slot,
-                    new_cluster=new_cluster,
-                    fresh=fresh,
-                )
-                self.catalog.segments.segment_bytes = choose_segment_size(self._space.total_bytes)
-                lost = recover_segments(
-                    self.catalog, after_sync_failure=ack_record.has_sync_failure
-                )
-                if lost:
-                    self._log(f"{lost} recently written shards did not reach the disk")
-                if ack_record.has_sync_failure:
-                    self._verify_recent_files()
-            except DriveError:
-                engine.close()  # otherwise the next attempt would find it locked
-                raise
-        except DriveError:
-            os.close(self._directory)
-            raise
+        opened = open_drive(
+            options,
+            drive_id,
+            ack_record,
+            self._log,
+            slot=slot,
+            new_cluster=new_cluster,
+            fresh=fresh,
+        )
+        self.catalog = opened.catalog
+        self._directory = opened.directory
+        self._space = opened.space
+        self._ballast = opened.ballast
         is_direct = options.direct_io and not options.relaxed
         self.files = ShardFiles(
             options.path,
@@ -166,16 +104,20 @@ class DriveStore:
         self._flusher = WalFlusher(self.catalog, replies.send, self._on_sync_failure, ack_record)
         self._scans = ScanOps(self.catalog)
         self._keys = KeyOps(self.catalog, self._space, time.monotonic)
-        if not there or options.relaxed:  # no acknowledged write can be missing
+        if opened.is_new or options.relaxed:  # no acknowledged write can be missing
             ack_record.mark_rollback_check_passed()
-        self._watermarks = WatermarkStore(self.catalog, drive_id, ack_record, found)
+        self._watermarks = WatermarkStore(
+            self.catalog, drive_id, ack_record, opened.found_sequence_number
+        )
         self._rollback_checked = False
         self._handlers = self._build_handlers()
         self._identity = layout.IamDataFile(options.path)
         self._file_reclaimer = FileReclaimer(
             options.path, self.catalog, self.files, self._space, options.unlink_after_s
         )
-        self._reclaimer = CatalogReclaimer(engine, self.catalog.garbage, self._space, self._log)
+        self._reclaimer = CatalogReclaimer(
+            self.catalog.engine, self.catalog.garbage, self._space, self._log
+        )
         self._maintenance = self._start_maintenance()
         self._sweeping = False
         self._next_housekeeping = 0.0
@@ -486,16 +428,6 @@ class DriveStore:
     def _log(self, message: str) -> None:
         print(f"drive {self._options.path}: {message}", file=sys.stderr, flush=True)
 
-    def _verify_recent_files(self) -> None:
-        """Verifies recent files after a failed sync, before the first reply (see `sync_failure_recovery`)."""
-        recent = self._ack_record.files_synced_near_failure(RECHECK_WINDOW_S)
-        files = filter(self.catalog.is_file_referenced, recent)
-        path_of = partial(layout.shard_file_path, self._options.path)
-        failed = sync_failure_recovery.quarantine_corrupt_files(self._options.path, files, path_of)
-        self.catalog.restart_scrub()
-        self._ack_record.clear_sync_failure()
-        self._log(f"verified after a failed sync; {failed} shard files quarantined")
-
     def _start_orphan_sweep(self) -> None:
         """Starts a thread that quarantines files that were unknown to the catalog when it was opened."""
         self._sweeping = True
@@ -529,28 +461,6 @@ class DriveStore:
                 self._log(f"{moved} orphaned shard files quarantined")
 
         threading.Thread(target=run, name="sweep", daemon=True).start()
-
-
-def _raise_if_acked_writes_lost(engine: RocksDatabase, ack_record: AckRecord) -> None:
-    """Raises DriveError(ROLLED_BACK) if the catalog lacks writes that an earlier process acknowledged."""
-    if engine.latest_sequence_number() >= ack_record.synced_sequence_number:
-        return
-    with contextlib.suppress(DriveError):  # if it can be written, the flag survives a node restart
-        mark_rolled_back(engine)
-    raise rolled_back_error()
-
-
-def _lock_directory(path: str) -> int:
-    try:
-        directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    except OSError as error:
-        raise DriveError(DriveFault.IO, f"{path}: {error.strerror}") from error
-    try:
-        fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError as error:
-        os.close(directory)
-        raise CatalogLockedError(DriveFault.IO, "another process has this drive open") from error
-    return directory
 
 
 def _validate_data_id(data_id: bytes) -> bytes:

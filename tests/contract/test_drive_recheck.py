@@ -19,9 +19,9 @@ from node.storage_engine import layout, sync_failure_recovery
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import wal_truncation
 from node.storage_engine.catalog.rocksdb import RocksDatabase
+from node.storage_engine.drive_opening import DriveOptions
 from node.storage_engine.errors import DriveError
 from node.storage_engine.server import HEAD, DriveServer
-from node.storage_engine.store import DriveOptions
 from tests.contract.drive_harness import (
     DRIVE,
     LONG_S,

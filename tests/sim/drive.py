@@ -23,11 +23,12 @@ from node import limits
 from node.errors import HoldfastError, Shed, TargetFailed
 from node.protocol.drive_ops import DriveFault
 from node.runtime.arena import Arena
-from node.storage_engine import layout, segment_files, server, store, vectored_io
+from node.storage_engine import drive_opening, layout, segment_files, server, store, vectored_io
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import segment_store, watermarks
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.wal_flusher import EncodedReply
+from node.storage_engine.drive_opening import DriveOptions
 from node.storage_engine.errors import DriveError
 from node.storage_engine.message_reader import HEAD, Message
 from node.storage_engine.segments import maintenance
@@ -39,7 +40,6 @@ from node.storage_engine.shards import (
     orphan_sweep,
     verify,
 )
-from node.storage_engine.store import DriveOptions
 from tests.fakes.memory_drive import MemoryEngine
 from tests.sim.device import SimThreads, after_io, estimate_io_wait_s
 from tests.sim.filesystem import FileSystem, SimDisk, SimOpen, SimOs
@@ -630,6 +630,7 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
     with contextlib.ExitStack() as stack:
         for module in (
             direct_io,
+            drive_opening,
             segment_files,
             files,
             layout,
@@ -646,7 +647,7 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
         )
         for name in ("MIN_SEGMENT_BYTES", "MAX_SEGMENT_BYTES"):
             stack.enter_context(mock.patch.object(segment_store, name, _SEGMENT_BYTES))
-        for module in (file_reclaimer, files, layout, maintenance, store):
+        for module in (drive_opening, file_reclaimer, files, layout, maintenance, store):
             stack.enter_context(mock.patch.object(module, "time", clock))
         for module in (file_reclaimer, files, store, server):
             stack.enter_context(mock.patch.object(module, "threading", threads))
@@ -657,9 +658,9 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
             mock.patch.object(direct_io, "direct_io_block_size", lambda _path: 4096)
         )
         stack.enter_context(mock.patch.object(limits, "DRIVE_DIRECT_FILE_BYTES", _DIRECT_BYTES))
-        stack.enter_context(mock.patch.object(store, "fcntl", lock))
+        stack.enter_context(mock.patch.object(drive_opening, "fcntl", lock))
         stack.enter_context(mock.patch.object(store, "print", room.print_line, create=True))
-        for module in (store, server):
+        for module in (drive_opening, server):
             stack.enter_context(mock.patch.object(module, "RocksDatabase", SimEngine))
         stack.enter_context(mock.patch.object(store, "WalFlusher", SimSyncer))
         stack.enter_context(mock.patch.object(store, "CatalogReclaimer", SimReclaimer))

@@ -25,10 +25,10 @@ from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
 from node.storage_engine.catalog import wal_flusher
 from node.storage_engine.catalog.rocksdb import RocksDatabase
+from node.storage_engine.drive_opening import DriveOptions
 from node.storage_engine.errors import DriveError
 from node.storage_engine.server import HEAD, DriveServer
 from node.storage_engine.shards import files, orphan_sweep
-from node.storage_engine.store import DriveOptions
 from tests.contract.drive_harness import NO_RESERVE
 from tests.fakes.retained_items import count_retained
 

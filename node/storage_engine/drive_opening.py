@@ -1,0 +1,158 @@
+"""Locks a drive, opens its catalog, and verifies what a crash or a failed sync may have damaged."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+
+from node import limits
+from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
+from node.protocol.drive_ops import DriveFault
+from node.storage_engine import layout, sync_failure_recovery
+from node.storage_engine.ack_record import AckRecord
+from node.storage_engine.catalog import row_format
+from node.storage_engine.catalog.ballast import BallastFile
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.reclaimer import choose_sizes_for_full_drive
+from node.storage_engine.catalog.rocksdb import CatalogLockedError, RocksDatabase
+from node.storage_engine.catalog.segment_store import choose_segment_size
+from node.storage_engine.catalog.watermarks import mark_rolled_back, rolled_back_error
+from node.storage_engine.errors import DriveError
+from node.storage_engine.segment_files import SegmentDirectory
+from node.storage_engine.segments.recovery import recover_segments
+
+# Files synced this long before a failed sync (one health check interval) are verified again.
+RECHECK_WINDOW_S = 3.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DriveOptions:
+    """The command-line options of a drive process."""
+
+    path: str
+    relaxed: bool = False
+    direct_io: bool = True
+    reserve: DriveReserve = DEFAULT_RESERVE
+    unlink_after_s: float = limits.DRIVE_UNLINK_AFTER_S
+    cache_bytes: int = limits.DRIVE_CACHE_BYTES
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OpenedDrive:
+    """A drive that is ready to serve. Its owner must close the catalog and the directory."""
+
+    directory: int  # a descriptor, which holds the lock
+    catalog: Catalog
+    space: layout.FreeSpace
+    ballast: BallastFile
+    is_new: bool  # the catalog was just created
+    found_sequence_number: int  # before this process wrote anything
+
+
+def open_drive(
+    options: DriveOptions,
+    drive_id: bytes,
+    ack_record: AckRecord,
+    log: Callable[[str], None],
+    *,
+    slot: int | None,
+    new_cluster: bool,
+    fresh: bool,
+) -> OpenedDrive:
+    """Raises DriveError if the drive cannot be opened. See Catalog for `slot`, `new_cluster` and `fresh`."""
+    path = options.path
+    catalog_path = os.path.join(path, layout.CATALOG)
+    directory = _lock_directory(path)
+    try:
+        is_new = not RocksDatabase.exists(catalog_path)
+        if is_new and not fresh:
+            # A new catalog under the same drive id would have lost every promise.
+            raise DriveError(
+                DriveFault.CORRUPT,
+                "its catalog is missing: restore it, or rebuild the drive with `holdfast drive rebuild`",
+            )
+        ack_record.bind_to_drive(drive_id, empty=is_new)
+        space = layout.FreeSpace(path, options.reserve)
+        ballast = BallastFile(catalog_path, space)
+        ballast.adjust_size()
+        layout.create_shard_directories(path)
+        if not options.relaxed:
+            layout.run_health_check(path)
+        if ack_record.has_sync_failure:
+            sync_failure_recovery.evict_page_cache(catalog_path)
+        sizes = choose_sizes_for_full_drive(space)
+        engine = ballast.shrink_until_catalog_opens(
+            lambda: RocksDatabase(catalog_path, options.cache_bytes, sizes)
+        )
+        found = engine.latest_sequence_number()
+        try:
+            _raise_if_acked_writes_lost(engine, ack_record)
+            if engine.get(row_format.ROW_ROLLED_BACK) is not None:
+                raise rolled_back_error()
+            catalog = Catalog(
+                engine,
+                drive_id,
+                time.time,
+                SegmentDirectory(path),
+                slot=slot,
+                new_cluster=new_cluster,
+                fresh=fresh,
+            )
+            catalog.segments.segment_bytes = choose_segment_size(space.total_bytes)
+            if lost := recover_segments(catalog, after_sync_failure=ack_record.has_sync_failure):
+                log(f"{lost} recently written shards did not reach the disk")
+            if ack_record.has_sync_failure:
+                failed = _verify_recent_files(path, catalog, ack_record)
+                log(f"verified after a failed sync; {failed} shard files quarantined")
+        except DriveError:
+            engine.close()  # otherwise the next attempt would find it locked
+            raise
+    except DriveError:
+        os.close(directory)
+        raise
+    return OpenedDrive(
+        directory=directory,
+        catalog=catalog,
+        space=space,
+        ballast=ballast,
+        is_new=is_new,
+        found_sequence_number=found,
+    )
+
+
+def _verify_recent_files(path: str, catalog: Catalog, ack_record: AckRecord) -> int:
+    """Verifies recent files after a failed sync (see `sync_failure_recovery`), and returns how many are corrupt."""
+    recent = ack_record.files_synced_near_failure(RECHECK_WINDOW_S)
+    files = filter(catalog.is_file_referenced, recent)
+    path_of = partial(layout.shard_file_path, path)
+    failed = sync_failure_recovery.quarantine_corrupt_files(path, files, path_of)
+    catalog.restart_scrub()
+    ack_record.clear_sync_failure()
+    return failed
+
+
+def _raise_if_acked_writes_lost(engine: RocksDatabase, ack_record: AckRecord) -> None:
+    """Raises DriveError(ROLLED_BACK) if the catalog lacks writes that an earlier process acknowledged."""
+    if engine.latest_sequence_number() >= ack_record.synced_sequence_number:
+        return
+    with contextlib.suppress(DriveError):  # if it can be written, the flag survives a node restart
+        mark_rolled_back(engine)
+    raise rolled_back_error()
+
+
+def _lock_directory(path: str) -> int:
+    try:
+        directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    except OSError as error:
+        raise DriveError(DriveFault.IO, f"{path}: {error.strerror}") from error
+    try:
+        fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError as error:
+        os.close(directory)
+        raise CatalogLockedError(DriveFault.IO, "another process has this drive open") from error
+    return directory
