@@ -301,11 +301,13 @@ class FreeSpace:
         """Returns the free space at the last refresh, less the writes since."""
         return self._free
 
-    def is_low(self) -> bool:
-        """Returns whether space is so low that deleted data should be freed in a hurry."""
+    def is_low(self, *, freed_bytes: int = 0) -> bool:
+        """Returns whether deleted data should be freed in a hurry, even if `freed_bytes` more were free."""
         if time.monotonic() >= self._next:
             self.refresh()
-        return self._free - self.reserve_bytes < self.total_bytes * DRIVE_TIGHT_FRACTION
+        return (
+            self._free + freed_bytes - self.reserve_bytes < self.total_bytes * DRIVE_TIGHT_FRACTION
+        )
 
     @property
     def is_full(self) -> bool:

@@ -115,9 +115,7 @@ class DriveStore:
         self._file_reclaimer = FileReclaimer(
             options.path, self.catalog, self.files, self._space, options.unlink_after_s
         )
-        self._reclaimer = CatalogReclaimer(
-            self.catalog.engine, self.catalog.garbage, self._space, self._log
-        )
+        self._reclaimer = CatalogReclaimer(self.catalog, self._space, self._log)
         self._maintenance = self._start_maintenance()
         self._sweeping = False
         self._next_housekeeping = 0.0

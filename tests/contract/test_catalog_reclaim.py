@@ -24,6 +24,7 @@ from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.catalog.reclaimer import CatalogReclaimer, choose_sizes_for_full_drive
 from node.storage_engine.catalog.rocksdb import RocksDatabase
+from node.storage_engine.catalog.segment_table import SegmentUsage
 from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
 from tests.contract.drive_harness import DRIVE, new_epoch, object_record, running_drive, tombstone
@@ -51,7 +52,7 @@ class Drive:
         self.catalog = Catalog(self.engine, DRIVE, lambda: 1.0, MemorySegments())  # type: ignore[arg-type]
         self.keys = KeyOps(self.catalog, self.space)
         self.reclaimer = CatalogReclaimer(
-            self.engine, self.catalog.garbage, self.space, self.errors.append, lambda: self.now
+            self.catalog, self.space, self.errors.append, lambda: self.now
         )
 
     def restart(self) -> None:
@@ -199,6 +200,25 @@ def test_continuing_deletes_wait_for_more_garbage(drive: Drive) -> None:
     assert tables <= drive.list_files().keys()
     drive.idle()
     assert not tables & drive.list_files().keys()
+
+
+def test_low_space_rewrites_no_rows_while_segments_hold_the_garbage(small_drive: Drive) -> None:
+    drive = small_drive
+    drive.put(1500, EMBEDDED)
+    drive.settle()
+    tables = {name for name in drive.list_files() if name.endswith(".sst")}
+    total_bytes, free_bytes = drive.space.refresh()
+    left_bytes = drive.space.reserve_bytes + total_bytes * 3 // 100
+    (drive.path / "other").write_bytes(bytes(free_bytes - left_bytes))
+    drive.space.refresh()
+    drive.catalog.segments.table.set(0, SegmentUsage(size=40 * MIB, live=20 * MIB))
+    before = drive.count_bytes()
+    deleted_bytes = drive.delete(drive.sample(0.08))
+    drive.idle(6)
+    assert tables <= drive.list_files().keys()
+    drive.catalog.segments.table.remove(0)
+    drive.idle(3)
+    assert before - drive.count_bytes() >= 0.8 * deleted_bytes
 
 
 def test_deleting_a_key_range_rewrites_only_its_files(small_drive: Drive) -> None:

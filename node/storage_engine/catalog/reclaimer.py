@@ -19,9 +19,8 @@ from itertools import islice
 from node.config.drive_reserve import DEFAULT_RESERVE
 from node.limits import KIB, MIB
 from node.storage_engine.catalog import compaction_plan, row_format
+from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.compaction_plan import BlobFile, CatalogSizes, TableFile
-from node.storage_engine.catalog.garbage_samples import GarbageSamples
-from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
 
@@ -46,15 +45,15 @@ class CatalogReclaimer:
 
     def __init__(
         self,
-        engine: RocksDatabase,
-        samples: GarbageSamples,
+        catalog: Catalog,
         space: FreeSpace,
         log: Callable[[str], None],
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._engine = engine
+        self._engine = engine = catalog.engine
         self._rows, self._shards = engine.row_files, engine.shard_files
-        self._samples = samples
+        self._samples = catalog.garbage
+        self._segments = catalog.segments.table
         self._space = space
         self._log = log
         self._monotonic = monotonic
@@ -125,7 +124,9 @@ class CatalogReclaimer:
         deletes = (self._samples.sampled_bytes, self._engine.deleted_shards)
         if deletes != self._deletes:
             self._deletes, self._deleted_at = deletes, self._monotonic()
-        if self._space.is_low():
+        # Under overwrites, segments keep their garbage until space is low, so it stays low for as long as they last.
+        # That garbage is much cheaper to free than the catalog's.
+        if self._space.is_full or self._space.is_low(freed_bytes=self._segments.garbage_bytes):
             return LOW_SPACE_COST_RATIO
         is_quiet = self._monotonic() - self._deleted_at >= QUIET_AFTER_S
         return QUIET_COST_RATIO if is_quiet else BUSY_COST_RATIO
