@@ -38,7 +38,13 @@ from node.runtime.drive_client import DriveProcess, DriveProcessOptions
 DRIVE = bytes(range(1, 17))
 DATA_SHARDS = 8
 FRAME_BYTES = 16  # a shard's checksum
-OBJECTS = {"64k": (64, 64), "256k": (256, 256), "1m": (1024, 1024), "mix": (64, 1024)}  # KiB
+OBJECTS = {  # KiB
+    "64k": (64, 64),
+    "128k": (128, 128),
+    "256k": (256, 256),
+    "1m": (1024, 1024),
+    "mix": (64, 1024),
+}
 FULL_FRACTION = 0.7
 TARGET, OVERWRITE_TARGET = 1.3, 3.0
 TIMEOUT_S = 120.0
