@@ -261,7 +261,9 @@ async def test_drive_that_is_nine_tenths_full_converts_to_segments(small_path: P
     rng, shards = random.Random(1), {}
     async with running_drive(small_path, settings=DriveProcessOptions()) as world:
         await world.ask(drive_ops.HealthCheck())  # allocates the ballast
-        while (usage := shutil.disk_usage(small_path)).free > 0.1 * usage.total:
+        total = shutil.disk_usage(small_path).total
+        # The log takes up to 2.5 % of the drive, so the free space alone does not tell how much is stored.
+        while shutil.disk_usage(small_path).free > 0.1 * total or len(shards) * BLOB <= 0.8 * total:
             key, epoch = b"b\0" + rng.randbytes(8).hex().encode(), new_epoch()
             shards[key] = rng.randbytes(BLOB)
             vote, _ = await world.call_group(
@@ -269,7 +271,6 @@ async def test_drive_that_is_nine_tenths_full_converts_to_segments(small_path: P
                 drive_ops.MarkCommitted(key, epoch),
             )
             assert isinstance(vote, drive_ops.CommitVote) and vote.accepted
-        assert len(shards) * BLOB > 0.8 * usage.total
         assert await world.ask(drive_ops.EnableSegments()) == drive_ops.Done()
         async with asyncio.timeout(40):
             while count_blob_files(small_path):
