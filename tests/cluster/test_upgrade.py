@@ -108,10 +108,16 @@ def snapshot(world: DevCluster, node: int) -> Snapshot:
     )
 
 
+def logged_problems(world: DevCluster) -> str:
+    """Returns the nodes' warnings and errors. The end of a log does not explain a request that failed minutes ago."""
+    lines = (line for node in world.numbers for line in world.log(node).splitlines())
+    return "\n".join(line for line in lines if '"warning"' in line or '"error"' in line)
+
+
 def stop_and_verify(world: DevCluster, ledger: LedgerClient) -> None:
     """Checks that no request failed at every node, and that every acknowledged write is fully redundant."""
     result = ledger.stop()
-    assert result["failed"] == 0, result["failures"]
+    assert result["failed"] == 0, f"{result['failures']}\n{logged_problems(world)}"
     assert result["ok"]["put"] > 100 and result["longest_stall_s"] < 15
     ledger.verify()
     world.wait_repaired()
