@@ -203,6 +203,7 @@ class _GroupVotes:
         self._cluster = cluster
         self._view = view
         self._attempts = attempts
+        self._began = cluster.clock.monotonic()
         self._fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
         commits = [attempt.encode_commit_op() for attempt in attempts]
         for member in cluster.members_by_preference(view):
@@ -231,12 +232,14 @@ class _GroupVotes:
                     attempt.mark_response_lost(node, error)
 
     async def wait_briefly_for_late_votes(self) -> None:
-        """Waits briefly for responsive nodes before the acknowledgement, so that fewer drives miss a write."""
+        """Waits briefly for responsive nodes before the acknowledgement, so that fewer drives miss a write.
+
+        A quick group waits half as long as a single write, because its lookup has already waited for a silent node.
+        """
         quiet, fan_out = self._cluster.is_straggler, self._fan_out
-        await self.wait_until(
-            lambda: all(map(quiet, fan_out.pending)),
-            self._cluster.clock.monotonic() + STRAGGLER_TIMEOUT_S,
-        )
+        now = self._cluster.clock.monotonic()
+        wait_s = min(STRAGGLER_TIMEOUT_S, STRAGGLER_TIMEOUT_S / 2 + now - self._began)
+        await self.wait_until(lambda: all(map(quiet, fan_out.pending)), now + wait_s)
 
     def _count_responses(self) -> None:
         results, count = self._fan_out.results, len(self._attempts)
