@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
+from functools import partial
 
 import pytest
 
@@ -140,17 +142,22 @@ def test_one_dead_node_costs_a_request_at_most_half_a_second(workers: int) -> No
     run_with_load(scenario, workers)
 
 
-def test_one_hung_drive_among_saturated_drives_is_skipped() -> None:
-    async def scenario(world: SimulatedCluster, load: Load) -> None:
+def test_one_hung_drive_among_saturated_drives_costs_at_most_their_delay() -> None:
+    longest_s = {}
+    delay_s = 4.4  # what the drives need for the first 32 uploads
+
+    async def scenario(world: SimulatedCluster, load: Load, *, hangs: bool) -> None:
         hung = world.drive(2, 1)
         with limit_drives(list_drives(world), SCALED_THROTTLED):
             clients = asyncio.create_task(load.run_uploads(bytes(MIB), 12.0))
             await asyncio.sleep(2.0)
-            with hang_drive(hung):
+            with hang_drive(hung) if hangs else contextlib.nullcontext():
                 await clients
         load.assert_no_failures()
-        # The other drives need 3.4 s for the 32 uploads that are in progress at any time.
-        load.assert_faster_than(8.0)
-        assert load.demotions and all(hung.path in line for line in load.demotions), load.demotions
+        longest_s[hangs] = max(result.seconds for result in load.results)
+        assert bool(load.demotions) is hangs
+        assert all(hung.path in line for line in load.demotions), load.demotions
 
-    run_with_load(scenario)
+    for hangs in (False, True):
+        run_with_load(partial(scenario, hangs=hangs))
+    assert longest_s[True] <= longest_s[False] + delay_s
