@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any
 
+import msgspec
 import pytest
 
 from locks.messages import LockMode
@@ -18,6 +19,7 @@ from node.protocol import register as reg
 from node.protocol.drive_ops import DriveFault
 from node.protocol.read_rules import ReadOutcome, ReadResult, determine_current_version
 from node.protocol.record import RecordKind
+from node.quorum import messages
 from node.quorum.lookup import QuorumLookup
 from node.repair.key_repair import KeyRepairer, RepairResult
 from node.shards.upload_receiver import ShardReceiver
@@ -62,7 +64,10 @@ def test_detects_acknowledgement_before_sync(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def late_commits(world: CrashCluster, number: int) -> Callable[[], None]:
-    """Holds back a node's commits in the network. Returns a function that releases them."""
+    """Holds back a node's commits in the network. Returns a function that releases them.
+
+    They arrive without a lock request, as a commit does that was sent after its lock was granted.
+    """
     deliver: Any = world.deliver
     held: list[tuple[Any, ...]] = []
 
@@ -78,8 +83,9 @@ def late_commits(world: CrashCluster, number: int) -> Callable[[], None]:
 
     def release() -> None:
         world.deliver = deliver  # type: ignore[method-assign]
-        for *message, _expired in held:
-            deliver(*message, world.clock.monotonic() + 3.0)
+        for process, peer, method, payload, _expired in held:
+            commit = msgspec.structs.replace(messages.decode_commit(payload), lock=b"")
+            deliver(process, peer, method, messages.encode(commit), world.clock.monotonic() + 3.0)
 
     return release
 
