@@ -16,10 +16,18 @@ from dataclasses import dataclass
 
 from node.guard.extensible_timeout import ExtensibleTimeout
 from node.guard.targets import CallTarget, RecentDelay
-from node.limits import MAX_CALL_S, MAX_QUEUE_WAIT_S, SLOW_FACTOR, STALL_TIMEOUT_S
+from node.limits import (
+    MAX_CALL_S,
+    MAX_QUEUE_WAIT_S,
+    NOTICEABLE_DELAY_S,
+    SLOW_FACTOR,
+    STALL_TIMEOUT_S,
+)
 from node.runtime.interfaces import Clock
 
 _MEASURE_EVERY_S = 0.04
+# Calls that nothing else shows to be delayed may be lost. They expire in time to be sent again within their request.
+_UNCONFIRMED_WAIT_S = STALL_TIMEOUT_S - 3.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,7 +103,15 @@ class Backpressure:
             limit = progress_at + self.extend_for_drives(timeout_s)
         else:
             limit = began + self.extend(timeout_s)
+            if not self._is_delay_confirmed():
+                limit = min(limit, began + max(_UNCONFIRMED_WAIT_S, timeout_s))
         return min(limit, progress_at + max(STALL_TIMEOUT_S, timeout_s))
+
+    def _is_delay_confirmed(self) -> bool:
+        """Returns whether anything other than unanswered calls shows that the cluster is slow."""
+        delays, now = self.refresh(), self._clock.monotonic()
+        completed_s = self._completed_delay.value_s(now)
+        return bool(delays.drives_s or delays.heartbeats_s) or completed_s >= NOTICEABLE_DELAY_S
 
     def record_slow_response(self, target: CallTarget, began: float, now: float) -> float:
         """Records a noticeably delayed response. Returns the seconds that count against the target."""

@@ -70,7 +70,8 @@ class CommitAttempt:
         self._faults: dict[int, str] = {}
         self._cluster = cluster
         self.began = cluster.clock.monotonic()  # no drive can have received it earlier
-        self.resend_until = 0.0  # set by the coordinator when the first vote is lost
+        self.resend_until = 0.0  # set by the coordinator when a node first loses a vote
+        self._resent_to: tuple[str, ...] = ()
         self._encoded = records.encode(record)
         self._usual_yes = drive_ops.encode(drive_ops.CommitVote(True, record.epoch))
         # Fixed at the first message: votes from two views do not add up to a quorum.
@@ -124,7 +125,13 @@ class CommitAttempt:
         """Resends to online drives whose vote was lost. Drives and lock servers reply identically to a duplicate."""
         for member, slots in self._find_lost_votes():
             self._fan_out.errors.pop(member.node, None)
+            self._resent_to += (member.node,)
             self._send_to_member(member, slots, lock, deadline)
+
+    @property
+    def has_first_lost_vote(self) -> bool:
+        """Whether a node that has had no resend lost its vote. It gets one, however late the loss was noticed."""
+        return any(member.node not in self._resent_to for member, _ in self._find_lost_votes())
 
     def _find_lost_votes(self) -> list[tuple[SetMember, tuple[int, ...]]]:
         """Returns the slots whose response was lost, or that lagged behind the other drives of their node."""

@@ -425,7 +425,7 @@ class WriteCoordinator:
                 return
             if not attempt.has_lost_votes:
                 break
-            if not attempt.resend_until:
+            if attempt.has_first_lost_vote:
                 least = clock.monotonic() + self._backpressure.extend_for_progress(_LAST_RESEND_S)
                 attempt.resend_until = max(least, attempt.began + COMMIT_RESEND_WINDOW_S)
             until = min(deadline, attempt.resend_until)
