@@ -29,7 +29,7 @@ def world() -> Iterator[DevCluster]:
             path = str(cluster.drive(node, 1))
             mount = ["mount", "-t", "tmpfs", "-o", "size=80m", "tmpfs", path]
             if subprocess.run(mount, capture_output=True, timeout=30).returncode:
-                pytest.skip("no mounts here")
+                pytest.skip("this environment does not allow a tmpfs mount")
             cleanup.callback(subprocess.run, ["umount", "-l", path], timeout=30)
         for node in cluster.numbers:
             cleanup.callback(lambda node=node: node in cluster.processes and cluster.kill(node))

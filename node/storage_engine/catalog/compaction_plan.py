@@ -152,7 +152,7 @@ def count_blob_files_to_rewrite(
 ) -> int:
     """Returns how many of the oldest blob files to rewrite in the next step. RocksDB can only start at the oldest.
 
-    A step may free nothing by itself, if it leads to enough garbage in younger files.
+    A step that frees nothing is allowed if it lets a later step reach enough garbage in younger files.
     """
     worthwhile = fitting = live = garbage = 0
     for count, file in enumerate(files, start=1):

@@ -1,4 +1,4 @@
-"""Frees the space of deleted data in the catalog, which RocksDB by itself does only when new writes push it to.
+"""Frees the space of deleted data in the catalog, which RocksDB frees only when new writes trigger a compaction.
 
 Every health check starts a thread. If enough was deleted, the thread flushes the memtables, so that the
 write-ahead log can go, and compacts what compaction_plan chooses: ranges of register rows, and the blob files that hold
