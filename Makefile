@@ -16,6 +16,7 @@ BASE_PORT ?= 9000
 PYTEST_ARGS ?=
 BUDGET ?= 60s
 SEED ?=
+SIZE ?= default
 
 .PHONY: help
 help: ## Show this list
@@ -85,6 +86,10 @@ surface: setup ## For a release: add new public names to tests/golden/surface.tx
 .PHONY: bench
 bench: setup ## Run the benchmarks and store the results in bench-results/
 	$(BIN)/python -m bench.run
+
+.PHONY: bench-scale
+bench-scale: setup ## Measure costs at a size and at ten times that size; SIZE=small, default or full
+	$(BIN)/python -m bench.scale --size $(SIZE) --json bench-results/scale.json
 
 .PHONY: bench-busy
 bench-busy: setup test-setup ## Compare with MinIO on throttled and frozen drives (needs root)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import http.client
 import os
+import random
 import secrets
 import shutil
 import signal
@@ -50,10 +51,11 @@ def list_drives(folder: Path, nodes: int = NODES) -> list[Path]:
     ]
 
 
-def free_base_port() -> int:
+def free_base_port(nodes: int = NODES) -> int:
     """Returns a base port for which the S3, console and peer ports of every node are free."""
-    for base in range(19000, 29000, 100):
-        ports = [base + 10 * node + kind for node in range(NODES) for kind in range(3)]
+    # Nothing listens on a stopped cluster's ports, so concurrent benchmarks must not prefer the same block.
+    for base in random.sample(range(19000, 29000, 100), 100):
+        ports = [base + 10 * node + kind for node in range(nodes) for kind in range(3)]
         try:
             for port in ports:
                 socket.create_server(("127.0.0.1", port)).close()
@@ -68,14 +70,20 @@ class ClusterFailed(RuntimeError):
 
 
 class BenchCluster:
-    """A `holdfast dev` cluster with four drives per node, run from the source tree `checkout`."""
+    """A `holdfast dev` cluster with `drives` per node, run from the source tree `checkout`."""
 
     def __init__(
-        self, folder: Path, settings: dict[str, str], nodes: int = NODES, checkout: Path = ROOT
+        self,
+        folder: Path,
+        settings: dict[str, str],
+        nodes: int = NODES,
+        checkout: Path = ROOT,
+        drives: int = DRIVES,
     ) -> None:
         self.folder, self.settings, self.nodes, self.checkout = folder, settings, nodes, checkout
         self.access_key, self.secret_key = "bench-root", secrets.token_hex(16)
-        self.base_port = free_base_port()
+        self.drives = drives
+        self.base_port = free_base_port(nodes)
         self.process: subprocess.Popen[bytes] | None = None
 
     @property
@@ -102,7 +110,7 @@ class BenchCluster:
             "--nodes",
             str(self.nodes),
             "--drives",
-            str(DRIVES),
+            str(self.drives),
             "--dir",
             str(self.folder / "data"),
         ]

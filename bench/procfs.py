@@ -5,6 +5,7 @@ from __future__ import annotations
 import collections
 import contextlib
 import os
+import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -47,6 +48,15 @@ def cpu_ticks(pids: list[int]) -> dict[int, tuple[int, int]]:
         if stat := _stat(pid):
             user, system, reaped_user, reaped_system = (int(x) for x in stat[11:15])
             found[pid] = user + reaped_user, system + reaped_system
+    return found
+
+
+def read_cpu_seconds(pids: list[int]) -> dict[int, float]:
+    """Returns the CPU time of each live process from its CPU clock, which is far more precise than ticks."""
+    found = {}
+    for pid in pids:
+        with contextlib.suppress(OSError):
+            found[pid] = time.clock_gettime(~pid << 3 | 2)  # as clock_getcpuclockid(3) computes it
     return found
 
 

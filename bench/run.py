@@ -33,12 +33,13 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
-from bench import core_scaling, deletes, loop_drives, prefill, procfs, rclone
+from bench import core_scaling, deletes, loop_drives, procfs, rclone
 from bench.cases import CASES, PER_MIB, Case
 from bench.cluster import ROOT, BenchCluster, ClusterFailed, list_drives, make_scratch_dir
 from bench.http_engine import MIB
 from bench.keys import name_key
 from bench.minio_cluster import find_minio
+from bench.scale.filler import CatalogFiller
 
 RESULTS = ROOT / "bench-results"
 CASE_TIMEOUT_S = 900.0
@@ -167,7 +168,8 @@ def measure_listing(cluster: BenchCluster, case: Case, prefix: str) -> Figures:
     else:
         names = [prefix + name_key(number) for number in range(1, count)]
     cluster.stop()
-    prefill.prefill_bucket(cluster.folder, "bench", prefix + name_key(0), names)
+    with CatalogFiller(cluster.folder) as filler:
+        filler.add_objects("bench", names)
     cluster.start()
     pids = ["--server-pids", ",".join(map(str, cluster.pids()))]
     figures = run_load(cluster, [*common, *case.load, "--op", "list", "--count", "3", *pids])

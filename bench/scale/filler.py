@@ -1,0 +1,323 @@
+"""Writes committed objects, tombstones, versions and repair queue entries into the catalogs of a stopped cluster.
+
+The rows are those that the real requests would leave, and are ingested as SST files. Objects are small enough for
+their shards to be embedded in the rows. Keys must be new, and the cluster must have one pool.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import itertools
+import os
+import random
+import time
+import zlib
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+import rocksdict
+
+from erasure.frame import encode_all_inline
+from erasure.placement import compute_rotation, set_index_for_key, shard_of_slot
+from erasure.stripe import CHECKSUM_BYTES
+from node.drives.format_file import decode_format
+from node.limits import DRIVE_EMBEDDED_SHARD_BYTES, STRIPE_DATA_BYTES
+from node.model.versions import next_version_id
+from node.objects.versions import noncurrent_record_name
+from node.protocol import epoch as ep
+from node.protocol import record as records
+from node.protocol.record import SYSTEM_BUCKET, Part, Record, RecordKind
+from node.shards.stripes import encode_inline_shards
+from node.storage_engine.catalog import row_format
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.rocksdb import RocksDatabase, rocksdb_options
+from node.storage_engine.segment_files import SegmentDirectory
+
+BATCH_KEYS = 200_000  # keys per SST file of empty objects; larger objects get smaller batches
+BODIES = 256  # distinct bodies of each size, so that the catalog's compression gains nothing
+HEADERS = {"content-type": "binary/octet-stream"}
+
+Rows = Iterable[tuple[bytes, bytes]]
+
+
+def generate_keys(count: int, prefix: str = "") -> Iterator[str]:
+    """Yields random names of 16 hex digits in ascending order, which are the same in every run."""
+    generator, step = random.Random(count), (1 << 64) // max(count, 1)
+    for number in range(count):
+        yield f"{prefix}{number * step + generator.randrange(step):016x}"
+
+
+def make_body(key: str, size: int) -> bytes:
+    """Returns the content of a filled object."""
+    return _generate_body(_choose_body(key), size)
+
+
+def _choose_body(key: str) -> int:
+    return zlib.crc32(key.encode()) % BODIES
+
+
+def _generate_body(number: int, size: int) -> bytes:
+    return random.Random(number).randbytes(size)
+
+
+@functools.cache
+def _encode_body(number: int, size: int, k: int, n: int) -> tuple[str, list[bytes]]:
+    """Returns a body's ETag and its shards without their checksums."""
+    body = _generate_body(number, size)
+    frames = encode_inline_shards(body, bytes(16), k, n)
+    if len(frames[0]) > DRIVE_EMBEDDED_SHARD_BYTES:
+        raise ValueError(f"the shards of a {size}-byte object are too large to embed")
+    etag = hashlib.md5(body, usedforsecurity=False).hexdigest()
+    return etag, [frame[CHECKSUM_BYTES:] for frame in frames]
+
+
+class _Write(NamedTuple):
+    """One committed write. `shards` is indexed by slot, and empty if the record has no data."""
+
+    key: bytes
+    set_index: int
+    epoch: bytes
+    record: bytes
+    shards: list[bytes]
+
+
+@dataclass(frozen=True, slots=True)
+class _Drive:
+    set_index: int
+    slot: int
+    catalog: Catalog
+
+
+class CatalogFiller:
+    """Fills all drives of the stopped `BenchCluster` in `folder`. Use it in a `with` statement.
+
+    In every method, `age_s` backdates the writes. The slots in `missed` do not get them, and the other drives queue
+    their repair unless `queued` is false. The slots of a node are consecutive: 12 to 15 are node 4 of a 4x4 cluster.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self._scratch = str(folder / "rows.sst")
+        self._drives: list[_Drive] = []
+        for path in sorted(folder.glob("data/node*/disk*/format.json")):
+            found = decode_format(path.read_bytes())
+            self._pool, self._cluster_id = found.first_pool, bytes.fromhex(found.cluster_id)
+            set_index, slot = self._pool.slots_by_drive[found.node, found.drive]
+            catalog = Catalog(
+                RocksDatabase(str(path.parent / "catalog")),
+                bytes.fromhex(found.drive_id),
+                time.time,
+                SegmentDirectory(str(path.parent)),
+                slot=slot,
+                fresh=False,
+            )
+            self._drives.append(_Drive(set_index, slot, catalog))
+        if not self._drives:
+            raise FileNotFoundError(f"there are no drives in {folder}")
+        self._n = len(self._pool.sets[0])
+        self._k = self._n - self._pool.parity
+        self._nodes_in_set = len(
+            {node for (node, _), (index, _) in self._pool.slots_by_drive.items() if index == 0}
+        )
+        self._base = max(drive.catalog.floor for drive in self._drives)
+        self._epoch_number = ep.epoch_number(self._base) + 1
+        self._attempts = ep.AttemptIdGenerator("filler", time.time_ns() // 10**6)
+
+    def __enter__(self) -> CatalogFiller:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        for drive in self._drives:
+            drive.catalog.close(clean=drive.catalog.was_clean)
+
+    def add_objects(
+        self,
+        bucket: str,
+        keys: Iterable[str],
+        *,
+        size: int = 0,
+        age_s: float = 0.0,
+        missed: Collection[int] = (),
+        queued: bool = True,
+    ) -> None:
+        """Adds unversioned objects with the content `make_body(key, size)`."""
+        generation, mtime_ns = self._read_generation(bucket), _backdate_ns(age_s)
+        writes = (
+            self._build_object(bucket, key, size, self._next_epoch(), mtime_ns, generation)
+            for key in keys
+        )
+        self._store(writes, mtime_ns, size, missed, queued=queued)
+
+    def add_tombstones(
+        self,
+        bucket: str,
+        keys: Iterable[str],
+        *,
+        age_s: float = 0.0,
+        missed: Collection[int] = (),
+        queued: bool = True,
+    ) -> None:
+        """Adds the tombstones that deleting the keys from an unversioned bucket would leave."""
+        generation, mtime_ns = self._read_generation(bucket), _backdate_ns(age_s)
+
+        def build_tombstone(key: str) -> _Write:
+            epoch = self._next_epoch()
+            record = records.encode(records.new_tombstone(epoch, self._base, mtime_ns, generation))
+            name = records.catalog_key(bucket, key)
+            return _Write(name, self._find_set(bucket, key), epoch, record, [])
+
+        self._store(map(build_tombstone, keys), mtime_ns, None, missed, queued=queued)
+
+    def add_versions(
+        self, bucket: str, key: str, count: int, *, size: int = 0, age_s: float = 0.0
+    ) -> list[str]:
+        """Adds versions of one key to a versioned bucket, and returns their ids, oldest first."""
+        generation, newest_ns = self._read_generation(bucket), _backdate_ns(age_s)
+        writes, ids = [], []
+        for remaining in reversed(range(count)):
+            epoch, mtime_ns = self._next_epoch(), newest_ns - 1000 * remaining
+            ids.append(next_version_id(epoch, mtime_ns, None))
+            write = self._build_object(
+                bucket, key, size, epoch, mtime_ns, 0 if remaining else generation, ids[-1]
+            )
+            if remaining:
+                name = noncurrent_record_name(bucket, key, ids[-1])
+                write = write._replace(key=records.catalog_key(SYSTEM_BUCKET, name))
+            writes.append(write)
+        self._store(writes[:-1], newest_ns, size)
+        self._store(writes[-1:], newest_ns, size)
+        return ids
+
+    # ---- records ----
+    def _next_epoch(self) -> bytes:
+        return ep.make_epoch(self._epoch_number, self._attempts.next_id())
+
+    def _find_set(self, bucket: str, key: str) -> int:
+        sets = len(self._pool.sets)
+        return set_index_for_key(self._cluster_id, bucket, key, sets) if sets > 1 else 0
+
+    def _read_generation(self, bucket: str) -> int:
+        """Returns a bucket's generation, which is the epoch number of its document."""
+        key = records.catalog_key(SYSTEM_BUCKET, f"buckets/{bucket}")
+        epochs = [e.epoch for d in self._drives for e in d.catalog.load_key_state(key).entries]
+        if not epochs:
+            raise LookupError(f"create the bucket {bucket} before filling it")
+        return ep.epoch_number(max(epochs))
+
+    def _build_object(
+        self,
+        bucket: str,
+        key: str,
+        size: int,
+        epoch: bytes,
+        mtime_ns: int,
+        generation: int,
+        version_id: str = "",
+    ) -> _Write:
+        k, n, data_id = self._k, self._n, os.urandom(16)
+        etag, payloads = _encode_body(_choose_body(key), size, k, n)
+        rotation = compute_rotation(self._cluster_id, bucket, key, self._nodes_in_set)
+        record = Record(
+            epoch=epoch,
+            base=self._base,
+            kind=RecordKind.OBJECT,
+            mtime_ns=mtime_ns,
+            bucket_generation=generation,
+            version_id=version_id,
+            k=k,
+            n=n,
+            rotation=rotation,
+            size=size,
+            etag=etag,
+            inline=True,
+            parts=(Part(1, size, data_id, STRIPE_DATA_BYTES, etag),),
+            headers=HEADERS,
+        )
+        shards = []
+        if size:
+            frames = encode_all_inline(payloads, data_id=data_id)
+            first = shard_of_slot(0, rotation, n // self._nodes_in_set, n)
+            shards = frames[first:] + frames[:first]
+        name = records.catalog_key(bucket, key)
+        return _Write(name, self._find_set(bucket, key), epoch, records.encode(record), shards)
+
+    # ---- rows ----
+    def _store(
+        self,
+        writes: Iterable[_Write],
+        mtime_ns: int,
+        size: int | None,
+        missed: Collection[int] = (),
+        *,
+        queued: bool = False,
+    ) -> None:
+        """Stores writes that share one usage counter: objects of `size` bytes, or tombstones if it is None."""
+        remaining, batch_keys = iter(writes), BATCH_KEYS // (1 + (size or 0) // 1024)
+        while batch := sorted(itertools.islice(remaining, batch_keys)):
+            by_set: dict[int, list[_Write]] = {}
+            for write in batch:
+                by_set.setdefault(write.set_index, []).append(write)
+            for set_index, some in by_set.items():
+                drives = [
+                    d for d in self._drives if d.set_index == set_index and d.slot not in missed
+                ]
+                self._store_registers(some, drives, size)
+                if size is None:
+                    self._index_tombstones(some, drives, mtime_ns / 1e9)
+                if missed and queued:
+                    self._queue_repairs(some, drives, mtime_ns / 1e9, tuple(sorted(missed)))
+
+    def _store_registers(
+        self, writes: list[_Write], drives: list[_Drive], size: int | None
+    ) -> None:
+        if size:
+            for drive in drives:
+                self._ingest(self._encode_registers(writes, drive.slot), [drive])
+        else:  # without shards, all drives have the same rows
+            self._ingest(self._encode_registers(writes, None), drives)
+        if size is not None:
+            usage = (len(writes), len(writes) * size)
+            for drive in drives:
+                drive.catalog.usage.record_change(writes[0].key, records.NOTHING, usage)
+
+    def _encode_registers(self, writes: list[_Write], slot: int | None) -> Rows:
+        for key, _, epoch, record, shards in writes:
+            field = row_format.encode_inline_shard_field(b"" if slot is None else shards[slot])
+            entry = row_format.EntryRow(epoch, self._base, record, field)
+            row = row_format.REGISTER + key
+            yield row, row_format.encode(row, row_format.RegisterRow(epoch, (entry,)))
+
+    def _index_tombstones(self, writes: list[_Write], drives: list[_Drive], since_s: float) -> None:
+        rows = (row_format.TOMBSTONE + write.key for write in writes)
+        self._ingest(((row, row_format.encode_timestamp(row, since_s)) for row in rows), drives)
+        for drive in drives:
+            drive.catalog.tombstones += len(writes)
+
+    def _queue_repairs(
+        self, writes: list[_Write], drives: list[_Drive], since_s: float, missed: tuple[int, ...]
+    ) -> None:
+        def encode_entry(write: _Write) -> tuple[bytes, bytes]:
+            row = row_format.QUEUE + write.key
+            return row, row_format.encode(
+                row, row_format.RepairQueueRow(write.epoch, since_s, missed)
+            )
+
+        self._ingest(map(encode_entry, writes), drives)
+        for drive in drives:
+            drive.catalog.queue_depth += len(writes)
+
+    def _ingest(self, sorted_rows: Rows, drives: list[_Drive]) -> None:
+        writer = rocksdict.SstFileWriter(rocksdb_options(rocksdict.Cache(0), blobs=False))
+        writer.open(self._scratch)
+        for row, value in sorted_rows:
+            writer[row] = value
+        writer.finish()
+        for drive in drives:
+            drive.catalog.engine._db.ingest_external_file([self._scratch])
+        os.unlink(self._scratch)
+
+
+def _backdate_ns(age_s: float) -> int:
+    return time.time_ns() - int(age_s * 1e9)
