@@ -12,7 +12,6 @@ from dataclasses import dataclass
 
 from erasure.errors import NotEnoughShards
 from erasure.frame import verify_frames
-from erasure.stripe import StripeLayout
 from node.buckets.repair_pause import RepairPauseFlag
 from node.buckets.throttle import BackgroundThrottle
 from node.drives.dispatcher import DriveDispatcher
@@ -22,21 +21,18 @@ from node.limits import (
     MIB,
     REPAIR_DEADLINE_S,
     REPAIR_GROUP_KEYS,
-    SYNC_BUDGET_S,
-    TRANSFER_LIMIT_S,
 )
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
-from node.protocol.record import Part, Record, RecordKind
+from node.protocol.record import Record, RecordKind
 from node.protocol.register import RepairOutcome
 from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.lookup import LookupResult, QuorumLookup
 from node.quorum.slot_requests import SkipNode, run_ops_on_slots
-from node.runtime.arena import Arena, SlabQuota
+from node.repair.shard_file_rebuilder import ShardFileRebuilder
+from node.runtime.arena import Arena
 from node.shards import stripes
 from node.shards.download_streams import ShardStreamFactory
-from node.shards.stripe_reader import StripeReader, skip_read_repair
-from node.shards.upload_writers import ShardAssignment, ShardWriters, Stripe
 
 BUSY_REPAIR_GROUP_KEYS = 2  # group size while clients are active
 REPAIR_GROUP_BYTES = 4 * MIB  # object data per group; the rest is repaired singly
@@ -76,9 +72,7 @@ class KeyRepairer:
         self._cluster = cluster
         self._clock = cluster.clock
         self._lookup = lookup
-        self._sources = sources
-        self._drives = dispatcher
-        self._arena = arena
+        self.shard_files = ShardFileRebuilder(cluster, sources, dispatcher, arena)
 
     # ---- forwarding ------------------------------------------------------------------------------
     async def resend_commit(
@@ -101,7 +95,7 @@ class KeyRepairer:
             if isinstance(reply, drive_ops.Failed) and reply.fault == drive_ops.DriveFault.NOT_FOUND
         }
         if unstaged and record.parts and not record.inline:
-            staged = await self._rebuild_shard_files(version, unstaged, set(version.holders))
+            staged = await self.shard_files.rebuild(version, unstaged, set(version.holders))
             again = {slot: commits[slot] for slot in staged}
             await self.run_one_op_per_slot(view, again, deadline, without=without)
 
@@ -129,7 +123,7 @@ class KeyRepairer:
             plan = self._plan_repair_ops(version, missed, adopted)
             if _has_shard_files(version.record):
                 holders = set(version.holders) - plan.keys()
-                staged = await self._rebuild_shard_files(version, plan.keys(), holders)
+                staged = await self.shard_files.rebuild(version, plan.keys(), holders)
                 plan = {slot: plan[slot] for slot in staged}
         except (QuorumLost, DataCorrupt):
             intact = self._slots_not_rebuilding(view) - set(missed)
@@ -378,101 +372,6 @@ class KeyRepairer:
             raise QuorumLost(f"too few intact shards: {error}") from error
         frames = stripes.encode_inline_shards(data, part.data_id, record.k, record.n)
         return {slot: frames[shard] for slot, shard in wanted.items()}
-
-    # ---- shard files ----------------------------------------------------------------------------
-    async def _rebuild_shard_files(
-        self, version: LookupResult, slots: Iterable[int], holders: set[int]
-    ) -> set[int]:
-        """Rebuilds every part's shard files at `slots`. Returns the slots that now have all of them."""
-        record, whole = version.record, set(slots)
-        assert record is not None
-        for part in record.parts:
-            if part.size and whole:
-                whole &= await self._rebuild_part(version.view, record, part, whole, holders)
-        return whole
-
-    async def _rebuild_part(
-        self, view: SetView, record: Record, part: Part, slots: set[int], holders: set[int]
-    ) -> set[int]:
-        layout = StripeLayout(part.size, record.k, part.stripe_bytes)
-        check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
-        deadline = self._clock.monotonic() + SYNC_BUDGET_S
-        checked = await self.run_one_op_per_slot(view, dict.fromkeys(slots, check), deadline)
-        present = {
-            slot for slot, reply in checked.items() if isinstance(reply, drive_ops.ByteCount)
-        }
-        missing = sorted(slots - present, key=lambda slot: view.shard_at(slot, record.rotation))
-        if not missing:
-            return present
-        rows = [
-            ShardAssignment(row, view.shard_at(slot, record.rotation), slot)
-            for row, slot in enumerate(missing)
-        ]
-        staged = await self._stage_rebuilt_shards(
-            view, record, part, layout, rows, holders | present
-        )
-        return present | staged
-
-    async def _stage_rebuilt_shards(
-        self,
-        view: SetView,
-        record: Record,
-        part: Part,
-        layout: StripeLayout,
-        rows: list[ShardAssignment],
-        holders: set[int],
-    ) -> set[int]:
-        writers = ShardWriters(
-            self._cluster,
-            self._drives,
-            self._arena,
-            view,
-            layout,
-            part.data_id,
-            rows,
-            needed=1,
-            deadline=self._clock.monotonic() + TRANSFER_LIMIT_S,
-        )
-        reader = StripeReader(
-            self._sources,
-            view,
-            record,
-            part,
-            holders,
-            0,
-            layout.stripes,
-            skip_read_repair,
-            exclude=[row.slot for row in rows],
-        )
-        writers.start()
-        shards = [row.shard for row in rows]
-        try:
-            for stripe in range(layout.stripes):
-                size = layout.frame_bytes(stripe)
-                until = self._clock.monotonic() + BUFFER_WAIT_S
-                slab = await self._arena.alloc(
-                    size * len(rows), deadline=until, share=SlabQuota.CLIENT
-                )
-                try:
-                    payloads, held = await reader.next_stripe(shards)
-                    try:
-                        for row in rows:
-                            begin = row.row * size
-                            frame = slab.view[begin : begin + size]
-                            stripes.write_frame(
-                                frame, payloads[row.shard], part.data_id, row.shard, stripe
-                            )
-                    finally:
-                        for frames in held:
-                            frames.release()
-                except BaseException:
-                    slab.release()
-                    raise
-                await writers.write(Stripe(stripe, slab, size))
-            return set(await writers.sync(self._clock.monotonic() + SYNC_BUDGET_S))
-        finally:
-            reader.close()
-            writers.close()
 
     # ---- requests --------------------------------------------------------------------------------
     async def run_one_op_per_slot(
