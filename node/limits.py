@@ -15,6 +15,7 @@ MAX_OBJECT_BYTES = MAX_PARTS * MAX_PART_BYTES  # 48.8 TiB
 MAX_KEY_BYTES = 1024
 MAX_METADATA_BYTES = 2 * KIB  # user metadata: names plus values, as in S3
 MAX_LIST_KEYS = 1000
+LIST_PAGE_S = 10.0  # a listing that is still skipping deleted keys then returns a truncated page
 MAX_DELETE_KEYS = 1000
 PART_REPAIR_CONCURRENCY = 4  # parts repaired concurrently when an upload is completed
 UPLOAD_SWEEP_S = 300.0  # between scans for leftovers of finished uploads

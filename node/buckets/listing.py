@@ -11,11 +11,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import AnyStr
 
+from node.buckets.paged_scan import MAX_ROUND_KEYS, PagedScan, PageTimer
 from node.buckets.quorum_listing import QuorumPageFetcher
 from node.errors import QuorumLost
-from node.limits import MAX_LIST_KEYS
 from node.model.listings import ListedObject, ObjectListing
 from node.protocol import drive_ops
 from node.protocol import record as records
@@ -25,7 +26,6 @@ from node.quorum.lookup import QuorumLookup
 
 _GROUP = 0  # entry kind of a common prefix (a "group")
 _FEW = 100  # smaller pages are requested from all drives, saving a round
-_SCAN_KEYS = MAX_LIST_KEYS + 1  # one extra shows whether another page follows
 
 
 Slots = Mapping[int, Collection[int]]  # by set index
@@ -83,40 +83,62 @@ class KeyLister:
         limit: int = 1000,
         deadline: float,
     ) -> ObjectListing:
-        """Returns up to `limit` keys and common prefixes after `after`, in UTF-8 byte order."""
+        """Returns up to `limit` keys and common prefixes after `after`, in UTF-8 byte order.
+
+        If time runs out among deleted keys, the page is truncated and may be empty.
+        """
         if limit <= 0:
             return ObjectListing(objects=(), common_prefixes=(), next_after=None)
-        objects: list[ListedObject] = []
-        prefixes: list[str] = []
-        last = ""
-        cursor = after.encode()
-        while True:
-            entries, end = await self.list_entries(
-                bucket,
-                prefix=prefix.encode(),
-                delimiter=delimiter.encode(),
-                after=cursor,
-                limit=max(limit + 1 - len(objects) - len(prefixes), 2),
-                deadline=deadline,
-            )
-            for entry in entries:
-                name = entry.key.decode()
-                if entry.kind == _GROUP and (name in prefixes[-1:] or name == after):
-                    continue  # a drive repeated it after a cursor inside the prefix
-                if len(objects) + len(prefixes) == limit:
-                    return ObjectListing(
-                        objects=tuple(objects), common_prefixes=tuple(prefixes), next_after=last
-                    )
-                last = name
-                if entry.kind == _GROUP:
-                    prefixes.append(name)
-                else:
-                    objects.append(_to_listed_object(name, entry))
-            if end is None:
-                return ObjectListing(
-                    objects=tuple(objects), common_prefixes=tuple(prefixes), next_after=None
-                )
-            cursor = end
+        scan = self.open_scan(
+            bucket,
+            self.start_page_timer(deadline),
+            prefix=prefix.encode(),
+            delimiter=delimiter.encode(),
+            after=after.encode(),
+        )
+        found: list[drive_ops.ListingEntry] = []
+        marker: str | None = after
+        while marker is not None and len(found) < limit:
+            entries = await scan.read_round(limit + 1 - len(found), may_stop=marker > after)
+            if entries is None:
+                break
+            found += entries
+            last = found[:limit][-1].key.decode() if found else after
+            if len(found) > limit or (len(found) == limit and scan.cursor is not None):
+                marker = last
+            else:
+                marker = None if scan.cursor is None else _to_marker(scan.cursor, last)
+        del found[limit:]
+        return ObjectListing(
+            objects=tuple([_to_listed_object(entry) for entry in found if entry.kind != _GROUP]),
+            common_prefixes=tuple([entry.key.decode() for entry in found if entry.kind == _GROUP]),
+            next_after=marker,
+        )
+
+    def start_page_timer(self, deadline: float) -> PageTimer:
+        return PageTimer(self._cluster.clock, deadline)
+
+    def open_scan(
+        self,
+        bucket: str,
+        timer: PageTimer,
+        *,
+        prefix: bytes,
+        delimiter: bytes = b"",
+        after: bytes = b"",
+        with_records: bool = False,
+        markers: bool = False,
+    ) -> PagedScan:
+        """Returns a scan that calls `list_entries` until the page's time is up. Client listings must use it."""
+        list_round = partial(
+            self.list_entries,
+            bucket,
+            prefix=prefix,
+            delimiter=delimiter,
+            with_records=with_records,
+            markers=markers,
+        )
+        return PagedScan(list_round, after, timer)
 
     async def list_entries(
         self,
@@ -133,10 +155,11 @@ class KeyLister:
     ) -> tuple[list[drive_ops.ListingEntry], bytes | None]:
         """Returns the live entries in order, and the cursor up to which they are complete (None: the end).
 
-        `only` limits each set to the given slots. `markers` includes delete markers.
+        This is one round of bounded work. Among deleted keys it returns few entries or none, so only the cursor
+        shows whether more follow. `only` limits each set to the given slots. `markers` includes delete markers.
         """
         scan = drive_ops.Scan(
-            bucket, prefix, after, delimiter, min(limit, _SCAN_KEYS), with_records
+            bucket, prefix, after, delimiter, min(limit, MAX_ROUND_KEYS), with_records
         )
         scanned = await asyncio.gather(
             *(self._scan_set(view, scan, only, deadline) for view in self._cluster.views)
@@ -165,7 +188,13 @@ class KeyLister:
                 entry = await self._resolve_in_doubt_entry(view, bucket, entry, deadline)
             if entry.kind == RecordKind.OBJECT or (markers and entry.kind == RecordKind.MARKER):
                 live.append(_roll_up_to_prefix(entry, prefix, delimiter) if delimiter else entry)
-        return live, None if page_end is None else page_end.next_page_cursor(prefix, delimiter)
+        if delimiter:
+            live = list({entry.key: entry for entry in live if entry.key != after}.values())
+        if page_end is None:
+            return live, None
+        if live and live[-1].kind == _GROUP and page_end.key.startswith(live[-1].key):
+            return live, live[-1].key  # the next round must not list this prefix again
+        return live, page_end.next_page_cursor(prefix, delimiter)
 
     async def scan_system_bucket(
         self,
@@ -321,9 +350,18 @@ def _roll_up_to_prefix(
     return entry if group is None else drive_ops.ListingEntry(group, _GROUP)
 
 
-def _to_listed_object(name: str, entry: drive_ops.ListingEntry) -> ListedObject:
+def _to_marker(cursor: bytes, last_listed: str) -> str:
+    """Returns the marker from which a client continues at `cursor`.
+
+    XML cannot carry the NUL after a deleted key that equals its common prefix, so that key is skipped again.
+    """
+    marker = cursor.decode()
+    return max(marker[:-2], last_listed) if marker.endswith("\0") else marker
+
+
+def _to_listed_object(entry: drive_ops.ListingEntry) -> ListedObject:
     return ListedObject(
-        key=name,
+        key=entry.key.decode(),
         size=entry.size,
         etag=entry.etag,
         mtime_ns=entry.mtime_ns,

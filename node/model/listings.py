@@ -24,7 +24,10 @@ class ListedObject(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ObjectListing:
-    """One page of objects. The next starts after the key or common prefix `next_after`; None on the last page."""
+    """One page of objects. The next starts after `next_after`, which is None on the last page.
+
+    A page that ran out of time among deleted keys has fewer entries than requested, or none.
+    """
 
     objects: tuple[ListedObject, ...]
     common_prefixes: tuple[str, ...]

@@ -97,7 +97,10 @@ async def list_objects(request: Request) -> Reply:
     marker = request.query.get("marker", "")
     page = await _fetch_page(request, params, marker)
     after = page.next_after
-    next_marker = params.encode(after) if after is not None and params.delimiter else None
+    # Without a delimiter, S3 omits NextMarker and clients continue after the last key. A page that ended among
+    # deleted keys needs it nevertheless.
+    is_implied = not params.delimiter and page.objects and page.objects[-1].key == after
+    next_marker = None if after is None or is_implied else params.encode(after)
     summary = elements(
         Name=request.bucket,
         Prefix=params.encode(params.prefix),
