@@ -15,6 +15,7 @@ from node.app.builders.maintenance import (
     build_pool_manager,
     build_rebalancer,
     build_repair_jobs,
+    build_scheduler,
 )
 from node.app.builders.object_jobs import (
     build_inventory_job,
@@ -30,9 +31,10 @@ from node.app.builders.object_store import (
 from node.app.job_runner import JobRunner, PeriodicJob
 from node.app.node_components import NodeComponents
 from node.buckets.repair_pause import RepairPauseFlag
-from node.buckets.throttle import BackgroundThrottle, ClientLoad
+from node.buckets.throttle import BackgroundThrottle
 from node.buckets.usage import UsageRecounter
 from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
+from node.cluster.pools import LEVEL
 from node.cluster.rollback_check import RollbackCheck
 from node.cluster.topology import Topology
 from node.drives.startup_classification import DriveClassification
@@ -54,7 +56,6 @@ from node.peer_api.identity_broadcast import PeerAndWorkerBroadcaster, PeerIdent
 from node.peer_api.server import CallContext, Handler
 from node.peer_api.storage_handlers import StorageHandlers
 from node.quorum.erasure_sets import (
-    CLIENTS,
     DRIVES_AVOIDED,
     DRIVES_ONLINE,
     DRIVES_REBUILDING,
@@ -95,9 +96,10 @@ class NodeEngine:
         )
         self.pools = build_pool_manager(node, self.lock_service)
         self.runner = JobRunner(node.guard, node.clock, node.rng, get_logger("holdfast.jobs"))
-        self.clients = ClientLoad(node.active_and_total_requests, self._client_counts_of_peers)
+        self.pause = pause = RepairPauseFlag(path.documents)
+        self.scheduler = scheduler = build_scheduler(node, path, pause)
         self.throttle = throttle = BackgroundThrottle(
-            node.clock, self.clients.busiest_node_request_count
+            node.clock, lambda: node.count_requests().running + (scheduler.get_load() > 0)
         )
 
         self.identity = create_identity_service(
@@ -147,7 +149,6 @@ class NodeEngine:
             ),
         )
 
-        self.pause = pause = RepairPauseFlag(path.documents)
         self.repairs, self.redundancy_scanner, self.completion_check = build_repair_jobs(
             node, path, pause, throttle
         )
@@ -183,6 +184,7 @@ class NodeEngine:
             RpcMethod.LOCK: storage.handle_lock_request,
             RpcMethod.IDENTITY: self._on_identity_change,
             RpcMethod.BUCKET: on_bucket,
+            RpcMethod.JOB: self._on_range_call,
         }
 
     def start(self, jobs: Iterable[PeriodicJob]) -> None:
@@ -240,6 +242,7 @@ class NodeEngine:
 
     async def stop(self) -> None:
         await self.runner.stop()
+        await self.scheduler.executor.stop()
         self.delivery.stop()
         self.replication.stop()
         with contextlib.suppress(TimeoutError):
@@ -303,21 +306,18 @@ class NodeEngine:
             raise TargetFailed("some workers of this node have not confirmed the change yet")
         return response
 
-    def _client_counts_of_peers(self) -> list[int]:
-        membership = self._node.membership
-        return [
-            membership.peer_heartbeat_value(peer, CLIENTS) for peer in membership.online_peers()
-        ]
+    async def _on_range_call(self, context: CallContext, payload: bytes) -> bytes:
+        return await self.scheduler.dispatcher.handle_call(payload, context.deadline)
 
     def publish_heartbeat_values(self) -> None:
         metrics, publish = self._node.metrics, self._node.membership.set_heartbeat_value
         publish(DRIVES_REBUILDING, self._node.gate.rebuilding_drives_bitmask())
         publish(VIEW, self.cluster.replacements_known_to_node)
-        publish(CLIENTS, self.clients.sample_request_count())
         for name, revision in self.rebalancer.heartbeat_fields().items():
             publish(name, revision)
         publish(DRIVES_ONLINE, self._node.gate.online_drives_bitmask())
         publish(DRIVES_AVOIDED, self.cluster.own_avoided())
+        self.scheduler.sample(self._node.membership.local_heartbeat_value(LEVEL))
         metrics.locks.set_locks_held(self.locks.table.size)
         metrics.locks.set_locks_revoked(self.locks.table.broken)
         self.cluster.latencies.update_slow_nodes(metrics.quorum)

@@ -29,7 +29,7 @@ LIFECYCLE_RUN_INTERVAL_S = 3.0
 INVENTORY_RUN_INTERVAL_S = 3.0
 RESYNC_INTERVAL_S = 3.0
 MIGRATION_INTERVAL_S = 1.0
-PAUSE_REFRESH_S = 30.0  # between reads of the repair pause switch
+PAUSE_REFRESH_S = 30.0  # between reads of the operators' job settings
 PAUSE_READ_S = 5.0
 REDUNDANCY_SCAN_RUN_S = 50.0
 REDUNDANCY_SCAN_INTERVAL_S = 1.0
@@ -48,12 +48,13 @@ JobRun = Callable[[], Awaitable[object]]
 def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[PeriodicJob, ...]:
     backfill = PrincipalIdBackfill(engine.objects, engine.identity)
     pause, now, token = engine.pause, node.clock.monotonic, engine.vault_token
+    controls = engine.scheduler.controls
     exchange, pools = node.status_exchange, engine.pools
     events, replication = engine.delivery, engine.replication
 
     async def repair() -> None:
         if not pause.known:
-            await pause.refresh(deadline=now() + PAUSE_READ_S)
+            await controls.refresh(deadline=now() + PAUSE_READ_S)
         await engine.repairs.run_once()
 
     async def rebuild() -> None:
@@ -117,7 +118,7 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
         make_periodic_job("smart", SMART_INTERVAL_S, smart),
         *([make_periodic_job("vault_token", VAULT_TOKEN_READ_S, token.run_once)] if token else []),
         # repair
-        PeriodicJob("pause", PAUSE_REFRESH_S, lambda deadline: pause.refresh(deadline=deadline)),
+        PeriodicJob("pause", PAUSE_REFRESH_S, lambda deadline: controls.refresh(deadline=deadline)),
         make_periodic_job("heal", REPAIR_INTERVAL_S, repair),
         make_periodic_job("settle", RESOLVE_INTERVAL_S, engine.resolver.run_once),
         make_periodic_job("collect", COLLECT_INTERVAL_S, engine.collector.run_once),

@@ -29,6 +29,7 @@ from node.runtime.mounts import may_auto_format_drive
 from node.runtime.smart_health import smart_predicts_failure
 from node.runtime.system_resources import CpuThreadPool, SystemClock, SystemRng
 from node.runtime.tls import CertificateStore
+from node.runtime.utilization import UtilizationMeter
 from node.s3.errors import bad_request_response
 
 
@@ -97,6 +98,7 @@ class Machine:
         read_smart_health_stub  # whether failure is predicted
     )
     memory: Callable[[], int] = int  # bytes in use, including the drive processes
+    utilization: Callable[[], float] = lambda: 1.0  # of the busiest resource since the last call
 
 
 def build_real_machine(files: TlsFiles | None = None) -> Machine:
@@ -117,4 +119,5 @@ def build_real_machine(files: TlsFiles | None = None) -> Machine:
         certificates=certificates,
         smart=smart_predicts_failure,
         memory=process_tree_memory_bytes,
+        utilization=UtilizationMeter().measure,
     )

@@ -7,6 +7,7 @@ from typing import Protocol
 
 from node.app.machine import ClosableCpuPool, Machine
 from node.cluster.bootstrap_rpc import RpcFormatFileClient
+from node.guard.targets import RequestCounts
 from node.quorum.epoch_cache import EpochCache
 from node.runtime.arena import Arena
 from node.runtime.interfaces import Rng
@@ -29,7 +30,7 @@ class NodeComponents(interfaces.NodeStatusSource, Protocol):
     notify_bucket_change: Callable[[bytes, float], Awaitable[object]] | None
     notify_identity_change: Callable[[bytes, float], Awaitable[object]] | None
 
-    def active_and_total_requests(self) -> tuple[int, int]: ...
+    def count_requests(self) -> RequestCounts: ...
 
     def oldest_worker_topology_revisions(self) -> tuple[int, int]:
         """Returns the oldest view and placement revision that a worker still uses."""

@@ -40,6 +40,7 @@ from node.drives.startup_classification import DriveClassification
 from node.errors import CannotListen, HoldfastError, Unavailable
 from node.guard.guard import Guard
 from node.guard.memory_budget import split_memory_limit
+from node.guard.targets import RequestCounts
 from node.identity.openid import IdTokenVerifier
 from node.identity.service import derive_node_keks
 from node.limits import DRAIN_S, DRIVE_BULK_GROUPS, RECENT_REQUESTS, UNLOCK_FLUSH_S
@@ -310,7 +311,10 @@ class Node:
         topology = build_topology(self.settings, cluster)
         keks = await derive_node_keks(self.settings, topology.cluster_id, self.cpu)
         self.engine = engine = NodeEngine(self, topology, keks)
-        self.guard.requests.on_latency = engine.throttle.client_impact.record_request
+        if self.supervisor is not None:
+            engine.scheduler.dispatcher.use_workers(
+                self.settings.workers, self.supervisor.run_range_call
+            )
         self.inbound.handlers |= engine.rpc_handlers
         # This also applies changes made during key derivation.
         self.bootstrap.add_format_listener(self._on_cluster_format_change)
@@ -375,12 +379,11 @@ class Node:
         workers = 0 if self.supervisor is None else self.supervisor.memory_used_bytes()
         return self.machine.memory() + workers
 
-    def active_and_total_requests(self) -> tuple[int, int]:
-        running, begun = self.guard.requests.get_running_and_started()
-        if self.supervisor is not None:
-            elsewhere = self.supervisor.active_and_total_requests()
-            return running + elsewhere[0], begun + elsewhere[1]
-        return running, begun
+    def count_requests(self) -> RequestCounts:
+        own = self.guard.requests.get_counts()
+        if self.supervisor is None:
+            return own
+        return RequestCounts.add_up(own, self.supervisor.count_requests())
 
     def oldest_worker_topology_revisions(self) -> tuple[int, int]:
         if self.supervisor is None:

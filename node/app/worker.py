@@ -1,8 +1,9 @@
 """Implements a worker process, which serves S3 clients. The main process manages it through node.app.workers.
 
 A worker is built like a node and acts as one in the commit protocol: it coordinates its clients' requests over its
-own connections to the peers and the local drives. It manages no drive processes, accepts no peer requests and runs
-no maintenance. It forwards lock requests and status pages to the main process, which passes on every heartbeat.
+own connections to the peers and the local drives. It manages no drive processes, accepts no peer requests and starts
+no jobs, but runs their key ranges. It forwards lock requests and status pages to the main process, which passes
+on every heartbeat.
 
 A worker exits with the main process, or when that is unresponsive for WORKER_TIMEOUT_S and its state may be stale.
 """
@@ -11,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
 
 from locks.messages import Reply, Request
@@ -58,7 +58,6 @@ from node.runtime.scheduling import align_delay_to_tick
 from node.s3.app import S3App
 
 WORKER_START_TIMEOUT_S = 10.0  # for a new worker to become ready
-MAX_REPORTED_LATENCIES = 256  # per report
 _STALL_S = 1.0  # a tick this late means that this process was stalled
 
 
@@ -83,12 +82,10 @@ class S3Worker(Node):
         self._format_known = asyncio.Event()
         self.announced_identities = 0
         self.audit_full = False
-        self._latencies: deque[tuple[float, float]] = deque(maxlen=MAX_REPORTED_LATENCIES)
         self._lines_at = self._requests_at = 0
         super().__init__(settings, machine, incarnation=start.incarnation, number=start.number)
         self.epochs = self._written = SharedEpochCache(forward_observed=False)
         self.notify_bucket_change = self._forward_bucket_change
-        self.guard.requests.on_latency = self._record_request_latency
         self._metric_sender = MetricsReporter(self.metrics)
         self._last_seen_at = self.clock.monotonic()
 
@@ -113,6 +110,7 @@ class S3Worker(Node):
             MessageType.FORMAT: self._on_cluster_format_update,
             MessageType.IDENTITY: self._on_identity_change,
             MessageType.BUCKET: self._on_bucket_change,
+            MessageType.RANGE: self._on_range_call,
             MessageType.STOP: self._on_stop,
         }
 
@@ -128,6 +126,8 @@ class S3Worker(Node):
         self.membership.update_peer_statuses()
         self.announced_identities = max(self.announced_identities, update.identity)
         self.audit_full = update.audit_full
+        if self.engine is not None:
+            self.engine.scheduler.main_process_state = update.jobs
         for set_index, key, epoch, is_object in update.written:
             self.epochs.record_commit_notification(set_index, key, epoch, is_object=is_object)
         if written := self._written.pop_epoch_updates():
@@ -162,6 +162,9 @@ class S3Worker(Node):
         return (
             b"" if self.engine is None else self.engine.buckets.handle_invalidation(None, payload)
         )
+
+    async def _on_range_call(self, payload: bytes) -> bytes:
+        return await self.require_engine().scheduler.executor.handle_call(payload)
 
     def _on_stop(self, _payload: bytes) -> bytes:
         self.stopping.set()
@@ -198,9 +201,6 @@ class S3Worker(Node):
         self._serves.set()
         self._send_activity_report()
 
-    def _record_request_latency(self, seconds: float) -> None:
-        self._latencies.append((self.clock.monotonic() - seconds, seconds))
-
     async def _report_periodically(self) -> None:
         """Sends reports, checks that the main process responds, and reloads the certificate."""
         certificates, renew_at = self.machine.certificates, 0.0
@@ -221,7 +221,6 @@ class S3Worker(Node):
 
     def _send_activity_report(self) -> None:
         engine, cluster = self.engine, self.bootstrap.cluster
-        running, begun = self.guard.requests.get_running_and_started()
         lines, self._lines_at = recent.read_page(self._lines_at, _always_true, RECENT_LOG_LINES)
         requests, self._requests_at = self.trace.read_page(
             self._requests_at, _always_true, RECENT_REQUESTS
@@ -230,9 +229,7 @@ class S3Worker(Node):
         report = messages.WorkerReport(
             pid=self._pid,
             serving=engine is not None,
-            running=running,
-            begun=begun,
-            took=tuple(self._latencies),
+            counts=self.guard.requests.get_counts(),
             revision=NO_REVISION if cluster is None else cluster.revision,
             view=NO_REVISION if engine is None else engine.cluster.replacements_known_to_process,
             placement=engine.cluster.oldest_placement_revision_in_use() if engine else NO_REVISION,
@@ -240,7 +237,6 @@ class S3Worker(Node):
             lines=lines,
             requests=requests[-kept:],
         )
-        self._latencies.clear()
         self.notify_main_process(MessageType.REPORT, messages.encode(report))
 
     def _build_audit_log(self) -> AuditSink | None:

@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
 from node.buckets.repair_pause import RepairPauseFlag
@@ -153,26 +153,3 @@ class BackgroundThrottle:
             for one in workers:
                 one.cancel()  # if another one failed
         return results
-
-
-class ClientLoad:
-    """Counts recent client requests. Call `sample_request_count` periodically; `others` returns the peers' counts."""
-
-    def __init__(
-        self, activity: Callable[[], tuple[int, int]], others: Callable[[], Iterable[int]]
-    ) -> None:
-        """`activity` returns this node's requests in progress and its total since startup."""
-        self._activity = activity
-        self._others = others
-        self._begun = 0
-        self.own = 0
-
-    def sample_request_count(self) -> int:
-        """Returns this node's requests since the last tick, to be published to peers."""
-        running, begun = self._activity()
-        self.own = max(running, begun - self._begun)
-        self._begun = begun
-        return self.own
-
-    def busiest_node_request_count(self) -> int:
-        return max(self.own, self._activity()[0], max(self._others(), default=0))

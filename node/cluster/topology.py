@@ -66,6 +66,7 @@ class Topology:
     former_weights: tuple[int, ...] | None = None
     revision: int = 0
     sites: Mapping[str, str] = field(default_factory=dict)
+    is_upgrade_finalized: bool = True  # older releases can no longer join (node.cluster.upgrade)
 
     def set_for_key(self, bucket: str, key: str) -> ErasureSet:
         return self._set_for_key_with_weights(bucket, key, self.weights)
@@ -140,6 +141,7 @@ def build_topology(settings: Settings, cluster: DriveFormat) -> Topology:
         former_weights=cluster.former_weights,
         revision=cluster.placement,
         sites=sites_by_node(settings.volumes),
+        is_upgrade_finalized=cluster.uses_segments,
     )
 
 

@@ -24,4 +24,5 @@ VAULT_CONFIRMS = 4  # no node writes under a key version that Vault has replaced
 SOURCE_NAMES = 4  # migrated versions that keep the source's version id or an ETag that is no MD5
 MINIO_POLICIES = 4  # MinIO's policy syntax: format 4 of the stored directory, and bucket policies
 SEGMENTS = 5  # small shards in segment files: format.json version 3
-NEWEST = 5
+SCALE = 6  # key ranges run on other nodes; paged drive operations; indexes for large clusters
+NEWEST = 6

@@ -294,8 +294,7 @@ class Guard:
             requests.running -= 1
             seconds = self.clock.monotonic() - began
             self.observer.record_call_durations(path, name, outcome, seconds)
-            if outcome == "ok":
-                requests.on_latency(seconds)
+            requests.busy_s += seconds
 
     # ---- calls with retries ----
     async def run_with_retries(

@@ -69,6 +69,7 @@ PEER_METHODS: dict[str, CallPolicy] = {
     "FORMING": CallPolicy(attempt_s=3.0, max_running=128),
     "ADMIN": CallPolicy(attempt_s=2.0, max_running=128),
     "BUCKET": CallPolicy(attempt_s=2.0, max_running=512),
+    "JOB": CallPolicy(attempt_s=10.0, max_running=4096),
     # For byte streams, the timeout applies to time without progress.
     "upload": CallPolicy(attempt_s=3.0, max_running=2048),
     "download": CallPolicy(attempt_s=3.0, max_running=4096),
@@ -166,7 +167,7 @@ S3_LANES: dict[str, AdmissionClass] = {
 
 # ---- background jobs: seconds per attempt and in total ----
 JOBS: dict[str, RetryPolicy] = {
-    "heal": RetryPolicy(120.0, 120.0, max_running=4),
+    "heal": RetryPolicy(DAY_S, DAY_S, max_running=4),
     "upload_sweep": RetryPolicy(60.0, 60.0),
     "lifecycle": RetryPolicy(DAY_S, DAY_S),
     "cold": RetryPolicy(DAY_S, DAY_S),
@@ -180,7 +181,7 @@ JOBS: dict[str, RetryPolicy] = {
         30.0, 200.0, retries=5, backoff_s=(0.5, 1.0, 2.0, 4.0, 8.0), max_running=64, max_waiting=256
     ),
     "ask_source": RetryPolicy(15.0, 15.0, max_running=64, max_waiting=256),
-    "fill": RetryPolicy(120.0, 120.0),
+    "fill": RetryPolicy(DAY_S, DAY_S),
     "vouch": RetryPolicy(10.0, 10.0),
     "move": RetryPolicy(DAY_S, DAY_S),
     "pause": RetryPolicy(10.0, 10.0),

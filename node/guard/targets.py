@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from itertools import islice
+from typing import NamedTuple
 
 from node.errors import HoldfastError
 from node.guard.breaker import CircuitBreaker
@@ -85,16 +86,27 @@ class PolicyState:
         self.budget = RetryBudget()
 
 
-class RequestStats:
-    """Counts of running and started S3 requests, with a callback for their latency."""
+class RequestCounts(NamedTuple):
+    """Client requests that are running and that have begun, and the total duration of those that have ended."""
 
-    __slots__ = ("begun", "on_latency", "running")
+    running: int = 0
+    begun: int = 0
+    busy_s: float = 0.0
+
+    @classmethod
+    def add_up(cls, *counts: RequestCounts) -> RequestCounts:
+        return cls(*map(sum, zip(*counts, strict=True)))
+
+
+class RequestStats:
+    """Counts this process's S3 requests."""
+
+    __slots__ = ("begun", "busy_s", "running")
 
     def __init__(self) -> None:
         self.running = 0
         self.begun = 0
-        # Receives the duration of each successful request.
-        self.on_latency: Callable[[float], None] = lambda _seconds: None
+        self.busy_s = 0.0
 
-    def get_running_and_started(self) -> tuple[int, int]:
-        return self.running, self.begun
+    def get_counts(self) -> RequestCounts:
+        return RequestCounts(self.running, self.begun, self.busy_s)

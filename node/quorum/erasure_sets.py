@@ -227,6 +227,11 @@ class Cluster:
         mine = self.membership.local_heartbeat_value(LEVEL)
         return min([mine, *(versions.get(LEVEL, OLDEST) for versions in published)]) >= level
 
+    @property
+    def is_upgrade_finalized(self) -> bool:
+        """Whether a downgrade is ruled out, so that new stored formats may be used."""
+        return self.topology.is_upgrade_finalized
+
     def reachability(self, view: SetView) -> Reachability:
         known, changes = view.reach, self.membership.changes
         if known is None or known[0] != changes or known[1] is not self.topology:

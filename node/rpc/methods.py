@@ -30,6 +30,7 @@ class RpcMethod(enum.IntEnum):
     FORMING = 10
     ADMIN = 11
     BUCKET = 12
+    JOB = 13
 
 
 LANES: dict[RpcMethod, Lane] = {
@@ -45,6 +46,7 @@ LANES: dict[RpcMethod, Lane] = {
     RpcMethod.FORMING: Lane.CONTROL,
     RpcMethod.ADMIN: Lane.CONTROL,
     RpcMethod.BUCKET: Lane.CONTROL,
+    RpcMethod.JOB: Lane.CONTROL,
 }
 assert LANES.keys() == set(RpcMethod)
 

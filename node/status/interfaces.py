@@ -22,6 +22,7 @@ from node.guard.guard import Guard
 from node.identity.kms.keys import VaultKeyRing
 from node.identity.kms.token_renewer import TokenRenewer
 from node.identity.service import IdentityService
+from node.jobs.scheduler import JobScheduler
 from node.object_jobs.event_delivery import DeliveryJob
 from node.object_jobs.inventory import InventoryJob
 from node.object_jobs.lifecycle import LifecycleJob
@@ -65,6 +66,7 @@ class EngineStatusSource(Protocol):
     vault_keys: VaultKeyRing | None
     vault_token: TokenRenewer | None
     pause: RepairPauseFlag
+    scheduler: JobScheduler
     usages: UsageReader
     replication_scans: ResyncScanStore
     redundancy_scanner: RedundancyScanner

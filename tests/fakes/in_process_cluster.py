@@ -415,7 +415,9 @@ class FakeNode:
             vault_token_file=None,
         )
         self.machine: Any = SimpleNamespace(
-            post=lambda url, data: world.post(name, url, data), request=world.request
+            post=lambda url, data: world.post(name, url, data),
+            request=world.request,
+            utilization=lambda: 1.0,
         )
         self.number, self.epochs = 0, EpochCache()
         self.notify_bucket_change = self.notify_identity_change = None
@@ -425,7 +427,7 @@ class FakeNode:
         )
         self.status_exchange: Any = NullMetrics()
         self.guard = Guard(self.clock, self.rng, self.metrics)
-        self.active_and_total_requests = self.guard.requests.get_running_and_started
+        self.count_requests = self.guard.requests.get_counts
         self.arena = Arena(world.arena_bytes)
         self.membership: Any = FakeMembership(world, name)
         self.peers: Any = FakePeers(world, self)
@@ -441,7 +443,6 @@ class FakeNode:
         self.engine = NodeEngine(self, world.topology(name), _KEKS)  # type: ignore[arg-type]
         self.engine.replicator.may_copy = _allow_replication  # this cluster has no IAM roles
         self.handlers = self.engine.rpc_handlers
-        self.guard.requests.on_latency = self.engine.throttle.client_impact.record_request
 
     def start(self) -> None:
         self.gate.start()

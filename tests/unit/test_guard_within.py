@@ -19,15 +19,13 @@ async def answer(after_s: float) -> str:
 def test_a_request_is_counted_and_measured() -> None:
     async def scenario() -> None:
         guard, notes = make_guard()
-        took: list[float] = []
-        guard.requests.on_latency = took.append
         until = guard.clock.monotonic() + 5.0
         request = asyncio.ensure_future(guard.run_request("s3", "Get", answer(1.0), deadline=until))
         await asyncio.sleep(0.5)
-        assert guard.requests.get_running_and_started() == (1, 1)
+        assert guard.requests.get_counts()[:2] == (1, 1)
         assert await request == "done"
-        assert guard.requests.get_running_and_started() == (0, 1)
-        assert took == [pytest.approx(1.0)] and notes.outcomes == ["ok"]
+        assert guard.requests.get_counts()[:2] == (0, 1)
+        assert guard.requests.busy_s == pytest.approx(1.0) and notes.outcomes == ["ok"]
 
     run_virtual(scenario())
 

@@ -14,6 +14,9 @@ from node.buckets.repair_pause import RepairPauseFlag
 from node.buckets.throttle import BackgroundThrottle
 from node.cluster.pools import PoolManager
 from node.errors import ClientError
+from node.jobs.client_load import ClientLoad
+from node.jobs.controls import JobControls
+from node.jobs.scheduler import JobScheduler
 from node.object_jobs.rebalance import Rebalancer
 from node.observe.log import get_logger
 from node.quorum.erasure_sets import SetView
@@ -24,6 +27,19 @@ from node.repair.redundancy_scan import RedundancyScanner
 from node.repair.rollback_recovery import RollbackRecovery
 
 _TOPOLOGY_LOCK = "cluster/shape"
+_QUEUED_DRIVE_S = 0.02  # a drive whose operations wait this long has a queue
+
+
+def build_scheduler(node: NodeComponents, path: DataPath, pause: RepairPauseFlag) -> JobScheduler:
+    def measure_utilization() -> float:
+        # The kernel's statistics show neither network drives nor a throttled device.
+        waiting = [delay_s > _QUEUED_DRIVE_S for delay_s in node.gate.drive_delays_s()]
+        is_saturated = 2 * sum(waiting) > len(waiting) or path.cluster.backpressure.is_saturated
+        return max(node.machine.utilization(), float(is_saturated))
+
+    clients = ClientLoad(node.clock, node.membership, node.count_requests, measure_utilization)
+    controls = JobControls(path.documents, pause)
+    return JobScheduler(path.cluster, controls, clients, node.rng, get_logger("holdfast.jobs"))
 
 
 def build_repair_jobs(

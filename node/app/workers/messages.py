@@ -6,6 +6,8 @@ import enum
 
 import msgspec
 
+from node.guard.targets import RequestCounts
+from node.jobs.scheduler import SchedulerState
 from node.observe.ring_buffers import TracedRequest
 from node.observe.worker_metrics import MetricsReport
 
@@ -28,6 +30,7 @@ class MessageType(enum.IntEnum):
     FORMAT = 7
     IDENTITY = 8  # announces a new version of the identities
     STOP = 9
+    RANGE = 11  # a RangeCall of a background job
 
 
 class WorkerStartMessage(msgspec.Struct, array_like=True, frozen=True):
@@ -52,6 +55,7 @@ class NodeStateUpdate(msgspec.Struct, array_like=True, frozen=True):
     identity: int  # version of the node's identities
     written: EpochUpdates
     audit_full: bool
+    jobs: SchedulerState | None
 
 
 class ClusterFormatUpdate(msgspec.Struct, array_like=True, frozen=True):
@@ -67,9 +71,7 @@ class WorkerReport(msgspec.Struct, array_like=True, frozen=True):
 
     pid: int
     serving: bool
-    running: int  # client requests in flight; `begun` counts them since startup
-    begun: int
-    took: tuple[tuple[float, float], ...]  # sampled requests: (monotonic start, seconds)
+    counts: RequestCounts
     revision: int  # of the cluster's format
     view: int
     placement: int  # the oldest that one of its requests still uses

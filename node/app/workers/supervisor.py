@@ -28,12 +28,13 @@ from node.app.workers.messages import MessageType
 from node.app.workers.request_relay import handle_relayed_request
 from node.app.workers.shared_epoch_cache import SharedEpochCache
 from node.buckets.registry import BucketRegistry
-from node.buckets.throttle import BackgroundThrottle
 from node.cluster.delay_history import DelayHistory, compute_timeout_extension_s
 from node.drives.format_file import DriveFormat, encode_format
 from node.drives.startup_classification import DriveClassification
-from node.errors import HoldfastError
+from node.errors import HoldfastError, TargetDown
+from node.guard.targets import RequestCounts
 from node.identity.replica import VERSION_NAME
+from node.jobs.scheduler import SchedulerState
 from node.limits import (
     BUCKET_NOTIFY_TIMEOUT_S,
     LOCK_ATTEMPT_S,
@@ -64,7 +65,6 @@ class EngineForSupervisor(interfaces.EngineStatusSource, Protocol):
     """The parts of node.app.engine.NodeEngine that the supervisor uses."""
 
     buckets: BucketRegistry
-    throttle: BackgroundThrottle
 
 
 class NodeForSupervisor(interfaces.NodeStatusSource, Protocol):
@@ -126,7 +126,7 @@ class WorkerSupervisor:
         self._format = b""
         self._heartbeats: list[tuple[str, bytes, float]] = []
         self._newest: dict[str, tuple[str, bytes, float]] = {}  # the last heartbeat of each peer
-        self._begun = 0  # client requests of workers that have exited
+        self._exited = RequestCounts()  # of workers that have exited
 
     # ---- starting and stopping workers ----------------------------------------------------------
     async def listen(self, host: str, port: int) -> None:
@@ -197,7 +197,9 @@ class WorkerSupervisor:
                 slot.process = None
             metric_receiver.reset_gauges()
             if slot.report is not None:
-                self._begun += slot.report.begun
+                self._exited = RequestCounts.add_up(
+                    self._exited, slot.report.counts._replace(running=0)
+                )
             self._update_worker_count_metric()
             self._release_worker_locks(slot.number)
             # A request that was still queued may be granted a lock later.
@@ -218,7 +220,11 @@ class WorkerSupervisor:
         alive = self._node.membership.online_peers()
         heartbeats = tuple(beat for peer, beat in self._newest.items() if peer in alive)
         update = ipc.NodeStateUpdate(
-            heartbeats, self._identity_version(), (), self._is_audit_log_full()
+            heartbeats,
+            self._identity_version(),
+            (),
+            self._is_audit_log_full(),
+            self._build_job_state(),
         )
         line.notify(MessageType.STATE, ipc.encode(update))
         if self._format:
@@ -269,6 +275,17 @@ class WorkerSupervisor:
     def _is_audit_log_full(self) -> bool:
         return self._node.audit is not None and self._node.audit.is_full
 
+    def _build_job_state(self) -> SchedulerState | None:
+        engine = self._node.engine
+        return None if engine is None else engine.scheduler.build_state()
+
+    async def run_range_call(self, range_id: int, payload: bytes) -> bytes:
+        """Passes a call for a job's key range to the worker that its id selects."""
+        slot = self._slots[range_id % len(self._slots)]
+        if slot.process is None or not slot.is_serving:
+            raise TargetDown("the worker is restarting")
+        return await slot.process.channel.request(MessageType.RANGE, payload)
+
     async def _monitor_workers(self) -> None:
         """Sends state updates and kills unresponsive workers."""
         while True:
@@ -277,7 +294,9 @@ class WorkerSupervisor:
             await self._clock.sleep(pause_s)
             heartbeats, self._heartbeats = tuple(self._heartbeats), []
             version, epochs = self._identity_version(), self.epochs.pop_epoch_updates()
-            update = ipc.NodeStateUpdate(heartbeats, version, epochs, self._is_audit_log_full())
+            update = ipc.NodeStateUpdate(
+                heartbeats, version, epochs, self._is_audit_log_full(), self._build_job_state()
+            )
             encoded = ipc.encode(update)
             for line in self._worker_channels():
                 line.notify(MessageType.STATE, encoded)
@@ -407,9 +426,6 @@ class WorkerSupervisor:
             recent.add(line)
         for request in report.requests:
             self._node.trace.add(request)
-        if (engine := self._node.engine) is not None:
-            for began, seconds in report.took:
-                engine.throttle.client_impact.record_request(seconds, began)
         self._update_worker_count_metric()
         return b""
 
@@ -423,9 +439,9 @@ class WorkerSupervisor:
         slots = self._slots
         return any(h.is_early for h in slots) or not any(h.is_serving for h in slots)
 
-    def active_and_total_requests(self) -> tuple[int, int]:
+    def count_requests(self) -> RequestCounts:
         reports = self._reports_of_running_workers()
-        return sum(r.running for r in reports), self._begun + sum(r.begun for r in reports)
+        return RequestCounts.add_up(self._exited, *(report.counts for report in reports))
 
     def _reports_of_running_workers(self) -> list[ipc.WorkerReport]:
         return [slot.report for slot in self._slots if slot.process is not None and slot.report]
