@@ -97,6 +97,7 @@ MAX_FORM_FIELDS_BYTES = 20 * KIB  # the fields before the file in a POST upload
 FORM_CONCURRENCY, FORMS_WAITING = 16, 64  # each POST upload buffers a chunk of its file
 MAX_TAGS = 10
 MAX_BUCKET_TAGS = 50
+MAX_BUCKETS = 100_000  # in the cluster
 MAX_BUCKETS_LISTED = 10_000
 GROUP_DELETE_KEYS = 250  # keys deleted in one batch of messages
 SINGLE_WRITE_CONCURRENCY = 16  # for keys of a batch that must be written individually

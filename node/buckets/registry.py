@@ -19,7 +19,18 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
-from node.buckets.listing import Slots
+from node import limits
+from node.buckets.bucket_documents import (
+    StoredBucket,
+    compute_labels,
+    decode_bucket,
+    decode_stored_bucket,
+    encode_stored_bucket,
+    get_stored_labels,
+)
+from node.buckets.bucket_limit import BucketLimit
+from node.buckets.bucket_listing import BucketLister
+from node.buckets.listing import KeyLister, Slots
 from node.buckets.system_documents import DocumentConflict, DocumentStore, SystemDocument
 from node.cluster.membership import PeerStatus
 from node.errors import (
@@ -35,37 +46,27 @@ from node.errors import (
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
 from node.limits import BUCKET_CACHE_ENTRIES, BUCKET_CACHE_S, BUCKET_NOTIFY_TIMEOUT_S, MAX_CALL_S
-from node.model.buckets import BucketInfo
+from node.model.buckets import BucketInfo, BucketPage
 from node.model.conditions import Condition
 from node.model.names import check_dns_labels
 from node.observe.metrics.identity import IdentityMetrics
-from node.protocol import drive_ops
+from node.protocol import bucket_labels, drive_ops
 from node.protocol import record as records
+from node.protocol.bucket_labels import DEFAULT_ACCOUNT, DOCUMENT_PREFIX, EVERY
 from node.protocol.record import Record
 from node.quorum.coordinator import RecordFactory, WriteCoordinator
-from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView, unpack_replies
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.quorum.fan_out import FanOut
+from node.quorum.slot_requests import run_ops_on_slots
 from node.rpc.methods import RpcMethod
 
 BUCKET_NOTIFY_RETRY_S = 0.1
 T = TypeVar("T")
-_PREFIX = "buckets/"
 RENEWALS = 2  # refreshes of a stale bucket per write
-
-
-class _StoredBucket(msgspec.Struct):
-    name: str
-    created_s: float
-    owner: str
-    region: str = ""
-    fenced: int = 0  # generations up to this one are refused by the drives
-    settings: dict[str, str] = {}
 
 
 _OLD = float("-inf")
 _notices = msgspec.msgpack.Decoder(tuple[str, int])
-_encoder = msgspec.json.Encoder()
-_decoder = msgspec.json.Decoder(_StoredBucket)
 
 
 class BucketRegistry:
@@ -75,6 +76,7 @@ class BucketRegistry:
         self,
         cluster: Cluster,
         documents: DocumentStore,
+        keys: KeyLister,
         region: str,
         guard: Guard,
         observer: IdentityMetrics,
@@ -83,6 +85,8 @@ class BucketRegistry:
         self._cluster = cluster
         self._clock = cluster.clock
         self._documents = documents
+        self.lister = BucketLister(cluster, documents, keys)
+        self._limit = BucketLimit(self.lister, cluster.clock)
         self._region = region
         self._guard = guard
         self._observer = observer
@@ -116,13 +120,44 @@ class BucketRegistry:
             raise DeadlineExceeded("timed out reading the bucket configuration")
         return reading.result()
 
+    async def list_page(
+        self,
+        after: str,
+        limit: int,
+        *,
+        setting: str = "",
+        label: str = EVERY,
+        prefix: str = "",
+        deadline: float,
+    ) -> BucketPage[BucketInfo]:
+        """Returns up to `limit` buckets after the name `after`, optionally only those with a `setting` or `label`.
+
+        The cost depends on the page, not on the other buckets. `self.lister.list_summaries` costs a fraction of it,
+        and suffices to learn which buckets have changed. Nothing is cached, so a scan displaces no busy bucket.
+        """
+        label = bucket_labels.make_setting_label(setting) if setting else label
+        page = await self.lister.list_summaries(
+            after, limit, label=label, prefix=prefix, deadline=deadline
+        )
+        found = {
+            each.name: info
+            for each in page.buckets
+            if (info := self.get_cached_even_if_stale(each.name))
+            and (info.generation, info.created_s) == (each.generation, each.created_s)
+        }
+        unknown = [each.name for each in page.buckets if each.name not in found]
+        for info in await self.lister.read_buckets(unknown, deadline=deadline):
+            if not setting or setting in info.settings:  # it may have changed since it was listed
+                found[info.name] = info
+        return BucketPage(tuple(found[name] for name in sorted(found)), page.next_after)
+
     async def _load_bucket(self, name: str) -> BucketInfo:
         """Reads a bucket document under the "config_read" policy. A timeout is 503, never "not found"."""
         policy = ADMIN["config_read"]
         began = self._clock.monotonic()
 
         async def attempt(until: float) -> SystemDocument | None:
-            return await self._documents.read(_PREFIX + name, deadline=until)
+            return await self._documents.read(DOCUMENT_PREFIX + name, deadline=until)
 
         try:
             document = await self._guard.run_with_retries(
@@ -136,13 +171,13 @@ class BucketRegistry:
         if document is None:
             self.evict(name)
             raise NoSuchBucket(bucket=name)
-        return self._add_to_cache(_decode_bucket(document))
+        return self._add_to_cache(decode_bucket(document))
 
     def _add_to_cache(self, info: BucketInfo) -> BucketInfo:
         known = self._cache.get(info.name)
         if known is not None and known[1].generation > info.generation:
             return known[1]  # a read that started before a change may finish after it
-        if len(self._cache) >= BUCKET_CACHE_ENTRIES:
+        if known is None and len(self._cache) >= BUCKET_CACHE_ENTRIES:
             self._cache.pop(next(iter(self._cache)))
         is_old = info.generation < self._outdated.pop(info.name, 0)
         until = _OLD if is_old else self._clock.monotonic() + BUCKET_CACHE_S
@@ -206,15 +241,48 @@ class BucketRegistry:
         self, name: str, owner: str, settings: Mapping[str, str], *, deadline: float
     ) -> BucketInfo:
         check_dns_labels(name)
-        now = self._clock.now()
-        stored = _StoredBucket(name, now, owner, self._region, settings=dict(settings))
-        try:
-            document = await self._documents.write(
-                _PREFIX + name, _encoder.encode(stored), expected=0, deadline=deadline
+        if not await self._limit.admit_bucket(deadline=deadline):
+            if await self._documents.read(DOCUMENT_PREFIX + name, deadline=deadline) is not None:
+                raise BucketAlreadyExists(bucket=name)
+            raise CodedError(
+                "TooManyBuckets",
+                f"The cluster has reached its limit of {limits.MAX_BUCKETS:,} buckets.",
             )
+        stored = StoredBucket(name, self._clock.now(), owner, self._region, settings=dict(settings))
+        try:
+            document = await self._write_bucket(stored, None, deadline)
         except DocumentConflict as error:
             raise BucketAlreadyExists(bucket=name) from error
-        return self._add_to_cache(_decode_bucket(document))
+        return self._add_to_cache(decode_bucket(document))
+
+    async def _write_bucket(
+        self,
+        stored: StoredBucket,
+        previous: SystemDocument | None,
+        deadline: float,
+        *,
+        add_labels: bool = False,
+    ) -> SystemDocument:
+        """Replaces the `previous` document. Raises DocumentConflict if it has changed.
+
+        An unlabeled bucket stays so until `add_labels`, which is how the backfill finds what older releases wrote.
+        """
+        labels = None if previous is None else get_stored_labels(previous)
+        annotations = {}
+        if labels is not None or previous is None or add_labels:
+            is_default = (
+                DEFAULT_ACCOUNT in labels if labels else not self.lister.is_account(stored.owner)
+            )
+            current = compute_labels(stored, in_default_account=is_default)
+            annotations = bucket_labels.encode_annotations(current, stored.created_s)
+        return await self._documents.write(
+            DOCUMENT_PREFIX + stored.name,
+            encode_stored_bucket(stored),
+            expected=0 if previous is None else previous.version,
+            owner=stored.owner,
+            annotations=annotations,
+            deadline=deadline,
+        )
 
     async def configure(
         self,
@@ -222,6 +290,7 @@ class BucketRegistry:
         change: Callable[[dict[str, str]], None],
         *,
         at_once: bool = False,
+        add_labels: bool = False,
         deadline: float,
     ) -> BucketInfo:
         """Changes a bucket's settings and increments its generation. Writes in flight survive this by retrying.
@@ -236,30 +305,37 @@ class BucketRegistry:
         except TimeoutError:
             raise DeadlineExceeded("timed out waiting for other changes to the bucket") from None
         try:
-            return await self._update_settings(name, change, at_once=at_once, deadline=deadline)
+            return await self._update_settings(
+                name, change, at_once=at_once, add_labels=add_labels, deadline=deadline
+            )
         finally:
             lock.release()
 
     async def _update_settings(
-        self, name: str, change: Callable[[dict[str, str]], None], *, at_once: bool, deadline: float
+        self,
+        name: str,
+        change: Callable[[dict[str, str]], None],
+        *,
+        at_once: bool,
+        add_labels: bool,
+        deadline: float,
     ) -> BucketInfo:
         # An attempt only fails because another change succeeded.
         while self._clock.monotonic() < deadline:
-            document = await self._documents.read(_PREFIX + name, deadline=deadline)
+            document = await self._documents.read(DOCUMENT_PREFIX + name, deadline=deadline)
             if document is None:
                 raise NoSuchBucket(bucket=name)
-            stored = _decoder.decode(document.data)
+            stored = decode_stored_bucket(document.data)
             settings = dict(stored.settings)
             change(settings)
             stored.settings = settings
-            data = _encoder.encode(stored)
             try:
-                written = await self._documents.write(
-                    _PREFIX + name, data, expected=document.version, deadline=deadline
+                written = await self._write_bucket(
+                    stored, document, deadline, add_labels=add_labels
                 )
             except DocumentConflict:
                 continue
-            info = self._add_to_cache(_decode_bucket(written))
+            info = self._add_to_cache(decode_bucket(written))
             await self._invalidate_peer_caches(name, info.generation, deadline)
             if at_once:
                 await self._fence_bucket_writes(name, document.version, deadline)
@@ -274,7 +350,7 @@ class BucketRegistry:
         Checks for keys, fences, checks again and deletes, so no acknowledged write is lost. The second check uses
         only fenced drives, because another drive may accept a write just after responding.
         """
-        document = await self._documents.read(_PREFIX + name, deadline=deadline)
+        document = await self._documents.read(DOCUMENT_PREFIX + name, deadline=deadline)
         if document is None:
             raise NoSuchBucket(bucket=name)
         if not await is_empty(None):
@@ -284,17 +360,17 @@ class BucketRegistry:
         try:
             empty = await is_empty(fenced)
         except BaseException:
-            self._cluster.spawn_task(self._bump_bucket_generation(name, document, deadline))
+            self._cluster.spawn_task(self._bump_bucket_generation(document, deadline))
             raise
         if not empty:
-            await self._bump_bucket_generation(name, document, deadline)
+            await self._bump_bucket_generation(document, deadline)
             raise BucketNotEmpty(bucket=name)
         try:
             await self._documents.delete(
-                _PREFIX + name, expected=document.version, deadline=deadline
+                DOCUMENT_PREFIX + name, expected=document.version, deadline=deadline
             )
         except DocumentConflict as error:
-            if await self._documents.read(_PREFIX + name, deadline=deadline) is None:
+            if await self._documents.read(DOCUMENT_PREFIX + name, deadline=deadline) is None:
                 raise NoSuchBucket(bucket=name) from error
             raise CodedError(
                 "OperationAborted",
@@ -311,14 +387,14 @@ class BucketRegistry:
 
         The DeleteBucket either failed, or is overtaken: its delete is conditional on the document that it read.
         """
-        document = await self._documents.read(_PREFIX + name, deadline=deadline)
+        document = await self._documents.read(DOCUMENT_PREFIX + name, deadline=deadline)
         if document is None:
             self.evict(name)
             raise NoSuchBucket(bucket=name)
         if document.version != generation:
-            return self._add_to_cache(_decode_bucket(document))
+            return self._add_to_cache(decode_bucket(document))
         try:
-            await self._bump_bucket_generation(name, document, deadline)
+            await self._bump_bucket_generation(document, deadline)
         except DocumentConflict:
             self.evict(name)  # another write was faster, or the bucket was deleted
         return await self.get(name, deadline=deadline)
@@ -330,37 +406,31 @@ class BucketRegistry:
             fresh = await self.lift_deletion_fence(info.name, info.generation, deadline=deadline)
         return fresh
 
-    async def _bump_bucket_generation(
-        self, name: str, document: SystemDocument, deadline: float
-    ) -> None:
+    async def _bump_bucket_generation(self, document: SystemDocument, deadline: float) -> None:
         """Rewrites the same document, which gives the bucket a generation above the fence."""
-        written = await self._documents.write(
-            _PREFIX + name, document.data, expected=document.version, deadline=deadline
-        )
-        self._add_to_cache(_decode_bucket(written))
+        written = await self._write_bucket(decode_stored_bucket(document.data), document, deadline)
+        self._add_to_cache(decode_bucket(written))
 
     async def _fence_bucket_writes(self, name: str, generation: int, deadline: float) -> Slots:
         """Fences a generation on enough drives of every set that it cannot reach a quorum. Returns those slots."""
+        op, views = drive_ops.BucketFence(name, generation), self._cluster.views
+        by_set = await asyncio.gather(
+            *(
+                run_ops_on_slots(
+                    self._cluster, view, dict.fromkeys(range(view.n), (op,)), deadline=deadline
+                )
+                for view in views
+            )
+        )
         fenced: dict[int, set[int]] = {}
-        op = drive_ops.encode(drive_ops.BucketFence(name, generation))
-        for view in self._cluster.views:
-            fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
-            done = fenced[view.index] = set()
-            for member in self._cluster.members_by_preference(view):
-                items = tuple((drive, op) for drive in member.drives)
-                call = self._cluster.run_drive_ops(member, items, deadline=deadline)
-                fan_out.add(member.node, call)
-            await fan_out.wait_until(lambda: False, deadline - self._clock.monotonic())
-            for node, response in fan_out.results.items():
-                slots = view.by_node[node].slots
-                for slot, data in zip(slots, unpack_replies(response), strict=False):
-                    if isinstance(drive_ops.decode_reply(data), drive_ops.Done):
-                        done.add(slot)
+        for view, replies in zip(views, by_set, strict=True):
+            done = {slot for slot, (reply,) in replies.items() if isinstance(reply, drive_ops.Done)}
             if len(done) < view.n // 2 + 1:
                 raise QuorumLost(
                     f"no quorum to fence the bucket: {len(done)} of {view.n} drives confirmed, "
                     f"{view.n // 2 + 1} needed"
                 )
+            fenced[view.index] = done
         return fenced
 
 
@@ -421,15 +491,3 @@ def with_bucket_generation(info: BucketInfo, make_record: RecordFactory) -> Reco
         return records.replace(record, bucket_generation=info.generation)
 
     return made
-
-
-def _decode_bucket(document: SystemDocument) -> BucketInfo:
-    stored = _decoder.decode(document.data)
-    return BucketInfo(
-        name=stored.name,
-        created_s=stored.created_s,
-        generation=document.version,
-        owner=stored.owner,
-        region=stored.region,
-        settings=stored.settings,
-    )

@@ -5,8 +5,9 @@ A document's version is the number of its epoch, which grows with each write, on
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 
 from node.buckets.corruption_reports import log_corrupt_object
 from node.errors import DataCorrupt, PreconditionFailed, QuorumLost
@@ -14,11 +15,13 @@ from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Part, Record, RecordKind
 from node.quorum.coordinator import WriteCoordinator
-from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
-from node.quorum.lookup import QuorumLookup
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
+from node.quorum.lookup import LookupResult, QuorumLookup
 from node.runtime.interfaces import Rng
 from node.shards import stripes
 from node.shards.inline_reader import read_inline_object
+
+READ_BATCH_DOCUMENTS = 50  # per request to a drive
 
 
 class DocumentConflict(PreconditionFailed):
@@ -30,6 +33,7 @@ class SystemDocument:
     data: bytes
     version: int
     mtime_ns: int
+    annotations: Mapping[str, str] = field(default_factory=dict)
 
 
 class DocumentStore:
@@ -52,6 +56,43 @@ class DocumentStore:
         found = await self._lookup.find_in_current_or_previous_set(
             view, key, former, inline=True, deadline=deadline
         )
+        return await self._decode_document(name, found, deadline)
+
+    async def read_many(
+        self, names: Sequence[str], *, deadline: float
+    ) -> dict[str, SystemDocument]:
+        """Returns the documents that exist, in the order of `names`. Many share one request to each drive."""
+        by_set: dict[SetView, list[str]] = {}
+        for name in names:
+            by_set.setdefault(self._cluster.set_for_key(SYSTEM_BUCKET, name), []).append(name)
+        found: dict[str, SystemDocument | None] = {}
+        for documents in await asyncio.gather(
+            *(self._read_from_set(view, some, deadline) for view, some in by_set.items())
+        ):
+            found |= documents
+        return {name: document for name in names if (document := found[name]) is not None}
+
+    async def _read_from_set(
+        self, view: SetView, names: list[str], deadline: float
+    ) -> dict[str, SystemDocument | None]:
+        documents: dict[str, SystemDocument | None] = {}
+        for begin in range(0, len(names), READ_BATCH_DOCUMENTS):
+            batch = names[begin : begin + READ_BATCH_DOCUMENTS]
+            keys = [records.catalog_key(SYSTEM_BUCKET, name) for name in batch]
+            results = await self._lookup.find_many_on_quorum(
+                view, keys, whole=True, inline=True, deadline=deadline
+            )
+            for name, key in zip(batch, keys, strict=True):
+                found = results.get(key)
+                if found is None or (found.record is None and view.is_rebalancing):
+                    documents[name] = await self.read(name, deadline=deadline)
+                else:
+                    documents[name] = await self._decode_document(name, found, deadline)
+        return documents
+
+    async def _decode_document(
+        self, name: str, found: LookupResult, deadline: float
+    ) -> SystemDocument | None:
         record = found.record
         if record is None or record.kind != RecordKind.OBJECT:
             return None
@@ -59,14 +100,24 @@ class DocumentStore:
             data = await read_inline_object(self._lookup, found, deadline=deadline)
         except DataCorrupt as error:
             # Callers keep their cached copy of a document that is unavailable, which is right here, too.
-            log_corrupt_object(key, record, error)
+            log_corrupt_object(found.key, record, error)
             raise QuorumLost(f"the document {name} is corrupt") from error
-        return SystemDocument(data, ep.epoch_number(record.epoch), record.mtime_ns)
+        return SystemDocument(data, ep.epoch_number(record.epoch), record.mtime_ns, record.system)
 
     async def write(
-        self, name: str, data: bytes, *, expected: int | None, deadline: float
+        self,
+        name: str,
+        data: bytes,
+        *,
+        expected: int | None,
+        owner: str = "",
+        annotations: Mapping[str, str] | None = None,
+        deadline: float,
     ) -> SystemDocument:
-        """Replaces version `expected` (0: must not exist, None: any). Raises DocumentConflict on a mismatch."""
+        """Replaces version `expected` (0: must not exist, None: any). Raises DocumentConflict on a mismatch.
+
+        `owner` and `annotations` are stored in the record, where every drive can read them.
+        """
         view = self._cluster.set_for_key(SYSTEM_BUCKET, name)
         geometry = view.system_geometry
         rotation = self._cluster.shard_rotation(view, SYSTEM_BUCKET, name)
@@ -86,6 +137,8 @@ class DocumentStore:
                 size=len(data),
                 inline=True,
                 parts=(Part(1, len(data), data_id, max(len(data), 1)),),
+                owner=owner,
+                system=dict(annotations or {}),
             )
 
         written = await self._writer.write(
@@ -98,7 +151,7 @@ class DocumentStore:
             deadline=deadline,
         )
         assert written is not None
-        return SystemDocument(data, ep.epoch_number(written.epoch), now_ns)
+        return SystemDocument(data, ep.epoch_number(written.epoch), now_ns, written.system)
 
     async def delete(self, name: str, *, expected: int | None, deadline: float) -> None:
         view = self._cluster.set_for_key(SYSTEM_BUCKET, name)

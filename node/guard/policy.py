@@ -94,6 +94,7 @@ DRIVE_OPERATIONS: dict[str, CallPolicy] = {
     "Recount": CallPolicy(attempt_s=5.0, max_running=16),
     "ShardScan": CallPolicy(attempt_s=10.0, max_running=64),
     "BucketFence": CallPolicy(attempt_s=3.0, max_running=_DQ),
+    "ScanBuckets": CallPolicy(attempt_s=3.0, max_running=1024),
     "Adopt": CallPolicy(attempt_s=3.0, max_running=64),
     "Promise": CallPolicy(attempt_s=3.0, max_running=_DQ),
     "Scan": CallPolicy(attempt_s=3.0, max_running=1024),

@@ -228,6 +228,10 @@ class IdentityService:
         """Raises NodesTooOld unless every node can read policies in MinIO's dialect."""
         self.replica.require_feature_level(MINIO_POLICIES)
 
+    def is_account(self, owner: str) -> bool:
+        """Returns whether an owner name is that of an account, rather than root or a user of the default account."""
+        return self.get_account_id(owner) != self._directory.account
+
     def get_account_id(self, owner: str) -> str:
         return self._directory.get_account_id(owner)
 

@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
+from typing import Generic, NamedTuple, TypeVar
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -15,6 +18,23 @@ class BucketInfo:
     owner: str
     region: str = ""
     settings: dict[str, str] = field(default_factory=dict)  # versioning, policy and others, by name
+
+
+class BucketSummary(NamedTuple):
+    """What a listing knows about a bucket without reading its document. `generation` grows with every change."""
+
+    name: str
+    created_s: float
+    generation: int
+    owner: str
+
+
+@dataclass(frozen=True, slots=True)
+class BucketPage(Generic[T]):
+    """Buckets in the order of their names. Pass `next_after` as `after` for the next page; None is the end."""
+
+    buckets: tuple[T, ...]
+    next_after: str | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -231,6 +231,18 @@ class ListEntries(msgspec.Struct, array_like=True, frozen=True, tag=11):
     known: bytes = b""  # another drive's page digest; if it matches, the reply has only `same`
 
 
+class ScanBuckets(msgspec.Struct, array_like=True, frozen=True, tag=70):
+    """Lists the buckets that may have `label` (node.protocol.bucket_labels), by name.
+
+    Returns BucketIndexPage or BucketIndexIncomplete.
+    """
+
+    label: str = ""
+    prefix: str = ""
+    after: str = ""
+    limit: int = 0
+
+
 class ListPending(msgspec.Struct, array_like=True, frozen=True, tag=12):
     """Lists in-doubt writes, queued repairs or both. Returns PendingPage."""
 
@@ -419,6 +431,7 @@ class Batch(msgspec.Struct, array_like=True, frozen=True, tag=43):
 
 DriveOp = (
     Read | Fence | Commit | MarkCommitted | Discard | Repair | CollectTombstones | BucketFence
+    | ScanBuckets
     | AdoptView | RestoreFence | ListTombstones | CheckTombstones | Scan | ListEntries | ListPending
     | MarkRepaired | EnqueueRepair | StageOpen | StageWrite | StageSync | StageDrop | ShardRead
     | ShardCheck | ShardScan | ShardPin | Scrub | SaveScrubState | HealthCheck | FormatRead
@@ -633,6 +646,27 @@ class BucketUsages(msgspec.Struct, array_like=True, frozen=True, tag=117):
     tallies: tuple[UsageCounts, ...]
 
 
+class IndexedBucket(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A bucket in a drive's index. `epoch` is empty unless its only version there is committed and labeled."""
+
+    name: str
+    epoch: bytes
+    created_s: float
+    owner: str
+
+
+class BucketIndexPage(msgspec.Struct, array_like=True, frozen=True, tag=150):
+    """A page of a drive's bucket index. `total` counts all buckets on the drive."""
+
+    buckets: tuple[IndexedBucket, ...]
+    more: bool
+    total: int
+
+
+class BucketIndexIncomplete(msgspec.Struct, array_like=True, frozen=True, tag=151):
+    """The drive is still building its bucket index. Each request advances the build."""
+
+
 class RecountProgress(msgspec.Struct, array_like=True, frozen=True, tag=118):
     """The progress of a recount. When `done`, `corrected` is the number of buckets whose counters were wrong."""
 
@@ -661,6 +695,7 @@ class BatchReply(msgspec.Struct, array_like=True, frozen=True, tag=120):
 
 Reply = (
     Failed | Done | KeyState | CommitVote | RepairDone | ListingPage | CatalogPage | PendingPage
+    | BucketIndexPage | BucketIndexIncomplete
     | ByteCount | DriveHealthReport | FileContents | FenceState | TombstoneStates | TombstonePage
     | ScrubPage | ShardScanProgress | DigestMatch | BucketUsages | RecountProgress | RollbackStatus | BatchReply
 )  # fmt: skip

@@ -256,11 +256,17 @@ class QuorumLookup:
         return self._build_conclusive_results(collected.values())
 
     async def find_many_on_quorum(
-        self, view: SetView, keys: Sequence[bytes], *, whole: bool = False, deadline: float
+        self,
+        view: SetView,
+        keys: Sequence[bytes],
+        *,
+        whole: bool = False,
+        inline: bool = False,
+        deadline: float,
     ) -> dict[bytes, LookupResult]:
         """Looks up keys for a waiting client: queries R drives first, and the rest only for unresolved keys.
 
-        `whole`: return only versions that k drives were seen to hold.
+        `whole`: return only versions that k drives were seen to hold. `inline`: also collect their inline shards.
         """
         collected = {key: _Responses(view, key) for key in keys}
         members, first, promised = self._cluster.members_by_preference(view), 0, 0
@@ -272,7 +278,9 @@ class QuorumLookup:
             left = {key: one for key, one in collected.items() if key not in versions}
             if left and some:
                 without = partial(self._is_node_late, self._clock.monotonic())
-                await self._query_keys_on_members(view, left, some, deadline, without=without)
+                await self._query_keys_on_members(
+                    view, left, some, deadline, without=without, inline=inline
+                )
                 for key, one in self._build_conclusive_results(left.values()).items():
                     if not whole or one.record is None or len(one.holders) >= one.record.k:
                         versions[key] = one
@@ -293,8 +301,9 @@ class QuorumLookup:
         deadline: float,
         *,
         without: SkipNode = None,
+        inline: bool = False,
     ) -> None:
-        questions = [drive_ops.Read(key) for key in collected]
+        questions = [drive_ops.Read(key, inline) for key in collected]
         slots = [slot for member in members for slot in member.slots]
         wanted = dict.fromkeys(slots, questions)
         responses = await run_ops_on_slots(

@@ -161,6 +161,7 @@ class DriveStore:
             drive_ops.SaveScrubState: scrubs.save_progress,
             drive_ops.FinishRebuild: self._finish_rebuild,
             drive_ops.ShardPin: self._postpone_shard_deletion,
+            drive_ops.ScanBuckets: self.catalog.bucket_index.scan_buckets,
             drive_ops.ReadUsage: self.catalog.usage.read_usage,
             drive_ops.Recount: self.catalog.usage.recount,
             drive_ops.StoreWatermarks: self._watermarks.store_watermarks,

@@ -202,6 +202,7 @@ class MemoryDrive:
             drive_ops.ListTombstones: scans.list_tombstones,
             drive_ops.CheckTombstones: keys.report_tombstone_states,
             drive_ops.FinishRebuild: keys.finish_rebuild,
+            drive_ops.ScanBuckets: self.catalog.bucket_index.scan_buckets,
             drive_ops.ReadUsage: self.catalog.usage.read_usage,
             drive_ops.Recount: self.catalog.usage.recount,
             drive_ops.Scrub: scrubs.scrub_next_keys,

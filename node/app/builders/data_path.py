@@ -112,7 +112,10 @@ def build_data_path(node: NodeComponents, cluster: Cluster, lock_service: LockSe
     body_writer = BodyWriter(cluster, gate, arena, node.cpu, node.rng)
     documents = DocumentStore(cluster, lookup, writer, node.rng)
     region, notify = node.settings.region, node.notify_bucket_change
-    buckets = BucketRegistry(cluster, documents, region, node.guard, node.metrics.identity, notify)
+    lister = KeyLister(cluster, lookup)
+    buckets = BucketRegistry(
+        cluster, documents, lister, region, node.guard, node.metrics.identity, notify
+    )
     return DataPath(
         cluster=cluster,
         lookup=lookup,
@@ -122,7 +125,7 @@ def build_data_path(node: NodeComponents, cluster: Cluster, lock_service: LockSe
         body_writer=body_writer,
         repairer=repairer,
         relocator=KeyRelocator(cluster, lookup, writer, body_writer, sources, buckets),
-        lister=KeyLister(cluster, lookup),
+        lister=lister,
         documents=documents,
         buckets=buckets,
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -11,8 +12,8 @@ from node.buckets.listing import KeyLister, Slots
 from node.buckets.registry import BucketRegistry
 from node.buckets.usage import UsageReader
 from node.buckets.version_listing import VersionLister
-from node.errors import HoldfastError, NoSuchBucket
-from node.model.buckets import NO_SETTINGS, BucketInfo, BucketUsage
+from node.errors import HoldfastError
+from node.model.buckets import NO_SETTINGS, BucketInfo, BucketPage, BucketUsage
 from node.model.encryption import DEFAULT_ENCRYPTION
 from node.model.listings import ObjectListing, VersionListing
 from node.objects.upload_records import UploadRecords
@@ -45,16 +46,16 @@ class BucketOperations(StoreOperations):
         """Returns the usage of the named buckets, existing or not. Raises QuorumLost if too few drives report it."""
         return await self.usage_reader.read_bucket_usage(buckets, deadline=deadline)
 
-    async def list_buckets(self, *, deadline: float) -> tuple[BucketInfo, ...]:
-        entries = self.lister.scan_system_bucket("buckets/", lambda: deadline)
-        names = [entry.key.decode().removeprefix("buckets/") async for entry in entries]
-        found = []
-        for name in names:
-            try:
-                found.append(await self.buckets.get(name, deadline=deadline))
-            except NoSuchBucket:
-                continue  # deleted since it was listed
-        return tuple(found)
+    async def list_bucket_page(
+        self, after: str, limit: int, *, setting: str = "", deadline: float
+    ) -> BucketPage[BucketInfo]:
+        """Returns up to `limit` buckets after the name `after`, optionally only those with a `setting`."""
+        return await self.buckets.list_page(after, limit, setting=setting, deadline=deadline)
+
+    async def list_buckets(self, *, setting: str = "", deadline: float) -> tuple[BucketInfo, ...]:
+        """Returns all buckets, or all with a `setting`, in one page. That can take long: prefer `list_bucket_page`."""
+        page = await self.list_bucket_page("", sys.maxsize, setting=setting, deadline=deadline)
+        return page.buckets
 
     async def configure_bucket(
         self,

@@ -18,9 +18,11 @@ from operator import attrgetter
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
+from node.protocol.bucket_labels import CATALOG_PREFIX as BUCKET_KEY_PREFIX
 from node.protocol.drive_ops import DriveFault
 from node.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.catalog import row_format
+from node.storage_engine.catalog.bucket_index import BucketIndex
 from node.storage_engine.catalog.garbage_samples import GarbageSamples
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.catalog.segment_store import SegmentStore
@@ -83,6 +85,7 @@ class Catalog:
         self._unsynced_most = _UNSYNCED  # prune durable rows at this size
         self.marked = 0  # the last batch with a marked row
         self.usage = UsageCounters(self)
+        self.bucket_index = BucketIndex(self)
         self.garbage = GarbageSamples(self.put_number)
         self.file_space = ShardFileSpace(self)
         self.was_clean = self._validate_or_init(drive_id, new_cluster, fresh=fresh)
@@ -128,6 +131,7 @@ class Catalog:
             self.put_number(row_format.ROW_FORMAT, row_format.SEGMENT_FORMAT)
             self.put_with_checksum(row_format.ROW_CONVERSION, b"")
             self.mark_unsynced(row_format.ROW_FORMAT)
+            self.bucket_index.store_count()
 
     def estimate_unconverted_bytes(self) -> int:
         """Returns the size of the blob shards, which is 0 exactly when none is left to convert. Thread-safe."""
@@ -150,6 +154,7 @@ class Catalog:
         self.queue_depth = sum(1 for _ in self.scan_rows(row_format.QUEUE))
         self.tombstones = sum(1 for _ in self.scan_rows(row_format.TOMBSTONE))
         self.usage.load(self.scan_rows(row_format.USAGE))
+        self.bucket_index.load()
         self.file_space.load()
         self.scrub = self._load_scrub_state()
 
@@ -280,6 +285,8 @@ class Catalog:
     def store_key_state(self, key: bytes, register: KeyRegister) -> None:
         self.cached_registers.pop(key, None)
         row = row_format.REGISTER + key
+        if key.startswith(BUCKET_KEY_PREFIX):
+            self.bucket_index.update(key, [entry.payload for entry in register.entries])
         if not register.entries and register.highest <= self.floor:
             self.delete(row)
             return

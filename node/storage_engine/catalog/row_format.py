@@ -9,6 +9,7 @@
     x data_id      released shard file: no longer referenced, and waiting to be unlinked; its size
     g key          a sample of obsolete register values (node.storage_engine.catalog.garbage_samples)
     b bucket       the bucket's fenced generation
+    B label bucket       the bucket index (node.storage_engine.catalog.bucket_index)
     c bucket       usage counters (node.storage_engine.catalog.usage_counters)
     e segment      a segment's byte counters (node.storage_engine.catalog.segment_table)
     i segment offset     reverse index: the length, epoch and key of a live shard in a segment
@@ -44,6 +45,7 @@ BLOB_FORMAT, SEGMENT_FORMAT = 1, 2
 
 REGISTER, IN_DOUBT, QUEUE, DATA, STAGED, BUCKET, META = b"r", b"u", b"q", b"d", b"s", b"b", b"m"
 TOMBSTONE, USAGE = b"t", b"c"
+BUCKET_INDEX = b"B"
 RELEASED, GARBAGE = b"x", b"g"
 SEGMENT, SEGMENT_INDEX = b"e", b"i"
 ROW_FORMAT = META + b"format"
@@ -54,6 +56,7 @@ ROW_VIEW = META + b"view"  # the newest adopted view of the set
 ROW_DRIVE = META + b"drive"
 ROW_SCRUB = META + b"scrub"
 ROW_COUNTED = META + b"counted"  # time of the last recount; absent if the counters are unknown
+ROW_BUCKET_COUNT = META + b"buckets"  # absent unless the bucket index is complete and trusted
 ROW_FILE_BYTES = META + b"files"  # the total size of the referenced shard files
 ROW_ROLLED_BACK = META + b"forgot"  # synced writes were lost; the drive must not vote
 ROW_SYNCED_MARK = META + b"synced"  # the segment and offset up to which appends are durable
