@@ -25,6 +25,7 @@ area, and needs no registration:
     frame.py     Case, Sizes and Figure, and the code that runs the cases and prints the table
     cluster.py   a real cluster, with S3 and admin clients and the CPU time of all its processes
     filler.py    writes objects, tombstones, versions and repair queue entries into the catalogs of stopped drives
+    drive_replacement.py   replaces drives of a running cluster, and observes their rebuild
 
 `small` is a smoke test, `default` takes about a minute for each area, and `full` reaches 10 million keys. Starting a
 cluster of 4 nodes with 4 drives costs far more than one of a single drive, so use the smallest that shows the cost. A
