@@ -101,6 +101,7 @@ class CatalogFiller:
     def __init__(self, folder: Path) -> None:
         self._scratch = str(folder / "rows.sst")
         self._drives: list[_Drive] = []
+        opened_s = time.time()
         for path in sorted(folder.glob("data/node*/disk*/format.json")):
             found = decode_format(path.read_bytes())
             self._pool, self._cluster_id = found.first_pool, bytes.fromhex(found.cluster_id)
@@ -108,7 +109,7 @@ class CatalogFiller:
             catalog = Catalog(
                 RocksDatabase(str(path.parent / "catalog")),
                 bytes.fromhex(found.drive_id),
-                time.time,
+                lambda: opened_s,  # the same on all drives, so that they can share index files
                 SegmentDirectory(str(path.parent)),
                 slot=slot,
                 fresh=False,
@@ -293,20 +294,30 @@ class CatalogFiller:
         rows = (row_format.TOMBSTONE + write.key for write in writes)
         self._ingest(((row, row_format.encode_timestamp(row, since_s)) for row in rows), drives)
         for drive in drives:
-            drive.catalog.tombstones += len(writes)
+            drive.catalog.backlog.record_tombstone_change(row_format.TOMBSTONE, len(writes))
 
     def _queue_repairs(
         self, writes: list[_Write], drives: list[_Drive], since_s: float, missed: tuple[int, ...]
     ) -> None:
-        def encode_entry(write: _Write) -> tuple[bytes, bytes]:
-            row = row_format.QUEUE + write.key
-            return row, row_format.encode(
-                row, row_format.RepairQueueRow(write.epoch, since_s, missed)
-            )
+        def encode_index(first: int) -> Rows:
+            for position, write in enumerate(writes, first):
+                row = row_format.make_repair_index_row_key(missed, position)
+                indexed = row_format.RepairIndexRow(write.key, write.epoch, since_s)
+                yield row, row_format.encode(row, indexed)
 
-        self._ingest(map(encode_entry, writes), drives)
+        def encode_entries(first: int) -> Rows:
+            for position, write in enumerate(writes, first):
+                row = row_format.QUEUE + write.key
+                entry = row_format.IndexedQueueRow(write.epoch, since_s, missed, position)
+                yield row, row_format.encode(row, entry)
+
+        by_first_position: dict[int, list[_Drive]] = {}
         for drive in drives:
-            drive.catalog.queue_depth += len(writes)
+            first = drive.catalog.backlog.extend_group(missed, since_s, len(writes))
+            by_first_position.setdefault(first, []).append(drive)
+        for first, alike in by_first_position.items():
+            self._ingest(encode_index(first), alike)
+            self._ingest(encode_entries(first), alike)
 
     def _ingest(self, sorted_rows: Rows, drives: list[_Drive]) -> None:
         writer = rocksdict.SstFileWriter(rocksdb_options(rocksdict.Cache(0), blobs=False))

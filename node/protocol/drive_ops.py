@@ -263,6 +263,47 @@ class MarkRepaired(msgspec.Struct, array_like=True, frozen=True, tag=13):
     slots: tuple[int, ...] = ()
 
 
+class MarkAllRepaired(msgspec.Struct, array_like=True, frozen=True, tag=57):
+    """A MarkRepaired for each (key, epoch) in `versions`. Returns Done."""
+
+    versions: tuple[tuple[bytes, bytes], ...]
+    slots: tuple[int, ...]
+
+
+class ReadBacklog(msgspec.Struct, array_like=True, frozen=True, tag=55):
+    """Reads the counters of the repair queue and of in-doubt writes. Returns BacklogSummary.
+
+    With `continue_count`, a drive that has not counted its backlog yet counts another page first.
+    """
+
+    continue_count: bool = False
+
+
+class ListRepairs(msgspec.Struct, array_like=True, frozen=True, tag=56):
+    """Lists the entries of one RepairGroup from position `start` up to `end` (exclusive). Returns RepairEntryPage."""
+
+    missed: tuple[int, ...]
+    start: int
+    end: int
+    limit: int
+
+
+class ReadEntries(msgspec.Struct, array_like=True, frozen=True, tag=58):
+    """A ListEntries for the given keys. Returns CatalogPage, without the keys that the drive does not have."""
+
+    keys: tuple[bytes, ...]
+    known: bytes = b""
+
+
+class ScanCheckpoint(msgspec.Struct, array_like=True, frozen=True, tag=59):
+    """Reads the checkpoint of the node's redundancy scan, after replacing it with `data` if that is given.
+
+    Returns FileContents. It is not synced, because lost progress is only scanned again.
+    """
+
+    data: bytes | None = None
+
+
 class EnqueueRepair(msgspec.Struct, array_like=True, frozen=True, tag=14):
     """Queues a repair, for example after a read found corruption. Returns Done."""
 
@@ -437,6 +478,7 @@ DriveOp = (
     | ShardCheck | ShardScan | ShardPin | Scrub | SaveScrubState | HealthCheck | FormatRead
     | FormatWrite | FinishRebuild | IdentityRead | IdentityWrite | RetireContents | ReadUsage
     | Recount | StoreWatermarks | Batch | AcceptRollback | CommitCopy | EnableSegments
+    | MarkAllRepaired | ReadBacklog | ListRepairs | ReadEntries | ScanCheckpoint
 )  # fmt: skip
 
 # Metric labels and policy rows use the names under which these operations were released.
@@ -555,6 +597,39 @@ class PendingPage(msgspec.Struct, array_like=True, frozen=True, tag=107):
     more: bool
     depth_in_doubt: int
     depth_repair: int
+
+
+class RepairGroup(msgspec.Struct, array_like=True, frozen=True):
+    """A drive's repair entries that name the slots `missed`, in order of arrival.
+
+    Their positions are from `head` up to `tail` (exclusive), and mean nothing on another drive.
+    """
+
+    missed: tuple[int, ...]
+    count: int
+    head: int
+    tail: int
+    oldest_s: float  # wall clock
+
+
+class BacklogSummary(msgspec.Struct, array_like=True, frozen=True, tag=135):
+    groups: tuple[RepairGroup, ...]
+    is_counted: bool  # otherwise the groups are incomplete
+    in_doubt_keys: int
+    oldest_in_doubt_s: float  # wall clock
+
+
+class RepairEntry(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    key: bytes
+    epoch: bytes
+    since_s: float
+
+
+class RepairEntryPage(msgspec.Struct, array_like=True, frozen=True, tag=136):
+    """A page of a RepairGroup, which may be empty although more entries follow from `next_position` on."""
+
+    entries: tuple[RepairEntry, ...]
+    next_position: int
 
 
 class ByteCount(msgspec.Struct, array_like=True, frozen=True, tag=108):
@@ -698,6 +773,7 @@ Reply = (
     | BucketIndexPage | BucketIndexIncomplete
     | ByteCount | DriveHealthReport | FileContents | FenceState | TombstoneStates | TombstonePage
     | ScrubPage | ShardScanProgress | DigestMatch | BucketUsages | RecountProgress | RollbackStatus | BatchReply
+    | BacklogSummary | RepairEntryPage
 )  # fmt: skip
 
 # Bound methods, not wrappers, because they run for every key on every drive. Decoders raise msgspec.MsgspecError.

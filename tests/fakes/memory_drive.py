@@ -26,6 +26,7 @@ from node.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog.batched_ops import run_batched_ops
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.repair_ops import RepairOps
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
 from node.storage_engine.errors import DriveError
@@ -198,7 +199,9 @@ class MemoryDrive:
             drive_ops.EnqueueRepair: keys.enqueue_repair,
             drive_ops.Scan: scans.list_objects,
             drive_ops.ListEntries: scans.list_catalog_entries,
-            drive_ops.ListPending: scans.list_in_doubt_and_repairs,
+            drive_ops.ReadEntries: scans.read_catalog_entries,
+            drive_ops.MarkAllRepaired: keys.mark_all_repaired,
+            **RepairOps(self.catalog).list_handlers(),
             drive_ops.ListTombstones: scans.list_tombstones,
             drive_ops.CheckTombstones: keys.report_tombstone_states,
             drive_ops.FinishRebuild: keys.finish_rebuild,

@@ -18,6 +18,7 @@ from node.protocol import record as rec
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.repair_ops import RepairOps
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.layout import FreeSpace
@@ -222,10 +223,11 @@ def test_raw_entries_and_pending_work_are_paginated(listing: Listing) -> None:
     queued = rec.catalog_key(bucket, "k0")
     listing.keys.enqueue_repair(drive_ops.EnqueueRepair(queued, mine["k0"].newest, (4, 2)))
     listing.keys.enqueue_repair(drive_ops.EnqueueRepair(queued, mine["k0"].newest, (3,)))
+    repair_ops = RepairOps(listing.catalog)
     pending: list[drive_ops.PendingEntry] = []
     after = start
     while True:
-        one, _ = listing.scans.list_in_doubt_and_repairs(drive_ops.ListPending(after, 3))
+        one, _ = repair_ops.list_in_doubt_and_repairs(drive_ops.ListPending(after, 3))
         assert isinstance(one, drive_ops.PendingPage)
         pending.extend(one.entries)
         if not one.more:
@@ -239,6 +241,6 @@ def test_raw_entries_and_pending_work_are_paginated(listing: Listing) -> None:
     depth = one.depth_repair
     listing.keys.mark_repaired(drive_ops.MarkRepaired(queued, mine["k0"].newest))
     listing.keys.mark_repaired(drive_ops.MarkRepaired(queued, mine["k0"].newest))
-    after_repair, _ = listing.scans.list_in_doubt_and_repairs(drive_ops.ListPending(start, 100))
+    after_repair, _ = repair_ops.list_in_doubt_and_repairs(drive_ops.ListPending(start, 100))
     assert isinstance(after_repair, drive_ops.PendingPage)
     assert after_repair.depth_repair == depth - 1

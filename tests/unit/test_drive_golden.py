@@ -21,6 +21,7 @@ from node.drives.format_file import (
     encode_format,
     upgrade_format,
 )
+from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol.drive_ops import DriveFault
@@ -37,12 +38,13 @@ GOLDEN: dict[str, Any] = json.loads((DIRECTORY / "format-1.json").read_text())
 GOLDEN_2: dict[str, Any] = json.loads((DIRECTORY / "format-2.json").read_text())
 GOLDEN_3: dict[str, Any] = json.loads((DIRECTORY / "format-3.json").read_text())
 GOLDEN_SEGMENTS: dict[str, Any] = json.loads((DIRECTORY / "segments.json").read_text())
+GOLDEN_BACKLOG: dict[str, Any] = json.loads((DIRECTORY / "backlog.json").read_text())
 OLD, NEW = ep.make_epoch(3, bytes(range(16))), ep.make_epoch(4, bytes(range(16, 32)))
 DATA = bytes(range(100, 116))
 RECORDS = {name: bytes.fromhex(text) for name, text in GOLDEN["records"].items()}
 STORED = {
     name: (bytes.fromhex(each["row"]), bytes.fromhex(each["value"]))
-    for name, each in (GOLDEN["rows"] | GOLDEN_SEGMENTS["rows"]).items()
+    for name, each in (GOLDEN["rows"] | GOLDEN_SEGMENTS["rows"] | GOLDEN_BACKLOG["rows"]).items()
 }
 
 
@@ -140,6 +142,18 @@ def test_a_catalog_of_format_1_opens_with_everything_in_it() -> None:
     assert register.highest == NEW
     assert {e.epoch: e.payload.base for e in register.entries} == {OLD: ep.ZERO, NEW: OLD}
     assert [e.decided for e in register.entries] == [True, False]
+
+
+def test_stored_backlog_counters_and_index_are_used() -> None:
+    engine = filled()
+    engine.write(dict(STORED[n] for n in (*GOLDEN_SEGMENTS["rows"], *GOLDEN_BACKLOG["rows"])), {})
+    catalog = Catalog(engine, DATA, lambda: 0.0, MemorySegments())  # type: ignore[arg-type]
+    assert (catalog.queue_depth, catalog.tombstones) == (1, 7)
+    page, _ = catalog.backlog.list_repairs(drive_ops.ListRepairs((3, 9), 0, 42, 10))
+    entry = drive_ops.RepairEntry(b"bucket\0key", NEW, 1_700_000_000.5)
+    assert page == drive_ops.RepairEntryPage((entry,), 42)
+    released = row_format.decode_queue(*STORED["queue"])
+    assert row_format.decode_queue(*STORED["indexed_queue"]) == released
 
 
 def test_a_catalog_of_format_2_opens_and_reads_its_segment() -> None:

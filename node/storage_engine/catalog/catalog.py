@@ -22,6 +22,7 @@ from node.protocol.bucket_labels import CATALOG_PREFIX as BUCKET_KEY_PREFIX
 from node.protocol.drive_ops import DriveFault
 from node.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.catalog import row_format
+from node.storage_engine.catalog.backlog import Backlog
 from node.storage_engine.catalog.bucket_index import BucketIndex
 from node.storage_engine.catalog.garbage_samples import GarbageSamples
 from node.storage_engine.catalog.rocksdb import RocksDatabase
@@ -68,8 +69,7 @@ class Catalog:
         self.in_doubt: dict[bytes, dict[bytes, float]] = {}
         # Keys whose in-doubt epoch is their only entry, so that committing it drops nothing.
         self.alone: dict[bytes, tuple[bytes, rec.UsageDelta]] = {}
-        self.queue_depth = 0
-        self.tombstones = 0
+        self.backlog = Backlog(self)
         self.scrub = drive_ops.ScrubState()
         self.generations: dict[bytes, int] = {}
         self.staged: dict[bytes, row_format.StagedFileRow] = {}
@@ -144,19 +144,19 @@ class Catalog:
         if floor is not None:
             self.floor = row_format.verify_checksum(row_format.ROW_FLOOR, floor)
         self.view = self._get_number(row_format.ROW_VIEW)
-        for row, value in self.scan_rows(row_format.IN_DOUBT):
+        in_doubt = self.scan_rows(row_format.IN_DOUBT)
+        for since_s, row in sorted((row_format.decode_timestamp(r, v), r) for r, v in in_doubt):
             key, epoch = row_format.parse_in_doubt_row_key(row)
-            self.in_doubt.setdefault(key, {})[epoch] = row_format.decode_timestamp(row, value)
+            self.in_doubt.setdefault(key, {})[epoch] = since_s
         for row, value in self.scan_rows(row_format.BUCKET):
             self.generations[row[1:]] = row_format.decode_bucket_generation(row, value)
         for row, value in self.scan_rows(row_format.STAGED):
             self.staged[row[1:]] = row_format.decode_staged(row, value)
-        self.queue_depth = sum(1 for _ in self.scan_rows(row_format.QUEUE))
-        self.tombstones = sum(1 for _ in self.scan_rows(row_format.TOMBSTONE))
         self.usage.load(self.scan_rows(row_format.USAGE))
         self.bucket_index.load()
         self.file_space.load()
         self.scrub = self._load_scrub_state()
+        self.backlog.load(is_trusted=self.uses_segments)
 
     def _load_scrub_state(self) -> drive_ops.ScrubState:
         row = self.get(row_format.ROW_SCRUB)
@@ -216,6 +216,8 @@ class Catalog:
         """Writes the pending batch and returns False if it was empty. A DriveError condemns the drive."""
         if self.usage.changed:
             self.usage.write_changes()
+        if self.backlog.changed:
+            self.backlog.write_changes()
         if self.segments.table.changed:
             self.segments.table.write_changes()
         if not self._rows and not self._shards:
@@ -344,14 +346,18 @@ class Catalog:
         return location is not None and location.segment in self.segments.missing
 
     # ---- tombstones ------------------------------------------------------------------------------
+    @property
+    def tombstones(self) -> int:
+        return self.backlog.tombstones
+
     def index_tombstone(self, key: bytes, *, known: bool) -> None:
         """Writes or refreshes the row by which the collector finds a tombstone.
 
         `known` means that the row exists. Looking up an absent row would double the cost of a delete.
         """
-        if not known:
-            self.tombstones += 1
         row = row_format.TOMBSTONE + key
+        if not known:
+            self.backlog.record_tombstone_change(row, 1)
         self.put(row, row_format.encode_timestamp(row, self.wall()))
 
     def ensure_tombstone_indexed(self, key: bytes) -> None:
@@ -362,21 +368,25 @@ class Catalog:
     def unindex_tombstone(self, key: bytes) -> None:
         row = row_format.TOMBSTONE + key
         if self.get(row) is not None:
-            self.tombstones -= 1
+            self.backlog.record_tombstone_change(row, -1)
             self.delete(row)
 
     # ---- the repair queue ------------------------------------------------------------------------
-    def get_repair_entry(self, key: bytes) -> row_format.RepairQueueRow | None:
+    @property
+    def queue_depth(self) -> int:
+        return self.backlog.repairs
+
+    def get_repair_entry(self, key: bytes) -> row_format.IndexedQueueRow | None:
         row = row_format.QUEUE + key
         value = self.get(row)
         return None if value is None else self.decode_repair_entry(row, value)
 
-    def decode_repair_entry(self, row: bytes, value: bytes) -> row_format.RepairQueueRow | None:
-        """Decodes a repair entry. A corrupt one is dropped; the redundancy scan will find the key again."""
+    def decode_repair_entry(self, row: bytes, value: bytes) -> row_format.IndexedQueueRow | None:
+        """Decodes a repair entry. A corrupt one is dropped; the other drives have the same entry."""
         try:
-            return row_format.decode_queue(row, value)
+            return row_format.decode_indexed_queue(row, value)
         except DriveError:
-            self.queue_depth -= 1
+            self.backlog.restart_count()
             self.delete(row)
             return None
 
@@ -384,16 +394,13 @@ class Catalog:
         """Adds or extends a key's repair entry. An epoch older than the queued one is ignored."""
         old = self.get_repair_entry(key)
         since_s = self.wall()
-        if old is None:
-            self.queue_depth += 1
-        elif old.epoch > epoch:
-            return
-        else:
+        if old is not None:
+            if old.epoch > epoch:
+                return
             since_s = old.since_s
             if old.epoch == epoch:
                 missed = tuple(sorted({*old.missed, *missed}))
-        row = row_format.QUEUE + key
-        self.put(row, row_format.encode(row, row_format.RepairQueueRow(epoch, since_s, missed)))
+        self.backlog.store_repair_entry(key, old, row_format.RepairQueueRow(epoch, since_s, missed))
 
     def enqueue_own_repair(self, key: bytes, epoch: bytes) -> None:
         """Queues the repair of a version on this drive. It joins an entry for a newer version, if there is one."""
@@ -406,15 +413,9 @@ class Catalog:
         old = self.get_repair_entry(key)
         if old is None or old.epoch > epoch:
             return
-        row = row_format.QUEUE + key
-        left = tuple(slot for slot in old.missed if slots and slot not in slots)
-        if left:
-            self.put(
-                row, row_format.encode(row, row_format.RepairQueueRow(old.epoch, old.since_s, left))
-            )
-        else:
-            self.queue_depth -= 1
-            self.delete(row)
+        left = tuple(slot for slot in old.missed if slot not in slots) if slots else ()
+        new = row_format.RepairQueueRow(old.epoch, old.since_s, left) if left else None
+        self.backlog.store_repair_entry(key, old, new)
 
     # ---- shard file references ----
     def get_shard_file_row(self, data_id: bytes) -> row_format.ShardFileRow | None:

@@ -409,6 +409,11 @@ class KeyOps:
         self._catalog.dequeue_repair(_validate_key(op.key), op.epoch, op.slots)
         return drive_ops.Done(), False
 
+    def mark_all_repaired(self, op: drive_ops.MarkAllRepaired) -> OpResult:
+        for key, epoch in op.versions:
+            self._catalog.dequeue_repair(_validate_key(key), epoch, op.slots)
+        return drive_ops.Done(), False
+
     def enqueue_repair(self, op: drive_ops.EnqueueRepair) -> OpResult:
         self._catalog.enqueue_repair(_validate_key(op.key), op.epoch, op.missed)
         return drive_ops.Done(), False

@@ -3,6 +3,8 @@
     r key          register: highest epoch and entries, with small inline shards embedded
     u key epoch    in-doubt entry: when it was accepted; committing a plain write only deletes this row
     q key          repair entry: the newest epoch known to be missing, since when, and on which slots
+    h 0 slots      the counters of the repair entries that name these slots (node.storage_engine.catalog.backlog)
+    h 1 slots position   index of those entries in order of arrival: the key, its epoch, and since when
     d data_id      referenced shard file: its size and reference count
     s data_id      staged shard file: complete and synced, but not yet referenced
     t key          when a tombstone was accepted: a hint for the collector; the register is authoritative
@@ -48,6 +50,8 @@ TOMBSTONE, USAGE = b"t", b"c"
 BUCKET_INDEX = b"B"
 RELEASED, GARBAGE = b"x", b"g"
 SEGMENT, SEGMENT_INDEX = b"e", b"i"
+REPAIR_INDEX = b"h"
+REPAIR_GROUP, _REPAIR_POSITION = REPAIR_INDEX + b"\0", REPAIR_INDEX + b"\1"
 ROW_FORMAT = META + b"format"
 ROW_FLOOR = META + b"floor"
 ROW_CLEAN = META + b"clean"
@@ -55,6 +59,8 @@ ROW_REBUILDING = META + b"filling"  # present until a replacement drive is rebui
 ROW_VIEW = META + b"view"  # the newest adopted view of the set
 ROW_DRIVE = META + b"drive"
 ROW_SCRUB = META + b"scrub"
+ROW_BACKLOG = META + b"backlog"  # the number of tombstones, and how far the backlog is counted
+ROW_SCAN = META + b"scan"  # the checkpoint of this node's redundancy scan
 ROW_COUNTED = META + b"counted"  # time of the last recount; absent if the counters are unknown
 ROW_BUCKET_COUNT = META + b"buckets"  # absent unless the bucket index is complete and trusted
 ROW_FILE_BYTES = META + b"files"  # the total size of the referenced shard files
@@ -89,6 +95,34 @@ class RepairQueueRow(msgspec.Struct, array_like=True, frozen=True):
     epoch: bytes
     since_s: float
     missed: tuple[int, ...]
+
+
+class IndexedQueueRow(RepairQueueRow, frozen=True):
+    """A repair entry with its position in the index. Older releases read it as a RepairQueueRow."""
+
+    position: int = 0
+
+
+class RepairIndexRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    key: bytes
+    epoch: bytes
+    since_s: float
+
+
+class RepairGroupRow(msgspec.Struct, array_like=True):
+    """The repair entries that name the slots `missed`. Their positions are from `head` up to `tail` (exclusive)."""
+
+    missed: tuple[int, ...]
+    count: int
+    head: int
+    tail: int
+    oldest_s: float
+    is_head_removed: bool = False
+
+
+class BacklogRow(msgspec.Struct, array_like=True, frozen=True):
+    cursor: bytes
+    tombstones: int
 
 
 class ShardFileRow(msgspec.Struct, array_like=True, frozen=True):
@@ -147,6 +181,10 @@ def _decode(kind: msgspec.msgpack.Decoder[T], row: bytes, value: bytes) -> T:
 # These take (row, value) and raise DriveError(CORRUPT).
 decode_register = partial(_decode, msgspec.msgpack.Decoder(RegisterRow))
 decode_queue = partial(_decode, msgspec.msgpack.Decoder(RepairQueueRow))
+decode_indexed_queue = partial(_decode, msgspec.msgpack.Decoder(IndexedQueueRow))
+decode_repair_index = partial(_decode, msgspec.msgpack.Decoder(RepairIndexRow))
+decode_repair_group = partial(_decode, msgspec.msgpack.Decoder(RepairGroupRow))
+decode_backlog = partial(_decode, msgspec.msgpack.Decoder(BacklogRow))
 decode_data = partial(_decode, msgspec.msgpack.Decoder(ShardFileRow))
 decode_staged = partial(_decode, msgspec.msgpack.Decoder(StagedFileRow))
 decode_scrub = partial(_decode, msgspec.msgpack.Decoder(ScrubState))
@@ -195,6 +233,18 @@ def make_in_doubt_row_key(key: bytes, epoch: bytes) -> bytes:
 
 def parse_in_doubt_row_key(row: bytes) -> tuple[bytes, bytes]:
     return row[1 : -ep.EPOCH_BYTES], row[-ep.EPOCH_BYTES :]
+
+
+def make_repair_group_row_key(missed: tuple[int, ...]) -> bytes:
+    return REPAIR_GROUP + _encoder.encode(missed)
+
+
+def make_repair_index_row_key(missed: tuple[int, ...], position: int) -> bytes:
+    return _REPAIR_POSITION + _encoder.encode(missed) + position.to_bytes(8, "big")
+
+
+def parse_repair_position(row: bytes) -> int:
+    return int.from_bytes(row[-8:], "big")
 
 
 def encode_inline_shard_field(shard: bytes | memoryview) -> bytes:

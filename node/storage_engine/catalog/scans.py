@@ -1,8 +1,8 @@
-"""Range scans of a drive's metadata for listings, redundancy scans, tombstone collection and the repair queue."""
+"""Range scans of a drive's metadata for listings, redundancy scans and tombstone collection."""
 
 from __future__ import annotations
 
-import heapq
+from collections.abc import Iterable
 from itertools import islice
 
 from node.limits import SCAN_PAGE_BYTES
@@ -126,22 +126,22 @@ class ScanOps:
                 named += len(entry.data)
         return drive_ops.CatalogPage(tuple(found), catalog.floor, more), catalog.has_unsynced_rows()
 
+    def read_catalog_entries(self, op: drive_ops.ReadEntries) -> tuple[drive_ops.Reply, bool]:
+        catalog = self._catalog
+        names = (row_format.REGISTER + key for key in op.keys[:MAX_PAGE])
+        rows = [(row, value) for row in names if (value := catalog.get(row)) is not None]
+        may_match = op.known and not catalog.segments.missing
+        if may_match and _hash_register_rows(rows, MAX_PAGE) == op.known:
+            page = drive_ops.CatalogPage((), catalog.floor, False, True)
+        else:
+            entries = (self._build_catalog_entry(*item, epochs=False) for item in rows)
+            page = drive_ops.CatalogPage(tuple(filter(None, entries)), catalog.floor, False)
+        return page, catalog.has_unsynced_rows()
+
     def _compute_catalog_page_digest(self, op: drive_ops.ListEntries) -> bytes:
         """Returns the digest of a ListEntries page, at a fraction of the cost of building it."""
         limit = min(max(op.limit, 0), MAX_PAGE)
-        names: list[bytes] = []
-        for row, value in self._catalog.scan_rows(row_format.REGISTER, op.after):
-            if len(names) >= limit:
-                return drive_ops.hash_page_keys(names, more=True)
-            try:
-                row_format.verify_checksum(row, value)  # a corrupt row must not match
-                if row_format.is_inline_shard_lost(row, value):
-                    names.append(row[1:])
-                elif epoch := row_format.decode_newest_epoch(row, value):
-                    names.append(row[1:] + epoch)
-            except DriveError:
-                names.append(row[1:])
-        return drive_ops.hash_page_keys(names, more=False)
+        return _hash_register_rows(self._catalog.scan_rows(row_format.REGISTER, op.after), limit)
 
     def _build_catalog_entry(
         self, row: bytes, value: bytes, *, epochs: bool
@@ -211,39 +211,21 @@ class ScanOps:
         except DriveError:
             return 0.0  # only a hint, so it is safe to treat as old
 
-    def list_in_doubt_and_repairs(self, op: drive_ops.ListPending) -> tuple[drive_ops.Reply, bool]:
-        """Lists in-doubt writes and repair entries by key. A key's entries are never split across pages."""
-        catalog = self._catalog
-        catalog.write_pending_batch()
-        limit = min(max(op.limit, 1), MAX_PAGE)
-        queued: dict[bytes, row_format.RepairQueueRow] = {}
-        writes: list[bytes] = []
-        if op.repairs and catalog.queue_depth:
-            for row, value in catalog.scan_rows(row_format.QUEUE, op.after):
-                if (entry := catalog.decode_repair_entry(row, value)) is not None:
-                    queued[row[1:]] = entry
-                if len(queued) > limit:
-                    break
-        if op.writes:
-            writes = heapq.nsmallest(limit + 1, (k for k in catalog.in_doubt if k > op.after))
-        keys = sorted({*queued, *writes})
-        found: list[drive_ops.PendingEntry] = []
-        for key in keys[:limit]:
-            for epoch, since_s in sorted(
-                catalog.in_doubt.get(key, {}).items() if op.writes else ()
-            ):
-                found.append(drive_ops.PendingEntry(key, epoch, False, since_s))
-            if (repair := queued.get(key)) is not None:
-                found.append(
-                    drive_ops.PendingEntry(key, repair.epoch, True, repair.since_s, repair.missed)
-                )
-        page = drive_ops.PendingPage(
-            tuple(found),
-            len(keys) > limit,
-            sum(len(epochs) for epochs in catalog.in_doubt.values()),
-            catalog.queue_depth,
-        )
-        return page, catalog.has_unsynced_rows()
+
+def _hash_register_rows(rows: Iterable[tuple[bytes, bytes]], limit: int) -> bytes:
+    names: list[bytes] = []
+    for row, value in rows:
+        if len(names) >= limit:
+            return drive_ops.hash_page_keys(names, more=True)
+        try:
+            row_format.verify_checksum(row, value)  # a corrupt row must not match
+            if row_format.is_inline_shard_lost(row, value):
+                names.append(row[1:])
+            elif epoch := row_format.decode_newest_epoch(row, value):
+                names.append(row[1:] + epoch)
+        except DriveError:
+            names.append(row[1:])
+    return drive_ops.hash_page_keys(names, more=False)
 
 
 def _is_tombstone(entry: RegisterEntry) -> bool:
