@@ -1,80 +1,122 @@
 """Lists object versions by merging a bucket's keys with their noncurrent versions in key order.
 
 Each key's current version comes first, then the noncurrent ones, newest first. A version that is briefly in both
-places is listed once. The cursor identifies a version, so it survives a node failure between pages.
+places is listed once. A version id is also the version's place in that order, so a page starts with a seek, and its
+markers stay valid if the version is deleted or a node fails between pages.
+
+A position is a key for its current version, and key NUL sort key for a noncurrent one. Keys contain no NUL.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from node.buckets.listing import KeyLister, common_prefix, decode_entry_record
+from node.buckets.paged_scan import PageTimer
+from node.limits import MAX_LIST_KEYS
 from node.model.listings import ListedVersion, VersionListing
 from node.model.versions import (
+    NULL,
+    NULL_SUFFIX,
     VERSION_PREFIX,
     is_foreign_version_id,
+    is_holdfast_version_id,
     matches_version_id,
     sort_key_of,
     version_id_or_null,
 )
+from node.protocol import drive_ops
 from node.protocol.record import Record
 from node.quorum.erasure_sets import SYSTEM_BUCKET
 
 _BEHIND = b"\xff"  # above every byte of a key: keys are UTF-8
-
-
-@dataclass(frozen=True, slots=True)
-class _KeyRecord:
-    key: bytes
-    record: Record
+_END = _BEHIND * 2  # above every position
+_BEFORE_ALL_VERSIONS = "0" * 48  # a valid version id that sorts first
 
 
 class _ScanCursor:
-    """Iterates over the entries of one scan in order, a page at a time."""
+    """Buffers the entries of one scan. Every entry up to the position `_scanned` is buffered or consumed."""
 
     def __init__(
-        self, lister: KeyLister, bucket: str, root: bytes, prefix: bytes, page: int, deadline: float
+        self, lister: KeyLister, timer: PageTimer, bucket: str, root: bytes, prefix: str
     ) -> None:
-        """`root` is the prefix before each key in `bucket`. A version's position may follow the key."""
-        self._lister = lister
-        self._bucket = bucket
+        """`root` is the prefix before each position in `bucket`."""
+        self._scan = lister.open_scan(
+            bucket, timer, prefix=root + prefix.encode(), with_records=True, markers=True
+        )
         self._root = root
-        self._prefix = prefix
-        self._page = page
-        self._deadline = deadline
-        self._entries: deque[_KeyRecord] = deque()
-        self._cursor: bytes | None = b""
+        self._scanned = b""
+        self.entries: deque[tuple[bytes, drive_ops.ListingEntry]] = deque()
+
+    @property
+    def frontier(self) -> tuple[bytes, bool]:
+        """The position of the next entry and False or, with an empty buffer, that of the next round and True."""
+        return (self.entries[0][0], False) if self.entries else (self._scanned, True)
 
     def seek(self, after: bytes) -> None:
-        """Skips to the entries after `after`, which must be above those already consumed."""
-        while self._entries and self._entries[0].key <= after:
-            self._entries.popleft()
-        if not self._entries and self._cursor is not None:
-            self._cursor = max(self._cursor, self._root + after)
+        while self.entries and self.entries[0][0] <= after:
+            self.entries.popleft()
+        self._scanned = max(self._scanned, after)
 
-    async def peek(self) -> _KeyRecord | None:
-        while not self._entries and self._cursor is not None:
-            found, self._cursor = await self._lister.list_entries(
-                self._bucket,
-                prefix=self._root + self._prefix,
-                after=self._cursor,
-                limit=self._page,
-                with_records=True,
-                markers=True,
-                deadline=self._deadline,
-            )
-            for entry in found:
-                key = entry.key[len(self._root) :].partition(b"\0")[0]
-                self._entries.append(_KeyRecord(key, decode_entry_record(entry)))
-        return self._entries[0] if self._entries else None
+    async def read_round(self, wanted: int, *, may_stop: bool) -> bool:
+        scan, skip = self._scan, len(self._root)
+        scan.cursor = self._root + self._scanned
+        found = await scan.read_round(wanted, may_stop=may_stop)
+        if found is None:
+            return False
+        self.entries += [(entry.key[skip:], entry) for entry in found]
+        self._scanned = _END if scan.cursor is None else scan.cursor[skip:]
+        return True
 
-    async def pop_next_record_of_key(self, key: bytes) -> Record | None:
-        entry = await self.peek()
-        if entry is None or entry.key != key:
-            return None
-        return self._entries.popleft().record
+
+class _VersionScan:
+    """Merges the current and the noncurrent versions under a prefix."""
+
+    def __init__(self, lister: KeyLister, timer: PageTimer, bucket: str, prefix: str) -> None:
+        root = f"{VERSION_PREFIX}{bucket}/".encode()
+        self._current = _ScanCursor(lister, timer, bucket, b"", prefix)
+        self._noncurrent = _ScanCursor(lister, timer, SYSTEM_BUCKET, root, prefix)
+        self._latest = ("", "")  # the key and id of the last current version
+        self._marker = ("", "")  # the key and sort key that the scan started after
+
+    def seek(self, after: bytes) -> None:
+        self._current.seek(after)
+        self._noncurrent.seek(after)
+
+    def seek_within_key(self, key: str, sort_key: str) -> None:
+        """Skips the versions up to `sort_key`. The current version is still read, because it may be an older one."""
+        self._marker = key, sort_key
+        self._current.seek(_cursor_before(key.encode()))
+        self._noncurrent.seek(_position_of(key, sort_key))
+
+    @property
+    def position(self) -> bytes:
+        """Where the scan continues after `pop_version` returned None. _END if it is complete."""
+        return self._choose_next_cursor().frontier[0]
+
+    def pop_version(self) -> ListedVersion | None:
+        """Returns the next version, or None if it has not been fetched."""
+        while (cursor := self._choose_next_cursor()).entries:
+            position, entry = cursor.entries.popleft()
+            record, is_latest = decode_entry_record(entry), cursor is self._current
+            version = to_listed_version(position.partition(b"\0")[0], record, latest=is_latest)
+            if is_latest:
+                self._latest = version.key, version.version_id
+                if version.key != self._marker[0] or sort_key_of(record) > self._marker[1]:
+                    return version
+            elif self._latest != (version.key, version.version_id):
+                return version
+        return None
+
+    async def read_round(self, wanted: int, *, may_stop: bool) -> bool:
+        """Fetches more versions. With `may_stop`, returns False instead if the page must end."""
+        return await self._choose_next_cursor().read_round(wanted, may_stop=may_stop)
+
+    def _choose_next_cursor(self) -> _ScanCursor:
+        """Prefers the current versions, because a write saves the old version before it replaces it."""
+        current, noncurrent = self._current, self._noncurrent
+        return current if current.frontier <= noncurrent.frontier else noncurrent
 
 
 class VersionLister:
@@ -90,66 +132,93 @@ class VersionLister:
         after: str,
         after_version: str,
         limit: int,
+        may_truncate: bool = False,
         deadline: float,
     ) -> VersionListing:
-        """Returns up to `limit` versions and common prefixes after `after`, or after `after_version` of that key."""
+        """Returns up to `limit` versions and common prefixes after `after`, or after `after_version` of that key.
+
+        With `may_truncate`, a page that runs out of time among deleted versions is shorter, or even empty.
+        """
         if limit <= 0:
             return VersionListing()
-        size = min(limit + 1, 1000)
-        root = f"{VERSION_PREFIX}{bucket}/".encode()
-        current = _ScanCursor(self._lister, bucket, b"", prefix.encode(), size, deadline)
-        noncurrent = _ScanCursor(self._lister, SYSTEM_BUCKET, root, prefix.encode(), size, deadline)
-        if after:
-            # With a version marker the key itself is scanned again. Nothing sorts between a key and key + NUL.
-            behind = after.encode() + (b"" if after_version else b"\0" + _BEHIND)
-            for source in (current, noncurrent):
-                source.seek(_cursor_before(behind) if after_version else behind)
+        timer = self._lister.start_page_timer(deadline)
+        scan, start = _VersionScan(self._lister, timer, bucket, prefix), b""
+        if after and not after_version and common_prefix(after, prefix, delimiter) == after:
+            scan.seek(start := after.encode() + _BEHIND)
+        elif (
+            after
+            and after_version
+            and (sort_key := await self._find_marker_sort_key(timer, bucket, after, after_version))
+        ):
+            scan.seek_within_key(after, sort_key)
+            start = _position_of(after, sort_key)
+        elif after:
+            scan.seek(start := _position_of(after, "") + _BEHIND)
         versions: list[ListedVersion] = []
         prefixes: list[str] = []
         last = ("", "")
-        while (key := await _peek_next_key(current, noncurrent)) is not None:
-            group = common_prefix(key.decode(), prefix, delimiter)
-            if group is not None:
-                for source in (current, noncurrent):
-                    source.seek(group.encode() + _BEHIND)
-                if group == after or group in prefixes[-1:]:
-                    continue
-                if len(versions) + len(prefixes) == limit:
-                    return VersionListing(tuple(versions), tuple(prefixes), *last)
+        while True:
+            version = scan.pop_version()
+            if version is None:
+                if scan.position == _END:
+                    return VersionListing(tuple(versions), tuple(prefixes))
+                markers = _build_markers(scan.position, start, versions) or last
+                # One more entry shows that the page is truncated, and another may be a duplicate.
+                if not await scan.read_round(limit + 2, may_stop=may_truncate and bool(markers[0])):
+                    return VersionListing(tuple(versions), tuple(prefixes), *markers)
+            elif len(versions) + len(prefixes) == limit:
+                return VersionListing(tuple(versions), tuple(prefixes), *last)
+            elif (group := common_prefix(version.key, prefix, delimiter)) is not None:
+                scan.seek(group.encode() + _BEHIND)
                 prefixes.append(group)
                 last = (group, "")
-                continue
-            skip = after_version if key.decode() == after else ""
-            for version in await _pop_key_versions(key, current, noncurrent, skip):
-                if len(versions) + len(prefixes) == limit:
-                    return VersionListing(tuple(versions), tuple(prefixes), *last)
+            else:
                 versions.append(version)
                 last = (version.key, version.version_id)
-        return VersionListing(tuple(versions), tuple(prefixes))
+
+    async def _find_marker_sort_key(
+        self, timer: PageTimer, bucket: str, key: str, version_id: str
+    ) -> str | None:
+        """Returns the sort key that a listing continues after, or None to continue with the next key.
+
+        "null" and the ids of other servers do not tell their place, so the key's versions are searched for them.
+        """
+        if is_holdfast_version_id(version_id):
+            return version_id
+        scan = _VersionScan(self._lister, timer, bucket, key)
+        behind = _position_of(key, "") + _BEHIND
+        while scan.position < behind:
+            version = scan.pop_version()
+            if version is None:
+                if scan.position < behind:
+                    await scan.read_round(MAX_LIST_KEYS, may_stop=False)
+            elif version.key == key and matches_version_id(version.record, version_id):
+                return sort_key_of(version.record)
+        return _BEFORE_ALL_VERSIONS if is_foreign_version_id(version_id) else None
+
+
+def _build_markers(
+    position: bytes, start: bytes, listed: Sequence[ListedVersion]
+) -> tuple[str, str] | None:
+    """Returns the markers of a scan that stopped among deleted versions, or None if they would not advance."""
+    if not position or position.endswith(_BEHIND):  # it is the target of a seek
+        return None
+    key, _, sort_key = position.decode().partition("\0")
+    sort_key = sort_key.removesuffix(NULL_SUFFIX) or _BEFORE_ALL_VERSIONS
+    if listed and listed[-1].key == key:  # deleted versions may be newer than the current one
+        sort_key = max(sort_key, sort_key_of(listed[-1].record))
+    if _position_of(key, sort_key) <= start:
+        return None
+    return key, NULL if sort_key.endswith(NULL_SUFFIX) else sort_key
+
+
+def _position_of(key: str, sort_key: str) -> bytes:
+    return f"{key}\0{sort_key}".encode()
 
 
 def _cursor_before(key: bytes) -> bytes:
     """Returns a cursor just below `key`, so that a listing after it starts at `key`."""
     return key[:-1] + bytes((key[-1] - 1,)) + _BEHIND if key[-1] else key[:-1]
-
-
-async def _peek_next_key(*sources: _ScanCursor) -> bytes | None:
-    found = [entry.key for source in sources if (entry := await source.peek()) is not None]
-    return min(found, default=None)
-
-
-async def _pop_key_versions(
-    key: bytes, current: _ScanCursor, noncurrent: _ScanCursor, skip: str
-) -> list[ListedVersion]:
-    """Returns the versions of a key that follow the one with the id `skip`."""
-    found: list[ListedVersion] = []
-    newest = await current.pop_next_record_of_key(key)
-    if newest is not None:
-        found.append(to_listed_version(key, newest, latest=True))
-    while (record := await noncurrent.pop_next_record_of_key(key)) is not None:
-        if newest is None or version_id_or_null(record) != version_id_or_null(newest):
-            found.append(to_listed_version(key, record, latest=False))
-    return versions_after_marker(found, skip) if skip else found
 
 
 def versions_after_marker(versions: Sequence[ListedVersion], marker: str) -> list[ListedVersion]:
@@ -159,7 +228,7 @@ def versions_after_marker(versions: Sequence[ListedVersion], marker: str) -> lis
     # The version was deleted between pages. Only an id issued by this cluster encodes its position.
     if is_foreign_version_id(marker):
         return list(versions)
-    return [one for one in versions if sort_key_of(one.record) > marker and not one.is_latest]
+    return [one for one in versions if sort_key_of(one.record) > marker]
 
 
 def to_listed_version(key: bytes, record: Record, *, latest: bool) -> ListedVersion:

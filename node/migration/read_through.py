@@ -222,6 +222,7 @@ class ReadThroughStore(ObjectStore):
         after: str = "",
         after_version: str = "",
         limit: int = 1000,
+        may_truncate: bool = False,
         deadline: float,
     ) -> VersionListing:
         job = await self._get_job_unless_fully_copied(bucket, deadline)
@@ -235,6 +236,7 @@ class ReadThroughStore(ObjectStore):
             after=after,
             after_version=after_version,
             limit=limit,
+            may_truncate=may_truncate,
             deadline=deadline,
         )
 

@@ -6,8 +6,10 @@ that must be replaced, protection that was set later) fall back to the single-ke
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections import deque
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
+from os.path import commonprefix
 from typing import Any
 
 from node.buckets.listing import KeyLister
@@ -20,7 +22,6 @@ from node.model.object_lock_rules import OBJECT_LOCK, initial_lock_state
 from node.model.objects import DeleteResult
 from node.model.versions import (
     ENABLED,
-    VERSION_PREFIX,
     VERSIONING,
     is_holdfast_version_id,
     is_object_or_delete_marker,
@@ -46,6 +47,7 @@ from node.quorum.lookup import LookupResult, QuorumLookup
 
 MAX_GROUP_COPY_BYTES = 4 * MIB  # inline shard bytes that a drive copies for one group
 _PAGES = 4  # pages of noncurrent versions scanned for one group
+_VERSIONS_PER_KEY = 16  # sizes those pages, up to the largest that a listing allows
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,12 +131,11 @@ class VersionBatchDeleter:
     ) -> dict[bytes, LookupResult]:
         """Returns the keys without a noncurrent null version, which a new null version would have to replace."""
         names = {records.split_catalog_key(key)[1]: key for key in becoming_noncurrent}
-        older = await self._list_noncurrent_sort_keys(bucket, names, deadline)
+        nulls = await self._find_noncurrent_sort_keys(
+            bucket, names, deadline, is_null_version_sort_key
+        )
         return {
-            key: becoming_noncurrent[key]
-            for name, key in names.items()
-            if (sort_keys := older[name]) is not None
-            and not any(map(is_null_version_sort_key, sort_keys))
+            key: becoming_noncurrent[key] for name, key in names.items() if nulls.get(name) == ""
         }
 
     def _select_within_copy_byte_limit(
@@ -193,7 +194,7 @@ class VersionBatchDeleter:
         }
         gone = await self._group_committer.commit_omitting_conflicts(view, older, deadline=deadline)
         current = {n: group[n].key for n, one in versions.items() if one.current}
-        behind = await self._list_noncurrent_sort_keys(info.name, current.values(), deadline)
+        behind = await self._find_noncurrent_sort_keys(info.name, current.values(), deadline)
         last = {
             number: PlannedWrite(
                 (info.name, key),
@@ -201,13 +202,13 @@ class VersionBatchDeleter:
                 versions[number].found.highest_epoch,
             )
             for number, key in current.items()
-            if behind[key] == []
+            if behind.get(key) == ""
         }
         gone |= await self._group_committer.commit_omitting_conflicts(view, last, deadline=deadline)
         replacements = {
-            number: (versions[number].found, noncurrent_record_name(info.name, key, sort_keys[0]))
+            number: (versions[number].found, noncurrent_record_name(info.name, key, sort_key))
             for number, key in current.items()
-            if (sort_keys := behind[key])
+            if (sort_key := behind.get(key))
         }
         gone |= await self._promote_noncurrent(view, info, replacements, deadline)
         for number, outcome in gone.items():
@@ -338,31 +339,38 @@ class VersionBatchDeleter:
             }
         return documented
 
-    async def _list_noncurrent_sort_keys(
-        self, bucket: str, keys: Collection[str], deadline: float
-    ) -> dict[str, list[str] | None]:
-        """Returns each key's noncurrent sort keys, newest first, or None for a key that the scan did not reach."""
-        found: dict[str, list[str] | None] = {key: [] for key in keys}
-        if not keys:
-            return found
-        after, last = noncurrent_record_name(bucket, min(keys), "").encode(), max(keys)
+    async def _find_noncurrent_sort_keys(
+        self,
+        bucket: str,
+        keys: Collection[str],
+        deadline: float,
+        wanted: Callable[[str], bool] = bool,
+    ) -> dict[str, str]:
+        """Returns each key's newest `wanted` noncurrent sort key, or "" if it has none. Omits keys not reached."""
+        names = {noncurrent_record_name(bucket, key, "").encode(): key for key in keys}
+        pending, found = deque(sorted(names)), dict[str, str]()
+        after = b""
         for _ in range(_PAGES):
+            if not pending:
+                break
             entries, end = await self._lister.list_entries(
                 SYSTEM_BUCKET,
-                prefix=f"{VERSION_PREFIX}{bucket}/".encode(),
-                after=after,
-                limit=1000,
+                prefix=commonprefix([pending[0], pending[-1]]) or b"",  # noqa: RUF071 - not paths
+                after=max(after, pending[0]),
+                limit=_VERSIONS_PER_KEY * len(pending),
                 markers=True,
                 deadline=deadline,
             )
             for entry in entries:
                 _, key, sort_key = parse_noncurrent_record_name(entry.key.decode())
-                if (sort_keys := found.get(key)) is not None:
-                    sort_keys.append(sort_key)
-            if end is None or (reached := parse_noncurrent_record_name(end.decode())[1]) > last:
-                return found
-            after = end
-        return {key: sort_keys if key < reached else None for key, sort_keys in found.items()}
+                if key not in found and wanted(sort_key):
+                    found[key] = sort_key
+            while pending and (
+                names[pending[0]] in found or end is None or end > pending[0] + b"\xff"
+            ):
+                found.setdefault(names[pending.popleft()], "")
+            after = end or b""
+        return {key: found[key] for key in keys if key in found}
 
 
 def _becomes_noncurrent(info: BucketInfo, existing: Record | None) -> bool:

@@ -289,7 +289,9 @@ class VersionStore:
                 current = is_object_or_delete_marker(existing) and matches_version_id(
                     existing, version_id
                 )
-                kept = await self._find_noncurrent(placed, version_id, deadline=deadline)
+                # A migrated version's own id saves a search through all versions for the id that it had at its source.
+                own_id = version_id_or_null(existing) if current and existing else version_id
+                kept = await self._find_noncurrent(placed, own_id, deadline=deadline)
                 version = existing if current else kept.record if kept is not None else None
                 if version is None and looked_again:
                     return None

@@ -112,6 +112,7 @@ class BucketOperations(StoreOperations):
         after: str = "",
         after_version: str = "",
         limit: int = 1000,
+        may_truncate: bool = False,
         deadline: float,
     ) -> VersionListing:
         await self.buckets.get(bucket, deadline=deadline)
@@ -122,5 +123,6 @@ class BucketOperations(StoreOperations):
             after=after,
             after_version=after_version,
             limit=limit,
+            may_truncate=may_truncate,
             deadline=deadline,
         )

@@ -158,6 +158,7 @@ async def list_versions(request: Request) -> Reply:
         after=marker,
         after_version=parse_version_id(version_marker or None),
         limit=params.limit,
+        may_truncate=True,
         deadline=request.deadline,
     )
     info = await request.load_bucket_info()
