@@ -151,9 +151,11 @@ class NodeEngine:
         )
 
         self.repairs, self.redundancy_scanner, self.completion_check = build_repair_jobs(
-            node, path, pause, throttle
+            node, path, pause, throttle, scheduler.job("repair")
         )
-        self.rebuilder, self.rollback_recovery = build_drive_rebuilder(node, path, pause, throttle)
+        self.rebuilder, self.rollback_recovery = build_drive_rebuilder(
+            node, path, scheduler.job("rebuild")
+        )
         self.rebalancer = build_rebalancer(node, path, pause, throttle)
         self.resolver = InDoubtResolver(cluster, node.gate, path.repairer, node.metrics.repair)
         self.collector = TombstoneCollector(

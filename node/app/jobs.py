@@ -58,7 +58,6 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
         await engine.repairs.run_once()
 
     async def rebuild() -> None:
-        await engine.rollback_recovery.run_once()
         if pause.known:
             await engine.rebuilder.run_once()
 
@@ -123,6 +122,7 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
         make_periodic_job("settle", RESOLVE_INTERVAL_S, engine.resolver.run_once),
         make_periodic_job("collect", COLLECT_INTERVAL_S, engine.collector.run_once),
         make_periodic_job("fill", REBUILD_INTERVAL_S, rebuild),
+        make_periodic_job("rollback", REBUILD_INTERVAL_S, engine.rollback_recovery.run_once),
         make_periodic_job(
             "census",
             REDUNDANCY_SCAN_INTERVAL_S,

@@ -13,7 +13,7 @@ from node.jobs.catalog import JobSpec
 from node.jobs.dispatcher import RangeDispatcher
 from node.jobs.executor import RangeHandler
 from node.jobs.progress import Progress, ProgressReport
-from node.jobs.ranges import Cursor, RangeRun, RangeSource
+from node.jobs.ranges import MAX_UNSAVED_RANGES, Cursor, RangeRun, RangeSource
 from node.runtime.interfaces import Clock
 
 T = TypeVar("T")
@@ -96,8 +96,9 @@ class Job:
         *,
         until: float = math.inf,
         nodes: Collection[str] | None = None,
+        max_ranges: int = MAX_UNSAVED_RANGES,
     ) -> bool:
-        """Runs the ranges from `cursor` (never None) on this node and `nodes`, by default all.
+        """Runs the ranges from `cursor` (never None) on this node and `nodes` (by default all), `max_ranges` at once.
 
         Returns True after the last range. At `until` or a pause, it lets running ranges end, saves the cursor and
         returns False. An error of the source, or of a range that also failed in this process, is raised after the
@@ -109,7 +110,7 @@ class Job:
             cursor,
             clock=self._clock,
             run_range=lambda request: dispatcher.run_range(name, request, nodes),
-            count_slots=lambda: sum(dispatcher.count_slots(name, nodes).values()),
+            count_slots=lambda: min(sum(dispatcher.count_slots(name, nodes).values()), max_ranges),
             is_paused=self._is_paused,
         )
         return await run.run(until)

@@ -190,9 +190,14 @@ class BucketFence(msgspec.Struct, array_like=True, frozen=True, tag=8):
 
 
 class AdoptView(msgspec.Struct, array_like=True, frozen=True, tag=15):
-    """Rejects future commits sent before the set's latest drive replacement (`view`). Synced. Returns FenceState."""
+    """Rejects future commits sent before the set's latest drive replacement (`view`). Synced. Returns FenceState.
+
+    The reply lists up to `limit` bucket fences after the bucket `after`. Older releases ignore both and list all.
+    """
 
     view: int
+    after: str = ""
+    limit: int | None = None
 
 
 class RestoreFence(msgspec.Struct, array_like=True, frozen=True, tag=16):
@@ -241,6 +246,20 @@ class ScanBuckets(msgspec.Struct, array_like=True, frozen=True, tag=70):
     prefix: str = ""
     after: str = ""
     limit: int = 0
+
+
+class ReadRepairPage(msgspec.Struct, array_like=True, frozen=True, tag=50):
+    """Reads the sorted `keys`, or else the keys after `after` up to and including `end`. Returns RepairPage.
+
+    An empty `end` is the end of the catalog. A replacement drive fails with REBUILDING.
+    """
+
+    after: bytes = b""
+    end: bytes = b""
+    keys: tuple[bytes, ...] = ()
+    limit: int = 256
+    records: bool = False
+    shards: bool = False
 
 
 class ListPending(msgspec.Struct, array_like=True, frozen=True, tag=12):
@@ -399,10 +418,36 @@ class FormatWrite(msgspec.Struct, array_like=True, frozen=True, tag=32):
 class FinishRebuild(msgspec.Struct, array_like=True, frozen=True, tag=33):
     """Ends a rebuild, so that the drive's "key absent" responses count again. Synced. Returns Done.
 
-    `floor` is the highest floor of the drives that it was rebuilt from.
+    `floor` is the highest floor of the drives that it was rebuilt from. With `checkpointed`, it fails under the same
+    condition as SaveRebuildCheckpoint.
     """
 
     floor: bytes = b""
+    checkpointed: bool = False
+
+
+class RebuildCheckpoint(msgspec.Struct, array_like=True, frozen=True, tag=131):
+    """The progress of a rebuild: the drive has every key up to `after`, or all if `ended`, except `failed_keys`."""
+
+    after: bytes = b""
+    ended: bool = False
+    failed_keys: tuple[bytes, ...] = ()
+    floor: bytes = b""  # the highest floor that a source reported with those keys
+    keys: int = 0
+
+
+class LoadRebuildCheckpoint(msgspec.Struct, array_like=True, frozen=True, tag=51):
+    """Returns the stored RebuildCheckpoint. Sent only to local drives."""
+
+
+class SaveRebuildCheckpoint(msgspec.Struct, array_like=True, frozen=True, tag=52):
+    """Stores a checkpoint. Synced. Returns Done. Sent only to local drives.
+
+    Fails with NOT_FOUND unless the checkpoint was loaded since the catalog was opened: a drive that was reopened may
+    have lost keys that the sender counts as rebuilt.
+    """
+
+    checkpoint: RebuildCheckpoint
 
 
 class IdentityRead(msgspec.Struct, array_like=True, frozen=True, tag=40):
@@ -479,6 +524,7 @@ DriveOp = (
     | FormatWrite | FinishRebuild | IdentityRead | IdentityWrite | RetireContents | ReadUsage
     | Recount | StoreWatermarks | Batch | AcceptRollback | CommitCopy | EnableSegments
     | MarkAllRepaired | ReadBacklog | ListRepairs | ReadEntries | ScanCheckpoint
+    | ReadRepairPage | LoadRebuildCheckpoint | SaveRebuildCheckpoint
 )  # fmt: skip
 
 # Metric labels and policy rows use the names under which these operations were released.
@@ -661,6 +707,23 @@ class FenceState(msgspec.Struct, array_like=True, frozen=True, tag=111):
 
     floor: bytes
     generations: tuple[tuple[str, int], ...] = ()
+    more: bool = False  # further bucket fences follow
+    keys_estimate: int = 0  # set if the request had a limit
+
+
+class RepairPage(msgspec.Struct, array_like=True, frozen=True, tag=130):
+    """The keys that a drive holds or has promised, in order. If `more`, the page ends with its last key.
+
+    A key has an epoch only if it is plain: its only entry is committed, and nothing newer was promised. `records` and
+    `shards` are parallel to `keys` if they were requested. A record that refers to shard files is left empty.
+    """
+
+    keys: tuple[bytes, ...]
+    epochs: tuple[bytes, ...]
+    records: tuple[bytes, ...]
+    shards: tuple[Shard, ...]
+    floor: bytes
+    more: bool
 
 
 class TombstoneState(enum.IntEnum):
@@ -774,6 +837,7 @@ Reply = (
     | ByteCount | DriveHealthReport | FileContents | FenceState | TombstoneStates | TombstonePage
     | ScrubPage | ShardScanProgress | DigestMatch | BucketUsages | RecountProgress | RollbackStatus | BatchReply
     | BacklogSummary | RepairEntryPage
+    | RepairPage | RebuildCheckpoint
 )  # fmt: skip
 
 # Bound methods, not wrappers, because they run for every key on every drive. Decoders raise msgspec.MsgspecError.

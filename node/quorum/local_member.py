@@ -31,6 +31,7 @@ Replies = tuple[bytes, ...]
 # Operations that touch no shard file, so that many can be sent to a drive in one message.
 _BATCHABLE = frozenset(
     {"Read", "Fence", "Commit", "CommitCopy", "Decided", "Repair", "Repaired", "Enqueue"}
+    | {"BucketFence"}
 )
 _UNKNOWN_OP = drive_ops.encode(
     drive_ops.Failed(drive_ops.DriveFault.BAD_REQUEST, "unknown drive operation")

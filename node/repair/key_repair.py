@@ -12,10 +12,9 @@ from dataclasses import dataclass
 
 from erasure.errors import NotEnoughShards
 from erasure.frame import verify_frames
-from node.buckets.repair_pause import RepairPauseFlag
-from node.buckets.throttle import BackgroundThrottle
 from node.drives.dispatcher import DriveDispatcher
 from node.errors import DataCorrupt, HoldfastError, QuorumLost
+from node.jobs.job import Job
 from node.limits import (
     BUFFER_WAIT_S,
     MIB,
@@ -29,12 +28,12 @@ from node.protocol.register import RepairOutcome
 from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.lookup import LookupResult, QuorumLookup
 from node.quorum.slot_requests import SkipNode, run_ops_on_slots
+from node.repair.page_repair import PAGE_KEYS, PageRepairer, rebuild_quorum_size
 from node.repair.shard_file_rebuilder import ShardFileRebuilder
 from node.runtime.arena import Arena
 from node.shards import stripes
 from node.shards.download_streams import ShardStreamFactory
 
-BUSY_REPAIR_GROUP_KEYS = 2  # group size while clients are active
 REPAIR_GROUP_BYTES = 4 * MIB  # object data per group; the rest is repaired singly
 REPAIR_GROUP_TIMEOUT_S = 5.0  # after this, a group's keys are repaired singly
 
@@ -56,6 +55,7 @@ class RepairResult:
     missing: frozenset[int]
     below_floor: frozenset[int] = frozenset()
     unreachable: frozenset[int] = frozenset()  # those in `missing` on offline nodes
+    size_bytes: int = 0  # of the object
 
 
 class KeyRepairer:
@@ -72,6 +72,7 @@ class KeyRepairer:
         self._cluster = cluster
         self._clock = cluster.clock
         self._lookup = lookup
+        self.pages = PageRepairer(cluster)
         self.shard_files = ShardFileRebuilder(cluster, sources, dispatcher, arena)
 
     # ---- forwarding ------------------------------------------------------------------------------
@@ -136,18 +137,69 @@ class KeyRepairer:
     async def repair_all(
         self,
         tasks: Sequence[RepairTask],
-        throttle: BackgroundThrottle,
-        pause: RepairPauseFlag,
+        job: Job,
         *,
         adopted: Collection[int] | None = None,
         bare: bool = False,
         concurrency: int,
         until: float,
     ) -> dict[bytes, RepairResult | HoldfastError]:
-        """Repairs each key and returns its result or error.
+        """Repairs each key, in steps of `job`, and returns its result or error.
 
-        Omits keys that were not started by `until` (monotonic) or before repair was paused. Small, resolved
-        versions are repaired in groups, with one message per node and step, and the rest singly.
+        Omits keys that were not started by `until` (monotonic) or before the job was paused. Tasks with the same set
+        and slots share pages (node.repair.page_repair), so a call should have a few hundred of them.
+        """
+        done: dict[bytes, RepairResult | HoldfastError] = {}
+        with_shard_files: set[bytes] = set()
+
+        async def repair_page(batch: Sequence[RepairTask]) -> Sequence[RepairTask]:
+            """Returns the tasks that did not fit into the page."""
+            view, missed = batch[0].view, batch[0].missed
+            online = {
+                slot for member in self._cluster.online_members(view) for slot in member.slots
+            }
+            keys = tuple(sorted({task.key for task in batch}))
+            selection = drive_ops.ReadRepairPage(keys=keys, limit=len(keys))
+            page = await self.pages.repair_page(view, selection, missed & online, adopted)
+            if page is None:
+                return ()
+            with_shard_files.update(page.with_shard_files)
+            offline = missed - online
+            for key, refused in page.refusals.items():
+                missing = refused | offline
+                done[key] = RepairResult(
+                    missed - missing, missing, unreachable=offline, size_bytes=page.sizes[key]
+                )
+            return [task for task in batch if page.last_key and task.key > page.last_key]
+
+        batches = _group_similar_tasks(tasks, PAGE_KEYS) if self.pages.is_supported else []
+        while batches:
+            left = await job.run_all(batches, repair_page, concurrency=concurrency, until=until)
+            batches = [batch for batch in left if batch]
+        return done | await self.repair_without_pages(
+            [task for task in tasks if task.key not in done],
+            job,
+            with_shard_files=with_shard_files,
+            adopted=adopted,
+            bare=bare,
+            concurrency=concurrency,
+            until=until,
+        )
+
+    async def repair_without_pages(
+        self,
+        tasks: Sequence[RepairTask],
+        job: Job,
+        *,
+        with_shard_files: Collection[bytes],
+        adopted: Collection[int] | None,
+        bare: bool = False,
+        concurrency: int,
+        until: float,
+    ) -> dict[bytes, RepairResult | HoldfastError]:
+        """Like `repair_all`, but looks each key up on all drives.
+
+        Small, resolved versions are repaired in groups, with one message per node and step, and the rest singly.
         """
         done: dict[bytes, RepairResult | HoldfastError] = {}
 
@@ -165,21 +217,11 @@ class KeyRepairer:
             except HoldfastError as error:
                 done[task.key] = error
 
-        alike: dict[tuple[int, frozenset[int]], list[RepairTask]] = {}
-        for task in tasks:
-            alike.setdefault((task.view.index, task.missed), []).append(task)
-        most = BUSY_REPAIR_GROUP_KEYS if throttle.has_active_clients() else REPAIR_GROUP_KEYS
-        size = min(most, -(-len(tasks) // concurrency))
-        batches = [
-            some[at : at + size] for some in alike.values() for at in range(0, len(some), size)
-        ]
-        await throttle.run_throttled(
-            batches, repair_batch, concurrency=concurrency, until=until, pause=pause
-        )
+        small = [task for task in tasks if task.key not in with_shard_files]
+        batches = _group_similar_tasks(small, REPAIR_GROUP_KEYS)
+        await job.run_all(batches, repair_batch, concurrency=concurrency, until=until)
         rest = [task for task in tasks if task.key not in done]
-        await throttle.run_throttled(
-            rest, repair_one, concurrency=concurrency, until=until, pause=pause
-        )
+        await job.run_all(rest, repair_one, concurrency=concurrency, until=until)
         return done
 
     async def _repair_group(
@@ -307,7 +349,13 @@ class KeyRepairer:
         online_members = {
             slot for m in self._cluster.online_members(version.view) for slot in m.slots
         }
-        return RepairResult(frozenset(whole), missing, frozenset(below), missing - online_members)
+        return RepairResult(
+            frozenset(whole),
+            missing,
+            frozenset(below),
+            missing - online_members,
+            version.record.size,
+        )
 
     @staticmethod
     def _is_tombstone_collected(version: LookupResult, slot: int) -> bool:
@@ -390,6 +438,14 @@ class KeyRepairer:
         return {slot: reply for slot, (reply,) in responses.items()}
 
 
+def _group_similar_tasks(tasks: Iterable[RepairTask], size: int) -> list[Sequence[RepairTask]]:
+    """Returns batches of up to `size` tasks with the same erasure set and slots."""
+    alike: dict[tuple[int, frozenset[int]], list[RepairTask]] = {}
+    for task in tasks:
+        alike.setdefault((task.view.index, task.missed), []).append(task)
+    return [some[at : at + size] for some in alike.values() for at in range(0, len(some), size)]
+
+
 def _has_shard_files(record: Record | None) -> bool:
     """Returns whether a version's shards are files, which must be staged before its record."""
     if record is None or record.kind != RecordKind.OBJECT:
@@ -427,8 +483,3 @@ def _highest_epoch_on_other_drives(
             f"{rebuild_quorum_size(view)} needed"
         )
     return b""
-
-
-def rebuild_quorum_size(view: SetView) -> int:
-    """Returns how many other drives must respond to cover a lost drive's promises: W, or all if there are fewer."""
-    return min(max(view.geometry.write_quorum, view.system_geometry.write_quorum), view.n - 1)

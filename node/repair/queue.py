@@ -17,9 +17,9 @@ from node import limits
 from node.buckets.registry import BucketRegistry, write_retrying_stale_bucket
 from node.buckets.repair_pause import RepairPauseFlag
 from node.buckets.system_documents import DocumentConflict
-from node.buckets.throttle import BackgroundThrottle
 from node.drives.dispatcher import DriveDispatcher
 from node.errors import HoldfastError
+from node.jobs.job import Job
 from node.limits import REPAIR_CONCURRENCY, REPAIR_DEADLINE_S, REPAIR_GROUP_KEYS, REPAIR_RUN_S
 from node.model.conditions import Condition
 from node.observe.log import Log
@@ -106,7 +106,7 @@ class RepairQueue:
         observer: RepairMetrics,
         log: Log,
         pause: RepairPauseFlag,
-        throttle: BackgroundThrottle,
+        job: Job,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -116,7 +116,7 @@ class RepairQueue:
         self._buckets = buckets
         self._observer = observer
         self._log = log
-        self._throttle = throttle
+        self._job = job
         self.pause = pause
         self.status = RepairStatus()
         self._backoff = _RetryBackoff(self._clock)
@@ -169,7 +169,7 @@ class RepairQueue:
             if missed:
                 tasks.append(RepairTask(one.view, one.entry.key, missed))
         results = await self._repairer.repair_all(
-            tasks, self._throttle, self.pause, concurrency=REPAIR_CONCURRENCY, until=until
+            tasks, self._job, concurrency=REPAIR_CONCURRENCY, until=until
         )
         dequeues: dict[int, list[drive_ops.DriveOp]] = {}
         done = False

@@ -21,7 +21,7 @@ from node.protocol import record as records
 from node.protocol.record import RecordKind
 from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.slot_requests import run_ops_on_slots
-from node.repair.key_repair import rebuild_quorum_size
+from node.repair.page_repair import rebuild_quorum_size
 
 
 def is_quorum_lost(cluster: Cluster, view: SetView) -> bool:

@@ -1,8 +1,8 @@
-"""Rebuilds a replacement drive from the other drives of its erasure set.
+"""Rebuilds replacement drives from the other drives of their erasure set.
 
 The lost drive may have held, accepted or promised anything, so until the rebuild ends its replacement responds
 REBUILDING for keys that it does not have, which counts as no response. Coordinators may still be counting the lost
-drive's votes, so the rebuild follows these rules (checked in tests/model, operation "rebuild"):
+drive's votes, so the rebuild follows these rules (checked in tests/model, operations "rebuild" and "page"):
 
     view       The number of replacements in the set, which every commit carries. Each drive that takes part
                first adopts the new view durably and then refuses older commits. Otherwise a write that the
@@ -11,53 +11,44 @@ drive's votes, so the rebuild follows these rules (checked in tests/model, opera
                them helped to prove dead whatever the lost drive did. The same applies to keys that have only
                a promise, to floors and to bucket generations.
 
-No drive adopts the view before every online node knows it, so no client commit is refused because of it. The
-rebuild scans the other catalogs in key order, keeping a cursor between job runs; concurrent writes go to the repair
-queue. In-doubt and unreadable keys are retried singly after the scan, and the rebuild ends when none is left. An
-unreadable object gets only its record. Otherwise one lost object would keep every replacement drive in its set from
-voting, and could never be deleted. After a restart the scan starts over and only checks keys that are already
-present.
+No drive adopts the view before every online node knows it, so no client commit is refused because of it. One scan in
+key order serves all replacement drives that a node has in a set (node.repair.rebuild_scan), and each drive stores its
+own checkpoint (node.repair.rebuild_progress); concurrent writes go to the repair queue. In-doubt and unreadable keys
+are retried, and the rebuild ends when none is left. An unreadable object gets only its record. Otherwise one lost
+object would keep every replacement drive in its set from voting, and could never be deleted.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+import asyncio
+from collections.abc import Collection, Sequence
+from functools import partial
 
-from node.buckets.repair_pause import RepairPauseFlag
-from node.buckets.throttle import BackgroundThrottle
 from node.drives.dispatcher import DriveDispatcher
 from node.drives.monitored_drive import DriveState, LocalDriveStatus
-from node.errors import HoldfastError, QuorumLost
-from node.limits import MAX_REBUILD_RETRY_KEYS, REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
+from node.errors import DriveFailed, HoldfastError
+from node.jobs.job import Job
+from node.limits import REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
 from node.observe.log import Log
 from node.protocol import drive_ops
-from node.protocol import epoch as ep
+from node.protocol.drive_ops import DriveFault
 from node.quorum.erasure_sets import Cluster, SetView
-from node.quorum.slot_requests import run_ops_on_slots
 from node.repair import quorum_loss_recovery
-from node.repair.key_repair import KeyRepairer, RepairResult, RepairTask, rebuild_quorum_size
+from node.repair.key_repair import KeyRepairer, RepairTask
+from node.repair.rebuild_fences import adopt_view, copy_bucket_fences
+from node.repair.rebuild_progress import RebuildProgress
+from node.repair.rebuild_ranges import RangeRebuilder, describe_failure
+from node.repair.rebuild_scan import RebuildScan
 
-REBUILD_CONCURRENCY = 4
-REBUILD_RUN_S = 50.0
-
-
-@dataclass(slots=True)
-class RebuildProgress:
-    """The progress of one drive's rebuild. `problem` is the reason why it is blocked."""
-
-    drive: str
-    began: float  # monotonic
-    expected: int  # upper bound on the keys, from this node's other drives
-    after: bytes = b""
-    keys: int = 0
-    ended: bool = False
-    failed_keys: dict[bytes, str] = field(default_factory=dict)  # keys to retry, with the reason
-    problem: str = ""
+REBUILD_RUN_S = 20 * 3600.0  # a run starts no round after this, so that it ends before its timeout
+ROUND_S = 300.0  # of scanning between two retries of the failed keys
+RETRY_S = 10.0  # spent on failed keys per round
+RETRY_CONCURRENCY = 4
+RECHECK_S = 3.0  # between checks for new drives and blocked sets while other sets are being rebuilt
 
 
 class DriveRebuilder:
-    """Rebuilds this node's replacement drives, one at a time."""
+    """Coordinates the rebuild of this node's replacement drives. `rebuilds` has their progress by drive id."""
 
     def __init__(
         self,
@@ -65,231 +56,200 @@ class DriveRebuilder:
         dispatcher: DriveDispatcher,
         repairer: KeyRepairer,
         log: Log,
-        pause: RepairPauseFlag,
-        throttle: BackgroundThrottle,
+        job: Job,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._drives = dispatcher
         self._repairer = repairer
         self._log = log
-        self._pause = pause
-        self._throttle = throttle
+        self._job = job
         self.rebuilds: dict[bytes, RebuildProgress] = {}
         self._finished: set[bytes] = set()  # finished, possibly before a drive check reports it
+        job.handle_ranges(RangeRebuilder(cluster, repairer, job).rebuild_range)
 
     async def run_once(self) -> None:
-        """Continues every rebuild, for at most REBUILD_RUN_S in total."""
+        """Rebuilds all erasure sets concurrently, until each is finished, blocked or paused."""
         until = self._clock.monotonic() + REBUILD_RUN_S
-        for drive in self._drives.local_drives():
-            view = self._cluster.set_for_drive(drive.drive_id)
-            if view is None or not self._needs_rebuild(drive):
-                self.rebuilds.pop(drive.drive_id, None)
-                continue
-            progress = self.rebuilds.get(drive.drive_id)
-            if progress is None:
-                now = self._clock.monotonic()
-                progress = self.rebuilds[drive.drive_id] = RebuildProgress(
-                    drive.path, now, self._estimate_key_count(view)
-                )
-                self._log.info("drive rebuild started", drive=drive.path)
-            try:
-                await self._rebuild_drive(view, drive.drive_id, progress, until)
-            except HoldfastError as error:
-                if str(error) != progress.problem:
-                    self._log.warning(
-                        "drive rebuild blocked", drive=progress.drive, error=str(error)
-                    )
-                progress.problem = str(error)  # the next run resumes at the cursor
+        tasks: dict[int, asyncio.Task[None]] = {}
+        try:
+            while True:
+                self._forget_absent_drives()
+                for view in self._cluster.views:
+                    is_due = view.index not in tasks and self._clock.monotonic() < until
+                    if is_due and self._list_replacement_drives(view):
+                        tasks[view.index] = asyncio.ensure_future(self._rebuild_set(view, until))
+                if tasks:
+                    await asyncio.wait(tasks.values(), timeout=RECHECK_S)
+                for index in [index for index, task in tasks.items() if task.done()]:
+                    tasks.pop(index).result()
+                if not tasks:
+                    return
+        finally:
+            for task in tasks.values():
+                task.cancel()
+            await asyncio.gather(*tasks.values(), return_exceptions=True)
 
-    def _needs_rebuild(self, drive: LocalDriveStatus) -> bool:
-        return (
-            drive.state is DriveState.ONLINE
+    def _list_replacement_drives(self, view: SetView) -> dict[bytes, LocalDriveStatus]:
+        if not self._drives.rebuilding_drives_bitmask():
+            return {}
+        return {
+            drive.drive_id: drive
+            for drive in self._drives.local_drives()
+            if drive.state is DriveState.ONLINE
             and drive.usage is not None
             and drive.usage.rebuilding
+            and drive.drive_id in view.drive_of
             and drive.drive_id not in self._finished
+        }
+
+    def _forget_absent_drives(self) -> None:
+        for drive_id in list(self.rebuilds):
+            view = self._cluster.set_for_drive(drive_id)
+            if view is None or drive_id not in self._list_replacement_drives(view):
+                self._forget_drive(drive_id)
+
+    def _forget_drive(self, drive_id: bytes) -> None:
+        if (progress := self.rebuilds.pop(drive_id, None)) is not None:
+            progress.tracker.finish()
+
+    async def _rebuild_set(self, view: SetView, until: float) -> None:
+        try:
+            while self._clock.monotonic() < until and await self._run_round(view):
+                view = self._cluster.latest_set_view(view)
+        except HoldfastError as error:
+            for drive_id in view.drive_of:
+                if drive_id in self.rebuilds and not self._job.paused:
+                    self._report_problem(self.rebuilds[drive_id], str(error))
+
+    async def _run_round(self, view: SetView) -> bool:
+        """Continues the rebuild of one set and returns whether to run another round. Raises QuorumLost."""
+        found = self._list_replacement_drives(view)
+        drives = [await self._load_progress(view, drive) for drive in found.values()]
+        if not drives:
+            return False
+        adopted = await adopt_view(self._cluster, view, [drive.slot for drive in drives])
+        for drive in drives:
+            drive.tracker.total = max(self._estimate_key_counts(view, adopted.values()))
+        if self._job.paused:
+            return False
+        if fresh := [drive for drive in drives if not drive.has_bucket_fences]:
+            await self._copy_fences(view, fresh)
+        has_recovered_keys = await self._retry_failed_keys(view, adopted.keys(), drives)
+        if complete := [drive for drive in drives if drive.ended and not drive.failed_keys]:
+            await self._finish_rebuilds(view, complete)
+        scanning = [drive for drive in drives if drive.can_scan]
+        if not scanning:
+            return has_recovered_keys
+        others = found.keys() - {drive.drive_id for drive in complete}
+        scan = RebuildScan(
+            self._cluster,
+            view,
+            adopted.keys(),
+            scanning,
+            self._save_checkpoint,
+            is_outdated=lambda: self._list_replacement_drives(view).keys() != others,
         )
+        await scan.run(self._job, self._clock.monotonic() + ROUND_S)
+        return True
 
-    def _estimate_key_count(self, view: SetView) -> int:
-        drives = (d for d in self._drives.local_drives() if d.drive_id in view.drive_of)
-        return max((d.usage.keys_estimate for d in drives if d.usage is not None), default=0)
+    def _estimate_key_counts(
+        self, view: SetView, adopted: Collection[drive_ops.FenceState]
+    ) -> list[int]:
+        """Returns upper bounds on the keys. Older releases report none, so this node's drives are included."""
+        local = (d.usage for d in self._drives.local_drives() if d.drive_id in view.drive_of)
+        return [each.keys_estimate for each in (*adopted, *local) if each is not None]
 
-    async def _rebuild_drive(
-        self, view: SetView, drive_id: bytes, progress: RebuildProgress, until: float
-    ) -> None:
-        """Continues one drive's rebuild up to `until`. Raises QuorumLost if too few other drives take part."""
-        slot = view.drive_of.index(drive_id)
-        adopted = await self._announce_drive_replacement(view, slot)
-        progress.problem = ""
-        if not progress.ended:
-            progress.ended = await self._scan_and_repair(
-                view, slot, adopted.keys(), progress, until
+    def _report_problem(self, drive: RebuildProgress, problem: str) -> None:
+        if problem != drive.problem:
+            self._log.warning("drive rebuild blocked", drive=drive.drive, error=problem)
+        drive.tracker.blocked = problem
+
+    # ---- checkpoints --------------------------------------------------------------------------------
+    async def _load_progress(self, view: SetView, drive: LocalDriveStatus) -> RebuildProgress:
+        if drive.drive_id not in self.rebuilds:
+            stored = await self._send_to_drive(drive.drive_id, drive_ops.LoadRebuildCheckpoint())
+            assert isinstance(stored, drive_ops.RebuildCheckpoint)
+            self.rebuilds[drive.drive_id] = RebuildProgress(
+                drive,
+                view.drive_of.index(drive.drive_id),
+                stored,
+                self._job.track(drive.path, done=stored.keys),
+                self._clock.monotonic(),
             )
-        if progress.ended or _has_too_many_failures(progress):
-            await self._retry_failed_keys(view, slot, adopted.keys(), progress, until)
-        if progress.ended and not progress.failed_keys:
-            # Adopt again, to include what was fenced or collected during the scan.
-            await self._finish_rebuild(
-                drive_id, progress, await self._announce_drive_replacement(view, slot)
-            )
+            self._log.info("drive rebuild started", drive=drive.path, keys=stored.keys)
+        return self.rebuilds[drive.drive_id]
 
-    # ---- view, floors and bucket fences ----------------------------------------------------------
-    async def _announce_drive_replacement(
-        self, view: SetView, slot: int
-    ) -> dict[int, drive_ops.FenceState]:
-        """Has the other drives adopt the view, copies their bucket fences and returns their promises."""
-        if not self._cluster.do_all_nodes_know_replacements():
-            raise QuorumLost("an online node does not know of the drive replacement yet")
-        others = [other for other in range(view.n) if other != slot]
-        ops = dict.fromkeys(others, drive_ops.AdoptView(view.number))
-        answers = await self._repairer.run_one_op_per_slot(view, ops, self._new_request_deadline())
-        adopted = {s: a for s, a in answers.items() if isinstance(a, drive_ops.FenceState)}
-        if len(adopted) < rebuild_quorum_size(view):
-            raise QuorumLost(
-                f"no quorum for the rebuild: {len(adopted)} drives responded, {rebuild_quorum_size(view)} needed"
-            )
-        fences: dict[str, int] = {}
-        for promised in adopted.values():
-            for bucket, generation in promised.generations:
-                fences[bucket] = max(generation, fences.get(bucket, generation))
-        wanted = [drive_ops.BucketFence(bucket, fences[bucket]) for bucket in sorted(fences)]
-        for begin in range(0, len(wanted), REDUNDANCY_SCAN_PAGE):
-            page = wanted[begin : begin + REDUNDANCY_SCAN_PAGE]
-            responses = await run_ops_on_slots(
-                self._cluster, view, {slot: page}, deadline=self._new_request_deadline()
-            )
-            if [type(reply) for reply in responses.get(slot, [])] != [drive_ops.Done] * len(page):
-                raise QuorumLost("the replacement drive did not accept the bucket fences")
-        return adopted
+    async def _save_checkpoint(self, drive: RebuildProgress) -> None:
+        op = drive_ops.SaveRebuildCheckpoint(drive.build_checkpoint())
+        await self._send_to_drive(drive.drive_id, op)
 
-    # ---- keys ---------------------------------------------------------------------------------------
-    async def _scan_and_repair(
-        self,
-        view: SetView,
-        slot: int,
-        adopted: Collection[int],
-        progress: RebuildProgress,
-        until: float,
-    ) -> bool:
-        """Repairs keys from the cursor on. Returns whether the scan is complete."""
-        while (
-            self._clock.monotonic() < until
-            and not self._pause.paused
-            and not _has_too_many_failures(progress)
-        ):
-            keys, horizon = await self._fetch_key_page(view, adopted, progress.after)
-            tried_count = await self._repair_keys(view, slot, adopted, keys, progress, until)
-            progress.keys += tried_count
-            if tried_count < len(keys):
-                # The next run resumes after the last key that was tried.
-                progress.after = keys[tried_count - 1] if tried_count else progress.after
-                return False
-            if horizon is None:
-                return True
-            progress.after = horizon
-        return False
+    async def _send_to_drive(self, drive_id: bytes, op: drive_ops.DriveOp) -> drive_ops.Reply:
+        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+        try:
+            return await self._drives.request_decoded_reply(drive_id, op, deadline=deadline)
+        except DriveFailed as error:
+            if error.fault == DriveFault.NOT_FOUND:
+                self._forget_drive(drive_id)  # it was reopened; the next round loads what it kept
+            raise
 
-    async def _fetch_key_page(
-        self, view: SetView, adopted: Collection[int], after: bytes
-    ) -> tuple[list[bytes], bytes | None]:
-        """Returns the next keys that other drives hold or promised, and the key up to which the list is complete."""
-        ops = dict.fromkeys(
-            adopted, drive_ops.ListEntries(after, REDUNDANCY_SCAN_PAGE, epochs=True)
-        )
-        answers = await self._repairer.run_one_op_per_slot(view, ops, self._new_request_deadline())
-        pages = [page for page in answers.values() if isinstance(page, drive_ops.CatalogPage)]
-        if len(pages) < rebuild_quorum_size(view):
-            raise QuorumLost(
-                f"no quorum for the rebuild: {len(pages)} drives responded, {rebuild_quorum_size(view)} needed"
-            )
-        horizon = min((p.entries[-1].key for p in pages if p.more and p.entries), default=None)
-        keys = {entry.key for page in pages for entry in page.entries}
-        return sorted(key for key in keys if horizon is None or key <= horizon), horizon
-
-    async def _repair_keys(
-        self,
-        view: SetView,
-        slot: int,
-        adopted: Collection[int],
-        keys: Sequence[bytes],
-        progress: RebuildProgress,
-        until: float,
-        *,
-        bare: bool = False,
-    ) -> int:
-        """Returns how many leading keys were tried, and adds failures to `progress`. `bare`: see KeyRepairer."""
-        tasks = [RepairTask(view, key, frozenset((slot,))) for key in keys]
-        results = await self._repairer.repair_all(
-            tasks,
-            self._throttle,
-            self._pause,
-            adopted=adopted,
-            bare=bare,
-            concurrency=REBUILD_CONCURRENCY,
-            until=until,
-        )
-        for key, outcome in results.items():
-            if reason := _failure_reason(outcome):
-                progress.failed_keys[key] = reason
-            else:
-                progress.failed_keys.pop(key, None)
-        return next((at for at, key in enumerate(keys) if key not in results), len(keys))
+    # ---- fences and failed keys ---------------------------------------------------------------------
+    async def _copy_fences(self, view: SetView, drives: Sequence[RebuildProgress]) -> None:
+        slots = [drive.slot for drive in drives]
+        floor = await copy_bucket_fences(self._cluster, view, slots, self._job)
+        for drive in drives:
+            drive.has_bucket_fences, drive.floor = True, max(drive.floor, floor)
 
     async def _retry_failed_keys(
-        self,
-        view: SetView,
-        slot: int,
-        adopted: Collection[int],
-        progress: RebuildProgress,
-        until: float,
-    ) -> None:
-        if not progress.failed_keys or self._pause.paused:
-            return
-        keys = sorted(progress.failed_keys)
-        if quorum_loss_recovery.is_quorum_lost(self._cluster, view):
-            dropped = 0
-            for begin in range(0, len(keys), REDUNDANCY_SCAN_PAGE):
-                page = keys[begin : begin + REDUNDANCY_SCAN_PAGE]
-                dropped += await quorum_loss_recovery.resolve_from_surviving_drives(
-                    self._cluster, view, page
-                )
-            if dropped:
-                self._log.warning(
-                    "unreadable in-doubt writes discarded after drive loss", writes=dropped
-                )
-        tried = await self._repair_keys(view, slot, adopted, keys, progress, until, bare=True)
-        if progress.failed_keys and tried == len(keys):
-            key, reason = next(iter(progress.failed_keys.items()))
-            name = key.decode(errors="replace").replace("\0", "/")
-            raise QuorumLost(
-                f"{len(progress.failed_keys)} keys cannot be rebuilt, for example {name}: {reason}"
+        self, view: SetView, adopted: Collection[int], drives: Sequence[RebuildProgress]
+    ) -> bool:
+        """Retries the keys that have waited longest, and returns whether any of them was rebuilt."""
+        missed: dict[bytes, frozenset[int]] = {}
+        for drive in drives:
+            for key in drive.failed_keys:
+                missed[key] = missed.get(key, frozenset()) | {drive.slot}
+        if not missed:
+            return False
+        # Data is given up only when nothing else is left to do, because most failures are temporary.
+        is_last_resort = not any(drive.can_scan for drive in drives)
+        if is_last_resort and quorum_loss_recovery.is_quorum_lost(self._cluster, view):
+            await self._resolve_from_survivors(view, sorted(missed))
+        results = await self._repairer.repair_all(
+            [RepairTask(view, key, slots) for key, slots in missed.items()],
+            self._job,
+            adopted=adopted,
+            bare=is_last_resort,
+            concurrency=RETRY_CONCURRENCY,
+            until=self._clock.monotonic() + RETRY_S,
+        )
+        has_recovered_keys = False
+        for drive in drives:
+            tried = [key for key in drive.failed_keys if key in results]
+            for key in tried:
+                del drive.failed_keys[key]  # a key that fails again moves to the end
+                if reason := describe_failure(results[key], drive.slot):
+                    drive.failed_keys[key] = reason
+            if any(key not in drive.failed_keys for key in tried):
+                has_recovered_keys, drive.tracker.blocked = True, ""
+                await self._save_checkpoint(drive)
+            elif tried and not drive.can_scan:
+                self._report_problem(drive, drive.describe_failed_keys(min(tried)))
+        return has_recovered_keys
+
+    async def _resolve_from_survivors(self, view: SetView, keys: Sequence[bytes]) -> None:
+        size = REDUNDANCY_SCAN_PAGE
+        pages = [keys[begin : begin + size] for begin in range(0, len(keys), size)]
+        resolve = partial(quorum_loss_recovery.resolve_from_surviving_drives, self._cluster, view)
+        if dropped := sum(await self._job.run_all(pages, resolve, concurrency=1)):
+            self._log.warning(
+                "unreadable in-doubt writes discarded after drive loss", writes=dropped
             )
 
-    async def _finish_rebuild(
-        self,
-        drive_id: bytes,
-        progress: RebuildProgress,
-        adopted: Mapping[int, drive_ops.FenceState],
-    ) -> None:
-        floor = max((promised.floor for promised in adopted.values()), default=ep.ZERO)
-        await self._drives.request_decoded_reply(
-            drive_id, drive_ops.FinishRebuild(floor), deadline=self._new_request_deadline()
-        )
-        del self.rebuilds[drive_id]
-        self._finished.add(drive_id)
-        self._log.info("drive rebuild finished", drive=progress.drive, keys=progress.keys)
-
-    def _new_request_deadline(self) -> float:
-        return self._clock.monotonic() + REPAIR_DEADLINE_S
-
-
-def _has_too_many_failures(progress: RebuildProgress) -> bool:
-    """Returns whether so many keys failed that they must be retried before the scan continues."""
-    return len(progress.failed_keys) >= MAX_REBUILD_RETRY_KEYS
-
-
-def _failure_reason(outcome: RepairResult | HoldfastError) -> str:
-    """Returns why a key was not rebuilt, or "" if it was."""
-    if isinstance(outcome, HoldfastError):
-        return f"{type(outcome).__name__}: {outcome}"
-    return "the drive did not accept it" if outcome.missing else ""
+    async def _finish_rebuilds(self, view: SetView, drives: Sequence[RebuildProgress]) -> None:
+        await self._copy_fences(view, drives)  # to include what was fenced during the scan
+        for drive in drives:
+            op = drive_ops.FinishRebuild(drive.floor, checkpointed=True)
+            await self._send_to_drive(drive.drive_id, op)
+            self._forget_drive(drive.drive_id)
+            self._finished.add(drive.drive_id)
+            self._log.info("drive rebuild finished", drive=drive.drive, keys=drive.keys)

@@ -19,8 +19,10 @@ from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.batched_ops import run_batched_ops
 from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.rebuild_ops import RebuildOps
 from node.storage_engine.catalog.reclaimer import CatalogReclaimer
 from node.storage_engine.catalog.repair_ops import RepairOps
+from node.storage_engine.catalog.repair_pages import RepairPageReader
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
 from node.storage_engine.catalog.wal_flusher import EncodedReply, WalFlusher
@@ -104,6 +106,7 @@ class DriveStore:
         )
         self._flusher = WalFlusher(self.catalog, replies.send, self._on_sync_failure, ack_record)
         self._scans = ScanOps(self.catalog)
+        self._rebuild = RebuildOps(self.catalog)
         self._keys = KeyOps(self.catalog, self._space, time.monotonic)
         if opened.is_new or options.relaxed:  # no acknowledged write can be missing
             ack_record.mark_rollback_check_passed()
@@ -148,7 +151,10 @@ class DriveStore:
             drive_ops.Repair: keys.repair,
             drive_ops.CollectTombstones: keys.purge_tombstones,
             drive_ops.BucketFence: keys.fence_bucket,
-            drive_ops.AdoptView: keys.advance_membership_version,
+            drive_ops.AdoptView: self._rebuild.adopt_view,
+            drive_ops.ReadRepairPage: RepairPageReader(self.catalog).read_page,
+            drive_ops.LoadRebuildCheckpoint: self._rebuild.load_checkpoint,
+            drive_ops.SaveRebuildCheckpoint: self._rebuild.save_checkpoint,
             drive_ops.EnableSegments: keys.enable_segments,
             drive_ops.RestoreFence: keys.restore_fence,
             drive_ops.MarkRepaired: keys.mark_repaired,
@@ -267,7 +273,7 @@ class DriveStore:
             self._flusher.schedule_flush()
 
     def _finish_rebuild(self, op: drive_ops.FinishRebuild) -> tuple[drive_ops.Reply, bool]:
-        answer = self._keys.finish_rebuild(op)
+        answer = self._rebuild.finish_rebuild(op)
         layout.mark_old_data_obsolete(self._options.path)
         return answer
 

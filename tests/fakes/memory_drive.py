@@ -26,7 +26,9 @@ from node.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog.batched_ops import run_batched_ops
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.rebuild_ops import RebuildOps
 from node.storage_engine.catalog.repair_ops import RepairOps
+from node.storage_engine.catalog.repair_pages import RepairPageReader
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
 from node.storage_engine.errors import DriveError
@@ -182,6 +184,7 @@ class MemoryDrive:
         time = asyncio.get_running_loop().time
         keys, scans = KeyOps(self.catalog, disk, time), ScanOps(self.catalog)  # type: ignore[arg-type]
         scrubs = ScrubOps(self.catalog)
+        rebuild = RebuildOps(self.catalog)
         self._small: dict[type, Callable[[Any], tuple[drive_ops.Reply, bool]]] = {
             drive_ops.Read: keys.read,
             drive_ops.Fence: keys.fence,
@@ -192,7 +195,10 @@ class MemoryDrive:
             drive_ops.Repair: keys.repair,
             drive_ops.CollectTombstones: keys.purge_tombstones,
             drive_ops.BucketFence: keys.fence_bucket,
-            drive_ops.AdoptView: keys.advance_membership_version,
+            drive_ops.AdoptView: rebuild.adopt_view,
+            drive_ops.ReadRepairPage: RepairPageReader(self.catalog).read_page,
+            drive_ops.LoadRebuildCheckpoint: rebuild.load_checkpoint,
+            drive_ops.SaveRebuildCheckpoint: rebuild.save_checkpoint,
             drive_ops.EnableSegments: keys.enable_segments,
             drive_ops.RestoreFence: keys.restore_fence,
             drive_ops.MarkRepaired: keys.mark_repaired,
@@ -204,8 +210,8 @@ class MemoryDrive:
             **RepairOps(self.catalog).list_handlers(),
             drive_ops.ListTombstones: scans.list_tombstones,
             drive_ops.CheckTombstones: keys.report_tombstone_states,
-            drive_ops.FinishRebuild: keys.finish_rebuild,
             drive_ops.ScanBuckets: self.catalog.bucket_index.scan_buckets,
+            drive_ops.FinishRebuild: rebuild.finish_rebuild,
             drive_ops.ReadUsage: self.catalog.usage.read_usage,
             drive_ops.Recount: self.catalog.usage.recount,
             drive_ops.Scrub: scrubs.scrub_next_keys,

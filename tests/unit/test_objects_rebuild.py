@@ -215,7 +215,7 @@ def test_failing_key_blocks_no_other_and_is_retried() -> None:
 
 @pytest.mark.parametrize("together", [1, 10_000])
 def test_lost_object_does_not_block_rebuild(together: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.repair.rebuild.MAX_REBUILD_RETRY_KEYS", together)
+    monkeypatch.setattr("node.repair.rebuild_progress.MAX_REBUILD_RETRY_KEYS", together)
 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()

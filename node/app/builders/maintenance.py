@@ -16,6 +16,7 @@ from node.cluster.pools import PoolManager
 from node.errors import ClientError
 from node.jobs.client_load import ClientLoad
 from node.jobs.controls import JobControls
+from node.jobs.job import Job
 from node.jobs.scheduler import JobScheduler
 from node.object_jobs.rebalance import Rebalancer
 from node.observe.log import get_logger
@@ -43,11 +44,15 @@ def build_scheduler(node: NodeComponents, path: DataPath, pause: RepairPauseFlag
 
 
 def build_repair_jobs(
-    node: NodeComponents, path: DataPath, pause: RepairPauseFlag, throttle: BackgroundThrottle
+    node: NodeComponents,
+    path: DataPath,
+    pause: RepairPauseFlag,
+    throttle: BackgroundThrottle,
+    job: Job,
 ) -> tuple[RepairQueue, RedundancyScanner, RepairCompletionCheck]:
     cluster, metrics, log = path.cluster, node.metrics.repair, get_logger("holdfast.repair")
     repairs = RepairQueue(
-        cluster, node.gate, path.repairer, path.writer, path.buckets, metrics, log, pause, throttle
+        cluster, node.gate, path.repairer, path.writer, path.buckets, metrics, log, pause, job
     )
     scanner = RedundancyScanner(cluster, node.gate, throttle)
     is_rebuilding = node.status_exchange.is_any_drive_rebuilding
@@ -56,10 +61,10 @@ def build_repair_jobs(
 
 
 def build_drive_rebuilder(
-    node: NodeComponents, path: DataPath, pause: RepairPauseFlag, throttle: BackgroundThrottle
+    node: NodeComponents, path: DataPath, job: Job
 ) -> tuple[DriveRebuilder, RollbackRecovery]:
     log = get_logger("holdfast.fill")
-    rebuilder = DriveRebuilder(path.cluster, node.gate, path.repairer, log, pause, throttle)
+    rebuilder = DriveRebuilder(path.cluster, node.gate, path.repairer, log, job)
     return rebuilder, RollbackRecovery(
         path.cluster,
         node.gate,

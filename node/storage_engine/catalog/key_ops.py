@@ -85,24 +85,6 @@ class KeyOps:
             raise _rebuilding_error()
         return register
 
-    def finish_rebuild(self, op: drive_ops.FinishRebuild) -> OpResult:
-        catalog = self._catalog
-        if catalog.rebuilding:
-            catalog.advance_epoch_floor(op.floor)
-            catalog.delete(row_format.ROW_REBUILDING)
-            catalog.rebuilding = False
-            return drive_ops.Done(), True
-        return drive_ops.Done(), catalog.has_unsynced_rows()
-
-    def advance_membership_version(self, op: drive_ops.AdoptView) -> OpResult:
-        catalog = self._catalog
-        if op.view > catalog.view:
-            catalog.view = op.view
-            catalog.put_number(row_format.ROW_VIEW, op.view)
-            catalog.mark_unsynced(row_format.ROW_VIEW)
-        found = ((name.decode(), number) for name, number in catalog.generations.items())
-        return drive_ops.FenceState(catalog.floor, tuple(found)), catalog.has_unsynced_rows()
-
     def enable_segments(self, _op: drive_ops.EnableSegments) -> OpResult:
         self._catalog.enable_segments()
         return drive_ops.Done(), self._catalog.is_unsynced(row_format.ROW_FORMAT)

@@ -35,7 +35,7 @@ from xxhash import xxh3_64_digest, xxh3_64_intdigest
 
 from node.limits import DRIVE_EMBEDDED_SHARD_BYTES
 from node.protocol import epoch as ep
-from node.protocol.drive_ops import DriveFault, ScrubState, UsageCounts
+from node.protocol.drive_ops import DriveFault, RebuildCheckpoint, ScrubState, UsageCounts
 from node.protocol.register import EntryRow as EntryRow
 from node.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.errors import DriveError
@@ -56,6 +56,7 @@ ROW_FORMAT = META + b"format"
 ROW_FLOOR = META + b"floor"
 ROW_CLEAN = META + b"clean"
 ROW_REBUILDING = META + b"filling"  # present until a replacement drive is rebuilt
+ROW_REBUILD_CHECKPOINT = META + b"rebuilt"  # meaningful only beside ROW_REBUILDING
 ROW_VIEW = META + b"view"  # the newest adopted view of the set
 ROW_DRIVE = META + b"drive"
 ROW_SCRUB = META + b"scrub"
@@ -188,6 +189,7 @@ decode_backlog = partial(_decode, msgspec.msgpack.Decoder(BacklogRow))
 decode_data = partial(_decode, msgspec.msgpack.Decoder(ShardFileRow))
 decode_staged = partial(_decode, msgspec.msgpack.Decoder(StagedFileRow))
 decode_scrub = partial(_decode, msgspec.msgpack.Decoder(ScrubState))
+decode_rebuild_checkpoint = partial(_decode, msgspec.msgpack.Decoder(RebuildCheckpoint))
 decode_usage = partial(_decode, msgspec.msgpack.Decoder(UsageCounts))
 
 
