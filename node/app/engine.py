@@ -128,22 +128,22 @@ class NodeEngine:
         self.usages = objects.usage_reader
         self.replication_scans = objects.resync_scans
 
-        self.cold, self.lifecycle = build_lifecycle_jobs(node, path, objects, endpoints, throttle)
-        self.inventories = build_inventory_job(node, path, objects, throttle)
+        self.cold, self.lifecycle = build_lifecycle_jobs(node, path, objects, endpoints, scheduler)
+        self.inventories = build_inventory_job(node, path, objects, scheduler)
         self.delivery = build_notification_job(node, path)
         role = ReplicationRoleAuthorizer(objects, self.identity, node.clock)
         self.replicator = replicator = Replicator(
             objects, endpoints, node.guard, node.clock, closest_canned_acl, role.may_replicate
         )
         self.replication, self.resync = build_replication_jobs(
-            node, path, objects, replicator, throttle
+            node, path, objects, replicator, scheduler
         )
         self.migration = MigrationService(
             objects,
             path.documents,
             replicator.copy_version_to,
             endpoints,
-            throttle,
+            scheduler.job("migration"),
             get_logger("holdfast.migration"),
             lambda name, deadline: self.identity.directory_writer.create_master_key(
                 name, deadline=deadline
@@ -156,7 +156,7 @@ class NodeEngine:
         self.rebuilder, self.rollback_recovery = build_drive_rebuilder(
             node, path, scheduler.job("rebuild")
         )
-        self.rebalancer = build_rebalancer(node, path, pause, throttle)
+        self.rebalancer = build_rebalancer(node, path, scheduler.job("rebalance"))
         self.resolver = InDoubtResolver(cluster, node.gate, path.repairer, node.metrics.repair)
         self.collector = TombstoneCollector(
             cluster,

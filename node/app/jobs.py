@@ -91,12 +91,15 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
     has_served = False
 
     def once_serving(is_due: Callable[[], bool] = lambda: True) -> Callable[[], bool]:
-        """Delays a job until the node first accepts writes. Earlier, it would fail and warn the operator."""
+        """Delays a job until the node first accepts writes, and knows whether the job is paused.
+
+        Earlier, it would fail and warn the operator.
+        """
 
         def check() -> bool:
             nonlocal has_served
             has_served = has_served or node.health.check_write_ready()[0]
-            return has_served and is_due()
+            return has_served and controls.known and is_due()
 
         return check
 
@@ -154,7 +157,12 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
             once_serving(replication.should_poll_now),
         ),
         make_periodic_job("resync", RESYNC_INTERVAL_S, engine.resync.run_once, once_serving()),
-        make_periodic_job("migrate", MIGRATION_INTERVAL_S, engine.migration.worker.run_once),
+        make_periodic_job(
+            "migrate",
+            MIGRATION_INTERVAL_S,
+            engine.migration.worker.run_once,
+            lambda: controls.known,
+        ),
         PeriodicJob(
             "identity_refresh", KEY_USE_STORE_INTERVAL_S, backfill.run_once, backfill.is_due
         ),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.buckets.system_documents import DocumentStore
-from node.buckets.throttle import BackgroundThrottle
+from node.jobs.job import Job
 from node.migration.cleanup import MigrationCleanup
 from node.migration.copier import CreateKey, VersionCopier
 from node.migration.copy_back import ReverseCopier, WriteBack
@@ -31,14 +31,14 @@ class MigrationService:
         documents: DocumentStore,
         write_back: WriteBack,
         endpoints: RemoteTargets,
-        throttle: BackgroundThrottle,
+        job: Job,
         log: Log,
         create_key: CreateKey,
     ) -> None:
         cluster, lister = objects.cluster, objects.lister
         clock = cluster.clock
         self.create_key = create_key
-        self.sources = SourceBucketFactory(endpoints, clock)
+        self.sources = SourceBucketFactory(endpoints)
         self.job_store = JobStore(documents, lister)
         self.importer = VersionImporter(objects)
         copier = VersionCopier(objects, self.importer, objects.uploads, create_key, clock)
@@ -58,6 +58,6 @@ class MigrationService:
             TaskRunner(objects, copier, verifier, copy_back, clock),
             ListingChecker(objects, self.job_store, clock),
             MigrationCleanup(objects, self.job_store, lister, clock),
-            throttle,
+            job,
             log,
         )

@@ -7,7 +7,8 @@ for a client does not. A circuit breaker keeps requests from waiting for an offl
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 
 from node.errors import CodedError, PreconditionFailed, TargetFailed
@@ -29,7 +30,6 @@ from node.remote_s3.client import (
     error_from_response,
 )
 from node.runtime.http_client import HttpResponse
-from node.runtime.interfaces import Clock
 from node.s3.messages.codec import unquote_etag
 
 MIGRATION_RANGE_BYTES = 4 * MIB  # read with one request and held in memory
@@ -37,11 +37,7 @@ _GONE = (404, 405, 412)  # the listed version was deleted or replaced
 _DENIED = b"<Code>AccessDenied</Code>"
 _WITH_CHECKSUM = {"x-amz-checksum-mode": "ENABLED"}
 
-ThrottleDelay = Callable[[float], Awaitable[None]]
-
-
-async def no_throttle(_worked_s: float) -> None:
-    """Does not throttle, because a client is waiting."""
+StepFactory = Callable[[], AbstractAsyncContextManager[None]]
 
 
 class SourceChanged(PreconditionFailed):
@@ -57,18 +53,16 @@ class SourceBucket:
         bucket: RemoteBucket,
         copy_back: RemoteBucket,
         versioned: bool,
-        clock: Clock,
-        throttle: ThrottleDelay,
+        step: StepFactory,
     ) -> None:
         """`copy_back` is the client for writes, which does not retry. `versioned` includes suspended versioning.
-        `throttle` is awaited after each range with the time that the range took.
+        Each range of a large object is read within a `step`.
         """
         self.name = name
         self.bucket = bucket
         self.copy_back = copy_back
         self.versioned = versioned
-        self._throttle = throttle
-        self._clock = clock
+        self._step = step
         self.lister = SourceLister(name, bucket, versioned)
 
     async def open(self, version: SourceVersion) -> SourceReader:
@@ -103,11 +97,11 @@ class SourceBucket:
         return await discover_parts(partial(self._send_request, version), version.size, count)
 
     async def read_range(self, version: SourceVersion, start: int, end: int) -> bytes:
-        began = self._clock.monotonic()
-        response = await self._request_object("GET", version, {"range": f"bytes={start}-{end - 1}"})
+        headers = {"range": f"bytes={start}-{end - 1}"}
+        async with self._step():
+            response = await self._request_object("GET", version, headers)
         if len(response.body) != end - start:
             raise SourceChanged()
-        await self._throttle(self._clock.monotonic() - began)
         return response.body
 
     async def _send_request(
@@ -208,27 +202,26 @@ class SourceReader:
 class SourceBucketFactory:
     """Creates `SourceBucket` clients for the configured remote targets."""
 
-    def __init__(self, endpoints: RemoteTargets, clock: Clock) -> None:
+    def __init__(self, endpoints: RemoteTargets) -> None:
         self._endpoints = endpoints
-        self._clock = clock
 
-    def for_job(self, job: Job, throttle: ThrottleDelay = no_throttle) -> SourceBucket:
-        """Returns the job's source, throttled by `throttle`. Raises UnknownRemoteTarget."""
-        return self._create_client(job.target, job.source, job.versioned, throttle)
+    def for_job(self, job: Job, step: StepFactory | None = None) -> SourceBucket:
+        """Returns the job's source for a client or, with `step`, for background work. Raises UnknownRemoteTarget."""
+        return self._create_client(job.target, job.source, job.versioned, step)
 
     def for_target(self, target: str, bucket: str = "", *, versioned: bool = False) -> SourceBucket:
         """Returns the source of a migration that has not started. Raises CodedError for an unknown target."""
         try:
-            return self._create_client(target, bucket, versioned, no_throttle)
+            return self._create_client(target, bucket, versioned, None)
         except UnknownRemoteTarget as error:
             raise CodedError("NoSuchTarget", str(error)) from None
 
     def _create_client(
-        self, target: str, bucket: str, versioned: bool, throttle: ThrottleDelay
+        self, target: str, bucket: str, versioned: bool, step: StepFactory | None
     ) -> SourceBucket:
-        row = "ask_source" if throttle is no_throttle else "read_source"
+        row = "ask_source" if step is None else "read_source"
         retrying = self._endpoints.open_bucket(target, bucket, row=row)
         copy_back = self._endpoints.open_bucket(target, bucket)
         return SourceBucket(
-            f"{target}/{bucket}", retrying, copy_back, versioned, self._clock, throttle
+            f"{target}/{bucket}", retrying, copy_back, versioned, step or nullcontext
         )

@@ -1,20 +1,22 @@
 """The background job that runs migration tasks on this node, one key range at a time (node.migration.job).
 
-A node claims a range and processes its keys: concurrently when no clients are being served, and sequentially with
-throttling otherwise. After a crash, this node or another restarts the range and skips what was copied. If the
+Every node claims ranges in the migration's document, as nodes of older releases do, and processes their keys in
+steps. After a crash, this node or another restarts the range and skips what was copied. If the
 source is unreachable, the node keeps the range, records the reason in the migration and resumes later.
 """
 
 from __future__ import annotations
 
-import math
+import asyncio
+from collections.abc import Iterator
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 
 import msgspec
 
-from node.buckets.throttle import BackgroundThrottle
 from node.errors import CodedError, HoldfastError, NoSuchBucket, TargetFailed
+from node.jobs.job import Job as JobHandle
 from node.limits import (
     MIGRATION_BATCH,
     MIGRATION_BEGIN_S,
@@ -29,7 +31,7 @@ from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff
 from node.migration.key_scanner import KeyScanner
 from node.migration.listing_check import ListingChecker, ListingCheckProgress
-from node.migration.source import SourceBucket, SourceBucketFactory
+from node.migration.source import MIGRATION_RANGE_BYTES, SourceBucket, SourceBucketFactory
 from node.migration.task_runner import TaskRunner, error_text
 from node.model.versions import VERSIONING
 from node.objects.store import ObjectStore
@@ -72,7 +74,7 @@ class MigrationWorker:
         tasks: TaskRunner,
         cross_check: ListingChecker,
         cleanup: MigrationCleanup,
-        throttle: BackgroundThrottle,
+        handle: JobHandle,
         log: Log,
     ) -> None:
         self._cluster = cluster
@@ -84,7 +86,7 @@ class MigrationWorker:
         self._tasks = tasks
         self._cross_check = cross_check
         self._cleanup = cleanup
-        self._throttle = throttle
+        self._handle = handle
         self._log = log
         self._next_run_at = 0.0
         self._retry_at: dict[str, float] = {}  # by bucket, after a failure
@@ -101,11 +103,12 @@ class MigrationWorker:
     async def run_once(self) -> None:
         """Starts ranges for at most MIGRATION_RUN_S. When idle, checks every MIGRATION_POLL_INTERVAL_S."""
         now = self._clock.monotonic()
-        if now < self._next_run_at:
+        if now < self._next_run_at or self._handle.paused:
             return
         self._next_run_at = now + MIGRATION_POLL_INTERVAL_S
         buckets = await self._job_store.list_migrating_buckets(deadline=self._new_deadline())
         self._progress = {name: one for name, one in self._progress.items() if name in buckets}
+        self._handle.untrack_all(keep=buckets)
         while buckets and self._clock.monotonic() < now + MIGRATION_RUN_S:
             buckets = [bucket for bucket in buckets if await self._run_next_range(bucket)]
         if buckets:
@@ -113,7 +116,7 @@ class MigrationWorker:
 
     async def _run_next_range(self, bucket: str) -> bool:
         """Processes one range of a bucket. Returns whether more work may be ready."""
-        if self._clock.monotonic() < self._retry_at.get(bucket, 0.0):
+        if self._handle.paused or self._clock.monotonic() < self._retry_at.get(bucket, 0.0):
             return False
 
         def start_next_task(job: Job) -> Job | None:
@@ -127,11 +130,12 @@ class MigrationWorker:
             )
             if job is not None and job.ends and self._cluster.is_leader():
                 await self._cleanup.run(job)
+            self._report_progress(bucket, job)
             if job is None or job.ends or job.paused or job.is_between_tasks:
                 return False
             if not await self._confirm_bucket_or_drop_job(job):
                 return False
-            source = self._sources.for_job(job, self._throttle.sleep_after_work)
+            source = self._sources.for_job(job, nullcontext)
             await self._count_source_versions(job, source)
             key_range = await self._claim_range(job, source)
             if key_range is None:
@@ -143,6 +147,17 @@ class MigrationWorker:
             await self._record_blocked_reason(bucket, error_text(error))
             return False
         return True
+
+    def _report_progress(self, bucket: str, job: Job | None) -> None:
+        """The document counts the work of all nodes, so only the leader node reports it."""
+        if job is None or job.ends or job.is_between_tasks or not self._cluster.is_leader():
+            self._handle.track(bucket).finish()
+            return
+        done = job.tally.versions
+        progress = self._handle.track(bucket, total=job.ahead.versions, done=done)
+        progress.add(max(done - progress.done, 0))
+        progress.done = done  # each task counts from zero
+        progress.blocked = "the migration is paused" if job.paused else job.waits
 
     async def _confirm_bucket_or_drop_job(self, job: Job) -> bool:
         """Returns whether the job's bucket exists. Deletes a job whose start was interrupted before creating it."""
@@ -219,9 +234,8 @@ class MigrationWorker:
         if key_range.is_listing_check_placeholder:
             progress.scan = progress.scan or ListingCheckProgress.for_job(job)
             if progress.scan.result is None:
-                began = self._clock.monotonic()
-                await self._cross_check.check_next_page(job, source.bucket, progress.scan)
-                await self._throttle.sleep_after_work(self._clock.monotonic() - began)
+                async with self._handle.step():
+                    await self._cross_check.check_next_page(job, source.bucket, progress.scan)
             if (checked := progress.scan.result) is None:
                 return  # the range stays with this node, whose next step takes the next page
         elif not progress.is_complete:
@@ -239,7 +253,7 @@ class MigrationWorker:
     async def _process_keys(self, job: Job, source: SourceBucket, progress: _RangeProgress) -> None:
         check_at = self._clock.monotonic() + MIGRATION_POLL_INTERVAL_S
 
-        async def one(diff: KeyDiff) -> None:
+        async def one(diff: KeyDiff, source: SourceBucket = source) -> None:
             nonlocal check_at
             if self._clock.monotonic() >= check_at:
                 check_at = self._clock.monotonic() + MIGRATION_POLL_INTERVAL_S
@@ -249,12 +263,28 @@ class MigrationWorker:
             progress.problems.extend(outcome.problems)
             progress.done.add(diff.key)
 
+        async def run_large(diffs: Iterator[KeyDiff]) -> None:
+            """A large object would make too long a step, so each of its ranges is one."""
+            for diff in diffs:
+                async with self._handle.step():
+                    if self._handle.paused:
+                        return
+                await one(diff, self._sources.for_job(job, self._handle.step))
+
         until = progress.key_range.until
         async for batch in self._scanner.scan_range(source, job, progress.after, until):
             left = [diff for diff in batch.diffs if diff.key not in progress.done]
-            await self._throttle.run_throttled(
-                left, one, concurrency=MIGRATION_CONCURRENCY, until=math.inf
-            )
+            small = [diff for diff in left if not _has_large_version(diff)]
+            await self._handle.run_all(small, one, concurrency=MIGRATION_CONCURRENCY)
+            large = filter(_has_large_version, left)  # shared by the tasks
+            tasks = [asyncio.ensure_future(run_large(large)) for _ in range(MIGRATION_CONCURRENCY)]
+            try:
+                await asyncio.gather(*tasks)
+            finally:
+                for task in tasks:
+                    task.cancel()  # if another one failed
+            if any(diff.key not in progress.done for diff in left):
+                raise MigrationStopped()
             progress.after = batch.until
             progress.done.clear()
         progress.is_complete = True
@@ -281,6 +311,10 @@ class MigrationWorker:
             return msgspec.structs.replace(now, ahead=ahead) if now.ahead == job.ahead else None
 
         await self._job_store.update(job.bucket, advance, deadline=self._new_deadline())
+
+
+def _has_large_version(diff: KeyDiff) -> bool:
+    return any(version.size > MIGRATION_RANGE_BYTES for version in diff.source)
 
 
 def _raise_if_source_became_empty(job: Job) -> None:

@@ -12,7 +12,6 @@ here, because a node whose clock is off by more than minutes cannot sign request
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -21,7 +20,6 @@ import msgspec
 
 from node.buckets.listing import KeyLister
 from node.buckets.system_documents import DocumentStore
-from node.buckets.throttle import BackgroundThrottle
 from node.config.feature_levels import COLD
 from node.errors import (
     CodedError,
@@ -33,6 +31,7 @@ from node.errors import (
     TargetDown,
     TargetFailed,
 )
+from node.jobs.job import Job
 from node.limits import COLD_GRACE_S, GIB, JOB_RETRY_INTERVAL_S, LIFECYCLE_CONCURRENCY
 from node.model import cold_storage
 from node.model.cold_storage import ColdLocation
@@ -110,7 +109,7 @@ class ColdStorageJob:
         lister: KeyLister,
         endpoints: RemoteTargets,
         classes: Mapping[str, str],
-        throttle: BackgroundThrottle,
+        job: Job,
         rng: Rng,
         log: Log,
         day_s: float,
@@ -122,7 +121,7 @@ class ColdStorageJob:
         self._lister = lister
         self._transfer = ColdStorageClient(endpoints)
         self._classes = classes
-        self._throttle = throttle
+        self._job = job
         self._rng = rng
         self._log = log
         self._day_s = day_s
@@ -131,6 +130,7 @@ class ColdStorageJob:
         self._unusable: set[str] = set()  # targets that failed their last check
         self._sweep_problem = ""  # the last object that the current or last sweep failed on
         self._sweep_began = 0.0
+        self._is_sweeping = False
         self._has_moved = False  # since the last sweep began, so its counts are out of date
         self._recounts_at = self._retries_at = 0.0
         self.status = ColdStorageStatus()
@@ -207,7 +207,10 @@ class ColdStorageJob:
     async def run_once(self) -> None:
         """The leader node checks the targets every few minutes, and sweeps them at least once a day."""
         now = self._clock.monotonic()
-        if now < self._next_run_at or not self._cluster.is_leader():
+        if not self._cluster.is_leader():
+            self._job.untrack_all()
+            return
+        if now < self._next_run_at or self._job.paused:
             return
         self._next_run_at = now + min(COLD_INTERVAL_S, self._day_s / 20)
         problem = await self._probe_remote_targets()
@@ -221,6 +224,10 @@ class ColdStorageJob:
         if problem and problem != self.status.problem:
             self._log.warning("cold storage failing", reason=problem)
         self.status.problem = problem
+        if problem:
+            self._job.track().blocked = problem
+        elif not self._is_sweeping:
+            self._job.untrack_all()
 
     async def _probe_remote_targets(self) -> str:
         """Returns the errors of unusable targets, whose objects cannot be read even if no transition is due."""
@@ -244,35 +251,42 @@ class ColdStorageJob:
             sweep = msgspec.json.decode(document.data, type=_SweepProgress)
         self.status.objects, self.status.size_bytes = sweep.last_objects, sweep.last_bytes
         today, now = int(self._clock.now() / self._day_s), self._clock.monotonic()
+        self._is_sweeping = bool(sweep.after)
         if not sweep.after:
             recount = self._has_moved and now >= self._recounts_at
             retry = bool(self._sweep_problem) and now >= self._retries_at
             if sweep.day == today and not recount and not retry:
                 return
             self._sweep_began, self._has_moved, self._sweep_problem = now, False, ""
+        self._is_sweeping = True
+        progress = self._job.track(total=sweep.last_objects, done=sweep.objects)
+        progress.blocked = ""
         while self._clock.monotonic() < until:
-            names = await self._list_cold_object_documents(sweep.after)
-            if not names:
-                finished = _SweepProgress(today, "", 0, 0, sweep.objects, sweep.size_bytes)
-                await self._record_sweep_completion(finished)
-                return
-            kept = await self._throttle.run_throttled(
-                names,
-                self._maintain_or_delete_remote_object,
-                concurrency=LIFECYCLE_CONCURRENCY,
-                until=math.inf,
+            names, after = await self._list_cold_object_documents(sweep.after)
+            kept = await self._job.run_all(
+                names, self._maintain_or_delete_remote_object, concurrency=LIFECYCLE_CONCURRENCY
             )
+            progress.add(len(kept), sum(kept))
+            if len(kept) < len(names):
+                break  # paused; the page is repeated
             sweep = msgspec.structs.replace(
                 sweep,
                 day=today,
-                after=names[-1],
+                after=after,
                 objects=sweep.objects + sum(size > 0 for size in kept),
                 size_bytes=sweep.size_bytes + sum(kept),
             )
+            if not after:
+                finished = _SweepProgress(today, "", 0, 0, sweep.objects, sweep.size_bytes)
+                await self._record_sweep_completion(finished)
+                return
             await self._write_json_document(_SWEEP, sweep)
+        self._next_run_at = 0.0
 
     async def _record_sweep_completion(self, sweep: _SweepProgress) -> None:
         await self._write_json_document(_SWEEP, sweep)
+        self._is_sweeping = False
+        self._job.untrack_all()
         self.status.objects, self.status.size_bytes = sweep.last_objects, sweep.last_bytes
         now = self._clock.monotonic()
         self._recounts_at = now + _RECOUNT_DELAY_FACTOR * (now - (self._sweep_began or now))
@@ -374,15 +388,16 @@ class ColdStorageJob:
         data = msgspec.json.encode(value)
         await self._documents.write(name, data, expected=None, deadline=self._new_deadline())
 
-    async def _list_cold_object_documents(self, after: str) -> list[str]:
-        entries, _ = await self._lister.list_entries(
+    async def _list_cold_object_documents(self, after: str) -> tuple[list[str], str]:
+        """Returns a page of names, which may be empty, and the cursor after it, or "" at the end."""
+        entries, cursor = await self._lister.list_entries(
             SYSTEM_BUCKET,
             prefix=_OBJECTS.encode(),
             after=after.encode(),
             limit=_PAGE,
             deadline=self._new_deadline(),
         )
-        return [entry.key.decode() for entry in entries]
+        return [entry.key.decode() for entry in entries], (cursor or b"").decode()
 
 
 def _can_transition(record: Record) -> bool:

@@ -13,21 +13,19 @@ read.
 
 from __future__ import annotations
 
-import math
 import zlib
 from collections.abc import Container, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from uuid import UUID
 
 import msgspec
 
 from node.buckets.listing import KeyLister, decode_entry_record
 from node.buckets.system_documents import DocumentConflict, DocumentStore
-from node.buckets.throttle import BackgroundThrottle
 from node.buckets.version_listing import to_listed_version
 from node.errors import ClientError, HoldfastError
+from node.jobs.job import Job
 from node.limits import (
     INVENTORY_FILE_BYTES,
     INVENTORY_INTERVAL_S,
@@ -58,7 +56,6 @@ from node.runtime.interfaces import CpuExecutor, Rng
 
 INVENTORY_RETRY_S = 3600.0  # after a destination rejected a report
 INVENTORY_DEADLINE_S = 30.0  # per page or file
-INVENTORY_CONCURRENCY = 8
 _PREFIX = "inventory/"  # followed by BUCKET/CONFIGURATION_ID
 PAGE_KEYS = 200  # rows are built on the event loop; this many take 3 ms
 _ORIGIN = RequestOrigin(principal="s3.amazonaws.com")
@@ -126,7 +123,7 @@ class InventoryJob:
         documents: DocumentStore,
         lister: KeyLister,
         object_lock: ObjectLockManager,
-        throttle: BackgroundThrottle,
+        job: Job,
         cpu: CpuExecutor,
         rng: Rng,
         observer: BucketMetrics,
@@ -139,7 +136,7 @@ class InventoryJob:
         self._documents = documents
         self._lister = lister
         self._object_lock = object_lock
-        self._throttle = throttle
+        self._job = job
         self._cpu = cpu
         self._rng = rng
         self._observer = observer
@@ -159,7 +156,7 @@ class InventoryJob:
             self.problem = ""
             return
         now = self._clock.monotonic()
-        if now < self._next_run_at:
+        if now < self._next_run_at or self._job.paused:
             return
         self._next_run_at = now + self._poll_s
         try:
@@ -300,10 +297,9 @@ class InventoryJob:
             return
         bucket = parse_stored_inventory(report.configuration).bucket
         keys = [file.key for file in report.files] + ([report.writing] if report.writing else [])
-        delete = partial(self._delete_file, bucket)
-        await self._throttle.run_throttled(
-            keys, delete, concurrency=INVENTORY_CONCURRENCY, until=math.inf
-        )
+        for key in keys:  # also during a pause, because the caller forgets the files
+            async with self._job.step():
+                await self._delete_file(bucket, key)
 
     async def _delete_file(self, bucket: str, key: str) -> None:
         """Deletes an object permanently, even in a versioned bucket."""
@@ -320,15 +316,14 @@ class InventoryJob:
         """Adds rows until the file is full or the time is up. Returns the file and the advanced report."""
         file, source, inventory = _DataFileWriter(), task.info.name, task.inventory
         while True:
-            began = self._clock.monotonic()
-            versions, key, version = await self._list_versions_page(task, report)
-            rows = [
-                format_row(source, entry, inventory.fields, all_versions=inventory.all_versions)
-                for entry in await self._build_entries(task, versions)
-            ]
+            async with self._job.step():
+                versions, key, version = await self._list_versions_page(task, report)
+                rows = [
+                    format_row(source, entry, inventory.fields, all_versions=inventory.all_versions)
+                    for entry in await self._build_entries(task, versions)
+                ]
             await self._cpu.run(file.add_rows, rows)
             report = msgspec.structs.replace(report, key=key, version=version, listed=not key)
-            await self._throttle.sleep_after_work(self._clock.monotonic() - began)
             full = file.size_bytes >= INVENTORY_FILE_BYTES
             if report.listed or full or self._clock.monotonic() >= until:
                 return file, report
@@ -392,10 +387,7 @@ class InventoryJob:
         changed = await self._object_lock.find_with_updated_lock_state(
             self._lister, bucket, versions, deadline=self._new_deadline()
         )
-        found = await self._throttle.run_throttled(
-            changed, read, concurrency=INVENTORY_CONCURRENCY, until=math.inf
-        )
-        return dict(found)
+        return dict([await read(one) for one in changed])
 
 
 def _enabled_inventories(info: BucketInfo) -> Iterator[_BucketInventory]:

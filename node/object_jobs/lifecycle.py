@@ -17,8 +17,8 @@ from functools import partial
 import msgspec
 
 from node.buckets.system_documents import DocumentStore
-from node.buckets.throttle import BackgroundThrottle
 from node.errors import ClientError, DataCorrupt, HoldfastError
+from node.jobs.job import Job
 from node.limits import (
     EXPIRATION_BATCH,
     JOB_RETRY_INTERVAL_S,
@@ -46,7 +46,6 @@ from node.protocol.record import Record, RecordKind
 from node.quorum.erasure_sets import Cluster
 
 LIFECYCLE_RUN_S = 50.0
-BUSY_EXPIRATION_BATCH = 10  # smaller batches keep client latency low
 LIFECYCLE_DEADLINE_S = 30.0  # per delete or page
 TRANSITION_CONCURRENCY = 2  # while no clients are being served
 _NAME = "lifecycle/progress"
@@ -112,7 +111,7 @@ class LifecycleJob:
         objects: ObjectStore,
         cold: ColdStorageJob,
         documents: DocumentStore,
-        throttle: BackgroundThrottle,
+        job: Job,
         observer: BucketMetrics,
         log: Log,
         day_s: float,
@@ -122,7 +121,7 @@ class LifecycleJob:
         self._objects = objects
         self._cold = cold
         self._documents = documents
-        self._throttle = throttle
+        self._job = job
         self._observer = observer
         self._log = log
         self._day_ns = int(day_s * 1e9)
@@ -147,7 +146,7 @@ class LifecycleJob:
             self._next_run_at = self._retries_at = 0.0
         self._cold_problem = there.problem
         now = self._clock.monotonic()
-        if now >= self._next_run_at:
+        if now >= self._next_run_at and not self._job.paused:
             self._next_run_at = now + self._poll_s
             try:
                 await self._scan_due_buckets(now + LIFECYCLE_RUN_S)
@@ -260,17 +259,18 @@ class LifecycleJob:
                     older + (not version.is_latest),
                     version.mtime_ns,
                 )
-            is_busy = self._throttle.has_active_clients()
-            size = BUSY_EXPIRATION_BATCH if is_busy else EXPIRATION_BATCH
+            size = EXPIRATION_BATCH
             groups = [due[at : at + size] for at in range(0, len(due), size)]
             expire = partial(self._expire_batch, info.name)
-            done = await self._throttle.run_throttled(groups, expire, concurrency=1, until=until)
+            done = await self._job.run_all(groups, expire, concurrency=1, until=until)
             if len(done) < len(groups):
                 return groups[len(done)][0].cursor
             move = partial(self._transition_version, info.name)
-            await self._throttle.run_throttled(
+            await self._job.run_all(
                 transitions, move, concurrency=TRANSITION_CONCURRENCY, until=math.inf
             )
+            if self._job.paused:
+                return LifecycleCursor(info.name)
             if not page.next_key:
                 return LifecycleCursor()
         return cursor
@@ -416,9 +416,7 @@ class LifecycleJob:
                 deadline=self._new_deadline(),
             )
             due = [upload for upload in page.uploads if is_due(upload)]
-            await self._throttle.run_throttled(
-                due, abort, concurrency=LIFECYCLE_CONCURRENCY, until=until
-            )
+            await self._job.run_all(due, abort, concurrency=LIFECYCLE_CONCURRENCY, until=until)
             key, upload_id = page.next_key, page.next_upload_id
 
 

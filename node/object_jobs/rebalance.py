@@ -21,9 +21,8 @@ from dataclasses import dataclass, field
 
 from node.buckets.listing import KeyLister
 from node.buckets.registry import BucketRegistry
-from node.buckets.repair_pause import RepairPauseFlag
-from node.buckets.throttle import BackgroundThrottle
 from node.errors import HoldfastError, NoSuchBucket, QuorumLost
+from node.jobs.job import Job
 from node.limits import (
     MAX_PENDING_MOVE_DELETES,
     MOVE_GRACE_S,
@@ -109,8 +108,7 @@ class Rebalancer:
         lister: KeyLister,
         buckets: BucketRegistry,
         relocator: KeyRelocator,
-        pause: RepairPauseFlag,
-        throttle: BackgroundThrottle,
+        job: Job,
         log: Log,
         expected: Callable[[SetView], int],
         end_of_move: Callable[[int], Awaitable[None]],
@@ -127,8 +125,7 @@ class Rebalancer:
         self._lister = lister
         self._buckets = buckets
         self._relocator = relocator
-        self._pause = pause
-        self._throttle = throttle
+        self._job = job
         self._log = log
         self._expected = expected
         self._end_of_move = end_of_move
@@ -164,9 +161,9 @@ class Rebalancer:
             if cluster.me == cluster.nodes[0] and self._all_sets_rebalanced():
                 await self._end_of_move(cluster.topology.revision)
             kept = max((state.kept for state in self._sets.values()), default="")
-            if kept and not self._pause.paused:
+            if kept and not self._job.paused:
                 raise QuorumLost(f"cannot delete a previous copy: {kept}")
-            self.status.problem = "paused" if self._pause.paused else ""
+            self.status.problem = "paused" if self._job.paused else ""
         except HoldfastError as error:
             if str(error) != self.status.problem:
                 self._log.warning("rebalancing blocked", error=str(error))
@@ -222,7 +219,7 @@ class Rebalancer:
         revision = self._cluster.topology.revision
         while (
             state.proven != revision
-            and not self._pause.paused
+            and not self._job.paused
             and self._clock.monotonic() < until
             and len(state.clear) < MAX_PENDING_MOVE_DELETES
         ):
@@ -290,9 +287,7 @@ class Rebalancer:
             else:
                 state.clear[key] = self._clock.monotonic() + MOVE_GRACE_S
 
-        done = await self._throttle.run_throttled(
-            todo, move, concurrency=MOVE_CONCURRENCY, until=until, pause=self._pause
-        )
+        done = await self._job.run_all(todo, move, concurrency=MOVE_CONCURRENCY, until=until)
         if len(done) < len(todo):
             scan.after = todo[len(done) - 1] if done else scan.after
             return False
@@ -344,7 +339,7 @@ class Rebalancer:
                     await self._delete_old_copy(view, name)
 
         groups = [due[at : at + REPAIR_GROUP_KEYS] for at in range(0, len(due), REPAIR_GROUP_KEYS)]
-        await self._throttle.run_throttled(groups, clear, concurrency=1, until=until)
+        await self._job.run_all(groups, clear, concurrency=1, until=until)
         return bool(due)
 
     async def can_delete_old_copy(self, key: bytes) -> bool:

@@ -9,7 +9,6 @@ writes.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 from functools import partial
 from itertools import groupby
@@ -18,8 +17,8 @@ import msgspec
 
 from node.buckets.listing import KeyLister
 from node.buckets.resync_progress import PREFIX, ResyncScanStore
-from node.buckets.throttle import BackgroundThrottle
 from node.errors import HoldfastError, NoSuchBucket, QuorumLost, Undecided
+from node.jobs.job import Job
 from node.limits import REPLICATION_OPEN_S, RESYNC_POLL_INTERVAL_S
 from node.model.buckets import BucketInfo
 from node.model.listings import ListedVersion
@@ -54,7 +53,7 @@ class ResyncJob:
         scans: ResyncScanStore,
         lister: KeyLister,
         delivery: DeliveryJob,
-        throttle: BackgroundThrottle,
+        job: Job,
         log: Log,
     ) -> None:
         self._cluster = cluster
@@ -63,7 +62,7 @@ class ResyncJob:
         self._scans = scans
         self._lister = lister
         self._delivery = delivery
-        self._throttle = throttle
+        self._job = job
         self._log = log
         self._next_run_at = self._searches_at = 0.0
 
@@ -136,7 +135,7 @@ class ResyncJob:
         return info if REPLICATION in info.settings else None
 
     def _has_queue_capacity(self) -> bool:
-        return self._delivery.status.waiting.total() < MAX_RESYNC_BACKLOG
+        return not self._job.paused and self._delivery.status.waiting.total() < MAX_RESYNC_BACKLOG
 
     def _is_any_drive_offline(self) -> bool:
         return any(len(self._cluster.online_slots(view)) < view.n for view in self._cluster.views)
@@ -150,12 +149,13 @@ class ResyncJob:
             deadline=self._new_deadline(),
         )
         keys = [list(versions) for _, versions in groupby(page.versions, key=lambda one: one.key)]
-        counts = await self._throttle.run_throttled(
+        counts = await self._job.run_all(
             keys,
             lambda versions: self._enqueue_versions(info, versions, everything=scan.everything),
             concurrency=RESYNC_CONCURRENCY,
-            until=math.inf,
         )
+        if len(counts) < len(keys):
+            return scan  # paused
         there = await self._scans.read(info.name, deadline=self._new_deadline())
         if there.begun_s != scan.begun_s:
             return there  # a new scan was requested meanwhile

@@ -74,9 +74,7 @@ def build_drive_rebuilder(
     )
 
 
-def build_rebalancer(
-    node: NodeComponents, path: DataPath, pause: RepairPauseFlag, throttle: BackgroundThrottle
-) -> Rebalancer:
+def build_rebalancer(node: NodeComponents, path: DataPath, job: Job) -> Rebalancer:
     def expected_keys(view: SetView) -> int:
         drives = (d for d in node.gate.local_drives() if d.drive_id in view.drive_of)
         return max((d.usage.keys_estimate for d in drives if d.usage is not None), default=0)
@@ -88,8 +86,7 @@ def build_rebalancer(
         path.lister,
         path.buckets,
         path.relocator,
-        pause,
-        throttle,
+        job,
         get_logger("holdfast.rebalance"),
         expected_keys,
         lambda revision: node.bootstrap.finish_rebalance(revision),

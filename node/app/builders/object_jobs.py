@@ -5,7 +5,7 @@ from __future__ import annotations
 from node.app.builders.data_path import DataPath
 from node.app.node_components import NodeComponents
 from node.buckets import event_outbox
-from node.buckets.throttle import BackgroundThrottle
+from node.jobs.scheduler import JobScheduler
 from node.object_jobs.cold_storage import ColdStorageJob
 from node.object_jobs.event_delivery import DeliveryJob
 from node.object_jobs.inventory import InventoryJob
@@ -23,7 +23,7 @@ def build_lifecycle_jobs(
     path: DataPath,
     objects: ObjectStore,
     endpoints: RemoteTargets,
-    throttle: BackgroundThrottle,
+    scheduler: JobScheduler,
 ) -> tuple[ColdStorageJob, LifecycleJob]:
     log, day_s = get_logger("holdfast.lifecycle"), node.settings.lifecycle_day_s
     cold = ColdStorageJob(
@@ -33,18 +33,25 @@ def build_lifecycle_jobs(
         path.lister,
         endpoints,
         node.settings.storage_classes,
-        throttle,
+        scheduler.job("cold-storage"),
         node.rng,
         log,
         day_s,
     )
     return cold, LifecycleJob(
-        path.cluster, objects, cold, path.documents, throttle, node.metrics.buckets, log, day_s
+        path.cluster,
+        objects,
+        cold,
+        path.documents,
+        scheduler.job("lifecycle"),
+        node.metrics.buckets,
+        log,
+        day_s,
     )
 
 
 def build_inventory_job(
-    node: NodeComponents, path: DataPath, objects: ObjectStore, throttle: BackgroundThrottle
+    node: NodeComponents, path: DataPath, objects: ObjectStore, scheduler: JobScheduler
 ) -> InventoryJob:
     return InventoryJob(
         path.cluster,
@@ -52,7 +59,7 @@ def build_inventory_job(
         path.documents,
         path.lister,
         objects.object_lock,
-        throttle,
+        scheduler.job("inventory"),
         node.cpu,
         node.rng,
         node.metrics.buckets,
@@ -75,11 +82,13 @@ def build_replication_jobs(
     path: DataPath,
     objects: ObjectStore,
     replicator: Replicator,
-    throttle: BackgroundThrottle,
+    scheduler: JobScheduler,
 ) -> tuple[DeliveryJob, ResyncJob]:
     log, scans = get_logger("holdfast.replication"), objects.resync_scans
     cluster, metrics = path.cluster, node.metrics.replication
     delivery = DeliveryJob(
         cluster, path.documents, path.lister, event_outbox.REPLICATION, replicator, metrics, log
     )
-    return delivery, ResyncJob(cluster, objects, scans, path.lister, delivery, throttle, log)
+    return delivery, ResyncJob(
+        cluster, objects, scans, path.lister, delivery, scheduler.job("replication"), log
+    )
