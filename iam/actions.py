@@ -110,9 +110,9 @@ _ACTIONS = {
     AcceptDrive AddPool AttachPolicy CreateAccount CreateKey CreateMasterKey CreateUser DeleteAccount DeleteKey
     DeletePolicy DeleteUser DetachPolicy DrainPool FinalizeUpgrade FinishMigration GetCensus GetCluster GetConfig
     GetDiagnosis GetLogs GetMigration GetRepair GetReplication GetScrub GetStanding GetTrace ListAccounts ListBuckets
-    ListKeys ListLocks ListMasterKeys ListPolicies ListPools ListUsers PauseRepair PutPolicy RebuildDrive
+    ListJobs ListKeys ListLocks ListMasterKeys ListPolicies ListPools ListUsers PauseRepair PutPolicy RebuildDrive
     ReleaseLock RemovePool ReplaceNode RestartNode RotateMasterKey SetBucketQuota StartCensus StartMigration
-    StartResync StartScrub StopNode UpdateKey UpdateUser
+    StartResync StartScrub StopNode UpdateJob UpdateKey UpdateUser
     """,
 }
 KNOWN = {

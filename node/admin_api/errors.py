@@ -21,6 +21,7 @@ _STATUS = {
     "NoSuchKey": 404,
     "NoSuchVersion": 404,
     "NoSuchUpload": 404,
+    "NoSuchJob": 404,
     "NoSuchLock": 404,
     "NoSuchMigration": 404,
     "NoSuchPage": 404,

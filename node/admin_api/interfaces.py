@@ -15,6 +15,7 @@ from node.admin_api.models import (
     Alerts,
     ClusterStatus,
     ConfigValue,
+    Jobs,
     KeyScanRequest,
     KeyScanResult,
     Lock,
@@ -33,6 +34,7 @@ from node.admin_api.models import (
     ReplicationStatus,
     ScrubStatus,
     SupportBundle,
+    UpdateJobRequest,
     Upgrade,
     VaultKeys,
 )
@@ -111,6 +113,11 @@ class ClusterView(Protocol):
 
     async def set_repair_paused(self, paused: bool, *, deadline: float) -> RepairStatus:
         """Pauses or resumes repair on all nodes. Raises Unavailable if too few are reachable to store the setting."""
+
+    async def list_jobs(self, *, deadline: float) -> Jobs: ...
+
+    async def update_job(self, name: str, wanted: UpdateJobRequest, *, deadline: float) -> Jobs:
+        """Stores a job's settings for all nodes. Raises Unavailable if too few are reachable."""
 
     async def run_redundancy_scan_and_wait(self, *, deadline: float) -> RedundancyScan:
         """Runs a redundancy scan and waits for it. This is the only call that may take more than a second."""

@@ -321,6 +321,7 @@ class NodeEngine:
         publish(DRIVES_ONLINE, self._node.gate.online_drives_bitmask())
         publish(DRIVES_AVOIDED, self.cluster.own_avoided())
         self.scheduler.sample(self._node.membership.local_heartbeat_value(LEVEL))
+        self.scheduler.update_metrics(metrics.jobs)
         metrics.locks.set_locks_held(self.locks.table.size)
         metrics.locks.set_locks_revoked(self.locks.table.broken)
         self.cluster.latencies.update_slow_nodes(metrics.quorum)

@@ -21,6 +21,7 @@ from node.cli.admin_requests import (
     quote_path_segment,
 )
 from node.cli.heal import build_heal_app
+from node.cli.jobs import build_jobs_app
 from node.cli.logs import show_logs, show_recent_requests
 from node.cli.rewrap import rewrap_objects, show_key_usage
 from node.cli.status_output import print_drives, print_status
@@ -43,6 +44,7 @@ def register_commands(app: typer.Typer) -> None:
         },
     )
     app.add_typer(build_heal_app(), name="heal")
+    app.add_typer(build_jobs_app(), name="jobs")
     groups = (
         ("bucket", "List buckets, set quotas and import bucket settings.", buckets.COMMANDS),
         ("iam", "Import identities from MinIO or RustFS.", identities.COMMANDS),

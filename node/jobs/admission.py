@@ -34,7 +34,7 @@ class _JobQueue:
     spec: JobSpec
     waiting: deque[asyncio.Future[bool]] = field(default_factory=deque)
     reserved_at: float = 0.0  # when the reservation is free again; infinite while it is in use
-    admitted_at: int = 0  # the number of its last admission, for turns within a priority
+    admitted_at: int = 0  # the number of its last spare step, for turns within a priority
 
 
 class StepAdmission:
@@ -92,13 +92,15 @@ class StepAdmission:
         for queue in self._list_waiting_queues():
             if queue.reserved_at <= now:
                 queue.reserved_at = math.inf
-                self._start_step(queue, reserved=True)
+                queue.waiting.popleft().set_result(True)
         while waiting := self._list_waiting_queues():
             queue = min(waiting, key=lambda each: (each.spec.priority, each.admitted_at))
             if not self._has_spare_capacity(queue.spec.priority, limit, now):
                 break
             self._spare_running[queue.spec.priority] += 1
-            self._start_step(queue, reserved=False)
+            self._admissions += 1
+            queue.admitted_at = self._admissions
+            queue.waiting.popleft().set_result(False)
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -121,8 +123,3 @@ class StepAdmission:
             while queue.waiting and queue.waiting[0].done():  # cancelled
                 queue.waiting.popleft()
         return [queue for queue in self._queues.values() if queue.waiting]
-
-    def _start_step(self, queue: _JobQueue, *, reserved: bool) -> None:
-        self._admissions += 1
-        queue.admitted_at = self._admissions
-        queue.waiting.popleft().set_result(reserved)

@@ -16,6 +16,7 @@ from node.jobs.catalog import JOB_SPECS, PAUSED_WITH_REPAIR
 
 _NAME = "config/jobs.json"
 _MAX_ATTEMPTS = 8  # of a change that conflicts with other operators' changes
+_MAX_STARTUP_READS = 10  # after which an unreadable document no longer holds up repair
 
 
 class JobSettings(msgspec.Struct, frozen=True):
@@ -26,6 +27,10 @@ class JobSettings(msgspec.Struct, frozen=True):
 _decoder = msgspec.json.Decoder(JobSettings)
 
 
+def _resume_repair_jobs(old: JobSettings) -> JobSettings:
+    return JobSettings(old.paused - PAUSED_WITH_REPAIR, old.shares)
+
+
 class JobControls:
     """This node's copy of the settings."""
 
@@ -33,12 +38,8 @@ class JobControls:
         self._documents = documents
         self.repair_pause = repair_pause
         self.settings = JobSettings()
-        self._version = 0
-
-    @property
-    def known(self) -> bool:
-        """Whether the settings were read since startup. Until then, a paused job must not start."""
-        return self.repair_pause.known
+        self._version = self._reads = 0
+        self.known = False  # no job starts before the first read, because it may be paused
 
     def is_paused(self, job: str) -> bool:
         return job in self.settings.paused or (
@@ -50,8 +51,11 @@ class JobControls:
 
     async def refresh(self, *, deadline: float) -> None:
         """Reads the settings. On Unavailable, the last known ones stay in effect."""
-        await self._read(deadline)
         await self.repair_pause.refresh(deadline=deadline)
+        self._reads += 1
+        self.known |= self._reads > _MAX_STARTUP_READS
+        await self._read(deadline)
+        self.known = True
 
     async def set_paused(self, job: str, paused: bool, *, deadline: float) -> None:
         """Stores a pause durably. Resuming one job of `heal pause` leaves its other jobs paused."""
@@ -70,9 +74,13 @@ class JobControls:
         """Pauses or resumes all jobs of `holdfast heal pause`."""
         await self.repair_pause.save(paused, deadline=deadline)
         if not paused:
-            await self._update(
-                lambda old: JobSettings(old.paused - PAUSED_WITH_REPAIR, old.shares), deadline
-            )
+            await self._update(_resume_repair_jobs, deadline)
+
+    def apply_repair_pause(self, paused: bool) -> None:
+        """Applies what another node has just stored with `set_repair_paused`."""
+        self.repair_pause.set_cached_value(paused)
+        if not paused:
+            self.settings = _resume_repair_jobs(self.settings)
 
     async def set_share(self, job: str, share: int, *, deadline: float) -> None:
         def change(old: JobSettings) -> JobSettings:

@@ -16,6 +16,8 @@ from node.jobs.progress import Progress, ProgressReport
 from node.jobs.ranges import MAX_UNSAVED_RANGES, Cursor, RangeRun, RangeSource
 from node.runtime.interfaces import Clock
 
+MAX_REPORTED_RUNS = 64  # per job and node; a node has no more drives
+
 T = TypeVar("T")
 R = TypeVar("R")
 
@@ -134,4 +136,6 @@ class Job:
         self._runs = {subject: run for subject, run in self._runs.items() if subject in keep}
 
     def build_reports(self) -> list[ProgressReport]:
-        return [run.build_report() for run in self._runs.values()]
+        """Returns the reports of the runs, blocked ones first."""
+        runs = sorted(self._runs.values(), key=lambda run: not run.blocked)
+        return [run.build_report() for run in runs[:MAX_REPORTED_RUNS]]

@@ -15,6 +15,7 @@ from node.jobs.executor import RangeExecutor
 from node.jobs.job import Job
 from node.jobs.progress import ProgressReport
 from node.observe.log import Log
+from node.observe.metrics.jobs import JobMetrics
 from node.quorum.erasure_sets import Cluster
 from node.runtime.interfaces import Rng
 
@@ -80,6 +81,17 @@ class JobScheduler:
             )
             for view in cluster.views
         ]
+
+    def update_metrics(self, metrics: JobMetrics) -> None:
+        metrics.set_client_load(self.get_load())
+        for name, job in self._jobs.items():
+            runs = job.build_reports()
+            metrics.set_job_state(
+                name,
+                paused=job.paused,
+                blocked=any(run.blocked for run in runs),
+                remaining=sum(max(run.total - run.done, 0) for run in runs),
+            )
 
     def build_state(self) -> SchedulerState:
         paused = tuple(filter(self.is_paused, JOB_SPECS))

@@ -19,6 +19,7 @@ from node.model.buckets import BucketUsage
 from node.quorum.fan_out import FanOut
 from node.status import alerts as alert_status
 from node.status import job_progress as repair_status
+from node.status import jobs as job_status
 from node.status import metrics_history as history_status
 from node.status import node_logs, safe_shutdown
 from node.status import nodes as member_status
@@ -34,6 +35,7 @@ from node.status.reports import (
     PauseRepairRequest,
     ReadLogRequest,
     ReadTraceRequest,
+    ReloadJobSettingsRequest,
     StartScrubRequest,
     StatusExchange,
     build_redundancy_scan_report,
@@ -116,9 +118,21 @@ class ClusterAdminService:
     # ---- actions --------------------------------------------------------------------------------
     async def set_repair_paused(self, paused: bool, *, deadline: float) -> models.RepairStatus:
         """Stores the setting first, so that it survives restarts and nodes that miss the notification read it."""
-        await self._require_engine().pause.save(paused, deadline=deadline)
+        await self._require_engine().scheduler.controls.set_repair_paused(paused, deadline=deadline)
         await self._exchange.broadcast_admin_request(PauseRepairRequest(paused), deadline=deadline)
         return self.repair_status()
+
+    async def list_jobs(self, *, deadline: float) -> models.Jobs:
+        engine = self._require_engine()
+        await self._exchange.refresh_stale_reports(deadline)
+        return job_status.describe_jobs(engine, self._exchange.reports_of_online_nodes())
+
+    async def update_job(
+        self, name: str, wanted: models.UpdateJobRequest, *, deadline: float
+    ) -> models.Jobs:
+        await job_status.store_job_settings(self._require_engine(), name, wanted, deadline=deadline)
+        await self._exchange.broadcast_admin_request(ReloadJobSettingsRequest(), deadline=deadline)
+        return await self.list_jobs(deadline=deadline)
 
     def _replication_blocked_reason(self) -> str:
         return max(

@@ -33,6 +33,8 @@ def collect_operator_notices(
     token = None if node.engine is None else node.engine.vault_token
     if token is not None and token.notice:
         found.append(token.notice)
+    if node.engine is not None and (paused := node.engine.scheduler.controls.settings.paused):
+        found.append(f"paused jobs: {', '.join(sorted(paused))}; see `holdfast jobs`")
     if replication:
         found.append(f"replication is blocked: {replication}")
     if inventory:

@@ -14,7 +14,13 @@ import msgspec
 
 from node.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.errors import ClientError, DriveFailed, Unavailable
-from node.limits import ADMIN_PAGE, BOOTSTRAP_TIMEOUT_S, STATUS_REPORT_IDLE_INTERVAL_S
+from node.jobs.progress import ProgressReport
+from node.limits import (
+    ADMIN_PAGE,
+    BOOTSTRAP_TIMEOUT_S,
+    STATUS_REPORT_IDLE_INTERVAL_S,
+    STATUS_REPORT_INTERVAL_S,
+)
 from node.object_jobs.lifecycle import LifecycleStatus
 from node.observe.alerts import Alert
 from node.observe.log import LEVELS, recent
@@ -136,6 +142,7 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     alerts: tuple[Alert, ...] = ()
     clock_s: float = 0.0  # its Unix time; 0 from older versions
     pending_alerts: tuple[Alert, ...] = ()
+    jobs: tuple[ProgressReport, ...] | None = None  # None from older versions
 
 
 class PauseRepairRequest(msgspec.Struct, array_like=True, frozen=True, tag=1):
@@ -179,6 +186,10 @@ class MetricsHistoryRequest(msgspec.Struct, array_like=True, frozen=True, tag=9)
     coarse: bool = False
 
 
+class ReloadJobSettingsRequest(msgspec.Struct, array_like=True, frozen=True, tag=20):
+    """Tells a node that an operator has changed the settings of a job. Returns `NodeReport`."""
+
+
 class LogPage(msgspec.Struct, array_like=True, frozen=True):
     lines: tuple[bytes, ...]
     next_after: int
@@ -206,6 +217,7 @@ AdminRequest = (
     | StopNodeRequest
     | StartScrubRequest
     | SupportBundleRequest
+    | ReloadJobSettingsRequest
 )
 _request_decoder = msgspec.msgpack.Decoder(AdminRequest)
 
@@ -232,6 +244,16 @@ class StatusExchange:
             (now, sum(f.repaired for f in self.reports_of_online_nodes().values()))
         )
         del self._repaired[:-30]
+
+    async def refresh_stale_reports(self, deadline: float) -> None:
+        """Polls now if polling had slowed down, so that a single command shows the present state."""
+        self.record_status_viewed()
+        membership = self._node.membership
+        fresh_at = self._node.clock.monotonic() - STATUS_REPORT_INTERVAL_S
+        fresh = {peer for peer, (at, _) in self.cached.items() if at >= fresh_at}
+        if not fresh.issuperset(membership.online_peers()):
+            silent = membership.has_no_recent_traffic
+            await self._collect_reports(RpcMethod.INFO, b"", deadline, silent)
 
     def is_poll_due(self) -> bool:
         now = self._node.clock.monotonic()
@@ -274,7 +296,9 @@ class StatusExchange:
         elif engine is None:
             raise Unavailable("the node is waiting for its cluster")
         elif isinstance(admin_request, PauseRepairRequest):
-            engine.pause.set_cached_value(admin_request.paused)
+            engine.scheduler.controls.apply_repair_pause(admin_request.paused)
+        elif isinstance(admin_request, ReloadJobSettingsRequest):
+            await engine.scheduler.controls.refresh(deadline=context.deadline)
         else:
             engine.scrubber.request_scrub()
         return _encode(self.build_local_report())
@@ -369,7 +393,7 @@ class StatusExchange:
             status.oldest_s,
             resolver.undecided,
             status.repaired,
-            engine.pause.paused,
+            engine.scheduler.is_paused("repair"),
             rebuilds,
             build_redundancy_scan_report(engine.redundancy_scanner, now),
             resolver.oldest_s,
@@ -382,6 +406,7 @@ class StatusExchange:
             node.alerts.active,
             node.clock.now(),
             node.alerts.pending,
+            jobs=tuple(engine.scheduler.build_reports()),
         )
 
     def is_any_drive_rebuilding(self) -> bool:

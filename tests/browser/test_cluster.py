@@ -13,7 +13,16 @@ from playwright.sync_api import Page, expect
 from tests.browser.conftest import Visit, check_access, wait_for_console
 from tests.cluster.dev_cluster import DevCluster
 
-PAGES = ("/cluster", "/alerts", "/load", "/logs", "/logs?view=requests", "/migrations", "/locks")
+PAGES = (
+    "/cluster",
+    "/alerts",
+    "/load",
+    "/logs",
+    "/logs?view=requests",
+    "/jobs",
+    "/migrations",
+    "/locks",
+)
 
 
 @pytest.fixture(scope="module")
@@ -123,3 +132,17 @@ def test_repair_is_paused_and_resumed(console: Page) -> None:
     expect(resume).to_be_visible()
     resume.click()
     expect(console.get_by_role("button", name="Pause repair")).to_be_visible()
+
+
+def test_a_job_is_paused_resumed_and_given_a_share(console: Page) -> None:
+    console.goto("/jobs")
+    row = console.get_by_role("row").filter(has_text="Writes inventory reports")
+    row.get_by_role("button", name="Pause inventory").click()
+    console.get_by_role("dialog").get_by_role("button", name="Pause").click()
+    expect(row).to_contain_text("paused")
+    row.get_by_role("button", name="Resume inventory").click()
+    expect(row).to_contain_text("idle")
+    console.get_by_role("combobox").select_option("inventory")
+    console.get_by_label("Share in percent").fill("45")
+    console.get_by_role("button", name="Set share").click()
+    expect(row).to_contain_text("45 %")

@@ -115,6 +115,25 @@ def degraded_status() -> models.ClusterStatus:
     )
 
 
+def blocked_rebuild() -> models.Job:
+    runs = (
+        models.JobRun(
+            node="node1:9002", subject="/disk1", done=2500, total=10_000, rate_per_s=50, eta_s=150
+        ),
+        models.JobRun(node="node2:9002", subject="/<b>disk2", done=7, blocked="no quorum"),
+    )
+    return models.Job(
+        name="rebuild",
+        description="Fills replacement drives.",
+        priority="high",
+        state="blocked",
+        share=30,
+        effective_share=65,
+        unit="keys",
+        runs=runs,
+    )
+
+
 @dataclass
 class FakeClusterView:
     """Implements `ClusterView` with scripted results."""
@@ -125,6 +144,7 @@ class FakeClusterView:
     asked: list[tuple[object, object]] = field(default_factory=list)  # changes of pools and nodes
     failure: BaseException | None = None
     counting: bool = False
+    job: models.Job = field(default_factory=blocked_rebuild)
     past: models.MetricsHistory = field(
         default_factory=lambda: models.MetricsHistory(step_s=10, nodes=("node1:9002",))
     )
@@ -191,6 +211,18 @@ class FakeClusterView:
         repair = self.facts.repair.model_copy(update={"paused": paused})
         self.facts = self.facts.model_copy(update={"repair": repair})
         return repair
+
+    async def list_jobs(self, *, deadline: float) -> models.Jobs:
+        return models.Jobs(jobs=(self.job,), client_load=0.25, unreported=("node4:9002",))
+
+    async def update_job(
+        self, name: str, wanted: models.UpdateJobRequest, *, deadline: float
+    ) -> models.Jobs:
+        self.asked.append((name, wanted.model_dump(exclude_none=True)))
+        if wanted.paused is not None:
+            state = "paused" if wanted.paused else "blocked"
+            self.job = self.job.model_copy(update={"state": state})
+        return await self.list_jobs(deadline=deadline)
 
     async def run_redundancy_scan_and_wait(self, *, deadline: float) -> models.RedundancyScan:
         return models.RedundancyScan(objects=3, by_shards={"16": 2, "12": 1}, complete=True)

@@ -7,6 +7,7 @@ import json
 from dataclasses import replace
 from typing import Any
 
+from node.config.feature_levels import NEWEST
 from node.protocol import drive_ops
 from tests.sim.drive import SimDrive
 from tests.sim.world import SimulatedCluster, simulate
@@ -24,7 +25,9 @@ class Upgrade:
         self.switched: set[str] = set()
         self.written_before_switch: set[str] = set()
         settings = world.settings
-        world.settings = lambda box: replace(settings(box), feature_level=levels.get(box.number, 5))
+        world.settings = lambda box: replace(
+            settings(box), feature_level=levels.get(box.number, NEWEST)
+        )
         world.on_drive_op = self._record_op
 
     def _record_op(self, _node: int, drive: SimDrive, frame: bytes) -> None:
@@ -34,7 +37,7 @@ class Upgrade:
         elif isinstance(op, drive_ops.Commit | drive_ops.Batch) and drive.path not in self.switched:
             self.written_before_switch.add(drive.path)
 
-    async def restart(self, node: int, level: int = 5) -> None:
+    async def restart(self, node: int, level: int = NEWEST) -> None:
         self.levels[node] = level
         self.world.kill(node)
         await asyncio.sleep(1)

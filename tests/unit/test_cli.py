@@ -31,6 +31,7 @@ from node.cli.help_examples import EXAMPLES
 from node.config.settings import InvalidConfig
 from node.errors import ConfigError
 from node.runtime.shutdown import ShutdownSignal
+from tests.fakes.console_server import blocked_rebuild
 
 ROOT = {"HOLDFAST_ROOT_USER": "admin", "HOLDFAST_ROOT_PASSWORD": "long-enough"}
 CLUSTER = {
@@ -409,6 +410,41 @@ def test_command_sends_the_expected_request(
     asked = Node.asked[0]
     assert asked[:2] == (method, target)
     assert (json.loads(asked[3]) if asked[3] else None) == body
+
+
+def test_jobs_shows_progress_and_what_blocks_a_job(node: str) -> None:
+    jobs = models.Jobs(jobs=(blocked_rebuild(),), client_load=0.25, unreported=("node4:9002",))
+    Node.answers = {"/admin/v1/jobs": (200, jobs.model_dump())}
+    lines = [
+        " ".join(line.split())
+        for line in run("jobs", "--console", node, **ROOT).output.splitlines()
+    ]
+    assert lines[1].startswith(
+        "rebuild high 30% (now 65%) blocked node1:9002 /disk1 2,500 of 10,000 keys 50/s 2"
+    )
+    assert lines[2:] == [
+        "node2:9002 /<b>disk2 7 keys 0.0/s",
+        "rebuild on node2:9002 /<b>disk2 is blocked: no quorum",
+        "clients need 25% of the capacity; jobs get the rest",
+        "not shown (offline, or an older version): node4:9002",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("command", "body"),
+    [
+        ("pause rebuild", {"paused": True}),
+        ("resume rebuild", {"paused": False}),
+        ("share rebuild 60%", {"share": 60}),
+        ("share rebuild 0", None),
+        ("share rebuild 0.5", None),
+    ],
+)
+def test_jobs_changes_a_setting(node: str, command: str, body: object) -> None:
+    Node.answers = {"/admin/v1/jobs/rebuild": (200, {"jobs": [blocked_rebuild().model_dump()]})}
+    done = run("jobs", *command.split(), "--console", node, **ROOT)
+    assert [json.loads(asked[3]) for asked in Node.asked] == ([body] if body else [])
+    assert done.exit_code == (0 if body else 2)
 
 
 class Cluster:

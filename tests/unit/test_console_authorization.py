@@ -361,3 +361,13 @@ async def test_each_route_authorizes_its_own_action(
             assert (action, resource) == ACTIONS[name], name
         else:
             assert action.startswith("admin:") and resource == "*", name
+
+
+async def test_a_denied_repair_pause_also_holds_for_the_jobs_route(console: Console) -> None:
+    denial = {"Effect": "Deny", "Action": "admin:PauseRepair", "Resource": "*"}
+    operator = await user(console, "operator", allow("admin:*"), denial)
+    for job, status in (("rebuild", 403), ("REPAIR", 403), ("scrub", 200)):
+        answer = await operator.post(f"{ADMIN_V1}/jobs/{job}", json={"paused": True})
+        assert answer.status_code == status
+    page = (await operator.get("/jobs")).text
+    assert "Blocked: no quorum" in page and "&lt;b&gt;disk2" in page

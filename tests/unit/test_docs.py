@@ -16,6 +16,7 @@ from node.cli.app import app
 from node.config.options import OPTIONS, VARIABLES
 from node.config.settings import load_settings
 from node.iam_api import compatibility as query_compatibility
+from node.jobs.catalog import JOB_SPECS
 from node.s3.operations import compatibility_doc
 from node.s3.operations.table import UNSUPPORTED
 from tests.unit import documents
@@ -224,3 +225,10 @@ def test_alerts_that_are_linked_exist(path: Path) -> None:
     alerts = {rule.name for rule in read_rules()}
     for name in re.findall(r"ALERTS\.md#(\w+)", text_of(path)):
         assert name in {alert.lower() for alert in alerts}, name
+
+
+def test_job_table_is_current() -> None:
+    assert cells_of("docs/JOBS.md", "| job | priority | share | work |") == [
+        [f"`{job.name}`", job.priority.name.lower(), f"{job.share} %", job.description]
+        for job in JOB_SPECS.values()
+    ]

@@ -80,6 +80,7 @@ from node.admin_api.models.identities import (
     User,
     Users,
 )
+from node.admin_api.models.jobs import Job, JobRun, Jobs, UpdateJobRequest
 from node.admin_api.models.logs import (
     LogLevel,
     LogLine,

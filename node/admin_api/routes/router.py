@@ -18,6 +18,7 @@ from node.admin_api.access_control import AccessControl
 from node.admin_api.routes.buckets import add_bucket_routes
 from node.admin_api.routes.groups import add_group_routes, add_role_routes
 from node.admin_api.routes.identities import add_identity_routes, select_page_after
+from node.admin_api.routes.jobs import add_job_routes
 from node.admin_api.routes.migrations import add_migration_routes
 from node.admin_api.routes.policy_editor import add_policy_editor_routes
 from node.admin_api.runbooks import find_runbook
@@ -36,6 +37,7 @@ def build_admin_router(services: RouteServices, access: AccessControl) -> APIRou
     _add_status_routes(router, services, access)
     _add_monitoring_routes(router, services, access)
     _add_repair_routes(router, services, access)
+    add_job_routes(router, services, access)
     _add_replication_routes(router, services, access)
     add_migration_routes(router, services, access)
     _add_lock_and_drive_routes(router, services, access)

@@ -1,4 +1,4 @@
-"""Console pages for cluster health, alerts, metrics, logs, locks, migration and replication."""
+"""Console pages for cluster health, alerts, metrics, logs, jobs, locks, migration and replication."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ NAVIGATION = (
     MenuEntry(group="Cluster", title="Alerts", path="/alerts", icon="bell", action="admin:GetCluster"),
     MenuEntry(group="Cluster", title="Metrics", path="/load", icon="chart", action="admin:GetCluster"),
     MenuEntry(group="Cluster", title="Logs", path="/logs", icon="log", action="admin:GetLogs"),
+    MenuEntry(group="Cluster", title="Jobs", path="/jobs", icon="refresh", action="admin:ListJobs"),
     MenuEntry(group="Cluster", title="Migration", path="/migrations", icon="move", action="admin:GetMigration"),
     MenuEntry(group="Cluster", title="Locks", path="/locks", icon="lock", action="admin:ListLocks"),
 )  # fmt: skip
@@ -34,6 +35,7 @@ LoadValues = Callable[[RouteServices, Request, May], Awaitable[Values]]
 def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     _add_auto_refresh_page(router, pages, "cluster", "GetCluster", _load_health_page)
     _add_auto_refresh_page(router, pages, "alerts", "GetCluster", _load_alerts_page)
+    _add_auto_refresh_page(router, pages, "jobs", "ListJobs", _load_jobs_page)
     _add_auto_refresh_page(router, pages, "migrations", "GetMigration", _load_migrations_page)
     _add_auto_refresh_page(router, pages, "locks", "ListLocks", _load_locks_page)
     access, services = pages.access, pages.services
@@ -108,6 +110,10 @@ async def _load_alerts_page(services: RouteServices, request: Request, may: May)
         "nodes": len(services.view.cluster_status().nodes),
         "render_markdown": runbooks.render_markdown,
     }
+
+
+async def _load_jobs_page(services: RouteServices, request: Request, may: May) -> Values:
+    return {"found": await services.view.list_jobs(deadline=get_request_deadline(request))}
 
 
 async def _load_locks_page(services: RouteServices, request: Request, may: May) -> Values:

@@ -21,6 +21,7 @@ from node.observe.metrics.drives import DriveMetrics
 from node.observe.metrics.failures import CascadeMetrics, HealthScoreMetrics
 from node.observe.metrics.identity import IdentityMetrics, VaultMetrics
 from node.observe.metrics.integrity import IntegrityMetrics
+from node.observe.metrics.jobs import JobMetrics
 from node.observe.metrics.locks import LockMetrics
 from node.observe.metrics.process import AuditMetrics, ProcessMetrics
 from node.observe.metrics.quorum import QuorumMetrics
@@ -47,6 +48,7 @@ class Metrics:
         self.vault = VaultMetrics(r)
         self.quorum = QuorumMetrics(r)
         self.repair = RepairMetrics(r)
+        self.jobs = JobMetrics(r)
         self.buckets = BucketMetrics(r)
         self.webhooks = DeliveryMetrics(r, "events", "Bucket notifications")
         self.replication = DeliveryMetrics(r, "replication", "Replicated versions")
