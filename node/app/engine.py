@@ -160,8 +160,8 @@ class NodeEngine:
         self.resolver = InDoubtResolver(cluster, node.gate, path.repairer, node.metrics.repair)
         self.collector = TombstoneCollector(
             cluster,
-            node.gate,
-            path.repairer,
+            path.documents,
+            scheduler.job("tombstones"),
             node.metrics.repair,
             lambda: self.repairs.status.queue > 0,
         )

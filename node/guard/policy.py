@@ -88,6 +88,8 @@ DRIVE_OPERATIONS: dict[str, CallPolicy] = {
     "Collect": CallPolicy(attempt_s=3.0, max_running=_DQ),
     "Tombstones": CallPolicy(attempt_s=3.0, max_running=1024),
     "Standing": CallPolicy(attempt_s=3.0, max_running=1024),
+    "CheckTombstoneAges": CallPolicy(attempt_s=3.0, max_running=1024),
+    "PurgeTombstones": CallPolicy(attempt_s=3.0, max_running=1024),
     "Scrub": CallPolicy(attempt_s=5.0, max_running=64),
     "ScrubMark": CallPolicy(attempt_s=3.0, max_running=64),
     "Tallies": CallPolicy(attempt_s=3.0, max_running=1024),

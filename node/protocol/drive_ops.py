@@ -152,6 +152,18 @@ class CheckTombstones(msgspec.Struct, array_like=True, frozen=True, tag=17):
     tombstones: tuple[tuple[bytes, bytes], ...]
 
 
+class CheckTombstoneAges(msgspec.Struct, array_like=True, frozen=True, tag=60):
+    """Like CheckTombstones, but reports YOUNG instead of ALONE until the drive has held one for the grace period."""
+
+    tombstones: tuple[tuple[bytes, bytes], ...]
+
+
+class PurgeTombstones(msgspec.Struct, array_like=True, frozen=True, tag=61):
+    """Like CollectTombstones, for tombstones past their grace period. Rounds the floor up. Synced. Returns Done."""
+
+    tombstones: tuple[tuple[bytes, bytes], ...]
+
+
 class Scrub(msgspec.Struct, array_like=True, frozen=True, tag=18):
     """Verifies rows and inline shards after `after`, and lists shard files to verify. Returns ScrubPage.
 
@@ -519,6 +531,7 @@ DriveOp = (
     Read | Fence | Commit | MarkCommitted | Discard | Repair | CollectTombstones | BucketFence
     | ScanBuckets
     | AdoptView | RestoreFence | ListTombstones | CheckTombstones | Scan | ListEntries | ListPending
+    | CheckTombstoneAges | PurgeTombstones
     | MarkRepaired | EnqueueRepair | StageOpen | StageWrite | StageSync | StageDrop | ShardRead
     | ShardCheck | ShardScan | ShardPin | Scrub | SaveScrubState | HealthCheck | FormatRead
     | FormatWrite | FinishRebuild | IdentityRead | IdentityWrite | RetireContents | ReadUsage
@@ -733,6 +746,7 @@ class TombstoneState(enum.IntEnum):
     ALONE = 1  # committed, and the only entry
     GONE = 2  # no entries, and the floor rejects older versions, as after collection
     NEWER = 3  # only newer versions are held: the key was written again
+    YOUNG = 4  # ALONE, but still in its grace period; only for CheckTombstoneAges
 
 
 class TombstoneStates(msgspec.Struct, array_like=True, frozen=True, tag=113):

@@ -15,6 +15,7 @@ EPOCH_BYTES = 24
 ATTEMPT_BYTES = 16
 ZERO = bytes(EPOCH_BYTES)
 _REVISION_SHIFT = 40
+_FLOOR_STEP = 64  # epoch numbers; a power of two, so that rounding never changes the revision
 
 
 def make_epoch(number: int, attempt: bytes) -> bytes:
@@ -25,6 +26,14 @@ def make_epoch(number: int, attempt: bytes) -> bytes:
 def epoch_number(epoch: bytes) -> int:
     assert len(epoch) == EPOCH_BYTES
     return int.from_bytes(epoch[:8], "big")
+
+
+def round_up_floor(epoch: bytes) -> bytes:
+    """Returns the floor for collecting a tombstone. It also covers most others that were written above the same floor.
+
+    Any higher floor is safe: the model lets the tombstone of another key raise it to any epoch at any time.
+    """
+    return make_epoch(epoch_number(epoch) | _FLOOR_STEP - 1, b"\xff" * ATTEMPT_BYTES)
 
 
 def placement_revision_of(epoch: bytes) -> int:

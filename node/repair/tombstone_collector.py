@@ -3,210 +3,200 @@
 The model-checked rule: tombstone T may be dropped when every drive of the set either has T marked committed and
 synced, with nothing older, or holds nothing and has a floor at or above T (as does a drive that already dropped T).
 Both states are stable, so responses may be old or from different moments, two nodes may collect the same tombstone,
-and an interrupted run is simply continued. A drive that drops T raises its floor to its promise for the key, in the
-same synced batch.
+and an interrupted range is simply repeated. A drive that drops T raises its floor to at least its promise for the key,
+in the same synced batch.
+
+Every drive must also have held T for COLLECT_GRACE_S, which is longer than any listing takes, so no listing sees one
+drive before it had the tombstone and another after it dropped it. The drives check that themselves.
 
 A floor applies to all keys of a drive. Raising it forces a retry of any write of a new key that has just read its
-epochs, and turns a repair below it into a new write. Tombstones are therefore dropped in bursts COLLECT_INTERVAL_S
-apart, only while all drives are online, and after the repair queue unless that takes too long. They are dropped
-COLLECT_GRACE_S after they were seen on all drives, which is longer than any listing takes, so no listing sees one
-drive before it had the tombstone and another after it dropped it.
+epochs, and turns a repair below it into a new write. Floors therefore rise in large steps, usually one for a whole
+pass (see `round_up_floor`), and a pass starts only after the repair queue has drained, unless that takes too long.
+
+One member of each set coordinates its passes (node.repair.tombstone_pass), and all nodes run their ranges
+(node.repair.tombstone_ranges). A pass skips the tombstones that are too young. If they are many, the next pass waits
+until they are due, so that each is skipped about once.
 """
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
-from node.drives.dispatcher import DriveDispatcher
-from node.drives.monitored_drive import DriveState
-from node.errors import HoldfastError, QuorumLost
-from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S, REPAIR_DEADLINE_S
+from node.buckets.system_documents import DocumentStore
+from node.config.feature_levels import SCALE
+from node.errors import HoldfastError
+from node.jobs.job import Job
+from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S
 from node.observe.metrics.repair import RepairMetrics
 from node.protocol import drive_ops
-from node.protocol import record as records
-from node.protocol.drive_ops import TombstoneState
-from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
-from node.repair.key_repair import KeyRepairer
-from node.repair.work_assignment import rendezvous_rank
+from node.quorum.erasure_sets import Cluster, SetView
+from node.repair.tombstone_pass import CursorStore, PassCursor, TombstonePass, list_tombstones
+from node.repair.tombstone_ranges import RangeOutcome, TombstoneRangeHandler
 
-COLLECT_PAGE = 256  # tombstones per set that a node drops in one run
-COLLECT_WAITING = 4096  # tombstones in their grace period
+COLLECT_RUN_S = 40.0
 COLLECT_MAX_DEFER_S = 3600.0  # how long the repair queue may defer collection
+MIN_PASS_INTERVAL_S = 30.0
+SKIPPED_PER_S = 200  # the tombstones that a pass leaves delay the next one at this rate
 
-Tombstone = tuple[bytes, bytes]  # key, epoch
+_COUNT_ONLY = drive_ops.ListTombstones(after=b"\xff")  # above every key
 
 
 @dataclass(slots=True)
-class _SetProgress:
-    """The scan cursor of one set, and the time at which each collectable tombstone may be dropped.
+class _SetSchedule:
+    """When the passes over one set are due, in monotonic time. `problem` is what the last one ran into."""
 
-    Each scan uses a different local drive, because an interrupted run leaves tombstones on only some drives.
-    """
-
-    after: bytes = b""
-    scans: int = 0
-    due_at: dict[Tombstone, float] = field(default_factory=dict)
+    cursors: CursorStore
+    next_sweep_at: float
+    next_pass_at: float = 0.0
+    pass_started_at: float = 0.0
+    lacking: int = 0
+    problem: str = ""
 
 
 class TombstoneCollector:
-    """Collects the tombstones that are assigned to this node."""
+    """Coordinates the collection in this node's share of the erasure sets."""
 
     def __init__(
         self,
         cluster: Cluster,
-        dispatcher: DriveDispatcher,
-        repairer: KeyRepairer,
+        documents: DocumentStore,
+        job: Job,
         observer: RepairMetrics,
         busy: Callable[[], bool],
     ) -> None:
         """`busy` returns whether repairs are waiting."""
         self._cluster = cluster
         self._clock = cluster.clock
-        self._drives = dispatcher
-        self._repairer = repairer
+        self._documents = documents
+        self._job = job
         self._observer = observer
         self._busy = busy
         self._busy_since: float | None = None
-        self._progress: dict[int, _SetProgress] = {}
+        self._created_at = cluster.clock.monotonic()
+        self._schedules: dict[int, _SetSchedule] = {}
         self.collected = 0
+        job.handle_ranges(TombstoneRangeHandler(cluster, job).collect_range)
 
     async def run_once(self) -> None:
-        """Drops at most one burst of tombstones per set."""
-        now = self._clock.monotonic()
+        """Starts or continues the passes that are due, for at most COLLECT_RUN_S."""
+        cluster, now = self._cluster, self._clock.monotonic()
         if not self._busy():
             self._busy_since = None
         elif self._busy_since is None:
             self._busy_since = now
-        waits = self._busy_since is not None and now < self._busy_since + COLLECT_MAX_DEFER_S
-        depth = 0
-        problem: HoldfastError | None = None
-        for view in self._cluster.views:
-            try:
-                depth = max(depth, await self._collect_in_erasure_set(view, waits=waits))
-            except HoldfastError as error:  # continue with the other sets
-                problem = problem or error
-        self._observer.set_tombstone_count(depth)
-        if problem is not None:
-            raise problem
+        depths = {view.index: await self._count_tombstones(view) for view in cluster.views}
+        self._observer.set_tombstone_count(max(depths.values(), default=0))
+        mine = [view for view in cluster.views if self.is_coordinator(view)]
+        self._schedules = {view.index: self._get_schedule(view) for view in mine}
+        self._job.untrack_all(keep=[_describe_set(view) for view in mine])
+        outcomes = await asyncio.gather(
+            *(self._collect_in_set(view, depths[view.index], now + COLLECT_RUN_S) for view in mine),
+            return_exceptions=True,  # the other sets continue
+        )
+        for outcome in outcomes:
+            if outcome is not None:
+                raise outcome
 
-    async def _collect_in_erasure_set(self, view: SetView, *, waits: bool) -> int:
-        progress = self._progress.setdefault(view.index, _SetProgress())
-        page = await self._list_candidates(view, progress)
-        if page is None:
-            return 0
-        if waits or len(self._cluster.online_slots(view)) < view.n:
-            return page.depth
-        progress.after = page.next_after
-        progress.scans += not page.next_after
-        await self._drop_due_tombstones(view, progress)
-        mine = self._select_own_tombstones(view, progress, page)
-        if mine:
-            due_at = self._clock.monotonic() + COLLECT_GRACE_S
-            progress.due_at.update(
-                dict.fromkeys(await self._filter_collectable(view, mine), due_at)
-            )
-        return page.depth
+    def is_coordinator(self, view: SetView) -> bool:
+        """Sets take their online members in turn, starting with the second: the first runs the cluster-wide jobs."""
+        online = {member.node for member in self._cluster.online_members(view)}
+        names = [member.node for member in view.members if member.node in online]
+        return bool(names) and names[(view.index + 1) % len(names)] == self._cluster.me
 
-    def _select_own_tombstones(
-        self, view: SetView, progress: _SetProgress, page: drive_ops.TombstonePage
-    ) -> list[Tombstone]:
-        names = [member.node for member in view.members]
-        stray_s = self._clock.now() - COLLECT_STRAY_S
-        mine = [
-            (key, epoch)
-            for key, epoch, since_s in page.entries
-            if (key, epoch) not in progress.due_at
-            and not self._may_hide_copy_in_previous_set(view, key)
-            and (since_s < stray_s or rendezvous_rank(key, self._cluster.me, names) == 0)
-        ]
-        return mine[: max(COLLECT_WAITING - len(progress.due_at), 0)]
+    def _get_schedule(self, view: SetView) -> _SetSchedule:
+        return self._schedules.get(view.index) or _SetSchedule(
+            CursorStore(self._cluster, self._documents, view.index),
+            next_sweep_at=self._created_at + COLLECT_STRAY_S,
+        )
 
-    def _may_hide_copy_in_previous_set(self, view: SetView, key: bytes) -> bool:
-        if not self._cluster.is_rebalancing:
+    def _find_local_slot(self, view: SetView) -> int | None:
+        member, online = view.by_node.get(self._cluster.me), self._cluster.online_slots(view)
+        return next((slot for slot in member.slots if slot in online), None) if member else None
+
+    async def _count_tombstones(self, view: SetView) -> int:
+        if (slot := self._find_local_slot(view)) is not None:
+            with contextlib.suppress(HoldfastError):  # the drive has just gone offline
+                return (await list_tombstones(self._cluster, view, slot, _COUNT_ONLY)).depth
+        return 0
+
+    async def _collect_in_set(self, view: SetView, depth: int, until: float) -> None:
+        schedule, now = self._schedules[view.index], self._clock.monotonic()
+        blocker = self._find_blocker(view)
+        is_due = now >= schedule.next_pass_at and (depth > 0 or now >= schedule.next_sweep_at)
+        if not depth:
+            schedule.problem = ""
+        try:
+            if is_due and not blocker and not self._job.paused:
+                cursor = await schedule.cursors.load()
+                if cursor is None and self._is_deferred_for_repairs():
+                    blocker = "the repair queue is drained first"
+                elif not await self._run_pass(view, depth, cursor, until):
+                    return
+        except HoldfastError as error:
+            schedule.problem = str(error)
+            schedule.next_pass_at = self._clock.monotonic() + MIN_PASS_INTERVAL_S
+            self._job.track(_describe_set(view)).blocked = schedule.problem
+            raise
+        progress = self._job.track(_describe_set(view))
+        progress.blocked = (blocker if depth else "") or schedule.problem
+        if not progress.blocked:
+            progress.finish()
+
+    def _find_blocker(self, view: SetView) -> str:
+        cluster = self._cluster
+        if not cluster.supports_feature_level(SCALE):
+            return "until the upgrade is complete, only the older nodes collect tombstones"
+        usable = len(cluster.online_slots(view) - cluster.rebuilding_slots(view))
+        if usable < view.n:
+            return f"{view.n - usable} of {view.n} drives are offline or being rebuilt"
+        return ""
+
+    def _is_deferred_for_repairs(self) -> bool:
+        since = self._busy_since
+        return since is not None and self._clock.monotonic() < since + COLLECT_MAX_DEFER_S
+
+    async def _run_pass(
+        self, view: SetView, depth: int, cursor: PassCursor | None, until: float
+    ) -> bool:
+        """Continues the pass at `cursor`, or starts one. Returns whether it is complete."""
+        schedule = self._schedules[view.index]
+        if cursor is None:
+            self._job.track(_describe_set(view)).finish()
+            cursor = self._start_pass(view)
+        progress = self._job.track(_describe_set(view))
+        progress.total, progress.blocked, schedule.problem = progress.done + depth, "", ""
+
+        def record_outcome(outcome: RangeOutcome) -> None:
+            self.collected += outcome.collected
+            schedule.lacking += outcome.lacking
+            progress.add(outcome.collected)
+            self._observer.count_collected_tombstones(outcome.collected)
+            self._observer.count_uncollectable_tombstones(outcome.lacking)
+
+        source = TombstonePass(
+            self._cluster, self._job, view, schedule.cursors, depth, record_outcome
+        )
+        if not await self._job.run_ranges(source, cursor, until=until):
             return False
-        bucket, name = records.split_catalog_key(key)
-        # Uploads are placed by their object's name, which is not worth deriving here.
-        return (
-            bucket == SYSTEM_BUCKET or self._cluster.set_for_key(bucket, name).index == view.index
-        )
+        await schedule.cursors.save(None)
+        wait_s = min(await self._count_tombstones(view) / SKIPPED_PER_S, COLLECT_AFTER_S)
+        schedule.next_pass_at = schedule.pass_started_at + max(wait_s, MIN_PASS_INTERVAL_S)
+        if schedule.lacking:
+            schedule.problem = f"{schedule.lacking} tombstones wait for a drive to be repaired"
+        return True
 
-    async def _list_candidates(
-        self, view: SetView, progress: _SetProgress
-    ) -> drive_ops.TombstonePage | None:
-        """Returns a page of tombstones from one local drive. Collectable ones are on all or nearly all drives."""
-        drives = [
-            drive.drive_id
-            for drive in self._drives.local_drives()
-            if drive.state is DriveState.ONLINE and drive.drive_id in view.drive_of
-        ]
-        if not drives:
-            return None
-        drive = drives[progress.scans % len(drives)]
-        op = drive_ops.ListTombstones(
-            progress.after, COLLECT_PAGE, self._clock.now() - COLLECT_AFTER_S
-        )
-        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        reply = await self._drives.request_decoded_reply(drive, op, deadline=deadline)
-        return reply if isinstance(reply, drive_ops.TombstonePage) else None
-
-    async def _filter_collectable(
-        self, view: SetView, tombstones: list[Tombstone]
-    ) -> list[Tombstone]:
-        """Returns the tombstones that satisfy the collection rule. Raises QuorumLost unless all drives respond."""
-        op = drive_ops.CheckTombstones(tuple(tombstones))
-        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        answers = await self._repairer.run_one_op_per_slot(
-            view, dict.fromkeys(range(view.n), op), deadline
-        )
-        kinds = [r.kinds for r in answers.values() if isinstance(r, drive_ops.TombstoneStates)]
-        if len(kinds) < view.n:
-            raise QuorumLost(
-                f"cannot check tombstones: {len(kinds)} of {view.n} drives responded, all needed"
-            )
-        collectable, blocked = [], 0
-        for index, tombstone in enumerate(tombstones):
-            seen = {kind[index] for kind in kinds}
-            if seen <= {TombstoneState.ALONE, TombstoneState.GONE}:
-                collectable.append(tombstone)
-            elif TombstoneState.LACKING in seen:
-                blocked += 1
-                slots = [slot for slot in answers if _is_tombstone_missing(answers[slot], index)]
-                self._queue_repair(view, tombstone, tuple(slots))
-        if blocked:
-            self._observer.count_uncollectable_tombstones(blocked)
-        return collectable
-
-    def _queue_repair(self, view: SetView, tombstone: Tombstone, slots: tuple[int, ...]) -> None:
-        """Queues a repair for a tombstone whose commit notification and repair entry were lost."""
-        key, epoch = tombstone
-        mine = view.by_node[self._cluster.me].slots
-        entry = drive_ops.EnqueueRepair(key, epoch, slots)
-        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        self._cluster.send_one_way_ops(view, mine, entry, deadline=deadline)
-
-    async def _drop_due_tombstones(self, view: SetView, progress: _SetProgress) -> None:
-        now = self._clock.monotonic()
-        due = [each for each, due_at in progress.due_at.items() if due_at <= now][:COLLECT_PAGE]
-        if not due:
-            return
-        for tombstone in due:
-            del progress.due_at[tombstone]  # if a drive keeps it, it becomes a candidate again
-        op = drive_ops.CollectTombstones(*due[0], tuple(due[1:]))
-        answers = await self._repairer.run_one_op_per_slot(
-            view, dict.fromkeys(range(view.n), op), now + REPAIR_DEADLINE_S
-        )
-        done = sum(isinstance(reply, drive_ops.Done) for reply in answers.values())
-        if done < view.n:
-            raise QuorumLost(
-                f"cannot collect {len(due)} tombstones: {done} of {view.n} drives confirmed, all needed"
-            )
-        self.collected += len(due)
-        self._observer.count_collected_tombstones(len(due))
+    def _start_pass(self, view: SetView) -> PassCursor:
+        """Returns the first cursor. A sweep reads every drive, to find what an interrupted range left on some."""
+        schedule, now = self._schedules[view.index], self._clock.monotonic()
+        schedule.pass_started_at, schedule.lacking = now, 0
+        slots: tuple[int, ...] = (self._find_local_slot(view) or 0,)
+        if now >= schedule.next_sweep_at:
+            slots, schedule.next_sweep_at = tuple(range(view.n)), now + COLLECT_STRAY_S
+        return PassCursor(slots, self._clock.now() - COLLECT_AFTER_S - COLLECT_GRACE_S)
 
 
-def _is_tombstone_missing(reply: drive_ops.Reply, index: int) -> bool:
-    return (
-        isinstance(reply, drive_ops.TombstoneStates)
-        and reply.kinds[index] == TombstoneState.LACKING
-    )
+def _describe_set(view: SetView) -> str:
+    return f"erasure set {view.index}"

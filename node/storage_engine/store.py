@@ -25,6 +25,7 @@ from node.storage_engine.catalog.repair_ops import RepairOps
 from node.storage_engine.catalog.repair_pages import RepairPageReader
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
+from node.storage_engine.catalog.tombstone_ops import TombstoneOps
 from node.storage_engine.catalog.wal_flusher import EncodedReply, WalFlusher
 from node.storage_engine.catalog.watermarks import (
     WatermarkStore,
@@ -141,6 +142,7 @@ class DriveStore:
 
     def _build_handlers(self) -> dict[type, Callable[..., tuple[drive_ops.Reply, bool]]]:
         keys, scans, scrubs = self._keys, self._scans, ScrubOps(self.catalog)
+        tombstones = TombstoneOps(self.catalog, keys, time.monotonic)
         return {
             drive_ops.Read: keys.read,
             drive_ops.Fence: keys.fence,
@@ -166,6 +168,8 @@ class DriveStore:
             **RepairOps(self.catalog).list_handlers(),
             drive_ops.ListTombstones: scans.list_tombstones,
             drive_ops.CheckTombstones: keys.report_tombstone_states,
+            drive_ops.CheckTombstoneAges: tombstones.check_ages,
+            drive_ops.PurgeTombstones: tombstones.purge,
             drive_ops.Scrub: scrubs.scrub_next_keys,
             drive_ops.SaveScrubState: scrubs.save_progress,
             drive_ops.FinishRebuild: self._finish_rebuild,

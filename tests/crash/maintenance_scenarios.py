@@ -172,14 +172,16 @@ _REBUILT = (*REBUILT_KEYS.values(), None)
 
 
 async def _delete_and_wait(world: CrashCluster) -> None:
-    """Prepares a tombstone that the coordinator has found on every drive and may now collect."""
+    """Prepares a tombstone whose grace period has just ended."""
     await world.bucket()
-    key = world.notes["key"] = _key_repaired_by(world, COORDINATOR)
+    key = world.notes["key"] = "deleted"
     await world.put(key, SMALL_OLD, at=4)
     await world.delete(key, at=3)
     await asyncio.sleep(COLLECT_AFTER_S + 10.0)
     await _collect(world)
     await asyncio.sleep(COLLECT_GRACE_S + 1.0)
+    engine = world.node(COORDINATOR).engine
+    assert engine.collector.is_coordinator(engine.cluster.views[0])
 
 
 async def _collect(world: CrashCluster, at: int = COORDINATOR) -> None:
@@ -196,7 +198,7 @@ async def _collected(world: CrashCluster) -> None:
 
     if held():  # some drives have collected it, so the responsible node no longer sees it
         await asyncio.sleep(COLLECT_STRAY_S)
-    for _ in range(10):  # each run scans one drive of its node
+    for _ in range(3):
         if not held():
             break
         for number in world.online():

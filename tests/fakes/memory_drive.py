@@ -31,6 +31,7 @@ from node.storage_engine.catalog.repair_ops import RepairOps
 from node.storage_engine.catalog.repair_pages import RepairPageReader
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
+from node.storage_engine.catalog.tombstone_ops import TombstoneOps
 from node.storage_engine.errors import DriveError
 from node.storage_engine.segments.recovery import recover_segments
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
@@ -185,6 +186,7 @@ class MemoryDrive:
         keys, scans = KeyOps(self.catalog, disk, time), ScanOps(self.catalog)  # type: ignore[arg-type]
         scrubs = ScrubOps(self.catalog)
         rebuild = RebuildOps(self.catalog)
+        tombstones = TombstoneOps(self.catalog, keys, time)
         self._small: dict[type, Callable[[Any], tuple[drive_ops.Reply, bool]]] = {
             drive_ops.Read: keys.read,
             drive_ops.Fence: keys.fence,
@@ -210,6 +212,8 @@ class MemoryDrive:
             **RepairOps(self.catalog).list_handlers(),
             drive_ops.ListTombstones: scans.list_tombstones,
             drive_ops.CheckTombstones: keys.report_tombstone_states,
+            drive_ops.CheckTombstoneAges: tombstones.check_ages,
+            drive_ops.PurgeTombstones: tombstones.purge,
             drive_ops.ScanBuckets: self.catalog.bucket_index.scan_buckets,
             drive_ops.FinishRebuild: rebuild.finish_rebuild,
             drive_ops.ReadUsage: self.catalog.usage.read_usage,

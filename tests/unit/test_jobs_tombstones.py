@@ -12,6 +12,7 @@ from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S, MIB
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
+from node.repair.tombstone_collector import TombstoneCollector
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import FakeNode, InProcessCluster, make_data, simulate
 from tests.fakes.memory_drive import MemoryDisk
@@ -32,7 +33,7 @@ async def run_collector(world: InProcessCluster, *numbers: int) -> None:
 
 
 async def collect(world: InProcessCluster, *numbers: int) -> None:
-    """Collects the old tombstones: one run finds them on every drive, and the next removes them."""
+    """Collects the old tombstones: one run before their grace period has ended, and one after it."""
     await run_collector(world, *numbers)
     await asyncio.sleep(COLLECT_GRACE_S + 1)
     await run_collector(world, *numbers)
@@ -41,8 +42,7 @@ async def collect(world: InProcessCluster, *numbers: int) -> None:
 async def collect_all(world: InProcessCluster) -> None:
     """Collects all tombstones, including strays that only some drives still have."""
     await asyncio.sleep(COLLECT_STRAY_S)
-    for _ in range(8):  # each scan reads another drive
-        await collect(world)
+    await collect(world)
     assert sum(tombstones(world)) == 0, tombstones(world)
 
 
@@ -106,7 +106,7 @@ def test_old_tombstone_on_every_drive_is_collected() -> None:
         for key in KEYS:
             await world.put(key, make_data(3_000))
             await world.delete(key)
-        await collect(world)
+        await run_collector(world)
         assert tombstones(world) == [12] * 16, "too young"
         await asyncio.sleep(COLLECT_AFTER_S)
         await run_collector(world)
@@ -115,7 +115,6 @@ def test_old_tombstone_on_every_drive_is_collected() -> None:
         await run_collector(world)
         assert tombstones(world) == [0] * 16
         assert hints(world) == 0
-        # Each node did its share.
         assert sum(node.engine.collector.collected for node in world.up()) == 12
         await absent(world, *KEYS)
         await world.put("k1", b"again", at=3)
@@ -262,8 +261,7 @@ def test_concurrent_collectors_are_safe(monkeypatch: pytest.MonkeyPatch) -> None
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await deleted(world, *KEYS)
-        # Make every node responsible for every tombstone.
-        monkeypatch.setattr("node.repair.tombstone_collector.rendezvous_rank", lambda *_: 0)
+        monkeypatch.setattr(TombstoneCollector, "is_coordinator", lambda *_: True)
         await collect(world)
         await collect(world)
         assert sum(tombstones(world)) == 0
@@ -351,7 +349,7 @@ def test_blocked_erasure_set_does_not_block_another() -> None:
             for each in world.topology(world.names[0]).sets
         )
         first[0].refuse = lambda op: (
-            DriveFault.REBUILDING if isinstance(op, drive_ops.CheckTombstones) else None
+            DriveFault.REBUILDING if isinstance(op, drive_ops.CheckTombstoneAges) else None
         )
         assert all(map(count_tombstones, (*first, *second)))
         await collect(world)

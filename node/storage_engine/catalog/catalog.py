@@ -66,6 +66,7 @@ class Catalog:
         self.segments = SegmentStore(self, segment_directory)
         self.engine = engine
         self.wall = wall
+        self.read_tombstone_clock = wall  # replaced by TombstoneOps, which watches it for steps
         self.in_doubt: dict[bytes, dict[bytes, float]] = {}
         # Keys whose in-doubt epoch is their only entry, so that committing it drops nothing.
         self.alone: dict[bytes, tuple[bytes, rec.UsageDelta]] = {}
@@ -358,7 +359,7 @@ class Catalog:
         row = row_format.TOMBSTONE + key
         if not known:
             self.backlog.record_tombstone_change(row, 1)
-        self.put(row, row_format.encode_timestamp(row, self.wall()))
+        self.put(row, row_format.encode_timestamp(row, self.read_tombstone_clock()))
 
     def ensure_tombstone_indexed(self, key: bytes) -> None:
         """Restores a tombstone's row if it is missing. The scrub calls this."""

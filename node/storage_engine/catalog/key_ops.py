@@ -7,7 +7,7 @@ batch was written. Every step that can fail comes before the first row change.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from node.protocol import drive_ops
 from node.protocol import record as rec
@@ -315,26 +315,27 @@ class KeyOps:
         return drive_ops.Done(), False
 
     def purge_tombstones(self, op: drive_ops.CollectTombstones) -> OpResult:
+        return self.purge_all(((op.key, op.epoch), *op.also), are_old=False)
+
+    def purge_all(self, tombstones: Iterable[tuple[bytes, bytes]], *, are_old: bool) -> OpResult:
+        """`are_old`: no duplicate of their commits can still arrive, so they need not be remembered."""
         failed: DriveError | None = None
         wait = False
-        for key, epoch in ((op.key, op.epoch), *op.also):
+        for key, epoch in tombstones:
             try:
-                wait |= self._purge_tombstone(_validate_key(key), epoch)
+                wait |= self._purge_tombstone(_validate_key(key), epoch, is_old=are_old)
             except DriveError as error:
                 failed = failed or error
         if failed is not None:
             raise failed
         return drive_ops.Done(), wait
 
-    def _purge_tombstone(self, key: bytes, epoch: bytes) -> bool:
+    def _purge_tombstone(self, key: bytes, epoch: bytes, *, is_old: bool) -> bool:
         """Collects one tombstone and returns whether the reply must wait for a flush."""
         catalog = self._catalog
         register = catalog.load_key_state(key)
         found = register.find_entry(epoch)
-        if (
-            found is not None
-            and _decode_record(found.payload.record).kind != rec.RecordKind.TOMBSTONE
-        ):
+        if found is not None and not rec.is_tombstone(found.payload.record):
             raise DriveError(DriveFault.BAD_REQUEST, "only tombstones can be collected")
         after, floor = reg.purge_tombstone(register, catalog.floor, epoch)
         if after is None:
@@ -343,7 +344,8 @@ class KeyOps:
             catalog.garbage.record_dropped_entries(key, register.entries)
             catalog.unindex_tombstone(key)
             catalog.advance_epoch_floor(floor)
-            self._superseded.add(epoch)
+            if not is_old:
+                self._superseded.add(epoch)
         return self._must_flush_before_reply(key, KeyRegister())
 
     def report_tombstone_states(self, op: drive_ops.CheckTombstones) -> OpResult:

@@ -229,7 +229,7 @@ def _hash_register_rows(rows: Iterable[tuple[bytes, bytes]], limit: int) -> byte
 
 
 def _is_tombstone(entry: RegisterEntry) -> bool:
-    return rec.decode(entry.payload.record).kind == rec.RecordKind.TOMBSTONE
+    return rec.is_tombstone(entry.payload.record)
 
 
 def _first_scan_key(op: drive_ops.Scan) -> bytes:
