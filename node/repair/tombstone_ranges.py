@@ -19,7 +19,7 @@ COLLECT_PAGE = 500  # tombstones per drive operation
 COLLECT_DEADLINE_S = 10.0  # per round of drive operations
 
 Tombstone = tuple[bytes, bytes]  # key, epoch
-R = TypeVar("R", bound=drive_ops.Reply)
+R = TypeVar("R", drive_ops.Done, drive_ops.TombstoneStates)
 
 _COLLECTABLE = frozenset((TombstoneState.ALONE, TombstoneState.GONE))
 
@@ -95,7 +95,7 @@ class TombstoneRangeHandler:
                 for op in ops
             )
         )
-        replies = [
+        replies: list[list[R]] = [
             [reply for one in rounds for reply in one.get(slot, ()) if isinstance(reply, expected)]
             for slot in range(view.n)
         ]
