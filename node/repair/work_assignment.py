@@ -150,7 +150,9 @@ class DriveQueueReader:
         if entry.decided and candidates.online_s is None:
             return False  # no online drive needs the repair
         age_s = self.age_s(entry)
-        wait_s = TAKEOVER_DELAY_S * rendezvous_rank(entry.key, self._cluster.me, candidates.able)
+        rank = rendezvous_rank(entry.key, self._cluster.me, candidates.able)
+        # An in-doubt write may have reached only the last-ranked node, and it may make its key unreadable meanwhile.
+        wait_s = TAKEOVER_DELAY_S * (rank if entry.decided else min(rank, 1))
         if wait_s and candidates.online_s is not None:
             age_s = min(age_s, candidates.online_s)
         return age_s >= after_s + wait_s

@@ -13,6 +13,7 @@ from node.errors import BucketNotEmpty, OutcomeUnknown
 from node.limits import MIB, RESOLVE_AFTER_S
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
+from node.repair.work_assignment import TAKEOVER_DELAY_S
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, make_data, simulate
 from tests.unit.test_objects_tombstones import raise_floor_above_missed_write
 
@@ -44,6 +45,29 @@ async def run_resolver(world: InProcessCluster) -> None:
 
 def undecided(world: InProcessCluster) -> int:
     return sum(len(drive.catalog.in_doubt) for node in world.up() for drive in node.drives)
+
+
+def test_write_that_reached_one_node_waits_for_one_takeover_at_most() -> None:
+    """Whatever its rank, that node cannot leave the write to the others, because they do not know of it."""
+
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await asyncio.sleep(3)
+        for disk in world.all_disks()[1:]:
+            disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
+        writes = (world.put(f"k{number}", b"") for number in range(12))
+        await asyncio.gather(*writes, return_exceptions=True)
+        for disk in world.all_disks():
+            disk.refuse = lambda op: None
+        in_doubt = world.node(1).drives[0].catalog.in_doubt
+        assert len(in_doubt) == 12
+        written_s = max(since_s for epochs in in_doubt.values() for since_s in epochs.values())
+        await asyncio.sleep(written_s + RESOLVE_AFTER_S + TAKEOVER_DELAY_S + 1 - world.clock.now())
+        await run_resolver(world)
+        await asyncio.sleep(1)
+        assert undecided(world) == 0
+
+    simulate(scenario, drives=1)
 
 
 @pytest.mark.parametrize("reached", [3, 16])
