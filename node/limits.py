@@ -269,7 +269,7 @@ ARCHIVE_BYTES = 8 * MIB  # an uploaded archive of identities or bucket settings
 ARCHIVE_UNPACKED_BYTES = 16 * MIB
 ARCHIVE_FILES = 20_000
 ADMIN_PAGE = 1000  # users, policies or locks per response
-CONSOLE_PAGE = 500  # objects per page
+CONSOLE_PAGE = 500  # objects or buckets per page
 ZIP_FILES = 10_000  # per zip download from the console
 
 # ---- start-up and shutdown -----------------------------------------------------------------------

@@ -41,7 +41,7 @@ from node.admin_api.models import (
 from node.http.asgi import Scope
 from node.identity.callers import AuthenticatedRequest, Caller, Credential
 from node.identity.key_usage import KeyUsageTracker
-from node.model.buckets import BucketInfo, BucketUsage
+from node.model.buckets import BucketInfo, BucketPage, BucketUsage
 
 
 # ---- authentication and cluster-wide settings -------------------------------------------------------
@@ -93,7 +93,13 @@ class IdentityAccess(Protocol):
 class BucketAdmin(Protocol):
     """Bucket administration without access to objects. A subset of `ObjectStore`."""
 
-    async def list_buckets(self, *, deadline: float) -> tuple[BucketInfo, ...]: ...
+    async def head_bucket(self, bucket: str, *, deadline: float) -> BucketInfo: ...
+    async def list_bucket_page(
+        self, after: str, limit: int, *, setting: str = "", deadline: float
+    ) -> BucketPage[BucketInfo]: ...
+    async def list_bucket_names(self, *, deadline: float) -> list[str]: ...
+    async def count_buckets(self, *, deadline: float) -> int: ...
+    async def get_total_usage(self, *, deadline: float) -> BucketUsage: ...
     async def get_usage(
         self, buckets: Sequence[str], *, deadline: float
     ) -> dict[str, BucketUsage]: ...

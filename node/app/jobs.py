@@ -39,6 +39,7 @@ SCRUB_INTERVAL_S = 10.0
 SMART_INTERVAL_S = 3600.0  # between SMART health queries
 SMART_CONCURRENCY = 16  # a full node finishes within the job's timeout even if every query hangs
 USAGE_REFRESH_S = 10.0  # between usage refreshes and checks for drives to recount
+BACKFILL_INTERVAL_S = 1.0
 ACCESS_LOG_INTERVAL_S = 10.0
 VAULT_TOKEN_READ_S = 1.0  # between reads of the token file
 
@@ -164,7 +165,10 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
             lambda: controls.known,
         ),
         PeriodicJob(
-            "identity_refresh", KEY_USE_STORE_INTERVAL_S, backfill.run_once, backfill.is_due
+            "identity_refresh",
+            BACKFILL_INTERVAL_S,
+            backfill.run_once,
+            once_serving(backfill.is_due),
         ),
         *build_per_process_jobs(engine),
     )

@@ -72,8 +72,11 @@ class BucketLister:
             found += await self._resolve_candidates(candidates, label, deadline)
             if len(found) > limit:
                 return BucketPage(tuple(found[:limit]), found[limit - 1].name)
-            if candidates.end is None or self._cluster.clock.monotonic() >= until:
-                return BucketPage(tuple(found), candidates.end)
+            if candidates.end is None:
+                return BucketPage(tuple(found), None)
+            # The cursor names a bucket, which must not be another account's.
+            if found and self._cluster.clock.monotonic() >= until:
+                return BucketPage(tuple(found), found[-1].name)
             after = candidates.end
 
     async def read_buckets(self, names: Sequence[str], *, deadline: float) -> list[BucketInfo]:

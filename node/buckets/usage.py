@@ -48,10 +48,15 @@ class UsageReader:
             found.update(zip(page, await self._fetch_usage(tuple(page), deadline), strict=True))
         return found
 
+    async def read_total_usage(self, *, deadline: float) -> BucketUsage:
+        """Returns the usage of all buckets together. Raises QuorumLost."""
+        [total] = await self._fetch_usage((), deadline)
+        return total
+
     async def refresh_cluster_total(self, *, deadline: float) -> BucketUsage | None:
         """Refreshes and returns the total, or None if it is unavailable."""
         try:
-            [self.total] = await self._fetch_usage((), deadline)
+            self.total = await self.read_total_usage(deadline=deadline)
         except QuorumLost:
             self.total = None
         return self.total

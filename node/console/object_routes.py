@@ -38,8 +38,10 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
     data = services.data
 
     @router.get("/buckets")
-    async def list_buckets(request: Request) -> models.BucketList:
-        return await list_visible_buckets(request, services, await access.authenticate(request))
+    async def list_buckets(request: Request, after: str = "") -> models.BucketList:
+        return await list_visible_buckets(
+            request, services, await access.authenticate(request), after
+        )
 
     @router.post("/buckets", status_code=201)
     async def create_bucket(request: Request, new: models.NewBucket) -> models.Bucket:

@@ -9,9 +9,10 @@ import msgspec
 from iam.canonical import format_iso_date
 from node.admin_api import models
 from node.buckets.quota import get_quota, set_quota
-from node.errors import Unavailable
+from node.errors import ClientError, Unavailable
 from node.minio_admin.types import MinioAdminError, MinioAdminRequest
 from node.model.buckets import Quota
+from node.model.names import check_bucket_name
 
 _ONLINE = "online"
 
@@ -73,32 +74,30 @@ def _uptime_s(node: models.Node, now_s: float) -> int:
     return max(0, int(now_s - node.incarnation / 1000)) if is_running else 0
 
 
-async def _fetch_usage_totals(call: MinioAdminRequest, buckets: list[str]) -> dict[str, Any]:
+async def _fetch_usage_totals(call: MinioAdminRequest) -> dict[str, Any]:
     """Returns usage totals. A failure is reported inline, because node status matters most in an outage."""
-    store = call.services.store
     try:
-        found = await store.get_usage(buckets, deadline=call.deadline) if buckets else {}
+        total = await call.services.store.get_total_usage(deadline=call.deadline)
     except Unavailable as error:
         return {member: {"error": str(error)} for member in ("objects", "versions", "usage")}
-    objects = sum(each.objects for each in found.values())
     return {
-        "objects": {"count": objects},
-        "versions": {"count": objects + sum(each.older_versions for each in found.values())},
-        "usage": {"size": sum(each.size_bytes + each.older_bytes for each in found.values())},
+        "objects": {"count": total.objects},
+        "versions": {"count": total.objects + total.older_versions},
+        "usage": {"size": total.size_bytes + total.older_bytes},
     }
 
 
 async def get_server_info(call: MinioAdminRequest) -> Any:
     call.require_cluster_permission("admin:GetCluster")
     status = call.services.view.cluster_status()
-    buckets = await call.services.store.list_buckets(deadline=call.deadline)
+    buckets = await call.services.store.count_buckets(deadline=call.deadline)
     states = {node.name: _ONLINE if node.state == "up" else "offline" for node in status.nodes}
     return {
         "mode": _ONLINE if status.ready else "initializing",
         "region": call.services.region,
         "deploymentID": status.cluster_id,
-        "buckets": {"count": len(buckets)},
-        **await _fetch_usage_totals(call, [bucket.name for bucket in buckets]),
+        "buckets": {"count": buckets},
+        **await _fetch_usage_totals(call),
         "backend": _render_erasure_summary(status),
         "servers": [
             {
@@ -141,7 +140,7 @@ async def get_storage_info(call: MinioAdminRequest) -> Any:
 async def get_data_usage(call: MinioAdminRequest) -> Any:
     call.require_cluster_permission("admin:ListBuckets")
     store, status = call.services.store, call.services.view.cluster_status()
-    names = [bucket.name for bucket in await store.list_buckets(deadline=call.deadline)]
+    names = await store.list_bucket_names(deadline=call.deadline)
     found = await store.get_usage(names, deadline=call.deadline) if names else {}
     drives = [drive for node in status.nodes for drive in node.drives]
     total = sum(drive.total_bytes or 0 for drive in drives)
@@ -216,10 +215,12 @@ async def restart_cluster(call: MinioAdminRequest) -> Any:
 
 async def get_bucket_quota(call: MinioAdminRequest) -> Any:
     call.require_cluster_permission("admin:ListBuckets")
-    bucket, buckets = call["bucket"], await call.services.store.list_buckets(deadline=call.deadline)
-    found = next((each for each in buckets if each.name == bucket), None)
-    if found is None:
-        raise MinioAdminError("NoSuchBucket", "The specified bucket does not exist")
+    bucket = call["bucket"]
+    try:
+        check_bucket_name(bucket)
+        found = await call.services.store.head_bucket(bucket, deadline=call.deadline)
+    except ClientError:
+        raise MinioAdminError("NoSuchBucket", "The specified bucket does not exist") from None
     size = get_quota(found.settings).size_bytes
     kind = "hard" if size else ""
     return {"quota": size, "size": size, "rate": 0, "requests": 0, "quotatype": kind}

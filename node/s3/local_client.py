@@ -18,7 +18,8 @@ from node.errors import CodedError, HoldfastError
 from node.http.asgi import Message, Receive, Scope, with_receive_timeout
 from node.http.proxies import resolve_client_origin
 from node.identity.callers import AuthenticatedRequest, Caller
-from node.model.buckets import BucketInfo
+from node.limits import CONSOLE_PAGE
+from node.model.buckets import BucketInfo, BucketPage
 from node.model.encryption import master_key_name
 from node.model.listings import ObjectListing
 from node.model.names import check_bucket_name, check_object_key
@@ -27,7 +28,7 @@ from node.observe.log import request_id as request_ids
 from node.s3 import errors
 from node.s3.access_log import format_log_line
 from node.s3.authorization import acl
-from node.s3.handlers import buckets, objects, self_copy
+from node.s3.handlers import bucket_listing, buckets, objects, self_copy
 from node.s3.handlers.steps.object_records import read_object_record
 from node.s3.handlers.steps.run_handler import authorize_operation, run_handler
 from node.s3.messages import header_support
@@ -36,7 +37,6 @@ from node.s3.routing import headers_to_dict
 from node.s3.types import BodyKind, Operation, Reply, Request, ResourceLevel, S3Services
 
 _OPERATIONS: Mapping[str, Operation] = {row.name: row for row in OPERATIONS}
-_YIELD_EVERY = 100  # buckets authorized between yields to the event loop
 # The calling API has authenticated the request, so there is no signature.
 _ALREADY_AUTHENTICATED = Authentication(kind=AuthKind.ANONYMOUS)
 # Headers copied from the caller's request.
@@ -58,9 +58,9 @@ class LocalS3Client:
 
     # ---- buckets --------------------------------------------------------------------------------------
     async def list_buckets(
-        self, scope: Scope, caller: Caller, *, deadline: float
-    ) -> tuple[tuple[BucketInfo, bool], ...]:
-        """Returns the visible buckets of the caller's account, each with whether the caller may list its objects.
+        self, scope: Scope, caller: Caller, after: str = "", *, deadline: float
+    ) -> BucketPage[tuple[BucketInfo, bool]]:
+        """Returns a page of the visible buckets of the caller's account, with whether the caller may list each.
 
         Without s3:ListAllMyBuckets, only the buckets whose objects the caller may list are visible.
         """
@@ -73,15 +73,15 @@ class LocalS3Client:
             can_list_all = False
         # The condition keys of a top-level listing.
         request.context = {**request.context, "s3:prefix": "", "s3:delimiter": "/"}
-        mine, seen = buckets.make_same_account_predicate(request), []
-        for number, info in enumerate(await self.services.store.list_buckets(deadline=deadline)):
-            if number % _YIELD_EVERY == _YIELD_EVERY - 1:
-                await asyncio.sleep(0)
-            if mine(info.owner):
-                can_list = await self.services.authorizer.may_list_objects(request, info)
-                if can_list or can_list_all:
-                    seen.append((info, can_list))
-        return tuple(seen)
+
+        async def select(info: BucketInfo) -> tuple[BucketInfo, bool] | None:
+            can_list = await self.services.authorizer.may_list_objects(request, info)
+            return (info, can_list) if can_list or can_list_all else None
+
+        until = bucket_listing.compute_page_time_limit(request)
+        return await bucket_listing.select_account_buckets(
+            request, select, after, CONSOLE_PAGE, until=until
+        )
 
     async def create_bucket(
         self, scope: Scope, caller: Caller, bucket: str, *, deadline: float

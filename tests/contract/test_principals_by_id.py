@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from iam.model import canonical_id
+from node.protocol.bucket_labels import UNLABELED
 from node.s3.authorization.principal_ids import PrincipalIdBackfill
 from tests.fakes.s3_server import S3TestServer, error_of
 
@@ -100,8 +101,18 @@ def test_backfill_converts_unread_policies(world: S3TestServer, iam: Any, bucket
         deadline = world.deadline()
         policy = {"policy": reading(bucket, ANN)}
         await world.store.configure_bucket(bucket, lambda s: s.update(policy), deadline=deadline)
+        # An older release writes the document without labels.
+        documents, name = (
+            world.store.cluster.node(1).engine.data_path.documents,
+            f"buckets/{bucket}",
+        )
+        stored = await documents.read(name, deadline=deadline)
+        assert stored is not None
+        await documents.write(name, stored.data, expected=stored.version, deadline=deadline)
         assert conversion.is_due()
         await conversion.run_once(deadline)
+        left = await world.store.buckets.list_page("", 1, label=UNLABELED, deadline=deadline)
+        assert not left.buckets
 
     world.in_loop(upgrade())
     assert not conversion.is_due()

@@ -169,7 +169,7 @@ async def test_changes_require_the_csrf_token(console: Console) -> None:
         )
     cross = {"Sec-Fetch-Site": "cross-site"}
     assert _code(await client.post("/api/login", json=KEYS, headers=cross))[0] == 403
-    assert (await client.get("/api/buckets")).json() == {"buckets": []}
+    assert (await client.get("/api/buckets")).json() == {"buckets": [], "next_after": None}
     assert (await client.post("/api/buckets", json=new)).status_code == 201
 
 
@@ -418,6 +418,23 @@ async def test_buckets_show_usage_and_quota(console: Console) -> None:
     assert (await client.get("/buckets")).status_code == 200
 
 
+async def test_buckets_are_listed_in_pages(
+    console: Console, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.s3.local_client.CONSOLE_PAGE", 2)
+    monkeypatch.setattr(limits, "ADMIN_PAGE", 2)
+    client = await console.logged_in()
+    for name in ("aaa", "bbb", "ccc"):
+        await client.post("/api/buckets", json={"name": name})
+    for path in ("/api/buckets", f"{ADMIN_V1}/buckets"):
+        for after, names, following in (("", ["aaa", "bbb"], "bbb"), ("bbb", ["ccc"], None)):
+            page = (await client.get(path, params={"after": after})).json()
+            assert ([b["name"] for b in page["buckets"]], page["next_after"]) == (names, following)
+    first, last = [(await client.get(f"/buckets?after={after}")).text for after in ("", "bbb")]
+    assert 'href="/buckets?after=bbb"' in first and "/buckets/ccc" not in first
+    assert "/buckets/ccc" in last and "?after=" not in last
+
+
 async def test_openapi_names_every_admin_route(console: Console) -> None:
     async with console.client() as client:
         schema = (await client.get(f"{ADMIN_V1}/openapi.json")).json()
@@ -486,7 +503,7 @@ async def test_unauthorized_object_requests_are_denied(console: Console) -> None
     blind = await console.logged_in(*await _user(console, "bob"))
     for path in ("/api/buckets/photos/objects", "/api/buckets/photos/object?key=a"):
         assert _code(await blind.get(path)) == (403, "AccessDenied")
-    assert (await blind.get("/api/buckets")).json() == {"buckets": []}
+    assert (await blind.get("/api/buckets")).json() == {"buckets": [], "next_after": None}
 
 
 async def test_uploads_of_unknown_or_wrong_length_are_refused(console: Console) -> None:
@@ -540,11 +557,11 @@ async def test_lost_quorum_is_503_with_the_cause(console: Console) -> None:
 
 
 async def test_hung_request_times_out(console: Console, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def never(**_: object) -> tuple[()]:
+    async def never(*_: object, **__: object) -> tuple[()]:
         await asyncio.Event().wait()
         return ()
 
-    monkeypatch.setattr(console.store, "list_buckets", never)
+    monkeypatch.setattr(console.store.buckets, "list_page", never)
     monkeypatch.setitem(ADMIN, "DEFAULT", replace(ADMIN["DEFAULT"], attempt_s=0.05, total_s=0.05))
     client = await console.logged_in()
     assert _code(await client.get("/api/buckets")) == (503, "ServiceUnavailable")

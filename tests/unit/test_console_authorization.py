@@ -148,7 +148,16 @@ def test_console_ports_offer_no_way_to_bypass_authorization() -> None:
     for port, members in (
         (
             interfaces.BucketAdmin,
-            {"list_buckets", "get_usage", "configure_bucket", "start_replication_resync"},
+            {
+                "head_bucket",
+                "list_bucket_page",
+                "list_bucket_names",
+                "count_buckets",
+                "get_total_usage",
+                "get_usage",
+                "configure_bucket",
+                "start_replication_resync",
+            },
         ),
         (interfaces.AccountsAndMasterKeys, {"accounts", "master_keys"}),
         (

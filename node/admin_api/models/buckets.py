@@ -26,7 +26,10 @@ class Bucket(ApiModel):
 
 
 class BucketList(ApiModel):
+    """One page of buckets. Pass `next_after` as `after` to get the next page."""
+
     buckets: tuple[Bucket, ...]
+    next_after: str | None = None
 
 
 class NewBucket(ApiModel):

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from fastapi import APIRouter, Request
 
 from iam.model import owner_display_name
+from node import limits
 from node.admin_api import models
 from node.admin_api.access_control import AccessControl, Requester
-from node.admin_api.routes.identities import select_page_after
 from node.admin_api.services import RouteServices, get_request_deadline
 from node.buckets.quota import get_quota, set_quota
 from node.errors import HoldfastError
@@ -35,17 +35,22 @@ async def describe_buckets_with_usage(
 
 
 async def list_visible_buckets(
-    request: Request, services: RouteServices, requester: Requester
+    request: Request, services: RouteServices, requester: Requester, after: str
 ) -> models.BucketList:
-    """Returns the buckets visible to the requester, with details for those that they may list."""
+    """Returns a page of the buckets visible to the requester, with details for those that they may list."""
     deadline = get_request_deadline(request)
-    buckets = await services.data.list_buckets(request.scope, requester.caller, deadline=deadline)
+    page = await services.data.list_buckets(
+        request.scope, requester.caller, after, deadline=deadline
+    )
+    buckets = page.buckets
     detailed = await describe_buckets_with_usage(
         services, [info for info, may_read in buckets if may_read], deadline
     )
     known = {bucket.name: bucket for bucket in detailed}
     names = (models.Bucket(name=b.name, created_s=b.created_s, owner="") for b, _ in buckets)
-    return models.BucketList(buckets=tuple(known.get(each.name, each) for each in names))
+    return models.BucketList(
+        buckets=tuple(known.get(each.name, each) for each in names), next_after=page.next_after
+    )
 
 
 async def describe_bucket(
@@ -76,9 +81,9 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
     async def list_buckets(request: Request, after: str = "") -> models.BucketList:
         """Lists the buckets of all owners by name. To get the next page, pass the last name as `after`."""
         deadline = get_request_deadline(request)
-        page = select_page_after(await services.store.list_buckets(deadline=deadline), after)
-        buckets = await describe_buckets_with_usage(services, page, deadline)
-        return models.BucketList(buckets=buckets)
+        page = await services.store.list_bucket_page(after, limits.ADMIN_PAGE, deadline=deadline)
+        buckets = await describe_buckets_with_usage(services, page.buckets, deadline)
+        return models.BucketList(buckets=buckets, next_after=page.next_after)
 
     @router.put("/buckets/{bucket}/quota", dependencies=access.require_action("SetBucketQuota"))
     async def put_quota(request: Request, bucket: str, wanted: models.BucketQuota) -> models.Bucket:

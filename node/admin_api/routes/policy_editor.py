@@ -27,7 +27,7 @@ def add_policy_editor_routes(
         buckets = await services.data.list_buckets(
             request.scope, requester.caller, deadline=get_request_deadline(request)
         )
-        names = [_BUCKETS + info.name for info, _ in buckets]
+        names = [_BUCKETS + info.name for info, _ in buckets.buckets]
         directory = allowed.directory
         users = directory.users if allowed.is_allowed("iam:ListUsers") else ()
         return models.PolicyCompletions(

@@ -12,6 +12,7 @@ from defusedxml.ElementTree import ParseError, fromstring
 
 from node.cli.admin_requests import Query, quote_path_segment
 from node.cli.client import ClientConfig, RequestFailed, send_signed_request
+from node.limits import MAX_BUCKETS_LISTED
 
 Table = dict[str, Any]
 
@@ -58,7 +59,11 @@ class BucketClient:
         found: list[str] = []
         token = ""
         while True:
-            query = (("continuation-token", token),) if token else ()
+            query = (
+                (("continuation-token", token),)
+                if token
+                else (("max-buckets", str(MAX_BUCKETS_LISTED)),)
+            )
             response = fromstring(self._request("GET", "/", query))
             found += [str(each.text) for each in response.iterfind("{*}Buckets/{*}Bucket/{*}Name")]
             token = response.findtext("{*}ContinuationToken") or ""

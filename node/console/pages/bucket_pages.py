@@ -20,15 +20,20 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     access, services = pages.access, pages.services
 
     @router.page_route("/buckets")
-    async def buckets(request: Request, name: str = "") -> Response:
+    async def buckets(request: Request, name: str = "", after: str = "") -> Response:
         """Lists buckets, or redirects to `name`. A user limited to a prefix may not find their bucket in the list."""
         requester = await access.authenticate(request)
         if name:
             return RedirectResponse(f"/buckets/{quote(name, safe='')}", status_code=303)
-        found = await list_visible_buckets(request, services, requester)
+        found = await list_visible_buckets(request, services, requester, after)
         may_limit = access.is_allowed(request, requester, "admin:SetBucketQuota")
         return pages.render(
-            request, "buckets.html", requester, buckets=found.buckets, may_limit=may_limit
+            request,
+            "buckets.html",
+            requester,
+            buckets=found.buckets,
+            next_after=found.next_after,
+            may_limit=may_limit,
         )
 
     @router.page_route("/buckets/{bucket}")

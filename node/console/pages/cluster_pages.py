@@ -123,7 +123,9 @@ async def _load_locks_page(services: RouteServices, request: Request, may: May) 
 async def _load_migrations_page(services: RouteServices, request: Request, may: May) -> Values:
     deadline = get_request_deadline(request)
     replicated, more = (
-        await _fetch_replication_statuses(services, deadline) if may("GetReplication") else ([], 0)
+        await _fetch_replication_statuses(services, deadline)
+        if may("GetReplication")
+        else ([], False)
     )
     migrations = await services.migrations.list_migrations(deadline=deadline)
     return {"migrations": migrations, "replicated": replicated, "more": more}
@@ -131,11 +133,12 @@ async def _load_migrations_page(services: RouteServices, request: Request, may: 
 
 async def _fetch_replication_statuses(
     services: RouteServices, deadline: float
-) -> tuple[list[models.ReplicationStatus], int]:
-    """Returns the status of the first replicated buckets, and the number of buckets omitted."""
-    every = await services.store.list_buckets(deadline=deadline)
-    names = sorted(info.name for info in every if REPLICATION in info.settings)
-    shown = names[:_REPLICATED]
+) -> tuple[list[models.ReplicationStatus], bool]:
+    """Returns the status of the first replicated buckets, and whether there are more."""
+    page = await services.store.list_bucket_page(
+        "", _REPLICATED, setting=REPLICATION, deadline=deadline
+    )
+    shown = [info.name for info in page.buckets]
     found = await asyncio.gather(
         *(services.view.replication_status(name, deadline=deadline) for name in shown),
         return_exceptions=True,
@@ -147,4 +150,4 @@ async def _fetch_replication_statuses(
         if isinstance(each, BaseException):
             raise each
         statuses.append(each)
-    return statuses, len(names) - len(shown)
+    return statuses, page.next_after is not None

@@ -46,6 +46,16 @@ class BucketOperations(StoreOperations):
         """Returns the usage of the named buckets, existing or not. Raises QuorumLost if too few drives report it."""
         return await self.usage_reader.read_bucket_usage(buckets, deadline=deadline)
 
+    async def get_total_usage(self, *, deadline: float) -> BucketUsage:
+        return await self.usage_reader.read_total_usage(deadline=deadline)
+
+    async def count_buckets(self, *, deadline: float) -> int:
+        return await self.buckets.lister.count_buckets(deadline=deadline)
+
+    async def list_bucket_names(self, *, deadline: float) -> list[str]:
+        page = await self.buckets.lister.list_summaries("", sys.maxsize, deadline=deadline)
+        return [each.name for each in page.buckets]
+
     async def list_bucket_page(
         self, after: str, limit: int, *, setting: str = "", deadline: float
     ) -> BucketPage[BucketInfo]:

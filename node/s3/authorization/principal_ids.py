@@ -14,13 +14,15 @@ from contextlib import suppress
 from iam.document import Document, PolicyKind, parse
 from iam.errors import MalformedPolicy
 from iam.model import Ids
-from node.errors import HoldfastError
+from node.errors import HoldfastError, NoSuchBucket
 from node.identity.service import IdentityService
 from node.model.buckets import BucketInfo
 from node.objects.store import ObjectStore
+from node.protocol.bucket_labels import UNLABELED
 
 POLICY = "policy"
 PRINCIPALS = "policy-principals"
+_BACKFILL_PAGE = 50
 
 
 def set_policy_and_ids(settings: MutableMapping[str, str], document: Document, ids: Ids) -> None:
@@ -66,27 +68,56 @@ async def resolve_principal_ids(
     return ids
 
 
-class PrincipalIdBackfill:
-    """A startup job that stores the principal ids of bucket policies that an older version wrote without them.
+class _PolicyChanged(Exception):
+    """A bucket's policy was replaced after its principals were resolved."""
 
-    The last node of an upgrade starts after the last old node has stopped, so it finds all remaining policies.
+
+class PrincipalIdBackfill:
+    """A startup job that completes what older versions wrote: the ids of a policy's principals, and a bucket's labels.
+
+    It visits only unlabeled buckets, so a later start has nothing to do. The last node of an upgrade starts after the
+    last old node has stopped, so it finds all that remain.
     """
 
     def __init__(self, store: ObjectStore, identity: IdentityService) -> None:
         self._store = store
         self._identity = identity
-        self._done = False
+        self._after: str | None = ""
 
     def is_due(self) -> bool:
-        return not self._done
+        return self._after is not None
 
     async def run_once(self, deadline: float) -> None:
-        """Checks all buckets. The job runs again until one run succeeds."""
-        for info in await self._store.list_buckets(deadline=deadline):
-            if POLICY not in info.settings or load_principal_ids(info) is not None:
-                continue
-            # Written by a newer version, which stores the ids itself.
-            with suppress(MalformedPolicy):
+        """Works for half of the time left. The next run continues after the last completed bucket."""
+        now = self._store.cluster.clock.monotonic
+        until = (now() + deadline) / 2
+        while self._after is not None:
+            page = await self._store.buckets.list_page(
+                self._after, _BACKFILL_PAGE, label=UNLABELED, deadline=deadline
+            )
+            for info in page.buckets:
+                if now() >= until:
+                    return
+                with suppress(
+                    NoSuchBucket, _PolicyChanged
+                ):  # a changed one is left to the next start
+                    await self._complete_bucket(info, deadline)
+                self._after = info.name
+            self._after = page.next_after
+
+    async def _complete_bucket(self, info: BucketInfo, deadline: float) -> None:
+        document: Document | None = None
+        ids: Ids = ()
+        if POLICY in info.settings and load_principal_ids(info) is None:
+            with suppress(MalformedPolicy):  # from a newer version, which stores the ids itself
                 document = parse(info.settings[POLICY], PolicyKind.RESOURCE)
-                await resolve_principal_ids(self._store, self._identity, info, document, deadline)
-        self._done = True
+                ids = (await self._identity.resolve_principals(document, deadline=deadline)).ids
+        await self._identity.get_directory(deadline=deadline)  # the labels depend on the accounts
+
+        def change(settings: dict[str, str]) -> None:
+            if settings.get(POLICY) != info.settings.get(POLICY):
+                raise _PolicyChanged
+            if document is not None and ids:
+                set_policy_and_ids(settings, document, ids)
+
+        await self._store.buckets.configure(info.name, change, add_labels=True, deadline=deadline)

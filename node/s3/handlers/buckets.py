@@ -1,14 +1,9 @@
-"""Handlers for ListBuckets, CreateBucket, HeadBucket, DeleteBucket, and a bucket's location and versioning."""
+"""Handlers for CreateBucket, HeadBucket, DeleteBucket, and a bucket's location and versioning."""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable
-
-from iam.errors import AuthError
 from node import limits
 from node.errors import BucketAlreadyExists, CodedError
-from node.model.buckets import BucketInfo
 from node.model.grants import ACL
 from node.model.object_lock_rules import OBJECT_LOCK
 from node.model.replication import REPLICATION
@@ -17,11 +12,10 @@ from node.s3.authorization.authorizer import OWNERSHIP
 from node.s3.handlers import object_lock
 from node.s3.handlers.acl import parse_bucket_acl_headers, replace_recreated_bucket_acl
 from node.s3.handlers.bucket_configuration import TAGGING, parse_tags, render_tagging_document
-from node.s3.messages import codec, xml_bodies, xml_schema
 from node.s3.messages import headers as wire
-from node.s3.response_fields import render_owner
+from node.s3.messages import xml_bodies, xml_schema
 from node.s3.types import Reply, Request, xml_reply
-from node.xml_writer import elements, render_rows
+from node.xml_writer import elements
 
 _DEFAULT_REGION = "us-east-1"
 _SETTING_NEEDS = {
@@ -30,71 +24,6 @@ _SETTING_NEEDS = {
     OWNERSHIP: "s3:PutBucketOwnershipControls",
     ACL: "s3:PutBucketAcl",
 }
-
-
-async def list_buckets(request: Request) -> Reply:
-    visible = await _list_visible_buckets(request)
-    query = request.query
-    prefix = query.get("prefix", "")
-    limit = limits.MAX_BUCKETS_LISTED
-    if "max-buckets" in query:
-        limit = codec.parse_integer(query["max-buckets"], "max-buckets", 1, limit)
-    token = query.get("continuation-token")
-    after = codec.parse_continuation_token(token) if token else ""
-    region = query.get("bucket-region")
-    found = sorted(
-        (bucket for bucket in visible if bucket.name > after and bucket.name.startswith(prefix)),
-        key=lambda bucket: bucket.name,
-    )
-    if region and region != request.services.region:
-        found = []
-    page, more = found[:limit], len(found) > limit
-    buckets = render_rows(
-        "<Bucket><Name>%s</Name><CreationDate>%s</CreationDate><BucketRegion>%s</BucketRegion></Bucket>",
-        [bucket.name for bucket in page],
-        [codec.format_iso_date(round(bucket.created_s * 1e9)) for bucket in page],
-        [request.services.region] * len(page),
-    )
-    token = codec.encode_continuation_token(page[-1].name) if more else None
-    content = elements(Buckets=buckets, ContinuationToken=token, Prefix=prefix or None)
-    return xml_reply("ListAllMyBucketsResult", render_owner(request.owner), content)
-
-
-async def _list_visible_buckets(request: Request) -> list[BucketInfo]:
-    """Returns the buckets of the caller's account. Raises AuthError if the caller may see none."""
-    assert request.caller is not None
-    refusal = None
-    try:
-        await request.authorize("s3:ListAllMyBuckets", "")
-    except AuthError as error:
-        if not request.services.identity.has_minio_policy(request.caller):
-            raise
-        refusal = error
-    mine = make_same_account_predicate(request)
-    buckets = await request.store.list_buckets(deadline=request.deadline)
-    found = [bucket for bucket in buckets if mine(bucket.owner)]
-    if refusal is None:
-        return found
-    # MinIO shows such a caller the buckets whose top level or location they may read.
-    request.context = {**request.context, "s3:prefix": "", "s3:delimiter": "/"}
-    visible = []
-    for bucket in found:
-        await asyncio.sleep(0)  # there may be thousands, and a decision does not yield
-        if await request.services.authorizer.is_bucket_visible(request, bucket):
-            visible.append(bucket)
-    if not visible:
-        raise refusal
-    return visible
-
-
-def make_same_account_predicate(request: Request) -> Callable[[str], bool]:
-    """Returns a test for whether a bucket owner belongs to the caller's account. Root sees all accounts."""
-    caller, account_of = request.caller, request.services.identity.get_account_id
-    assert caller is not None
-    if caller.is_root or caller.anonymous:
-        return lambda owner: True
-    account = account_of(caller.owner)
-    return lambda owner: account_of(owner) == account
 
 
 async def create_bucket(request: Request) -> Reply:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.s3.handlers import buckets, bulk_deletes, listing, multipart, post_object
+from node.s3.handlers import bucket_listing, buckets, bulk_deletes, listing, multipart, post_object
 from node.s3.operations import condition_keys
 from node.s3.operations.entry_builders import DEFAULT_POLICY, define_operation, define_subresource
 from node.s3.types import BodyKind, Operation
@@ -11,7 +11,7 @@ BUCKETS: tuple[Operation, ...] = (
     define_operation(
         "ListBuckets",
         "GET /",
-        buckets.list_buckets,
+        bucket_listing.list_buckets,
         "s3:ListAllMyBuckets",
         optional="max-buckets continuation-token prefix bucket-region",
         authorizes_itself=True,  # a MinIO policy may show some buckets without this permission
