@@ -11,7 +11,7 @@ from node.limits import MIB, MOVE_GRACE_S
 from node.model.buckets import BucketUsage
 from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObjectMetadata
-from node.object_jobs import rebalance
+from node.object_jobs import key_mover, rebalance
 from node.protocol import record as records
 from node.protocol.record import RecordKind
 from node.shards.upload_bodies import BytesBody
@@ -302,14 +302,14 @@ def test_stuck_key_blocks_no_other_relocation(
         await fill(world)
         monkeypatch.setattr(rebalance, "MAX_PENDING_MOVE_DELETES", 3)
         monkeypatch.setattr(rebalance, "REDUNDANCY_SCAN_PAGE", 2)
-        is_relocated, stuck = rebalance.Rebalancer.can_delete_old_copy, b"bucket\0k3"
+        is_relocated, stuck = key_mover.KeyMover.can_delete_old_copy, b"bucket\0k3"
 
-        async def asked(self: rebalance.Rebalancer, key: bytes) -> bool:
+        async def asked(self: key_mover.KeyMover, key: bytes, placed_by: tuple[str, str]) -> bool:
             if key == stuck:
                 raise Undecided("in doubt")
-            return await is_relocated(self, key)
+            return await is_relocated(self, key, placed_by)
 
-        monkeypatch.setattr(rebalance.Rebalancer, "can_delete_old_copy", asked)
+        monkeypatch.setattr(key_mover.KeyMover, "can_delete_old_copy", asked)
         world.set_weights(0, 1)
         with pytest.raises(TimeoutError):
             await move(world, 40 * MOVE_GRACE_S)

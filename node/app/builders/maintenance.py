@@ -18,6 +18,7 @@ from node.jobs.client_load import ClientLoad
 from node.jobs.controls import JobControls
 from node.jobs.job import Job
 from node.jobs.scheduler import JobScheduler
+from node.object_jobs.key_mover import KeyMover
 from node.object_jobs.rebalance import Rebalancer
 from node.observe.log import get_logger
 from node.quorum.erasure_sets import SetView
@@ -79,13 +80,13 @@ def build_rebalancer(node: NodeComponents, path: DataPath, job: Job) -> Rebalanc
         drives = (d for d in node.gate.local_drives() if d.drive_id in view.drive_of)
         return max((d.usage.keys_estimate for d in drives if d.usage is not None), default=0)
 
+    mover = KeyMover(
+        path.cluster, path.lookup, path.writer, path.lister, path.buckets, path.relocator, job
+    )
     return Rebalancer(
         path.cluster,
-        path.lookup,
-        path.writer,
-        path.lister,
-        path.buckets,
-        path.relocator,
+        path.documents,
+        mover,
         job,
         get_logger("holdfast.rebalance"),
         expected_keys,
