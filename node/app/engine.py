@@ -49,6 +49,7 @@ from node.identity.replica import VERSION_NAME
 from node.identity.service import create_identity_service
 from node.limits import IDENTITY_CATCH_UP_TIMEOUT_S, UNLOCK_FLUSH_S, WATERMARK_STARTUP_INTERVAL_S
 from node.migration.service import MigrationService
+from node.object_jobs.replication_backlog import ReplicationBacklogCounter
 from node.object_jobs.replicator import Replicator
 from node.objects.upload_cleanup import UploadCleanupJob
 from node.observe.log import get_logger
@@ -126,6 +127,7 @@ class NodeEngine:
             node, path, self.vault_keys or own_keys, endpoints
         )
         self.usages = objects.usage_reader
+        self.replication_backlog = ReplicationBacklogCounter(path.documents, path.lister)
         self.replication_scans = objects.resync_scans
 
         self.cold, self.lifecycle = build_lifecycle_jobs(node, path, objects, endpoints, scheduler)

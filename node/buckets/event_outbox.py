@@ -99,14 +99,17 @@ class EventOutbox:
         if not events:
             return
         deadline = self._clock.monotonic() + EVENTS_WRITE_S
+        # Reusing the name of a delivered document leaves one tombstone for the polls to list, not one for each.
+        step = 1
         if self._version and len(encode_events(self._held + events)) <= EVENTS_DOCUMENT_BYTES:
             try:
                 await self._write_document(self._held + events, self._version, deadline)
                 return
             except DocumentConflict:
-                pass  # it was delivered meanwhile
-        for _ in range(EVENTS_TRIES):
-            self._number = (self._number + 1) % self._count
+                step = 0  # it was delivered meanwhile
+        first = self._number + step
+        for number in range(first, self._number + 1 + EVENTS_TRIES):
+            self._number = number % self._count
             try:
                 await self._write_document(events, 0, deadline)
                 return

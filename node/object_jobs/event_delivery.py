@@ -7,14 +7,17 @@ removed from its document after delivery, so delivery is at least once across cr
 
 An unreachable target is retried with exponential backoff. If a target rejects an event, only that key backs off. An
 event that is undelivered after EVENTS_KEEP_S is dropped, counted and logged.
+
+A poll lists the documents, whose number is limited, and reads only those that changed. While nothing can be sent,
+polls are spaced by the number of documents, so a full outbox costs no more than a nearly empty one.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Sized
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -22,8 +25,10 @@ from node.buckets import event_outbox
 from node.buckets.listing import KeyLister
 from node.buckets.system_documents import DocumentConflict, DocumentStore
 from node.errors import HoldfastError
+from node.jobs.job import Job
 from node.limits import EVENTS_CONCURRENCY, EVENTS_KEEP_S, MAX_EVENTS_BACKOFF_S
 from node.model.notifications import NotificationEvent
+from node.object_jobs.event_backlog import EventBacklog, LaneName, OutboxDocument
 from node.observe.log import Log
 from node.observe.metrics.buckets import DeliveryMetrics
 from node.protocol import epoch as ep
@@ -33,9 +38,9 @@ EVENTS_IDLE_INTERVAL_S = 60.0  # between polls on a node without targets
 EVENTS_RUN_S = 20.0
 EVENTS_DEADLINE_S = 10.0  # per document
 EVENTS_BACKOFF_S = 1.0  # doubles with each further failure
-
-Name = tuple[str, str, str, str]
-Lane = tuple[str, ...]  # (target,) or (target, bucket, key)
+STALLED_POLL_S_PER_DOCUMENT = 0.01  # between polls while every queued event waits for a retry
+SEND_STEP_S = 0.1  # for which one step lets deliveries start
+_SUBJECT = "queued versions"
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,12 +82,6 @@ class _Backoff:
             self.until = now + min(delay_s, MAX_EVENTS_BACKOFF_S)
 
 
-@dataclass(frozen=True, slots=True)
-class _OutboxDocument:
-    version: int
-    events: tuple[NotificationEvent, ...]
-
-
 @dataclass(slots=True)
 class DeliveryStatus:
     """The number of queued events by target, and the current failure. Only the leader node fills it in."""
@@ -95,17 +94,18 @@ class DeliveryStatus:
 class _DeliveryState:
     """The state that is kept between polls."""
 
-    documents: dict[str, _OutboxDocument] = field(default_factory=dict)
-    seen: frozenset[Name] = frozenset()
-    done: set[Name] = field(default_factory=set)  # delivered, but still in a document
-    backoffs: dict[Lane, _Backoff] = field(default_factory=dict)
+    backlog: EventBacklog = field(default_factory=EventBacklog)
+    target_backoffs: dict[str, _Backoff] = field(default_factory=dict)
+    key_backoffs: dict[str, dict[LaneName, _Backoff]] = field(default_factory=dict)  # by target
     problems: dict[str, str] = field(default_factory=dict)  # the last failure of each target
-    busy: set[Lane] = field(default_factory=set)
-    workers: set[asyncio.Future[None]] = field(default_factory=set)
+    senders: set[asyncio.Future[None]] = field(default_factory=set)
 
 
 class DeliveryJob:
-    """Delivers the queued events of one kind, notifications or replication, for the whole cluster."""
+    """Delivers the queued events of one kind, notifications or replication, for the whole cluster.
+
+    Notifications have no `job`: clients wait for them, and sending one reads nothing from the drives.
+    """
 
     def __init__(
         self,
@@ -116,6 +116,7 @@ class DeliveryJob:
         sender: EventSender,
         observer: DeliveryMetrics,
         log: Log,
+        job: Job | None = None,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -125,6 +126,7 @@ class DeliveryJob:
         self._sender = sender
         self._observer = observer
         self._log = log
+        self._job = job
         self._state = _DeliveryState()
         self._next_run_at = 0.0
         self.status = DeliveryStatus()
@@ -154,8 +156,10 @@ class DeliveryJob:
 
     def stop(self) -> None:
         """Cancels the deliveries in progress. The next leader node repeats them."""
-        for worker in self._state.workers:
-            worker.cancel()
+        for sender in self._state.senders:
+            sender.cancel()
+        if self._job is not None:
+            self._job.track(_SUBJECT).finish()
         self._state = _DeliveryState()
         self.status = DeliveryStatus()
 
@@ -163,167 +167,175 @@ class DeliveryJob:
         if problem and problem != self.status.problem:
             self._log.warning("event delivery failing", reason=problem)
         self.status.problem = problem
+        if self._job is not None and self.status.waiting:
+            self._job.track(_SUBJECT).blocked = problem
 
     def _report_failing_targets(self) -> None:
         """Reports every failing target, so that one does not hide another."""
         self._report_problem("; ".join(text for _, text in sorted(self._state.problems.items())))
 
-    async def _poll_and_deliver(self) -> None:
-        state = self._state
-        state.documents = await self._read_outboxes()
-        events = [event for held in state.documents.values() for event in held.events]
-        names = frozenset(event.deduplication_key for event in events)
-        state.done &= names
-        before, state.seen = state.seen, names
-        lanes = self._group_sendable_events_by_key(events, before)
-        state.backoffs = {
-            lane: backoff
-            for lane, backoff in state.backoffs.items()
-            if len(lane) == 1 or lane in lanes
-        }
-        self._update_backlog_metrics()
-        state.problems = {t: text for t, text in state.problems.items() if self.status.waiting[t]}
-        self._report_failing_targets()
-        if not events:
-            return
-        until = self._clock.monotonic() + EVENTS_RUN_S
-        pending = iter(lanes.items())
-
-        async def worker() -> None:
-            for lane, its in pending:  # one iterator for all workers: each takes the next lane
-                state.busy.add(lane)
-                try:
-                    await self._send_in_order(state, lane, its, until)
-                except HoldfastError as error:
-                    self._report_problem(str(error))
-                finally:
-                    state.busy.discard(lane)
-
-        count = min(EVENTS_CONCURRENCY - len(state.workers), len(lanes))
-        workers = {self._cluster.spawn_task(worker()) for _ in range(count)}
-        state.workers |= workers
-        for one in workers:
-            one.add_done_callback(state.workers.discard)
-        if workers:  # workers of earlier runs continue meanwhile
-            await asyncio.wait(workers, timeout=EVENTS_RUN_S)
-        await self._remove_delivered_events()
-        self._update_backlog_metrics()
-
-    def _update_backlog_metrics(self) -> None:
-        state = self._state
-        left = {  # an event may be queued twice
-            event.deduplication_key: event
-            for held in state.documents.values()
-            for event in held.events
-            if event.deduplication_key not in state.done
-        }.values()
-        self.status.waiting = Counter(event.target for event in left)
-        self._observer.set_backlog(len(left))
-        now_s = self._clock.now()
-        oldest_s = max((now_s - event.time_s for event in left), default=0.0)
-        self._observer.set_oldest_pending_age(oldest_s)
-
-    async def list_queued_events(self) -> list[NotificationEvent]:
-        """Returns all queued events, possibly with some that were just delivered. Works on any node."""
-        found = await self._read_outboxes()
-        return [event for held in found.values() for event in held.events]
-
-    async def _read_outboxes(self) -> dict[str, _OutboxDocument]:
-        """Returns the outbox documents of all nodes, reading only those that changed."""
-        entries = self._lister.scan_system_bucket(self._prefix, self._new_deadline)
-        found = {entry.key.decode(): ep.epoch_number(entry.epoch) async for entry in entries}
-        documents: dict[str, _OutboxDocument] = {}
-        pending = iter(found.items())
-
-        async def worker() -> None:
-            for name, version in pending:
-                known = self._state.documents.get(name)
-                if known is not None and known.version == version:
-                    documents[name] = known
-                    continue
-                document = await self._documents.read(name, deadline=self._new_deadline())
-                if document is not None:
-                    events = event_outbox.decode_events(document.data)
-                    documents[name] = _OutboxDocument(document.version, events)
-
-        async with asyncio.TaskGroup() as group:
-            for _ in range(min(EVENTS_CONCURRENCY, len(found))):
-                group.create_task(worker())
-        return documents
-
-    async def _remove_delivered_events(self) -> None:
-        """Removes delivered events from the documents. A document that changed meanwhile waits for the next run."""
-        done = self._state.done
-        for name, held in list(self._state.documents.items()):
-            left = tuple(event for event in held.events if event.deduplication_key not in done)
-            if len(left) == len(held.events):
-                continue
-            deadline = self._new_deadline()
-            with suppress(DocumentConflict):
-                if left:
-                    data = event_outbox.encode_events(left)
-                    await self._documents.write(
-                        name, data, expected=held.version, deadline=deadline
-                    )
-                else:
-                    await self._documents.delete(name, expected=held.version, deadline=deadline)
-
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + EVENTS_DEADLINE_S
 
-    def _group_sendable_events_by_key(
-        self, events: list[NotificationEvent], before: frozenset[Name]
-    ) -> dict[Lane, list[NotificationEvent]]:
-        """Returns each key's sendable events in order, up to the last one that the previous poll also found."""
-        lanes: dict[Lane, list[NotificationEvent]] = defaultdict(list)
-        for event in sorted(events, key=lambda event: (event.order, event.record)):
-            name = event.deduplication_key
-            if name not in self._state.done and name[:3] not in self._state.busy:
-                lanes[name[:3]].append(event)
-        ready = {}
-        for lane, its in lanes.items():
-            while its and its[-1].deduplication_key not in before:
-                its.pop()
-            if its:
-                ready[lane] = its
-        return ready
+    async def _poll_and_deliver(self) -> None:
+        state, backlog = self._state, self._state.backlog
+        await self._poll_outboxes(backlog)
+        self._update_backlog_metrics(backlog)
+        state.problems = {t: text for t, text in state.problems.items() if backlog.waiting[t]}
+        state.key_backoffs = {t: its for t, its in state.key_backoffs.items() if backlog.waiting[t]}
+        self._report_failing_targets()
+        has_sent = await self._send_events(state)
+        await self._remove_delivered_events(backlog)
+        self._update_backlog_metrics(backlog)
+        if not has_sent and all(map(self._is_backing_off, backlog.list_unconfirmed_targets())):
+            delay_s = len(backlog.documents) * STALLED_POLL_S_PER_DOCUMENT
+            self._next_run_at = max(self._next_run_at, self._clock.monotonic() + delay_s)
 
-    async def _send_in_order(
-        self, state: _DeliveryState, lane: Lane, events: list[NotificationEvent], until: float
-    ) -> None:
-        target = lane[:1]
-        for event in events:
-            if event.deduplication_key in state.done:
-                continue  # a duplicate
-            now = self._clock.monotonic()
-            if self._clock.now() - event.time_s > EVENTS_KEEP_S:
-                self._log.warning("event dropped", target=event.target, bucket=event.bucket)
-                await self._sender.mark_undeliverable(event)
-                self._record_event_outcome(state, event, "dropped")
-                continue
-            backing_off = any(
-                now < state.backoffs.get(one, _Backoff()).until for one in (target, lane)
-            )
-            if now >= until or backing_off:
-                return
-            failure = await self._sender.deliver(event)
-            if failure is not None:
-                failing = target if failure.affects_target else lane
-                backoff = state.backoffs.setdefault(failing, _Backoff())
-                backoff.record_failure(self._clock.monotonic())
-                self._observer.count_delivery("failed")
-                state.problems[event.target] = failure.text
-                self._report_failing_targets()
-                return
-            state.backoffs.pop(target, None)
-            state.backoffs.pop(lane, None)
-            if not any(other[0] == event.target for other in state.backoffs):
-                state.problems.pop(event.target, None)
-                self._report_failing_targets()
+    def _update_backlog_metrics(self, backlog: EventBacklog) -> None:
+        self.status.waiting = backlog.waiting
+        waiting, oldest_s = backlog.waiting.total(), backlog.find_oldest_time_s()
+        self._observer.set_backlog(waiting)
+        age_s = 0.0 if oldest_s is None else self._clock.now() - oldest_s
+        self._observer.set_oldest_pending_age(age_s)
+        if self._job is not None:
+            progress = self._job.track(_SUBJECT)
+            progress.total = progress.done + waiting
+            if not waiting:
+                progress.finish()
+
+    # ---- outbox documents ----
+    async def _poll_outboxes(self, backlog: EventBacklog) -> None:
+        """Updates the backlog from the documents that changed."""
+        backlog.begin_poll()
+        entries = self._lister.scan_system_bucket(self._prefix, self._new_deadline)
+        versions = {entry.key.decode(): ep.epoch_number(entry.epoch) async for entry in entries}
+        known = backlog.documents
+        changed = [n for n in versions if n not in known or known[n].version != versions[n]]
+        pending = iter(changed)
+
+        async def read_documents() -> None:
+            for name in pending:  # one iterator for all tasks
+                document = await self._documents.read(name, deadline=self._new_deadline())
+                if document is None:
+                    backlog.update_document(name, None)
+                else:
+                    events = event_outbox.decode_events(document.data)
+                    backlog.update_document(name, OutboxDocument(document.version, events))
+
+        async with asyncio.TaskGroup() as group:
+            for _ in range(min(EVENTS_CONCURRENCY, len(changed))):
+                group.create_task(read_documents())
+        for name in sorted(known.keys() - versions.keys()):
+            backlog.update_document(name, None)
+        backlog.complete_poll(self._clock.monotonic())
+
+    async def _remove_delivered_events(self, backlog: EventBacklog) -> None:
+        """Removes delivered events from the documents. A document that changed meanwhile waits for the next run."""
+        for name, left in backlog.iter_outdated_documents():
+            deadline = self._new_deadline()
+            with suppress(DocumentConflict):
+                if left.events:
+                    data = event_outbox.encode_events(left.events)
+                    written = await self._documents.write(
+                        name, data, expected=left.version, deadline=deadline
+                    )
+                    backlog.update_document(name, OutboxDocument(written.version, left.events))
+                else:
+                    await self._documents.delete(name, expected=left.version, deadline=deadline)
+                    backlog.update_document(name, None)
+
+    # ---- sending ----
+    def _is_backing_off(self, target: str) -> bool:
+        backoff = self._state.target_backoffs.get(target)
+        return backoff is not None and self._clock.monotonic() < backoff.until
+
+    def _is_expired(self, time_s: float) -> bool:
+        return self._clock.now() - time_s > EVENTS_KEEP_S
+
+    def _may_send(self, target: str, time_s: float) -> bool:
+        if self._job is not None and self._job.paused:
+            return False
+        return not self._is_backing_off(target) or self._is_expired(time_s)
+
+    def _begin_step(self) -> AbstractAsyncContextManager[None]:
+        return nullcontext() if self._job is None else self._job.step()
+
+    async def _send_events(self, state: _DeliveryState) -> bool:
+        """Sends events for at most EVENTS_RUN_S, and returns whether any was ready.
+
+        Deliveries start only within a step, but may outlast it. Most of their time passes at the target, which must
+        not use up the job's share.
+        """
+        until = self._clock.monotonic() + EVENTS_RUN_S
+        started: set[asyncio.Future[None]] = set()
+        has_sent = False
+        while (left_s := until - self._clock.monotonic()) > 0:
+            idle = EVENTS_CONCURRENCY - len(state.senders)  # those of earlier runs may continue
+            if idle and state.backlog.has_lane_to_send(self._may_send):
+                has_sent = True
+                async with self._begin_step():
+                    step_end = self._clock.monotonic() + SEND_STEP_S
+                    new = {self._start_sender(state, step_end) for _ in range(idle)}
+                    await asyncio.wait(new, timeout=SEND_STEP_S)
+                started |= new
+            elif started:
+                await asyncio.wait(started, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
+            else:
+                break
+            started = {sender for sender in started if not sender.done()}
+        return has_sent or bool(state.senders)
+
+    def _start_sender(self, state: _DeliveryState, until: float) -> asyncio.Future[None]:
+        async def send_lanes() -> None:
+            while self._clock.monotonic() < until:
+                if (lane := state.backlog.take_lane(self._may_send)) is None:
+                    return
+                retry_at: float | None = 0.0  # after an error, at the next poll
+                try:
+                    retry_at = await self._send_next_event(state, lane)
+                except HoldfastError as error:
+                    self._report_problem(str(error))
+                finally:
+                    state.backlog.return_lane(lane, retry_at)
+
+        sender = self._cluster.spawn_task(send_lanes())
+        state.senders.add(sender)
+        sender.add_done_callback(state.senders.discard)
+        return sender
+
+    async def _send_next_event(self, state: _DeliveryState, lane: LaneName) -> float | None:
+        """Sends or drops a lane's oldest event. After a failure, returns when to retry (monotonic)."""
+        event = state.backlog.get_next_event(lane)
+        if event is None:
+            return None
+        target = event.target
+        if self._is_expired(event.time_s):
+            self._log.warning("event dropped", target=target, bucket=event.bucket)
+            await self._sender.mark_undeliverable(event)
+            self._record_event_outcome(state, event, "dropped")
+            return None
+        failure = await self._sender.deliver(event)
+        if failure is None:
+            state.target_backoffs.pop(target, None)
             self._record_event_outcome(state, event, "delivered")
+            if not state.key_backoffs.get(target) and state.problems.pop(target, None):
+                self._report_failing_targets()
+            return None
+        if failure.affects_target:
+            backoff = state.target_backoffs.setdefault(target, _Backoff())
+        else:
+            backoff = state.key_backoffs.setdefault(target, {}).setdefault(lane, _Backoff())
+        backoff.record_failure(self._clock.monotonic())
+        self._observer.count_delivery("failed")
+        state.problems[target] = failure.text
+        self._report_failing_targets()
+        return 0.0 if failure.affects_target else backoff.until
 
     def _record_event_outcome(
         self, state: _DeliveryState, event: NotificationEvent, outcome: str
     ) -> None:
-        state.done.add(event.deduplication_key)
+        state.key_backoffs.get(event.target, {}).pop(event.deduplication_key[:3], None)
+        state.backlog.finish_event(event)
         self._observer.count_delivery(outcome)
+        if self._job is not None:
+            self._job.track(_SUBJECT).add(1)

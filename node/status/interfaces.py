@@ -27,6 +27,7 @@ from node.object_jobs.event_delivery import DeliveryJob
 from node.object_jobs.inventory import InventoryJob
 from node.object_jobs.lifecycle import LifecycleJob
 from node.object_jobs.rebalance import Rebalancer
+from node.object_jobs.replication_backlog import ReplicationBacklogCounter
 from node.objects.store import ObjectStore
 from node.observe.alerts import AlertMonitor
 from node.observe.health import HealthChecks
@@ -68,6 +69,7 @@ class EngineStatusSource(Protocol):
     pause: RepairPauseFlag
     scheduler: JobScheduler
     usages: UsageReader
+    replication_backlog: ReplicationBacklogCounter
     replication_scans: ResyncScanStore
     redundancy_scanner: RedundancyScanner
     repairs: RepairQueue

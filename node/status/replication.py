@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from node.admin_api import models
 from node.errors import CodedError
-from node.model.replication import LATE, REPLICATION, parse_stored_rules
+from node.model.replication import REPLICATION, parse_stored_rules
 from node.status.interfaces import EngineStatusSource
 
 
@@ -17,26 +17,22 @@ async def fetch_replication_status(
         raise CodedError(
             "ReplicationConfigurationNotFoundError", f"{bucket} has no replication configuration"
         )
-    events = [
-        event for event in await engine.replication.list_queued_events() if event.bucket == bucket
-    ]
+    queued = await engine.replication_backlog.count_queued(bucket, deadline=deadline)
     names = {rule.destination for rule in parse_stored_rules(info.settings[REPLICATION])}
     now_s = engine.cluster.clock.now()
     destinations = []
-    for name in sorted(names | {event.target for event in events}):
-        waiting = [event for event in events if event.target == name]
-        # A resync, or a change of its tags, queues a version again.
-        versions = {(event.key, event.record.removesuffix(LATE)) for event in waiting}
-        times = [event.time_s for event in waiting]
-        oldest_s = max(now_s - min(times), 0.0) if times else None
+    for name in sorted(names | queued.keys()):
+        waiting, oldest_s = 0, None
+        if name in queued:
+            waiting, oldest_s = len(queued[name].versions), max(now_s - queued[name].oldest_s, 0.0)
         destinations.append(
-            models.DestinationBacklog(name=name, waiting=len(versions), oldest_s=oldest_s)
+            models.DestinationBacklog(name=name, waiting=waiting, oldest_s=oldest_s)
         )
     scan = await engine.replication_scans.read(bucket, deadline=deadline)
     return models.ReplicationStatus(
         bucket=bucket,
         destinations=tuple(destinations),
-        problem=problem if events else "",
+        problem=problem if queued else "",
         resync=models.ResyncProgress(
             begun_s=scan.begun_s or None,
             everything=scan.everything,

@@ -85,10 +85,15 @@ def build_replication_jobs(
     scheduler: JobScheduler,
 ) -> tuple[DeliveryJob, ResyncJob]:
     log, scans = get_logger("holdfast.replication"), objects.resync_scans
-    cluster, metrics = path.cluster, node.metrics.replication
+    cluster, metrics, job = path.cluster, node.metrics.replication, scheduler.job("replication")
     delivery = DeliveryJob(
-        cluster, path.documents, path.lister, event_outbox.REPLICATION, replicator, metrics, log
+        cluster,
+        path.documents,
+        path.lister,
+        event_outbox.REPLICATION,
+        replicator,
+        metrics,
+        log,
+        job,
     )
-    return delivery, ResyncJob(
-        cluster, objects, scans, path.lister, delivery, scheduler.job("replication"), log
-    )
+    return delivery, ResyncJob(cluster, objects, scans, path.lister, delivery, job, log)
