@@ -49,6 +49,7 @@ from node.limits import (
     QUERY_BODY_BYTES,
     RECENT_LOG_LINES,
     RECENT_REQUESTS,
+    RESYNC_POLL_INTERVAL_S,
     WORKER_TIMEOUT_S,
 )
 from node.observe.log import recent
@@ -342,6 +343,12 @@ def _build_worker_jobs(worker: S3Worker, engine: NodeEngine) -> Iterable[Periodi
 
     return (
         make_periodic_job("gauges", GAUGES_INTERVAL_S, evaluate_peers),
+        make_periodic_job(
+            "resync",
+            RESYNC_POLL_INTERVAL_S,
+            engine.resync.rescan_after_outbox_overflow,
+            lambda: bool(engine.objects.replication.buckets_to_rescan),
+        ),
         *build_per_process_jobs(engine),
     )
 

@@ -96,6 +96,7 @@ class BucketRegistry:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         # Notifies this node's other processes by a deadline. None if there are none.
         self.notify_workers = notify_workers
+        self.change_listeners: list[Callable[[str], None]] = []  # called with a bucket's name
         cluster.membership.add_peer_status_listener(self._on_peer_status_change)
 
     async def get(
@@ -189,6 +190,8 @@ class BucketRegistry:
 
         Does not wait for an unresponsive node: it is offline, or receives the notice before its next request.
         """
+        for listener in self.change_listeners:
+            listener(name)
         notice = msgspec.msgpack.encode((name, generation))
         timeout_s = BUCKET_NOTIFY_TIMEOUT_S + self._cluster.membership.timeout_extension_s
         until = min(deadline, self._clock.monotonic() + timeout_s)
@@ -223,6 +226,8 @@ class BucketRegistry:
             self._cache[name] = _OLD, known[1]
         if name in self._reading:
             self._outdated[name] = generation
+        for listener in self.change_listeners:
+            listener(name)
         return b""
 
     def get_cached_even_if_stale(self, name: str) -> BucketInfo | None:

@@ -9,6 +9,7 @@ from node.model.replication import ResyncProgress
 from node.runtime.interfaces import Clock
 
 PREFIX = "replication/walks/"
+_REQUESTS = "replication/resync-requests"  # only its version matters
 
 
 class ResyncScanStore:
@@ -30,7 +31,13 @@ class ResyncScanStore:
         everything = everything or (previous.is_running and previous.everything)
         scan = ResyncProgress(begun_s=self._clock.now(), everything=everything)
         await self.save(bucket, scan, deadline=deadline)
+        await self._documents.write(_REQUESTS, b"{}", expected=None, deadline=deadline)
         return scan
+
+    async def read_request_count(self, *, deadline: float) -> int:
+        """Returns a number that grows when a scan is started, except by a node below feature level SCALE."""
+        document = await self._documents.read(_REQUESTS, deadline=deadline)
+        return 0 if document is None else document.version
 
     async def save(self, bucket: str, scan: ResyncProgress, *, deadline: float) -> None:
         data = msgspec.json.encode(scan)

@@ -132,12 +132,14 @@ class VersionLister:
         after: str,
         after_version: str,
         limit: int,
+        last_key: str = "",
         may_truncate: bool = False,
         deadline: float,
     ) -> VersionListing:
         """Returns up to `limit` versions and common prefixes after `after`, or after `after_version` of that key.
 
-        With `may_truncate`, a page that runs out of time among deleted versions is shorter, or even empty.
+        With `may_truncate`, a page that runs out of time among deleted versions is shorter, or even empty. With
+        `last_key`, the listing ends after that key.
         """
         if limit <= 0:
             return VersionListing()
@@ -157,10 +159,13 @@ class VersionLister:
         versions: list[ListedVersion] = []
         prefixes: list[str] = []
         last = ("", "")
+        end = _position_of(last_key, "") + _BEHIND if last_key else _END
         while True:
             version = scan.pop_version()
+            if version is not None and last_key and version.key > last_key:
+                return VersionListing(tuple(versions), tuple(prefixes))
             if version is None:
-                if scan.position == _END:
+                if scan.position >= end:
                     return VersionListing(tuple(versions), tuple(prefixes))
                 markers = _build_markers(scan.position, start, versions) or last
                 # One more entry shows that the page is truncated, and another may be a duplicate.

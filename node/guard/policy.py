@@ -182,10 +182,10 @@ JOBS: dict[str, RetryPolicy] = {
     "upload_sweep": RetryPolicy(60.0, 60.0),
     "lifecycle": RetryPolicy(DAY_S, DAY_S),
     "cold": RetryPolicy(DAY_S, DAY_S),
-    "inventory": RetryPolicy(600.0, 600.0),
+    "inventory": RetryPolicy(DAY_S, DAY_S),
     "events": RetryPolicy(60.0, 60.0),
     "replication": RetryPolicy(60.0, 60.0),
-    "resync": RetryPolicy(600.0, 600.0),
+    "resync": RetryPolicy(DAY_S, DAY_S),
     "replicate": RetryPolicy(DAY_S, DAY_S, max_running=8),
     "migrate": RetryPolicy(DAY_S, DAY_S),
     "read_source": RetryPolicy(

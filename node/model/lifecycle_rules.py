@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -65,6 +65,25 @@ class LifecycleRule:
     @property
     def filters_by_prefix_only(self) -> bool:
         return not self.tags and self.above is None and self.below is None
+
+    @property
+    def acts_on_noncurrent_versions(self) -> bool:
+        return self.noncurrent_days is not None or any(t.is_noncurrent for t in self.transitions)
+
+    @property
+    def acts_on_versions(self) -> bool:
+        """False for a rule that only aborts uploads."""
+        ages = (self.days, self.date_ns, self.noncurrent_days)
+        return self.expired_markers or bool(self.transitions) or ages != (None, None, None)
+
+
+def merge_prefixes(prefixes: Iterable[str]) -> list[str]:
+    """Returns the prefixes in listing order, without those that a shorter one covers."""
+    merged: list[str] = []
+    for prefix in sorted(prefixes):
+        if not merged or not prefix.startswith(merged[-1]):
+            merged.append(prefix)
+    return merged
 
 
 def action_due_ns(since_ns: int, days: int, day_ns: int) -> int:

@@ -96,6 +96,7 @@ class _UploadBackoff:
     count: int = 0
     reason: str = ""
     pause_until: float = 0.0
+    failed_s: float = 0.0  # wall clock
 
 
 class ColdStorageJob:
@@ -133,6 +134,7 @@ class ColdStorageJob:
         self._is_sweeping = False
         self._has_moved = False  # since the last sweep began, so its counts are out of date
         self._recounts_at = self._retries_at = 0.0
+        self.target_recovered_s = 0.0  # wall clock
         self.status = ColdStorageStatus()
 
     def _new_deadline(self) -> float:
@@ -169,6 +171,7 @@ class ColdStorageJob:
             await self._transfer.upload(open_local, record, location, digests)
         except (TargetFailed, CodedError) as error:
             failures.count, failures.reason = failures.count + 1, f"{target} {error}"
+            failures.failed_s = self._clock.now()
             # One object that the target refuses must not hold up the others.
             is_refusal = isinstance(error, AmbiguousRemoteError | CodedError)
             if failures.count >= COLD_REFUSALS or not is_refusal:
@@ -186,9 +189,20 @@ class ColdStorageJob:
         await self._objects.update_version_record(
             bucket, key, version, leave, deadline=self._new_deadline()
         )
+        return True
+
+    def request_recount(self) -> None:
+        """Tells the leader node's job that data was moved, by any node."""
         self._has_moved = True
         self._next_run_at = min(self._next_run_at, self._clock.monotonic() + JOB_RETRY_INTERVAL_S)
-        return True
+
+    def resume_transitions(self, recovered_s: float) -> None:
+        """Ends the pauses after failures before `recovered_s` (wall clock), when a target was seen to recover."""
+        self._failures = {
+            target: failures
+            for target, failures in self._failures.items()
+            if not 0 < failures.failed_s <= recovered_s
+        }
 
     def _make_local_data_opener(self, link: _ColdObjectLink, record: Record) -> OpenReader:
         """Returns a function that opens the local data of `record`, or raises PreconditionFailed if it is gone."""
@@ -239,9 +253,9 @@ class ColdStorageJob:
                 problems.append(f"{target} {error}")
                 self._unusable.add(target)
             else:
-                if target in self._unusable:  # it has recovered, so transitions need not pause
+                if target in self._unusable:
                     self._unusable.remove(target)
-                    self._failures.pop(target, None)
+                    self.target_recovered_s = self._clock.now()
         return "; ".join(problems)
 
     async def _sweep_unreferenced_objects(self, until: float) -> None:

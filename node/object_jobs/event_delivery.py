@@ -318,7 +318,8 @@ class DeliveryJob:
         if failure is None:
             state.target_backoffs.pop(target, None)
             self._record_event_outcome(state, event, "delivered")
-            if not state.key_backoffs.get(target) and state.problems.pop(target, None):
+            if target in state.problems and not state.key_backoffs.get(target):
+                del state.problems[target]
                 self._report_failing_targets()
             return None
         if failure.affects_target:

@@ -2,29 +2,31 @@
 
 The leader node works on one report at a time, one data file per step:
 1. Claim: record the file's key in the report's document, with a conditional write.
-2. Write the rows of as many versions as fit into the file or the job run.
+2. Write the rows of as many versions as fit into the file or the job run. All nodes build them (inventory_rows).
 3. Record the file and the cursor in the document, with a conditional write.
 
 The manifests are built from the document alone. No state is kept in memory between steps, so a crash loses one
 file, which the next step deletes. If two nodes both act as the leader node, one fails to record its file and
 deletes it. Steps are idempotent. As at AWS, a report is a rolling snapshot: each row was correct when its page was
 read.
+
+Reports are checked once a day and when their bucket changes, so an idle job reads nothing.
 """
 
 from __future__ import annotations
 
 import zlib
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from uuid import UUID
 
 import msgspec
 
-from node.buckets.listing import KeyLister, decode_entry_record
+from node.buckets.change_feed import BucketChangeFeed
+from node.buckets.listing import KeyLister
 from node.buckets.system_documents import DocumentConflict, DocumentStore
-from node.buckets.version_listing import to_listed_version
-from node.errors import ClientError, HoldfastError
+from node.errors import ClientError, HoldfastError, NoSuchBucket
 from node.jobs.job import Job
 from node.limits import (
     INVENTORY_FILE_BYTES,
@@ -33,20 +35,18 @@ from node.limits import (
     JOB_RETRY_INTERVAL_S,
 )
 from node.model.buckets import BucketInfo
-from node.model.inventory_columns import EXPIRATION, OBJECT_LOCK_FIELDS, InventoryEntry, format_row
 from node.model.inventory_manifest import DataFile, build_manifests, data_file_key
 from node.model.inventory_rules import (
+    INVENTORY,
     InventoryConfig,
     parse_stored_inventory,
     read_inventory_documents,
 )
-from node.model.lifecycle_rules import LIFECYCLE, parse_stored_rules
-from node.model.listings import ListedVersion
 from node.model.notifications import RequestOrigin
-from node.model.object_lock_rules import OBJECT_LOCK, ObjectLockState, initial_lock_state
 from node.model.objects import NewObjectMetadata
 from node.model.versions import version_id_or_null
-from node.objects.object_lock import ObjectLockManager
+from node.object_jobs.bucket_ranges import BucketRange
+from node.object_jobs.inventory_rows import InventoryRowBuilder, RowBatch
 from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.observe.metrics.buckets import BucketMetrics
@@ -57,7 +57,7 @@ from node.runtime.interfaces import CpuExecutor, Rng
 INVENTORY_RETRY_S = 3600.0  # after a destination rejected a report
 INVENTORY_DEADLINE_S = 30.0  # per page or file
 _PREFIX = "inventory/"  # followed by BUCKET/CONFIGURATION_ID
-PAGE_KEYS = 200  # rows are built on the event loop; this many take 3 ms
+_BUCKET_PAGE = 250
 _ORIGIN = RequestOrigin(principal="s3.amazonaws.com")
 
 
@@ -76,6 +76,7 @@ class ReportProgress(msgspec.Struct, frozen=True):
     rows: int = 0
     listed: bool = False
     delivered: bool = False
+    expected_rows: int = 0  # those of the previous report
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,9 +101,9 @@ class _DataFileWriter:
         self.size_bytes = 0
         self.rows = 0
 
-    def add_rows(self, rows: Sequence[str]) -> None:
-        self.rows += len(rows)
-        self._append_chunk(self._gzip.compress("".join(rows).encode()))
+    def add_rows(self, batch: RowBatch) -> None:
+        self.rows += batch.rows
+        self._append_chunk(self._gzip.compress(batch.text))
 
     def _append_chunk(self, chunk: bytes) -> None:
         self._chunks.append(chunk)
@@ -122,7 +123,6 @@ class InventoryJob:
         objects: ObjectStore,
         documents: DocumentStore,
         lister: KeyLister,
-        object_lock: ObjectLockManager,
         job: Job,
         cpu: CpuExecutor,
         rng: Rng,
@@ -135,7 +135,7 @@ class InventoryJob:
         self._objects = objects
         self._documents = documents
         self._lister = lister
-        self._object_lock = object_lock
+        self._rows = InventoryRowBuilder(objects, job, day_s)
         self._job = job
         self._cpu = cpu
         self._rng = rng
@@ -145,7 +145,9 @@ class InventoryJob:
         self._poll_s = min(INVENTORY_INTERVAL_S, day_s / 20)
         self._retry_s = min(INVENTORY_RETRY_S, day_s / 20)
         self._next_run_at = 0.0
-        self._last = ""  # the last report worked on
+        self._changes = BucketChangeFeed(objects.buckets, cluster.membership)
+        self._checked_day = -1
+        self._queue: dict[str, None] = {}  # the documents of reports that may need work, in turn
         self._deferred: dict[str, tuple[float, str]] = {}  # (retry time, reason)
         self.problem = ""
 
@@ -153,6 +155,9 @@ class InventoryJob:
         """Works for at most INVENTORY_RUN_S. When idle, checks every INVENTORY_INTERVAL_S."""
         if not self._cluster.is_leader():
             self._deferred.clear()
+            self._queue.clear()
+            self._changes.mark_gap()
+            self._job.untrack_all()
             self.problem = ""
             return
         now = self._clock.monotonic()
@@ -168,47 +173,95 @@ class InventoryJob:
                 self._log.warning("inventory job blocked", reason=str(error))
             self.problem = str(error)
             self._next_run_at = min(self._next_run_at, now + JOB_RETRY_INTERVAL_S)
+            self._job.track().blocked = self.problem
+        else:
+            self._job.track().finish()
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + INVENTORY_DEADLINE_S
 
     async def _work_on_due_reports(self, until: float) -> bool:
         """Returns whether more work is ready."""
-        buckets = await self._objects.list_buckets(deadline=self._new_deadline())
-        tasks = {
-            task.document_name: task for info in buckets for task in _enabled_inventories(info)
-        }
-        await self._delete_orphaned_reports(tasks)
-        self._deferred = {name: why for name, why in self._deferred.items() if name in tasks}
-        more = False
-        for name in sorted(tasks, key=lambda name: (name <= self._last, name)):
-            if self._clock.monotonic() >= until:
+        try:
+            await self._queue_reports()
+        except BaseException:
+            self._changes.mark_gap()
+            raise
+        more = has_worked = False
+        for name in list(self._queue):
+            if self._job.paused or (has_worked and self._clock.monotonic() >= until):
                 return True
             if self._deferred.get(name, (0.0, ""))[0] > self._clock.monotonic():
                 continue
-            self._last = name
-            try:
-                more = not await self._continue_report(tasks[name], until) or more
-                self._deferred.pop(name, None)
-            except DocumentConflict:
-                continue  # another node is writing this report
-            except ClientError as error:  # the destination rejected it
-                why = f"{name.removeprefix(_PREFIX)}: {error}"
-                self._deferred[name] = (self._clock.monotonic() + self._retry_s, why)
-                self._log.warning(
-                    "inventory delivery failed",
-                    inventory=name.removeprefix(_PREFIX),
-                    destination=tasks[name].inventory.bucket,
-                    reason=str(error),
-                )
+            has_worked = True
+            self._queue[name] = self._queue.pop(name)  # the others go first next time
+            more = await self._work_on_report(name, until) or more
         return more
 
-    async def _delete_orphaned_reports(self, names: Container[str]) -> None:
-        async for entry in self._lister.scan_system_bucket(_PREFIX, self._new_deadline):
-            if (name := entry.key.decode()) not in names:
+    async def _queue_reports(self) -> None:
+        """Queues the reports of changed buckets, or all of them on a new day or after missed changes."""
+        changed, today = self._changes.take_changes(), int(self._clock.now() // self._day_s)
+        if changed is not None and today == self._checked_day:
+            for bucket in sorted(changed):
+                async with self._job.step():
+                    await self._queue_stored_reports(f"{_PREFIX}{bucket}/")
+                    for task in await self._read_inventories(bucket):
+                        self._queue.setdefault(task.document_name)
+            return
+        await self._queue_stored_reports(_PREFIX)
+        after: str | None = ""
+        while after is not None:
+            async with self._job.step():
+                page = await self._objects.list_bucket_page(
+                    after, _BUCKET_PAGE, setting=INVENTORY, deadline=self._new_deadline()
+                )
+                for info in page.buckets:
+                    for task in _enabled_inventories(info):
+                        self._queue.setdefault(task.document_name)
+            after = page.next_after
+        self._checked_day = today
+
+    async def _queue_stored_reports(self, prefix: str) -> None:
+        """Their configurations may have been deleted."""
+        async for entry in self._lister.scan_system_bucket(prefix, self._new_deadline):
+            self._queue.setdefault(entry.key.decode())
+
+    async def _read_inventories(self, bucket: str) -> list[_BucketInventory]:
+        try:
+            info = await self._objects.buckets.get(bucket, deadline=self._new_deadline())
+        except NoSuchBucket:
+            return []
+        return list(_enabled_inventories(info))
+
+    async def _work_on_report(self, name: str, until: float) -> bool:
+        """Returns whether the report has more work ready. Removes it from the queue when nothing more is due."""
+        subject = name.removeprefix(_PREFIX)
+        tasks = await self._read_inventories(subject.partition("/")[0])
+        task = next((task for task in tasks if task.document_name == name), None)
+        try:
+            if task is None:
                 report, _ = await self._load_progress(name)
                 await self._discard_data_files(report)
                 await self._documents.delete(name, expected=None, deadline=self._new_deadline())
+            elif not await self._continue_report(task, until):
+                self._deferred.pop(name, None)
+                return True
+        except DocumentConflict:
+            return False  # another node is writing this report
+        except ClientError as error:  # the destination rejected it
+            self._deferred[name] = (self._clock.monotonic() + self._retry_s, f"{subject}: {error}")
+            self._job.track(subject).blocked = str(error)
+            self._log.warning(
+                "inventory delivery failed",
+                inventory=subject,
+                destination=task.inventory.bucket if task else "",
+                reason=str(error),
+            )
+            return False
+        del self._queue[name]
+        self._deferred.pop(name, None)
+        self._job.track(subject).finish()
+        return False
 
     async def _load_progress(self, name: str) -> tuple[ReportProgress, int]:
         document = await self._documents.read(name, deadline=self._new_deadline())
@@ -227,15 +280,17 @@ class InventoryJob:
         return written.version
 
     async def _continue_report(self, task: _BucketInventory, until: float) -> bool:
-        """Continues a report and returns whether it is delivered."""
+        """Continues a report and returns whether nothing more is due."""
         report, version = await self._load_progress(task.document_name)
         now_s = self._clock.now()
         is_due = report.delivered and task.inventory.is_due(report.begun_s, now_s, self._day_s)
         if is_due or report.configuration != task.text:
             await self._discard_data_files(report)
-            report = ReportProgress(configuration=task.text, begun_s=now_s)
-        while not report.listed and self._clock.monotonic() < until:
+            report = ReportProgress(task.text, now_s, expected_rows=report.rows)
+        while not report.listed and not self._job.paused:
             report, version = await self._write_next_data_file(task, report, version, until)
+            if self._clock.monotonic() >= until:
+                break
         if not report.listed or report.delivered:
             return report.delivered
         inventory = task.inventory
@@ -252,7 +307,7 @@ class InventoryJob:
             rows=report.rows,
             files=len(report.files),
         )
-        return True
+        return not inventory.is_due(report.begun_s, self._clock.now(), self._day_s)
 
     async def _write_next_data_file(
         self, task: _BucketInventory, report: ReportProgress, version: int, until: float
@@ -314,80 +369,21 @@ class InventoryJob:
         self, task: _BucketInventory, report: ReportProgress, until: float
     ) -> tuple[_DataFileWriter, ReportProgress]:
         """Adds rows until the file is full or the time is up. Returns the file and the advanced report."""
-        file, source, inventory = _DataFileWriter(), task.info.name, task.inventory
+        file, subject = _DataFileWriter(), task.document_name.removeprefix(_PREFIX)
+        progress = self._job.track(subject, total=report.expected_rows)
+        progress.done, progress.blocked = report.rows, ""
         while True:
-            async with self._job.step():
-                versions, key, version = await self._list_versions_page(task, report)
-                rows = [
-                    format_row(source, entry, inventory.fields, all_versions=inventory.all_versions)
-                    for entry in await self._build_entries(task, versions)
-                ]
-            await self._cpu.run(file.add_rows, rows)
-            report = msgspec.structs.replace(report, key=key, version=version, listed=not key)
-            full = file.size_bytes >= INVENTORY_FILE_BYTES
-            if report.listed or full or self._clock.monotonic() >= until:
+            start = BucketRange(task.info.name, task.inventory.prefix, report.key, report.version)
+            batch = await self._rows.build_next_rows(task.text, start)
+            await self._cpu.run(file.add_rows, batch)
+            progress.add(batch.rows)
+            if batch.rest is None:
+                return file, msgspec.structs.replace(report, key="", version="", listed=True)
+            key, version = batch.rest.after, batch.rest.after_version
+            report = msgspec.structs.replace(report, key=key, version=version)
+            is_full = file.size_bytes >= INVENTORY_FILE_BYTES
+            if is_full or self._job.paused or self._clock.monotonic() >= until:
                 return file, report
-
-    async def _list_versions_page(
-        self, task: _BucketInventory, report: ReportProgress
-    ) -> tuple[Sequence[ListedVersion], str, str]:
-        """Returns a page of versions and the key and version to resume after, which are "" at the end."""
-        source, prefix = task.info.name, task.inventory.prefix
-        if task.inventory.all_versions:
-            page = await self._objects.list_versions(
-                source,
-                prefix=prefix,
-                after=report.key,
-                after_version=report.version,
-                limit=PAGE_KEYS,
-                deadline=self._new_deadline(),
-            )
-            return page.versions, page.next_key, page.next_version
-        entries, cursor = await self._lister.list_entries(
-            source,
-            prefix=prefix.encode(),
-            after=report.key.encode(),
-            limit=PAGE_KEYS,
-            with_records=True,
-            deadline=self._new_deadline(),
-        )
-        current = [
-            to_listed_version(entry.key, decode_entry_record(entry), latest=True)
-            for entry in entries
-        ]
-        return current, (cursor or b"").decode(), ""
-
-    async def _build_entries(
-        self, task: _BucketInventory, versions: Sequence[ListedVersion]
-    ) -> list[InventoryEntry]:
-        info, fields = task.info, task.inventory.fields
-        later: dict[tuple[str, str], ObjectLockState] = {}
-        if OBJECT_LOCK in info.settings and not OBJECT_LOCK_FIELDS.isdisjoint(fields):
-            later = await self._read_updated_object_locks(info.name, versions)
-        text = info.settings.get(LIFECYCLE) if EXPIRATION in fields else None
-        rules = parse_stored_rules(text) if text else ()
-        day_ns = int(self._day_s * 1e9)
-        entries = []
-        for one in versions:
-            protection = later.get((one.key, one.version_id), initial_lock_state(one.record))
-            entries.append(InventoryEntry(one, info.owner, protection, rules, day_ns))
-        return entries
-
-    async def _read_updated_object_locks(
-        self, bucket: str, versions: Sequence[ListedVersion]
-    ) -> dict[tuple[str, str], ObjectLockState]:
-        """Returns the Object Lock state, by key and version id, of versions where it changed after the write."""
-
-        async def read(one: ListedVersion) -> tuple[tuple[str, str], ObjectLockState]:
-            protection = await self._objects.get_object_lock_state(
-                bucket, one.key, one.record, deadline=self._new_deadline()
-            )
-            return (one.key, one.version_id), protection
-
-        changed = await self._object_lock.find_with_updated_lock_state(
-            self._lister, bucket, versions, deadline=self._new_deadline()
-        )
-        return dict([await read(one) for one in changed])
 
 
 def _enabled_inventories(info: BucketInfo) -> Iterator[_BucketInventory]:

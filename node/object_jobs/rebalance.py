@@ -141,8 +141,10 @@ class _DeleteRanges:
 
     async def record_result(self, request: bytes, result: bytes) -> None:
         self.state.kept = result.decode() or self.state.kept
-        for key in key_mover.decode_request(request).keys:
-            del self.state.clear[key]
+        deleted = key_mover.decode_request(request)
+        assert isinstance(deleted, DeleteRequest)
+        for key in deleted.keys:
+            self.state.clear.pop(key, None)
 
     async def save_cursor(self, cursor: int) -> None:
         """Stores nothing, because a scan finds the copies that remain."""

@@ -17,7 +17,7 @@ from node import limits
 from node.model.inventory_rules import parse_stored_inventory, write_inventory_documents
 from node.model.notifications import NOTIFICATION
 from node.model.objects import NewObjectMetadata, Subresource
-from node.object_jobs import inventory
+from node.object_jobs import bucket_ranges, inventory, inventory_rows
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, simulate_with
 from tests.unit.test_objects_events import RULE, WebhookCluster
@@ -49,6 +49,12 @@ def document(
         f"<OptionalFields>{optional}</OptionalFields><Schedule><Frequency>{frequency}</Frequency></Schedule>"
         "</InventoryConfiguration>"
     )
+
+
+def use_small_ranges(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(bucket_ranges, "PAGE_KEYS", 2)
+    monkeypatch.setattr(bucket_ranges, "RANGE_KEYS", 3)
+    monkeypatch.setattr(inventory_rows, "ROUND_RANGES", 2)
 
 
 async def configure(world: InProcessCluster, text: str, **settings: str) -> None:
@@ -251,7 +257,7 @@ def test_another_node_finishes_report_after_power_off(
     messages: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The report is complete, lists each key once and leaves no orphaned data file."""
-    monkeypatch.setattr(inventory, "PAGE_KEYS", 4)
+    use_small_ranges(monkeypatch)
     monkeypatch.setattr(inventory, "INVENTORY_FILE_BYTES", 1)
 
     async def scenario(world: InProcessCluster) -> None:
@@ -272,7 +278,7 @@ def test_another_node_finishes_report_after_power_off(
 def test_long_report_is_interleaved_with_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(inventory, "PAGE_KEYS", 4)
+    use_small_ranges(monkeypatch)
     monkeypatch.setattr(inventory, "INVENTORY_RUN_S", 0.02)
 
     async def scenario(world: InProcessCluster) -> None:
@@ -304,7 +310,7 @@ def test_long_report_is_interleaved_with_others(
 def test_deleting_the_configuration_removes_partial_report(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(inventory, "PAGE_KEYS", 4)
+    use_small_ranges(monkeypatch)
     monkeypatch.setattr(inventory, "INVENTORY_RUN_S", 0.02)
 
     async def scenario(world: InProcessCluster) -> None:

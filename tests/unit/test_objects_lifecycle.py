@@ -177,10 +177,10 @@ def test_object_overwritten_after_listing_does_not_expire() -> None:
     assert stayed == 8
 
 
-def test_expiration_pauses_while_drives_are_offline_and_resumes(
+def test_expiration_continues_while_a_node_is_offline(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("node.object_jobs.lifecycle.EXPIRATION_BATCH", 3)
+    monkeypatch.setattr("node.object_jobs.lifecycle_actions.EXPIRATION_BATCH", 3)
 
     async def scenario(world: InProcessCluster) -> None:
         await bucket(world, rule("<Expiration><Days>1</Days></Expiration>"))
@@ -191,14 +191,37 @@ def test_expiration_pauses_while_drives_are_offline_and_resumes(
         await world.crash_during(1, 60, world.node(1).engine.lifecycle.run_once())
         there = await world.keys(at=2)
         assert there, "the job finished before the crash point"
-        assert await work(world) == 0
-        assert "offline" in world.node(2).engine.lifecycle.status.problem
-        await world.power_on(1)
-        await asyncio.sleep(2)
-        await work(world)
+        assert await work(world) == len(there)
+        assert world.node(2).engine.lifecycle.status.problem == ""
         assert await world.keys(at=2) == []
+        await world.power_on(1)
+        await world.repair()
+        world.power_off(2)
+        await world.detect_failures()
+        assert await world.keys(at=1) == []
         with pytest.raises(NoSuchKey):
-            await world.get("k0", at=3)
+            await world.get("k11", at=1)
+
+    run(scenario)
+
+
+def test_expiration_waits_for_a_write_quorum() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await bucket(world, rule("<Expiration><Days>1</Days></Expiration>"))
+        await world.put("k", b"1")
+        await midnight(world)
+        await midnight(world)
+        for number in (3, 4):
+            world.power_off(number)
+        await world.detect_failures()
+        assert await work(world) == 0
+        assert "8 drives are offline" in world.node(1).engine.lifecycle.status.problem
+        (report,) = world.node(1).engine.scheduler.build_reports()
+        assert "8 drives are offline" in report.blocked
+        assert not any(world.pending()), "no write was attempted"
+        for number in (3, 4):
+            await world.power_on(number)
+        assert await work(world) == 1
 
     run(scenario)
 

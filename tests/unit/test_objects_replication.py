@@ -547,7 +547,7 @@ def test_every_failing_target_is_reported_with_its_own_error() -> None:
 
 
 def test_a_resync_reaches_buckets_beyond_the_first_page(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.object_jobs.replication_resync.RESYNC_PAGE", 1)
+    monkeypatch.setattr("node.object_jobs.bucket_ranges.PAGE_KEYS", 1)
 
     async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "there")

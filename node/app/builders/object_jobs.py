@@ -39,7 +39,6 @@ def build_lifecycle_jobs(
         day_s,
     )
     return cold, LifecycleJob(
-        path.cluster,
         objects,
         cold,
         path.documents,
@@ -58,7 +57,6 @@ def build_inventory_job(
         objects,
         path.documents,
         path.lister,
-        objects.object_lock,
         scheduler.job("inventory"),
         node.cpu,
         node.rng,

@@ -40,8 +40,8 @@ class BucketMetrics:
     def count_usage_corrections(self, n: int) -> None:
         self._corrected.cell().value += n
 
-    def count_lifecycle_expiration(self, what: str) -> None:
-        self._expired.cell(what).value += 1.0
+    def count_lifecycle_expiration(self, what: str, count: int) -> None:
+        self._expired.cell(what).value += count
 
     def count_inventory_report(self) -> None:
         self._inventories.cell().value += 1.0
