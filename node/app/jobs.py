@@ -48,23 +48,15 @@ JobRun = Callable[[], Awaitable[object]]
 
 def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[PeriodicJob, ...]:
     backfill = PrincipalIdBackfill(engine.objects, engine.identity)
-    pause, now, token = engine.pause, node.clock.monotonic, engine.vault_token
+    now, token = node.clock.monotonic, engine.vault_token
     controls = engine.scheduler.controls
     exchange, pools = node.status_exchange, engine.pools
     events, replication = engine.delivery, engine.replication
 
     async def repair() -> None:
-        if not pause.known:
+        if not controls.known:
             await controls.refresh(deadline=now() + PAUSE_READ_S)
         await engine.repairs.run_once()
-
-    async def rebuild() -> None:
-        if pause.known:
-            await engine.rebuilder.run_once()
-
-    async def rebalance() -> None:
-        if pause.known:
-            await engine.rebalancer.run_once()
 
     async def usage(deadline: float) -> None:
         total = await engine.usages.refresh_cluster_total(deadline=deadline)
@@ -88,6 +80,10 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
     async def review_drives() -> None:
         await node.bootstrap.recheck_drives(lambda index: node.gate.local_drives()[index].saturated)
         node.upgrade.switch_local_drives()
+
+    def has_settings() -> bool:
+        """Whether the node has read which jobs are paused."""
+        return controls.known
 
     has_served = False
 
@@ -124,8 +120,8 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
         PeriodicJob("pause", PAUSE_REFRESH_S, lambda deadline: controls.refresh(deadline=deadline)),
         make_periodic_job("heal", REPAIR_INTERVAL_S, repair),
         make_periodic_job("settle", RESOLVE_INTERVAL_S, engine.resolver.run_once),
-        make_periodic_job("collect", COLLECT_INTERVAL_S, engine.collector.run_once),
-        make_periodic_job("fill", REBUILD_INTERVAL_S, rebuild),
+        make_periodic_job("collect", COLLECT_INTERVAL_S, engine.collector.run_once, has_settings),
+        make_periodic_job("fill", REBUILD_INTERVAL_S, engine.rebuilder.run_once, has_settings),
         make_periodic_job("rollback", REBUILD_INTERVAL_S, engine.rollback_recovery.run_once),
         make_periodic_job(
             "census",
@@ -133,7 +129,7 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
             lambda: engine.completion_check.run_once(now() + REDUNDANCY_SCAN_RUN_S),
         ),
         make_periodic_job("scrub", SCRUB_INTERVAL_S, engine.scrubber.run_once),
-        make_periodic_job("move", REBALANCE_INTERVAL_S, rebalance),
+        make_periodic_job("move", REBALANCE_INTERVAL_S, engine.rebalancer.run_once, has_settings),
         PeriodicJob(
             "upload_sweep",
             UPLOAD_SWEEP_S,
@@ -162,7 +158,7 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
             "migrate",
             MIGRATION_INTERVAL_S,
             engine.migration.worker.run_once,
-            lambda: controls.known,
+            has_settings,
         ),
         PeriodicJob(
             "identity_refresh",
