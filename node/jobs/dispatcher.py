@@ -50,7 +50,7 @@ class RangeDispatcher:
         self._local.handlers[job] = handler
 
     def count_slots(self, job: str, nodes: Collection[str] | None) -> dict[str, int]:
-        """Returns the slots of this node, and of each of `nodes` (or any) that can run the job's ranges now."""
+        """Returns the slots of each of `nodes` (or any) that can run the job's ranges now, or else of this node."""
         cluster, now = self._cluster, self._clock.monotonic()
         slots = {cluster.me: self._local_slots}
         if not cluster.membership.local_heartbeat_value(RANGE_SLOTS):
@@ -63,6 +63,8 @@ class RangeDispatcher:
             )
             if is_usable and (count := cluster.membership.peer_heartbeat_value(peer, RANGE_SLOTS)):
                 slots[peer] = count
+        if len(slots) > 1 and nodes is not None and cluster.me not in nodes:
+            del slots[cluster.me]
         return slots
 
     def publish_slots(self, feature_level: int) -> None:

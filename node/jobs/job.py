@@ -100,7 +100,7 @@ class Job:
         nodes: Collection[str] | None = None,
         max_ranges: int = MAX_UNSAVED_RANGES,
     ) -> bool:
-        """Runs the ranges from `cursor` (never None) on this node and `nodes` (by default all), `max_ranges` at once.
+        """Runs the ranges from `cursor` (never None) on `nodes` (by default all) or else here, `max_ranges` at once.
 
         Returns True after the last range. At `until` or a pause, it lets running ranges end, saves the cursor and
         returns False. An error of the source, or of a range that also failed in this process, is raised after the

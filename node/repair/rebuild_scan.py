@@ -50,7 +50,9 @@ class RebuildScan:
 
     async def run(self, job: Job, until: float) -> None:
         cursor = min(drive.after for drive in self._drives.values())
-        nodes = self._view.by_node.keys()
+        # A node whose drives are all new has no shards to read, and enough to do with storing them.
+        rebuilding = self._cluster.rebuilding_slots(self._view)
+        nodes = [member.node for member in self._view.members if set(member.slots) - rebuilding]
         if not await job.run_ranges(self, cursor, until=until, nodes=nodes, max_ranges=MAX_RANGES):
             return
         if self._stopped_at is not None:

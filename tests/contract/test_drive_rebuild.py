@@ -39,6 +39,7 @@ async def test_rebuilding_drive_rejects_requests_for_missing_keys(
             drive_ops.Fence(HAD, later),
             drive_ops.Commit(HAD, record, b"shard"),
             drive_ops.Scan("bucket"),
+            drive_ops.ReadRepairPage(),
         ):
             assert fault_code(await world.ask(op)) == DriveFault.REBUILDING
         for half in (
@@ -66,6 +67,23 @@ async def test_rebuilding_drive_rejects_requests_for_missing_keys(
         )
         committed = await world.ask(drive_ops.Commit(NEW, object_record(later), b"shard"))
         assert isinstance(committed, drive_ops.CommitVote) and committed.accepted
+
+
+async def test_checkpoint_survives_a_crash_and_must_be_loaded_after_it(tmp_path: Path) -> None:
+    async with running_drive(tmp_path, formatted=False) as world:
+        assert await world.ask(drive_ops.FormatWrite(FORMED), NO_DRIVE) == drive_ops.Done()
+        load, finish = drive_ops.LoadRebuildCheckpoint(), drive_ops.FinishRebuild(checkpointed=True)
+        save = drive_ops.SaveRebuildCheckpoint(
+            drive_ops.RebuildCheckpoint(NEW, False, (HAD,), new_epoch(1), 7)
+        )
+        assert await world.ask(load) == drive_ops.RebuildCheckpoint()
+        assert await world.ask(save) == drive_ops.Done()
+        await world.crash()
+        for op in (save, finish):
+            assert fault_code(await world.ask(op)) == DriveFault.NOT_FOUND
+        assert await world.ask(load) == save.checkpoint
+        assert await world.ask(finish) == drive_ops.Done()
+        assert await world.ask(load) == drive_ops.RebuildCheckpoint()
 
 
 @pytest.mark.parametrize("written", [FORMING, FORMAT])

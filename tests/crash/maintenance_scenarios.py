@@ -25,6 +25,7 @@ from tests.crash.scenario import (
     observe_object,
     prepare_bucket,
 )
+from tests.fakes.memory_drive import MemoryDisk
 from tests.unit.identity_cluster import create_user
 
 
@@ -138,10 +139,10 @@ async def _resolve(world: CrashCluster) -> str:
     return await _read(world)
 
 
-REBUILT_KEYS = {"large": LARGE_OLD, "small": SMALL_OLD}
+REBUILT_KEYS = {"large": LARGE_OLD, "small": SMALL_OLD, "tiny": b"tiny"}
 
 
-async def _replace_a_drive(world: CrashCluster) -> None:
+async def _replace_two_drives(world: CrashCluster) -> None:
     await world.bucket()
     for key, data in REBUILT_KEYS.items():
         await world.put(key, data, at=4)
@@ -150,6 +151,7 @@ async def _replace_a_drive(world: CrashCluster) -> None:
     await asyncio.sleep(2)
     world.power_off(COORDINATOR)
     await world.detect_failures()
+    world.disks[world.names[COORDINATOR - 1]][2] = MemoryDisk(bytes(range(16)), replaced=True)
     await world.replace(COORDINATOR, 1)
 
 
@@ -157,7 +159,7 @@ async def _rebuild(world: CrashCluster) -> None:
     node = world.node(COORDINATOR)
     for _ in range(15):  # a failed run is retried
         await world.on(COORDINATOR, lambda o, d: node.engine.rebuilder.run_once())
-        if not node.drives[1].catalog.rebuilding:
+        if not world.rebuilding():
             return
         await asyncio.sleep(3.0)
     raise AssertionError(f"the drive is not rebuilt: {node.engine.rebuilder.rebuilds}")
@@ -256,7 +258,7 @@ MAINTENANCE_SCENARIOS = [
     ),
     Scenario(
         name="rebuild",
-        prepare=_replace_a_drive,
+        prepare=_replace_two_drives,
         act=_rebuild,
         observe=_rebuilt_seen,
         states={"old": _REBUILT, "new": _REBUILT},

@@ -27,6 +27,8 @@ _SIZES = {
     "node.shards.body_writer.STRIPE_DATA_BYTES": STRIPE_BYTES,
     "node.shards.body_writer.INLINE_SHARD_BYTES": INLINE_SHARD_BYTES,
     "node.storage_engine.catalog.row_format.DRIVE_EMBEDDED_SHARD_BYTES": 200,  # to use segments
+    "node.repair.rebuild_scan.RANGE_KEYS": 3,  # a rebuild has several ranges and checkpoints
+    "node.jobs.ranges.SAVE_INTERVAL_S": 0.001,
     "node.drives.health_monitor.DRIVE_STATE_CHECK_S": 30.0,  # no scenario tests drive health checks
 }
 READ_TIMEOUT_S = 5.0  # for reads while nodes are offline

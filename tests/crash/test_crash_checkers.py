@@ -22,6 +22,7 @@ from node.protocol.record import RecordKind
 from node.quorum import messages
 from node.quorum.lookup import QuorumLookup
 from node.repair.key_repair import KeyRepairer, RepairResult
+from node.repair.rebuild_scan import RebuildScan
 from node.shards.upload_receiver import ShardReceiver
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
@@ -212,6 +213,20 @@ def acting(act: Callable[[CrashCluster], Awaitable[Any]], name: str = "put-inlin
         await act(world)
 
     return replace(scenario, act=both)
+
+
+def test_detects_a_checkpoint_ahead_of_its_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    plan_range = RebuildScan.plan_range
+
+    async def save_when_planned(self: RebuildScan, cursor: bytes) -> tuple[bytes, bytes | None]:
+        request, following = await plan_range(self, cursor)
+        await self.save_cursor(following or cursor)
+        return request, following
+
+    scenario, point = SCENARIOS["rebuild"], moment("JOB to", Victim.COORDINATOR, "rebuild")
+    crash_once(scenario, point)
+    monkeypatch.setattr(RebuildScan, "plan_range", save_when_planned)
+    assert "missing shards" in failure_of(scenario, point)
 
 
 def test_detects_a_late_response() -> None:
