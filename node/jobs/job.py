@@ -14,6 +14,7 @@ from node.jobs.dispatcher import RangeDispatcher
 from node.jobs.executor import RangeHandler
 from node.jobs.progress import Progress, ProgressReport
 from node.jobs.ranges import MAX_UNSAVED_RANGES, Cursor, RangeRun, RangeSource
+from node.jobs.step import Step
 from node.runtime.interfaces import Clock
 
 MAX_REPORTED_RUNS = 64  # per job and node; a node has no more drives
@@ -48,7 +49,7 @@ class Job:
     # ---- steps ----------------------------------------------------------------------------------
     def step(self) -> AbstractAsyncContextManager[None]:
         """Waits until one unit of work may start. Steps must not nest, and deadlines start inside them."""
-        return self._admission.admit(self.spec)
+        return Step(lambda: self._admission.admit(self.spec))
 
     async def run_all(
         self,

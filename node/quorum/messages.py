@@ -95,6 +95,7 @@ class ShardReadHeader(msgspec.Struct, array_like=True, frozen=True):
     first: int
     last: int
     drives: tuple[bytes, ...]
+    bulk: bool = False  # a hint to use large reads, which older nodes ignore
 
 
 _encoder = msgspec.msgpack.Encoder()

@@ -96,7 +96,9 @@ class KeyRepairer:
             if isinstance(reply, drive_ops.Failed) and reply.fault == drive_ops.DriveFault.NOT_FOUND
         }
         if unstaged and record.parts and not record.inline:
-            staged = await self.shard_files.rebuild(version, unstaged, set(version.holders))
+            staged = await self.shard_files.rebuild(
+                version, unstaged, set(version.holders), urgent=True
+            )
             again = {slot: commits[slot] for slot in staged}
             await self.run_one_op_per_slot(view, again, deadline, without=without)
 
@@ -124,7 +126,9 @@ class KeyRepairer:
             plan = self._plan_repair_ops(version, missed, adopted)
             if _has_shard_files(version.record):
                 holders = set(version.holders) - plan.keys()
+                began = self._clock.monotonic()
                 staged = await self.shard_files.rebuild(version, plan.keys(), holders)
+                deadline += self._clock.monotonic() - began  # a large object takes any time
                 plan = {slot: plan[slot] for slot in staged}
         except (QuorumLost, DataCorrupt):
             intact = self._slots_not_rebuilding(view) - set(missed)

@@ -78,6 +78,7 @@ class LocalShardReader:
     layout: StripeLayout
     share: SlabQuota = SlabQuota.CLIENT
     lead: int = 0
+    bulk: bool = False  # no client is waiting, so reads are as large as memory allows
 
     async def read_stripes(
         self, first: int, last: int, *, ahead: bool = False
@@ -85,7 +86,7 @@ class LocalShardReader:
         """Yields each stripe in its own slab, which the caller releases. `ahead`: prefetch the next stripes."""
         read: deque[StripeFrames] = deque()
         fetching: asyncio.Task[list[StripeFrames]] | None = None
-        batch_size = stripes_per_batch(self.layout)
+        batch_size = stripes_per_batch(self.layout, bulk=self.bulk)
         try:
             for stripe in range(first, last):
                 if fetching is not None:
@@ -93,9 +94,8 @@ class LocalShardReader:
                     read += await fetched
                 elif not read:
                     # Read the first stripe alone: a client is waiting for it and may want no more.
-                    read += await self._read_batch(
-                        range(stripe, last)[: 1 if stripe == first else batch_size]
-                    )
+                    count = 1 if stripe == first and not self.bulk else batch_size
+                    read += await self._read_batch(range(stripe, last)[:count])
                 if ahead and len(read) == 1 and stripe + 1 < last:
                     fetching = asyncio.ensure_future(
                         self._read_batch(range(stripe + 1, last)[:batch_size])
@@ -157,7 +157,15 @@ async def serve_download(
     layout = StripeLayout(request.size, request.k, request.stripe_bytes)
     data_id, drives = request.data_id, request.drives
     shards = LocalShardReader(
-        dispatcher, arena, clock, data_id, drives, layout, SlabQuota.PEER, _MESSAGE.size
+        dispatcher,
+        arena,
+        clock,
+        data_id,
+        drives,
+        layout,
+        SlabQuota.PEER,
+        _MESSAGE.size,
+        request.bulk,
     )
     async with aclosing(shards.read_stripes(request.first, request.last, ahead=True)) as stripes:
         async for frames in stripes:
@@ -279,17 +287,20 @@ class ShardStreamFactory:
         layout: StripeLayout,
         first: int,
         last: int,
+        *,
+        bulk: bool = False,
     ) -> ShardStream:
         stream = ShardStream(node, shards, first, last)
         if node == self.cluster.me:
             local = LocalShardReader(
-                self._drives, self._arena, self.cluster.clock, data_id, drives, layout
+                self._drives, self._arena, self.cluster.clock, data_id, drives, layout, bulk=bulk
             )
             frames = local.read_stripes(first, last)
         else:
-            frames = self._read_from_peer(node, data_id, drives, layout, first, last)
+            frames = self._read_from_peer(node, data_id, drives, layout, first, last, bulk)
         record_latency = partial(self.cluster.latencies.record_latency, RequestKind.FETCH, node)
-        stream.start(frames, record_latency)
+        # The wait for a large read would make the node look slow to clients' reads.
+        stream.start(frames, (lambda _seconds: None) if bulk else record_latency)
         return stream
 
     async def _read_from_peer(
@@ -300,6 +311,7 @@ class ShardStreamFactory:
         layout: StripeLayout,
         first: int,
         last: int,
+        bulk: bool,
     ) -> AsyncGenerator[StripeFrames, None]:
         request = messages.ShardReadHeader(
             data_id,
@@ -309,6 +321,7 @@ class ShardStreamFactory:
             first,
             last,
             tuple(drives),
+            bulk,
         )
         header = messages.encode(request)
         deadline = self.cluster.clock.monotonic() + TRANSFER_LIMIT_S

@@ -25,6 +25,7 @@ from node.shards.download_streams import ShardStream, ShardStreamFactory, Stripe
 
 # Retries of unresponsive shards per stripe when no others are left. More would exceed OPEN_TIMEOUT_S.
 _MAX_RETRIES = 2
+_BULK_LAG_S = 4 * SHARD_READER_LAG_S
 _QUIET_COST = 100.0  # cost factor that makes a shard the last resort
 ReadRepair = Callable[[int, str], None]  # (slot, reason: "rotten", "missing", "late", "failed")
 
@@ -57,8 +58,13 @@ class StripeReader:
         *,
         exclude: Iterable[int] = (),
         doubted: Container[int] = (),
+        bulk: bool = False,
     ) -> None:
-        """`holders` are the slots known to have the version, which are tried first. `doubted` shards are tried last."""
+        """`holders` are the slots known to have the version, which are tried first. `doubted` shards are tried last.
+
+        `bulk` means that no client is waiting: the drives get larger reads, and more time for them.
+        """
+        self._bulk = bulk
         self._sources = sources
         self._view = view
         self._record = record
@@ -71,7 +77,7 @@ class StripeReader:
         # Bad shards that are worth a retry, because a late frame looks like a missing one.
         self._retryable: set[int] = set()
         self._corrupt: set[int] = set()  # shards that failed their checksum in the current stripe
-        self._lag_s = SHARD_READER_LAG_S
+        self._lag_s = _BULK_LAG_S if bulk else SHARD_READER_LAG_S
         self._retries_left = 0
         self._streams: list[ShardStream] = []
         me, known, barred = sources.cluster.me, set(holders), set(exclude)
@@ -113,6 +119,7 @@ class StripeReader:
                 self.layout,
                 self._stripe,
                 self._last,
+                bulk=self._bulk,
             )
             self._streams.append(stream)
 

@@ -24,8 +24,10 @@ def shard_payload_views(buffer: memoryview, rows: int, frame_bytes: int) -> list
     ]
 
 
-def stripes_per_batch(layout: StripeLayout) -> int:
-    return max(1, min(STRIPE_BATCH, DRIVE_RUN_BYTES // layout.full_block_bytes))
+def stripes_per_batch(layout: StripeLayout, *, bulk: bool = False) -> int:
+    """Returns the stripes per drive operation. `bulk` is for background work, where only the CPU time matters."""
+    fitting = max(1, DRIVE_RUN_BYTES // layout.full_block_bytes)
+    return fitting if bulk else min(STRIPE_BATCH, fitting)
 
 
 def encode_stripe(
@@ -68,11 +70,21 @@ def encode_inline_shards(
     return frame.encode_all_inline((*rows, *parity), data_id=data_id)
 
 
-def write_frame(
-    target: memoryview, payload: memoryview, data_id: bytes, shard: int, stripe: int
+def reconstruct_frames(
+    buffer: memoryview,
+    payloads: Mapping[int, memoryview],
+    k: int,
+    n: int,
+    wanted: Sequence[int],
+    data_id: bytes,
+    stripe: int,
 ) -> None:
-    target[CHECKSUM_BYTES:] = payload
-    frame.write_checksum(target, data_id=data_id, shard=shard, block=stripe)
+    """Fills `buffer` with the frames of the wanted shards, computed from any k payloads. Raises NotEnoughShards."""
+    size = len(buffer) // len(wanted)
+    get_codec(k, n).reconstruct(payloads, wanted, shard_payload_views(buffer, len(wanted), size))
+    for row, shard in enumerate(wanted):
+        target = buffer[row * size : (row + 1) * size]
+        frame.write_checksum(target, data_id=data_id, shard=shard, block=stripe)
 
 
 def reconstruct_shards(
