@@ -1,31 +1,38 @@
 """Compares the CPU time of rebuilding one drive of large objects with that of a real MinIO healing the same data.
 
-Both run four nodes with four drives at 8+8, one after the other at each size. The figures count rebuilt bytes, which
-are an eighth of the objects' size. MinIO needs root, for its network namespace. Each of Holdfast's rebuilt shard files
-must equal the lost one.
+Both run four nodes with four drives at 8+8, and lose a drive in turns. The first round includes what a process pays
+once, such as the first use of its buffers, so the target applies to the later ones. The figures count rebuilt bytes,
+which are an eighth of the objects' size. Each of Holdfast's rebuilt shard files must equal the lost one. MinIO needs
+root, for its network namespace.
 """
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import os
 import shutil
+import statistics
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from bench import procfs
-from bench.cluster import list_drives, make_scratch_dir
+from bench.cluster import DRIVES, list_drives, make_scratch_dir
 from bench.minio_cluster import MinioCluster, enter_private_network, find_minio
 from bench.run import run_load
 from bench.scale.cluster import ScaleCluster, start_cluster
-from bench.scale.drive_replacement import FINISH_TIMEOUT_S, NODE, DriveReplacement
+from bench.scale.drive_replacement import FINISH_TIMEOUT_S, NODE, START_TIMEOUT_S, DriveReplacement
 from bench.scale.frame import Case, CaseSkipped, Figure, Sizes
 from chaos.http_client import Credentials, S3Client, parse_endpoint
 from chaos.lab.linux_helpers import wait_until
 
 BUCKET = "bench"
+OBJECT_MIB = 16
 DATA_SHARDS = 8
+ROUNDS = 2
 MINIO_TIMEOUT_S = 120.0
+POLL_S = 0.005
 
 
 def upload_objects(cluster: ScaleCluster | MinioCluster, objects: int, size_mib: int) -> None:
@@ -34,25 +41,41 @@ def upload_objects(cluster: ScaleCluster | MinioCluster, objects: int, size_mib:
 
 
 def hash_shard_files(drive: Path) -> dict[str, bytes]:
-    files = (path for path in drive.glob("shards/**/*") if path.is_file())
-    return {path.name: hashlib.sha256(path.read_bytes()).digest() for path in files}
+    return {p.name: hashlib.sha256(p.read_bytes()).digest() for p in drive.glob("shards/*/*")}
 
 
-def measure_holdfast(objects: int, size_mib: int) -> float:
-    """Returns the CPU seconds of the rebuild."""
-    with start_cluster() as cluster:
-        cluster.create_bucket(BUCKET)
-        upload_objects(cluster, objects, size_mib)
-        drive = cluster.folder / "data" / f"node{NODE}" / "disk1"
-        lost = hash_shard_files(drive)
-        replacement = DriveReplacement(cluster, 1)
-        with cluster.measure() as cost:
-            replacement.resume()
-            replacement.finish()
-        rebuilt = hash_shard_files(drive)
+def measure_holdfast(cluster: ScaleCluster, objects: int) -> float:
+    """Returns the CPU seconds from the creation of the first shard file to the end of the rebuild."""
+    drive = cluster.folder / "data" / f"node{NODE}" / "disk1"
+    lost = hash_shard_files(drive)
+    replacement = DriveReplacement(cluster, 1)
+    replacement.resume()
+    wait_until(
+        lambda: any(drive.glob("shards/*/*")), START_TIMEOUT_S, "a shard file", step_s=POLL_S
+    )
+    with cluster.measure() as cost:
+        replacement.finish()
+    rebuilt = hash_shard_files(drive)
     if len(rebuilt) != objects or not lost or lost.items() - rebuilt.items():
         raise RuntimeError("the rebuilt shard files differ from the lost ones")
     return cost.cpu_s
+
+
+@contextlib.contextmanager
+def start_minio(thread: ThreadPoolExecutor) -> Iterator[MinioCluster]:
+    """Starts MinIO with a bucket. Only `thread` enters its private network, and so only it can send requests."""
+    thread.submit(enter_private_network).result()
+    folder = make_scratch_dir()
+    cluster = thread.submit(MinioCluster, folder).result()
+    try:
+        for drive in list_drives(folder):
+            drive.mkdir(parents=True)
+        thread.submit(cluster.start).result()
+        thread.submit(create_minio_bucket, cluster).result()
+        yield cluster
+    finally:
+        cluster.stop()
+        shutil.rmtree(folder, ignore_errors=True)
 
 
 def create_minio_bucket(cluster: MinioCluster) -> None:
@@ -69,60 +92,62 @@ def create_minio_bucket(cluster: MinioCluster) -> None:
     wait_until(writes_all_shards, MINIO_TIMEOUT_S, "MinIO to write all shards", step_s=0.5)
 
 
-def measure_minio(objects: int, size_mib: int) -> float:
-    """Returns the CPU seconds from MinIO's formatting of the empty drive to its last healed object."""
-    enter_private_network()
-    folder = make_scratch_dir()
-    cluster = MinioCluster(folder)
-    try:
-        for drive in list_drives(folder):
-            drive.mkdir(parents=True)
-        cluster.start()
-        create_minio_bucket(cluster)
-        upload_objects(cluster, objects, size_mib)
-        drive = folder / "data" / f"node{NODE}" / "disk1"
-        shutil.rmtree(drive.rename(drive.with_name("replaced")))
-        drive.mkdir(exist_ok=True)
-        wait_until((drive / BUCKET).exists, MINIO_TIMEOUT_S, "MinIO to start healing", step_s=0.01)
-        pids = [process.pid for process in cluster.processes]
-        before = sum(procfs.read_cpu_seconds(pids).values())
-        wait_until(
-            lambda: len(list(drive.glob(f"{BUCKET}/o/*/xl.meta"))) == objects,
-            FINISH_TIMEOUT_S,
-            "MinIO to heal the drive",
-            step_s=0.05,
-        )
-        return sum(procfs.read_cpu_seconds(pids).values()) - before
-    finally:
-        cluster.stop()
-        shutil.rmtree(folder, ignore_errors=True)
+def measure_minio(cluster: MinioCluster, objects: int, number: int) -> float:
+    """Returns the CPU seconds from the creation of the bucket on the empty drive to its last healed object."""
+    drive = cluster.folder / "data" / f"node{NODE}" / f"disk{1 + number % DRIVES}"
+    old = drive.rename(drive.with_name("replaced"))
+    drive.mkdir(exist_ok=True)
+    wait_until((drive / BUCKET).exists, MINIO_TIMEOUT_S, "MinIO to start healing", step_s=POLL_S)
+    pids = [process.pid for process in cluster.processes]
+    before = sum(procfs.read_cpu_seconds(pids).values())
+    wait_until(
+        lambda: len(list(drive.glob(f"{BUCKET}/o/*/xl.meta"))) == objects,
+        FINISH_TIMEOUT_S,
+        "MinIO to heal the drive",
+        step_s=0.02,
+    )
+    cpu_s = sum(procfs.read_cpu_seconds(pids).values()) - before
+    shutil.rmtree(old)
+    return cpu_s
 
 
-def compare_with_minio(total_mib: int, size_mib: int) -> dict[str, float]:
+def measure_rounds(objects: int, size_mib: int, rounds: int) -> list[tuple[float, float]]:
+    """Returns the CPU seconds of Holdfast and of MinIO in each round."""
     if not find_minio() or os.geteuid():
         raise CaseSkipped("it needs root, and the MinIO that `make test-setup` installs")
-    objects = max(1, total_mib // size_mib)
-    holdfast_s = measure_holdfast(objects, size_mib)
-    with ThreadPoolExecutor(1) as thread:  # only this thread enters the private network
-        minio_s = thread.submit(measure_minio, objects, size_mib).result()
-    rebuilt_mib = objects * size_mib / DATA_SHARDS
+    with ThreadPoolExecutor(1) as thread, start_minio(thread) as minio, start_cluster() as holdfast:
+        holdfast.create_bucket(BUCKET)
+        upload_objects(holdfast, objects, size_mib)
+        thread.submit(upload_objects, minio, objects, size_mib).result()
+        return [
+            (measure_holdfast(holdfast, objects), measure_minio(minio, objects, number))
+            for number in range(rounds)
+        ]
+
+
+def compare_with_minio(objects: int) -> dict[str, float]:
+    first, *later = measure_rounds(objects, OBJECT_MIB, ROUNDS)
+    holdfast_s, minio_s = map(statistics.median, zip(*later, strict=True))
+    rebuilt_mib = objects * OBJECT_MIB / DATA_SHARDS
     return {
         "Holdfast": rebuilt_mib / holdfast_s,
         "MinIO": rebuilt_mib / minio_s,
         "CPU, Holdfast / MinIO": holdfast_s / minio_s,
+        "the same in the first round": first[0] / first[1],
     }
 
 
 CASES = [
     Case(
         name="rebuild",
-        counts="MiB in objects of 16 MiB",
-        sizes=Sizes(small=16, default=160, full=400),
-        measure=lambda total_mib: compare_with_minio(total_mib, 16),
+        counts=f"objects of {OBJECT_MIB} MiB",
+        sizes=Sizes(small=1, default=8, full=16),
+        measure=compare_with_minio,
         figures=[
             Figure("Holdfast", "MiB per CPU s", min_ratio=0.5),
             Figure("MinIO", "MiB per CPU s"),
             Figure("CPU, Holdfast / MinIO", at_most=1),
+            Figure("the same in the first round"),
         ],
     )
 ]
