@@ -23,13 +23,16 @@ import rocksdict
 from erasure.frame import encode_all_inline
 from erasure.placement import compute_rotation, set_index_for_key, shard_of_slot
 from erasure.stripe import CHECKSUM_BYTES
+from node.buckets.bucket_documents import StoredBucket, compute_labels, encode_stored_bucket
 from node.drives.format_file import decode_format
 from node.limits import DRIVE_EMBEDDED_SHARD_BYTES, STRIPE_DATA_BYTES
 from node.model.versions import next_version_id
 from node.objects.versions import noncurrent_record_name
 from node.protocol import epoch as ep
 from node.protocol import record as records
+from node.protocol.bucket_labels import DOCUMENT_PREFIX, encode_annotations
 from node.protocol.record import SYSTEM_BUCKET, Part, Record, RecordKind
+from node.protocol.register import KeyRegister, RegisterEntry
 from node.shards.stripes import encode_inline_shards
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
@@ -191,6 +194,43 @@ class CatalogFiller:
         self._store(writes[-1:], newest_ns, size)
         return ids
 
+    def add_buckets(self, owners: Iterable[tuple[str, str]], *, deleted: bool = False) -> None:
+        """Adds a bucket for each (name, account), or what creating and deleting it would leave."""
+        system_k = self._n - self._n // 2
+        for name, owner in owners:
+            stored, path = StoredBucket(name, time.time(), owner), DOCUMENT_PREFIX + name
+            data, data_id, epoch = encode_stored_bucket(stored), os.urandom(16), self._next_epoch()
+            labels = compute_labels(stored, in_default_account=False)
+            rotation = compute_rotation(self._cluster_id, SYSTEM_BUCKET, path, self._nodes_in_set)
+            tombstone = records.new_tombstone(epoch, self._base, time.time_ns(), 0)
+            record = records.replace(
+                tombstone,
+                kind=RecordKind.OBJECT,
+                k=system_k,
+                n=self._n,
+                rotation=rotation,
+                size=len(data),
+                inline=True,
+                parts=(Part(1, len(data), data_id, len(data)),),
+                owner=owner,
+                system=encode_annotations(labels, stored.created_s),
+            )
+            frames = encode_inline_shards(data, data_id, system_k, self._n)
+            key, set_index = (
+                records.catalog_key(SYSTEM_BUCKET, path),
+                self._find_set(SYSTEM_BUCKET, path),
+            )
+            for drive in (each for each in self._drives if each.set_index == set_index):
+                shard = shard_of_slot(drive.slot, rotation, self._n // self._nodes_in_set, self._n)
+                _store_register(drive.catalog, key, record, frames[shard])
+                if deleted:
+                    _store_register(drive.catalog, key, tombstone, b"")
+                    drive.catalog.advance_bucket_fence(name.encode(), self._epoch_number)
+                else:  # as if it held an object, so that it has a usage counter
+                    drive.catalog.usage.record_change(
+                        records.catalog_key(name, ""), records.NOTHING, (1, 0)
+                    )
+
     # ---- records ----
     def _next_epoch(self) -> bytes:
         return ep.make_epoch(self._epoch_number, self._attempts.next_id())
@@ -328,6 +368,15 @@ class CatalogFiller:
         for drive in drives:
             drive.catalog.engine._db.ingest_external_file([self._scratch])
         os.unlink(self._scratch)
+
+
+def _store_register(catalog: Catalog, key: bytes, record: Record, shard: bytes) -> None:
+    field = row_format.encode_inline_shard_field(shard)
+    row = row_format.EntryRow(record.epoch, record.base, records.encode(record), field)
+    catalog.store_key_state(
+        key, KeyRegister(record.epoch, (RegisterEntry(record.epoch, True, row),))
+    )
+    catalog.write_pending_batch()
 
 
 def _backdate_ns(age_s: float) -> int:

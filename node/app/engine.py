@@ -32,7 +32,6 @@ from node.app.job_runner import JobRunner, PeriodicJob
 from node.app.node_components import NodeComponents
 from node.buckets.repair_pause import RepairPauseFlag
 from node.buckets.throttle import BackgroundThrottle
-from node.buckets.usage import UsageRecounter
 from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
 from node.cluster.pools import LEVEL
 from node.cluster.rollback_check import RollbackCheck
@@ -67,6 +66,7 @@ from node.quorum.fan_out import FanOut
 from node.repair.in_doubt_resolver import InDoubtResolver
 from node.repair.scrub import Scrubber
 from node.repair.tombstone_collector import TombstoneCollector
+from node.repair.usage_recount import UsageRecounter
 from node.rpc.methods import RpcMethod
 from node.s3.authorization.acl import closest_canned_acl
 from node.s3.authorization.replication_role import ReplicationRoleAuthorizer
@@ -168,13 +168,27 @@ class NodeEngine:
             lambda: self.repairs.status.queue > 0,
         )
         self.scrubber = Scrubber(
-            cluster, node.gate, throttle, node.metrics.integrity, get_logger("holdfast.scrub")
+            cluster,
+            node.gate,
+            scheduler.job("scrub"),
+            node.metrics.integrity,
+            get_logger("holdfast.scrub"),
         )
         self.recounter = UsageRecounter(
-            cluster, node.gate, throttle, node.metrics.buckets, get_logger("holdfast.usage")
+            node.clock,
+            node.gate,
+            scheduler.job("recount"),
+            node.metrics.buckets,
+            get_logger("holdfast.usage"),
         )
         self.upload_sweep = UploadCleanupJob(
-            cluster, path.lookup, path.lister, path.buckets, objects.uploads
+            cluster,
+            path.lookup,
+            path.lister,
+            path.documents,
+            path.buckets,
+            objects.uploads,
+            scheduler.job("upload-cleanup"),
         )
 
     @property

@@ -13,14 +13,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from node.buckets.throttle import BackgroundThrottle
-from node.drives.dispatcher import DriveDispatcher
-from node.drives.monitored_drive import DriveState, LocalDriveStatus
-from node.errors import HoldfastError, QuorumLost
-from node.limits import RECOUNT_EVERY_S
+from node.errors import QuorumLost
 from node.model.buckets import BucketUsage
-from node.observe.log import Log
-from node.observe.metrics.buckets import BucketMetrics
 from node.protocol import drive_ops
 from node.protocol.drive_ops import UsageCounts
 from node.quorum.erasure_sets import Cluster, SetView
@@ -28,9 +22,6 @@ from node.quorum.slot_requests import run_ops_on_slots
 
 USAGE_BATCH_BUCKETS = 1000  # per request
 USAGE_TIMEOUT_S = 1.0
-RECOUNT_PAGE_KEYS = 250
-RECOUNT_DEADLINE_S = 5.0
-RECOUNT_RUN_S = 30.0
 
 
 class UsageReader:
@@ -117,58 +108,3 @@ def _add_counts(first: UsageCounts, other: UsageCounts) -> UsageCounts:
         first.older + other.older,
         first.older_bytes + other.older_bytes,
     )
-
-
-class UsageRecounter:
-    """Recounts the usage counters of this node's drives when they are unknown, and periodically as a check."""
-
-    def __init__(
-        self,
-        cluster: Cluster,
-        gate: DriveDispatcher,
-        throttle: BackgroundThrottle,
-        observer: BucketMetrics,
-        log: Log,
-    ) -> None:
-        self._clock = cluster.clock
-        self._gate = gate
-        self._throttle = throttle
-        self._observer = observer
-        self._log = log
-
-    async def run_once(self) -> None:
-        until = self._clock.monotonic() + RECOUNT_RUN_S
-        for drive in self._gate.local_drives():
-            if not self._is_recount_due(drive):
-                continue
-            try:
-                await self._recount_drive(drive, until)
-            except HoldfastError as error:  # this drive resumes in the next run
-                self._log.warning("usage recount interrupted", drive=drive.path, error=str(error))
-
-    def _is_recount_due(self, drive: LocalDriveStatus) -> bool:
-        if drive.state is not DriveState.ONLINE or drive.usage is None or drive.usage.rebuilding:
-            return False
-        # A clock that was set back must not postpone the next recount indefinitely.
-        return not 0 <= self._clock.now() - drive.usage.counted_s < RECOUNT_EVERY_S
-
-    async def _recount_drive(self, drive: LocalDriveStatus, until: float) -> None:
-        """Continues a recount. The drive keeps the cursor."""
-        while (began := self._clock.monotonic()) < until:
-            response = await self._gate.request_decoded_reply(
-                drive.drive_id,
-                drive_ops.Recount(RECOUNT_PAGE_KEYS),
-                deadline=began + RECOUNT_DEADLINE_S,
-            )
-            assert isinstance(response, drive_ops.RecountProgress)
-            if response.done:
-                self._observer.count_usage_corrections(response.corrected)
-                log = self._log.warning if response.corrected else self._log.info
-                log(
-                    "usage recount finished",
-                    drive=drive.path,
-                    keys=response.keys,
-                    corrected=response.corrected,
-                )
-                return
-            await self._throttle.sleep_after_work(self._clock.monotonic() - began)

@@ -774,6 +774,7 @@ class ScrubPage(msgspec.Struct, array_like=True, frozen=True, tag=114):
     next_after: bytes
     keys: int
     size_bytes: int
+    shards: int = 0  # verified apart from their keys
 
 
 class ShardScanProgress(msgspec.Struct, array_like=True, frozen=True, tag=115):

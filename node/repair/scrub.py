@@ -4,8 +4,8 @@ Each node scrubs its own drives concurrently: the catalog row by row (the drive 
 and the rows' shard files block by block. A pass starts SCRUB_EVERY_S after the last one ended or the drive was
 added. The cursor is saved on the drive, so a restart repeats only a few seconds of work. Faults are queued for
 repair on the drives of the set. Nothing is deleted here: repair quarantines a corrupt file when it installs the
-rebuilt one. A pass reads at most SCRUB_BYTES_PER_S per drive unless an operator requested it, and always yields to
-clients (node.buckets.throttle).
+rebuilt one. A pass reads at most SCRUB_BYTES_PER_S and SCRUB_KEYS_PER_S per drive unless an operator requested it.
+At these rates, a drive of 16 TB with 200 million keys takes about eight days.
 """
 
 from __future__ import annotations
@@ -15,21 +15,23 @@ from dataclasses import dataclass
 
 import msgspec
 
-from node.buckets.throttle import BackgroundThrottle
 from node.drives.dispatcher import DriveDispatcher
 from node.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.errors import DriveFailed, HoldfastError
+from node.jobs.job import Job
+from node.jobs.progress import Progress
 from node.limits import MIB, REPAIR_DEADLINE_S, SCRUB_EVERY_S
 from node.observe.log import Log
 from node.observe.metrics.integrity import IntegrityMetrics
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault, ScrubState
 from node.quorum.erasure_sets import Cluster, SetView
+from node.repair.drive_steps import DriveSteps
 
-SCRUB_BYTES_PER_S = 16 * MIB  # per drive; less while clients are active
+SCRUB_BYTES_PER_S = 32 * MIB  # per drive; the scheduler allows less while clients are busy
 SCRUB_CHUNK_BYTES = 4 * MIB  # verified in one operation
 SCRUB_PAGE_KEYS = 100
-SCRUB_PAGE_PAUSE_S = 0.05  # after every page of rows, however small
+SCRUB_KEYS_PER_S = 2000
 SCRUB_MARK_S = 5.0  # interval between saves of the cursor
 SCRUB_RUN_S = 30.0
 
@@ -59,14 +61,15 @@ class Scrubber:
         self,
         cluster: Cluster,
         dispatcher: DriveDispatcher,
-        throttle: BackgroundThrottle,
+        job: Job,
         observer: IntegrityMetrics,
         log: Log,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._drives = dispatcher
-        self._throttle = throttle
+        self._job = job
+        self._steps = DriveSteps(job)
         self._observer = observer
         self._log = log
         self.states: dict[bytes, ScrubState] = {}  # by drive id; newer than the drive checks
@@ -103,10 +106,12 @@ class Scrubber:
             elif state.started_s or await self._start_pass_if_due(scrub):
                 passes.append(scrub)
             self._observer.set_last_scrub_time(drive.path, scrub.state.finished_s)
+        self._job.untrack_all(keep=[scrub.drive.path for scrub in passes])
         outcomes = await asyncio.gather(*map(self._continue_pass, passes), return_exceptions=True)
         for scrub, outcome in zip(passes, outcomes, strict=True):
             if isinstance(outcome, HoldfastError):
                 # The other drives continue. This one resumes at its cursor in the next run.
+                self._track(scrub).blocked = str(outcome)
                 self._log.warning("scrub interrupted", drive=scrub.drive_name, error=str(outcome))
             elif outcome is not None:
                 raise outcome
@@ -124,6 +129,7 @@ class Scrubber:
 
     async def _start_pass(self, scrub: _ScrubPass) -> None:
         fresh = ScrubState(started_s=self._clock.now(), finished_s=scrub.state.finished_s)
+        self._track(scrub).finish()  # a pass that this one replaces
         await self._save_state(scrub, fresh)
         self._log.info("scrub started", drive=scrub.drive_name)
 
@@ -136,8 +142,18 @@ class Scrubber:
             deadline=scrub.marked_at + REPAIR_DEADLINE_S,
         )
 
+    def _track(self, scrub: _ScrubPass) -> Progress:
+        usage = scrub.drive.usage
+        return self._job.track(
+            scrub.drive.path, total=usage.keys_estimate if usage else None, done=scrub.state.keys
+        )
+
+    def _has_run_ended(self, scrub: _ScrubPass) -> bool:
+        return self._clock.monotonic() >= scrub.until or self._job.paused
+
     async def _continue_pass(self, scrub: _ScrubPass) -> None:
-        while self._clock.monotonic() < scrub.until:
+        progress = self._track(scrub)
+        while not self._has_run_ended(scrub):
             op = drive_ops.Scrub(
                 scrub.state.after,
                 scrub.slot,
@@ -148,12 +164,13 @@ class Scrubber:
             began = self._clock.monotonic()
             page = await self._run_drive_op(scrub, op)
             assert isinstance(page, drive_ops.ScrubPage)
-            await self._limit_rate(scrub, page.size_bytes, began)
-            await self._clock.sleep(SCRUB_PAGE_PAUSE_S)
+            progress.blocked = ""
+            await self._limit_rate(scrub, page.size_bytes, began, page.keys)
             done = await self._verify_files(scrub, page)
             if done is None:
                 break
             state_faults, read = done
+            progress.add(page.keys + page.shards)
             state = _replace_fields(
                 scrub.state,
                 after=page.next_after,
@@ -172,6 +189,7 @@ class Scrubber:
     async def _finish_pass(self, scrub: _ScrubPass, state: ScrubState) -> None:
         now = self._clock.now()
         self._unthrottled.discard(scrub.drive.drive_id)
+        self._track(scrub).finish()
         await self._save_state(scrub, _replace_fields(state, started_s=0.0, finished_s=now))
         self._observer.set_last_scrub_time(scrub.drive.path, now)
         self._log.info(
@@ -194,7 +212,7 @@ class Scrubber:
                 self._report_fault(scrub, *fault)
         faults, total = len(page.faults), 0
         for key, epoch, data_id, size in files:
-            if self._clock.monotonic() >= scrub.until:
+            if self._has_run_ended(scrub):
                 self._resume_at[drive_id] = (data_id, block)
                 return None
             reason, read, block = await self._verify_file(scrub, data_id, size, block)
@@ -228,7 +246,7 @@ class Scrubber:
             read += reply.size_bytes
             await self._limit_rate(scrub, reply.size_bytes, began)
             block = reply.next_block
-            if not block or self._clock.monotonic() >= scrub.until:
+            if not block or self._has_run_ended(scrub):
                 return "", read, block
 
     async def _has_version(self, scrub: _ScrubPass, key: bytes, epoch: bytes) -> bool:
@@ -239,16 +257,24 @@ class Scrubber:
         )
 
     async def _run_drive_op(self, scrub: _ScrubPass, op: drive_ops.DriveOp) -> drive_ops.Reply:
-        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        return await self._drives.request_decoded_reply(scrub.drive.drive_id, op, deadline=deadline)
+        async with self._steps.step():
+            deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+            return await self._drives.request_decoded_reply(
+                scrub.drive.drive_id, op, deadline=deadline
+            )
 
-    async def _limit_rate(self, scrub: _ScrubPass, size_bytes: int, began: float) -> None:
+    async def _limit_rate(
+        self, scrub: _ScrubPass, size_bytes: int, began: float, keys: int = 0
+    ) -> None:
         self._observer.count_scrubbed_bytes(scrub.drive.path, size_bytes)
-        took_s = self._clock.monotonic() - began
-        await self._throttle.sleep_after_work(took_s)
+        self._track(scrub).add(0, size_bytes)
         if scrub.drive.drive_id in self._unthrottled:
             return
-        left_s = began + size_bytes / SCRUB_BYTES_PER_S - self._clock.monotonic()
+        left_s = (
+            began
+            + max(size_bytes / SCRUB_BYTES_PER_S, keys / SCRUB_KEYS_PER_S)
+            - self._clock.monotonic()
+        )
         if left_s > 0:
             await self._clock.sleep(left_s)
 

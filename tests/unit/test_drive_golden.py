@@ -39,12 +39,15 @@ GOLDEN_2: dict[str, Any] = json.loads((DIRECTORY / "format-2.json").read_text())
 GOLDEN_3: dict[str, Any] = json.loads((DIRECTORY / "format-3.json").read_text())
 GOLDEN_SEGMENTS: dict[str, Any] = json.loads((DIRECTORY / "segments.json").read_text())
 GOLDEN_BACKLOG: dict[str, Any] = json.loads((DIRECTORY / "backlog.json").read_text())
+GOLDEN_BUCKETS: dict[str, Any] = json.loads((DIRECTORY / "buckets.json").read_text())
 OLD, NEW = ep.make_epoch(3, bytes(range(16))), ep.make_epoch(4, bytes(range(16, 32)))
 DATA = bytes(range(100, 116))
 RECORDS = {name: bytes.fromhex(text) for name, text in GOLDEN["records"].items()}
 STORED = {
     name: (bytes.fromhex(each["row"]), bytes.fromhex(each["value"]))
-    for name, each in (GOLDEN["rows"] | GOLDEN_SEGMENTS["rows"] | GOLDEN_BACKLOG["rows"]).items()
+    for name, each in (
+        GOLDEN["rows"] | GOLDEN_BUCKETS["rows"] | GOLDEN_SEGMENTS["rows"] | GOLDEN_BACKLOG["rows"]
+    ).items()
 }
 
 
@@ -135,7 +138,9 @@ def test_a_catalog_of_format_1_opens_with_everything_in_it() -> None:
     catalog = Catalog(filled(), DATA, lambda: 0.0, MemorySegments())  # type: ignore[arg-type]
     assert (catalog.floor, catalog.view, catalog.queue_depth) == (OLD, 4, 1)
     assert (
-        catalog.generations == {b"bucket": 9} and not catalog.was_clean and not catalog.rebuilding
+        catalog.load_bucket_fence(b"bucket") == 9
+        and not catalog.was_clean
+        and not catalog.rebuilding
     )
     assert catalog.in_doubt == {b"bucket\0key": {NEW: 1_700_000_000.25}}
     register = catalog.load_key_state(b"bucket\0key")
@@ -251,6 +256,21 @@ def test_shard_file_space_rows_load() -> None:
     engine.write(dict(STORED[name] for name in ("released_file", "file_bytes")), {})
     space = Catalog(engine, DATA, lambda: 0.0, MemorySegments()).file_space  # type: ignore[arg-type]
     assert (space.live_bytes, space.released) == (123456, {DATA: 123456})
+
+
+def test_bucket_index_usage_total_and_recount_rows_load() -> None:
+    engine = filled()
+    engine.write(
+        {STORED[name][0]: STORED[name][1] for name in (*GOLDEN_BUCKETS["rows"], "counted")}, {}
+    )
+    catalog = Catalog(engine, DATA, lambda: 1.0, MemorySegments())  # type: ignore[arg-type]
+    page, _ = catalog.bucket_index.scan_buckets(drive_ops.ScanBuckets(limit=10))
+    assert page == drive_ops.BucketIndexPage(
+        (drive_ops.IndexedBucket("photos", NEW, 1.5, "root"),), False, 1
+    )
+    total, _ = catalog.usage.read_usage(drive_ops.ReadUsage(()))
+    assert total == drive_ops.BucketUsages((drive_ops.UsageCounts(2, 10),))
+    assert catalog.usage.recount(drive_ops.Recount(10))[0] == drive_ops.RecountProgress(True, 7, 1)
 
 
 def test_every_row_type_has_a_golden_sample() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+import msgspec
 import pytest
 
 from node.protocol import drive_ops
@@ -11,11 +12,12 @@ from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol.drive_ops import UsageCounts
 from node.protocol.record import SYSTEM_BUCKET, VERSION_PREFIX
-from node.storage_engine.catalog import row_format
+from node.storage_engine.catalog import row_format, usage_counters
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.errors import DriveError
 from tests.fakes.memory_drive import MemoryDisk
+from tests.unit.test_bucket_listing import count_rows_read
 
 BUCKETS = ("one", "two", "empty")
 DRIVE = bytes(16)
@@ -119,13 +121,19 @@ def step(drive: Drive, rng: random.Random) -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_counters_match_the_registers(seed: int) -> None:
+def test_counters_match_the_registers(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(usage_counters, "CACHED_COUNTERS", 1)
     rng = random.Random(seed)
     drive = Drive()
+    if seed % 2:  # the total and the recount then survive restarts
+        drive.catalog.enable_segments()
     for _ in range(300):
         step(drive, rng)
         if rng.random() < 0.3:
             assert drive.tallies() == drive.held()
+            total, _ = drive.catalog.usage.read_usage(drive_ops.ReadUsage(()))
+            sums = map(sum, zip(*map(msgspec.structs.astuple, drive.held().values()), strict=True))
+            assert total == drive_ops.BucketUsages((UsageCounts(*sums),))
         if rng.random() < 0.3:
             assert not drive.recount(keys=rng.randrange(1, 4)).corrected
         if rng.random() < 0.1:
@@ -152,6 +160,44 @@ def test_recount_includes_changes_on_both_sides_of_its_cursor() -> None:
     drive.catalog.write_pending_batch()
     drive.open()
     assert drive.tallies() == drive.held()
+
+
+@pytest.mark.parametrize("is_finalized", [False, True])
+def test_recount_resumes_after_a_restart_only_on_a_finalized_drive(is_finalized: bool) -> None:
+    drive = Drive()
+    if is_finalized:
+        drive.catalog.enable_segments()
+    for key in "abcdef":
+        drive.put("one", key, 10)
+    drive.catalog.usage.record_change(b"empty\0none", rec.NOTHING, (1, 1))  # a counter without keys
+    assert drive.recount(keys=2).keys == 2
+    drive.catalog.write_pending_batch()
+    drive.open()
+    assert drive.recount(keys=2).keys == (4 if is_finalized else 2)
+    assert drive.recount() == drive_ops.RecountProgress(True, 6, corrected=1)
+    assert drive.tallies() == drive.held()
+
+
+def test_start_and_total_read_as_many_rows_at_ten_times_the_buckets(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    work, rows = count_rows_read(monkeypatch), []
+    for count in (20, 200):
+        drive = Drive()
+        drive.catalog.enable_segments()
+        for number in range(count):
+            drive.put(f"bucket-{number}", "key", 10)
+            drive.keys.fence_bucket(drive_ops.BucketFence(f"deleted-{number}", 1))
+        drive.catalog.write_pending_batch()
+        work.clear()
+        drive.open()
+        total, _ = drive.catalog.usage.read_usage(drive_ops.ReadUsage(()))
+        assert total == drive_ops.BucketUsages((UsageCounts(count, 10 * count),))
+        rows.append(work["rows"])
+        record = drive.record(rec.RecordKind.OBJECT, 1)
+        vote, _ = drive.keys.commit(drive_ops.Commit(b"deleted-7\0key", rec.encode(record)))
+        assert isinstance(vote, drive_ops.CommitVote) and vote.bucket_gone
+    assert rows[0] == rows[1]
 
 
 def test_catalog_without_counters_reports_none_until_recounted() -> None:

@@ -11,6 +11,7 @@ from node.limits import DRIVE_STATE_CHECK_S, MIB, SCRUB_EVERY_S
 from node.protocol import drive_ops
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
+from tests.fakes.memory_segments import MemorySegment, find_accounting_errors
 from tests.unit.test_objects_faults import corrupt_file, corrupt_inline
 
 
@@ -103,6 +104,70 @@ def test_unread_corruption_is_found_counted_and_repaired() -> None:
     simulate(scenario)
 
 
+def test_a_large_drive_reads_its_segments_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.storage_engine.catalog.scrub.KEY_ORDER_ROWS", 0)
+    monkeypatch.setattr("node.repair.scrub.SCRUB_PAGE_KEYS", 7)
+    reads: list[int] = []
+    read = MemorySegment.read
+    monkeypatch.setattr(MemorySegment, "read", lambda *args: reads.append(args[1]) or read(*args))
+
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        for number in range(40):
+            await world.put(f"k{number * 17 % 40:02}", make_data(64_000, number))
+        await world.repair()
+        await register_drives(world)
+        found, catalog = record_faults(world), world.node(1).drives[0].catalog
+
+        async def run_pass() -> None:
+            await make_due(world)
+            await scrub(world, 1)
+            assert not catalog.scrub.started_s and catalog.scrub.keys == 41
+            assert catalog.scrub.size_bytes > 40 * 32_000
+
+        reads.clear()
+        await run_pass()
+        assert len(reads) == 2 and reads == sorted(reads) and not found
+        [segment] = world.disk(0).segments.files.values()
+        segment.data[100_000] ^= 1
+        await run_pass()
+        assert found == {"inline": 1}
+        await world.repair()
+        for value in (None, b"corrupt"):
+            row, _ = next(world.disk(0).engine.scan(b"i", b"j"))
+            world.disk(0).engine.write({row: value}, {})
+            await run_pass()
+            assert found == {"inline": 1} and not find_accounting_errors(catalog)
+
+    simulate(scenario, drives=1)
+
+
+def test_every_drive_gets_the_share_of_the_job_under_load() -> None:
+    took_s = []
+
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        for number in range(6):
+            await world.put(f"k{number}", make_data(3 * MIB))
+        await register_drives(world)
+        await make_due(world)
+        for disk in world.all_disks():
+            disk.delay_s = 0.05
+        world.node(1).engine.scheduler.clients.load = 1.0
+        began = world.clock.monotonic()
+        running = world.spawn(world.node(1).process, world.node(1).engine.scrubber.run_once())
+        await asyncio.sleep(1.0)
+        reports = world.node(1).engine.scheduler.job("scrub").build_reports()
+        assert len(reports) == world.drives_per_node and all(each.size_bytes for each in reports)
+        await running
+        assert not world.node(1).engine.scheduler.job("scrub").build_reports()
+        took_s.append(world.clock.monotonic() - began)
+
+    for drives in (1, 4):
+        simulate(scenario, drives=drives)
+    assert took_s[1] < 1.5 * took_s[0]
+
+
 def test_pass_resumes_after_power_off() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
@@ -184,13 +249,13 @@ def test_scrub_is_throttled_under_client_load(busy: bool) -> None:
         for disk in world.disks[world.names[0]]:
             disk.delay_s = 0.2
         node = world.node(1)
-        node.guard.requests.running = int(busy)
+        node.engine.scheduler.clients.load = float(busy)
         began = world.clock.monotonic()
         await scrub(world, 1)
         took[busy] = world.clock.monotonic() - began
 
     simulate(scenario)
-    # At least five operations of 0.2 s each; throttling adds three times as much.
+    # At least five operations of 0.2 s each; the scheduler adds pauses.
     assert (took[busy] > 3.0) is busy, took
 
 

@@ -151,7 +151,7 @@ def test_fences_without_objects_are_rebuilt() -> None:
         await rebuild(world, 2)
         assert not is_rebuilding(world)
         assert registers(fresh)[b"bucket\0never"] == highest
-        assert world.node(NODE).drives[DRIVE].catalog.generations == {b"dropped": 3}
+        assert world.node(NODE).drives[DRIVE].catalog.load_bucket_fence(b"dropped") == 3
 
     simulate(scenario)
 

@@ -11,6 +11,7 @@ import pytest
 from node.errors import NoSuchUpload, QuorumLost, Unavailable
 from node.model.listings import CompletedPart
 from node.model.objects import NewObjectMetadata
+from node.objects import upload_cleanup
 from node.objects.upload_records import UploadRecords
 from node.quorum.lookup import QuorumLookup
 from node.shards.upload_bodies import BytesBody
@@ -21,6 +22,7 @@ from tests.fakes.in_process_cluster import (
     make_data,
     simulate,
 )
+from tests.unit.test_bucket_listing import count_rows_read
 from tests.unit.test_objects_versions import versioned, versions
 
 DATA = make_data(40_000, 7)
@@ -164,6 +166,11 @@ async def leftovers(world: InProcessCluster, monkeypatch: pytest.MonkeyPatch, *k
             await complete(world, key, upload, etag, at=1)
 
 
+async def _find_none(*_: object, **__: object) -> dict[bytes, Any]:
+    """Leaves every key of a batch to a lookup of its own."""
+    return {}
+
+
 def test_unreadable_key_blocks_no_other_upload(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
@@ -175,6 +182,7 @@ def test_unreadable_key_blocks_no_other_upload(monkeypatch: pytest.MonkeyPatch) 
                 raise QuorumLost("its outcome is unknown")
             return await locate(self, view, key, *rest, **how)
 
+        monkeypatch.setattr(QuorumLookup, "find_many_on_quorum", _find_none)
         monkeypatch.setattr(QuorumLookup, "find_in_current_or_previous_set", asked)
         with pytest.raises(QuorumLost):
             await sweep(world)
@@ -194,6 +202,7 @@ def test_sweep_resumes_across_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
                 await asyncio.sleep(1)
             return await locate(self, view, key, *rest, **how)
 
+        monkeypatch.setattr(QuorumLookup, "find_many_on_quorum", _find_none)
         monkeypatch.setattr(QuorumLookup, "find_in_current_or_previous_set", slowly)
         node = world.node(1)
         for _ in range(4):
@@ -203,6 +212,39 @@ def test_sweep_resumes_across_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
         assert await uploads(world) == []
 
     simulate(scenario)
+
+
+def test_a_routine_run_costs_the_same_at_ten_times_the_uploads(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(upload_cleanup, "PAGE_UPLOADS", 2)
+    monkeypatch.setattr(upload_cleanup, "ROUTINE_PAGES", 3)
+    work, rows = count_rows_read(monkeypatch), []
+
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        for numbers in (range(10), range(10, 100)):
+            for number in numbers:
+                await world.on(
+                    1,
+                    lambda o, d, n=number: o.create_upload(
+                        "bucket", f"k{n:02}", NewObjectMetadata(), deadline=d
+                    ),
+                )
+            await asyncio.sleep(2)
+            await sweep(world)  # the first pass after a start is a whole one
+            work.clear()
+            await sweep(world)
+            rows.append(work["rows"])
+        assert rows[1] <= 2 * rows[0]
+        # After a power failure, the next node continues at the stored cursor and finds every leftover in one run.
+        await leftovers(world, monkeypatch, "a", "z")
+        world.power_off(1)
+        await world.detect_failures()
+        assert sum(await sweep(world)) == 2
+        assert len(await uploads(world)) == 100
+
+    simulate(scenario, drives=1)
 
 
 @pytest.mark.parametrize("offline", [False, True])

@@ -19,8 +19,8 @@ import msgspec
 
 from node.protocol import drive_ops
 from node.storage_engine.catalog import row_format
+from node.storage_engine.catalog.catalog_rows import CatalogRows
 from node.storage_engine.catalog.row_format import IndexedQueueRow, RepairGroupRow, RepairQueueRow
-from node.storage_engine.catalog.usage_counters import CatalogRows
 from node.storage_engine.errors import DriveError
 
 COUNT_PAGE_ROWS = 1000

@@ -13,7 +13,6 @@ import enum
 import heapq
 from collections.abc import Iterator, Sequence
 from itertools import islice
-from typing import Protocol
 
 import msgspec
 
@@ -23,7 +22,7 @@ from node.protocol.bucket_labels import CATALOG_PREFIX, EVERY, UNLABELED
 from node.protocol.drive_ops import DriveFault, IndexedBucket
 from node.protocol.register import EntryRow
 from node.storage_engine.catalog import row_format
-from node.storage_engine.catalog.rocksdb import RocksDatabase
+from node.storage_engine.catalog.catalog_rows import CatalogRows
 from node.storage_engine.errors import DriveError
 
 BUILD_STEP_ROWS = 500
@@ -45,22 +44,6 @@ class _Phase(enum.Enum):
     CLEARING = enum.auto()  # the old rows are being deleted
     FILLING = enum.auto()  # the registers are being indexed
     COMPLETE = enum.auto()
-
-
-class CatalogRows(Protocol):
-    """The part of Catalog that the index uses, declared here to avoid an import cycle."""
-
-    engine: RocksDatabase
-    rebuilding: bool
-    uses_segments: bool
-    in_doubt: dict[bytes, dict[bytes, float]]
-
-    def get(self, row: bytes) -> bytes | None: ...
-    def put(self, row: bytes, value: bytes) -> None: ...
-    def put_number(self, row: bytes, number: int) -> None: ...
-    def delete(self, row: bytes) -> None: ...
-    def write_pending_batch(self) -> bool: ...
-    def has_unsynced_rows(self) -> bool: ...
 
 
 class BucketIndex:

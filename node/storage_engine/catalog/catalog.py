@@ -33,6 +33,7 @@ from node.storage_engine.errors import DriveError
 from node.storage_engine.segment_files import SegmentDirectory
 
 DRIVE_REGISTERS_KEPT = 1024  # decoded registers cached for the next operation
+DRIVE_FENCES_KEPT = 4096  # buckets whose fence, or lack of one, is cached
 
 # Reference changes of shard files: (data id, new row, whether a staged file is consumed).
 References = list[tuple[bytes, row_format.ShardFileRow | None, bool]]
@@ -72,7 +73,7 @@ class Catalog:
         self.alone: dict[bytes, tuple[bytes, rec.UsageDelta]] = {}
         self.backlog = Backlog(self)
         self.scrub = drive_ops.ScrubState()
-        self.generations: dict[bytes, int] = {}
+        self.cached_fences: dict[bytes, int] = {}  # see load_bucket_fence
         self.staged: dict[bytes, row_format.StagedFileRow] = {}
         self.floor = ep.ZERO
         self.view = 0
@@ -149,8 +150,6 @@ class Catalog:
         for since_s, row in sorted((row_format.decode_timestamp(r, v), r) for r, v in in_doubt):
             key, epoch = row_format.parse_in_doubt_row_key(row)
             self.in_doubt.setdefault(key, {})[epoch] = since_s
-        for row, value in self.scan_rows(row_format.BUCKET):
-            self.generations[row[1:]] = row_format.decode_bucket_generation(row, value)
         for row, value in self.scan_rows(row_format.STAGED):
             self.staged[row[1:]] = row_format.decode_staged(row, value)
         self.usage.load(self.scan_rows(row_format.USAGE))
@@ -305,6 +304,23 @@ class Catalog:
             del self.in_doubt[key]
             self.alone.pop(key, None)
         self._rows[row_format.make_in_doubt_row_key(key, epoch)] = None
+
+    # ---- bucket fences ----
+    def load_bucket_fence(self, bucket: bytes) -> int:
+        """Returns the highest generation of a bucket that this drive refuses, or -1. Raises DriveError."""
+        row = row_format.BUCKET + bucket
+        value = self.get(row)
+        fence = -1 if value is None else row_format.decode_bucket_generation(row, value)
+        if len(self.cached_fences) >= DRIVE_FENCES_KEPT:
+            self.cached_fences.clear()
+        self.cached_fences[bucket] = fence
+        return fence
+
+    def advance_bucket_fence(self, bucket: bytes, generation: int) -> None:
+        if generation > self.load_bucket_fence(bucket):
+            self.cached_fences[bucket] = generation
+            self.put_number(row_format.BUCKET + bucket, generation)
+            self.mark_unsynced(row_format.BUCKET + bucket)
 
     # ---- inline shards ---------------------------------------------------------------------------
     def read_inline_shard(

@@ -142,7 +142,9 @@ class KeyOps:
             highest = reg.effective_highest_epoch(register, catalog.floor)
             return drive_ops.CommitVote(True, highest), self._must_flush_before_reply(key, register)
         bucket = key.partition(b"\0")[0]
-        if record.bucket_generation <= catalog.generations.get(bucket, -1):
+        if record.bucket_generation <= (
+            catalog.cached_fences.get(bucket) or catalog.load_bucket_fence(bucket)
+        ):
             highest = reg.effective_highest_epoch(register, catalog.floor)
             waits = self._must_flush_before_reply(key, register) or catalog.is_unsynced(
                 row_format.BUCKET + bucket
@@ -381,12 +383,8 @@ class KeyOps:
     def fence_bucket(self, op: drive_ops.BucketFence) -> OpResult:
         catalog = self._catalog
         bucket = op.bucket.encode()
-        row = row_format.BUCKET + bucket
-        if op.generation > catalog.generations.get(bucket, -1):
-            catalog.generations[bucket] = op.generation
-            catalog.put_number(row, op.generation)
-            catalog.mark_unsynced(row)
-        return drive_ops.Done(), catalog.is_unsynced(row)
+        catalog.advance_bucket_fence(bucket, op.generation)
+        return drive_ops.Done(), catalog.is_unsynced(row_format.BUCKET + bucket)
 
     # ---- the repair queue ------------------------------------------------------------------------
     def mark_repaired(self, op: drive_ops.MarkRepaired) -> OpResult:

@@ -13,6 +13,7 @@
     b bucket       the bucket's fenced generation
     B label bucket       the bucket index (node.storage_engine.catalog.bucket_index)
     c bucket       usage counters (node.storage_engine.catalog.usage_counters)
+    C bucket       the counters of a recount in progress (node.storage_engine.catalog.usage_recount)
     e segment      a segment's byte counters (node.storage_engine.catalog.segment_table)
     i segment offset     reverse index: the length, epoch and key of a live shard in a segment
     m name         metadata: catalog format, floor, clean shutdown, synced mark
@@ -47,7 +48,7 @@ BLOB_FORMAT, SEGMENT_FORMAT = 1, 2
 
 REGISTER, IN_DOUBT, QUEUE, DATA, STAGED, BUCKET, META = b"r", b"u", b"q", b"d", b"s", b"b", b"m"
 TOMBSTONE, USAGE = b"t", b"c"
-BUCKET_INDEX = b"B"
+BUCKET_INDEX, RECOUNTED = b"B", b"C"
 RELEASED, GARBAGE = b"x", b"g"
 SEGMENT, SEGMENT_INDEX = b"e", b"i"
 REPAIR_INDEX = b"h"
@@ -63,6 +64,8 @@ ROW_SCRUB = META + b"scrub"
 ROW_BACKLOG = META + b"backlog"  # the number of tombstones, and how far the backlog is counted
 ROW_SCAN = META + b"scan"  # the checkpoint of this node's redundancy scan
 ROW_COUNTED = META + b"counted"  # time of the last recount; absent if the counters are unknown
+ROW_USAGE_TOTAL = META + b"usage"  # the sum of all usage counters
+ROW_RECOUNT = META + b"recount"  # the cursor of a recount in progress
 ROW_BUCKET_COUNT = META + b"buckets"  # absent unless the bucket index is complete and trusted
 ROW_FILE_BYTES = META + b"files"  # the total size of the referenced shard files
 ROW_ROLLED_BACK = META + b"forgot"  # synced writes were lost; the drive must not vote

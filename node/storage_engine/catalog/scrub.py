@@ -2,7 +2,8 @@
 
 Pages are limited by key count and inline bytes, so that client operations are not delayed for long. A corrupt row
 is reported by its key. Every stored version is checked, not only the newest. A pass restores the index rows of shards
-in segments, and ends by requesting an audit of the segments' counters.
+in segments, and ends by requesting an audit of the segments' counters. A large drive verifies these shards in a phase
+of their own (node.storage_engine.catalog.segment_scrub).
 """
 
 from __future__ import annotations
@@ -15,8 +16,14 @@ from node.protocol import record as rec
 from node.protocol.register import RegisterEntry
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog, shard_file_ids
+from node.storage_engine.catalog.segment_scrub import (
+    SegmentCursor,
+    decode_cursor,
+    scrub_next_shards,
+)
 from node.storage_engine.errors import DriveError
 
+KEY_ORDER_ROWS = 4_000_000  # up to this size of the catalog, a hard disk takes hours in key order
 _MAX_FILES = 10_000  # listed per page
 
 
@@ -34,11 +41,22 @@ class ScrubOps:
     def scrub_next_keys(self, op: drive_ops.Scrub) -> tuple[drive_ops.Reply, bool]:
         catalog = self._catalog
         catalog.write_pending_batch()
+        cursor = decode_cursor(op.after)
+        if (
+            not op.after
+            and catalog.uses_segments
+            and catalog.engine.estimate_key_count() > KEY_ORDER_ROWS
+        ):
+            cursor = SegmentCursor(last=catalog.segments.next_number - 1)
+        if cursor is not None and cursor.segment <= cursor.last:
+            return scrub_next_shards(catalog, cursor, op.inline_bytes), False
         faults: list[tuple[bytes, bytes, str]] = []
         files: list[tuple[bytes, bytes, bytes, int]] = []
         keys = size_bytes = 0
         after = b""
-        for row, value in catalog.scan_rows(row_format.REGISTER, op.after):
+        for row, value in catalog.scan_rows(
+            row_format.REGISTER, op.after if cursor is None else cursor.key
+        ):
             key = row[1:]
             keys += 1
             size_bytes += len(value)
@@ -52,6 +70,8 @@ class ScrubOps:
                 if record.kind == rec.RecordKind.TOMBSTONE:
                     catalog.ensure_tombstone_indexed(key)
                 elif record.inline and record.size:
+                    if cursor is not None and self._was_verified_in_segment(entry, cursor):
+                        continue
                     good, read = self._verify_inline_shard(key, entry, record, op)
                     size_bytes += read
                     if not good:
@@ -63,7 +83,16 @@ class ScrubOps:
                 break
         if not after:
             catalog.segments.audit_from = 0
+        elif cursor is not None:
+            cursor.key = after
+            after = cursor.encode()
         return drive_ops.ScrubPage(tuple(faults), tuple(files), after, keys, size_bytes), False
+
+    def _was_verified_in_segment(self, entry: RegisterEntry, cursor: SegmentCursor) -> bool:
+        location = row_format.decode_shard_location(entry.payload.shard)
+        if location is None or location.segment not in self._catalog.segments.table:
+            return False
+        return cursor.has_verified(location.segment)
 
     def _verify_inline_shard(
         self, key: bytes, entry: RegisterEntry, record: rec.Record, op: drive_ops.Scrub

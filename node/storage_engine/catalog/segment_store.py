@@ -18,9 +18,9 @@ from node.limits import MIB
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog import row_format
+from node.storage_engine.catalog.catalog_rows import CatalogRows
 from node.storage_engine.catalog.row_format import ShardLocation
 from node.storage_engine.catalog.segment_table import SegmentTable
-from node.storage_engine.catalog.usage_counters import CatalogRows
 from node.storage_engine.errors import DriveError, from_os_error
 from node.storage_engine.segment_files import SegmentDirectory, SegmentFile
 
@@ -200,6 +200,17 @@ class SegmentStore:
             return row_format.verify_checksum(key + epoch, memoryview(data))
         except (OSError, DriveError):
             return b""  # the reader uses another drive and reports this one
+
+    def read_range(self, number: int, offset: int, length: int) -> bytes:
+        """Returns unverified bytes without keeping them in the page cache, or b"" if they are unreadable."""
+        try:
+            file = self._readers.pop(number, None) or self._open_reader(number)
+            self._readers[number] = file
+            data = file.read(offset, length)
+        except OSError:
+            return b""
+        file.evict(offset, length)
+        return data
 
     def _open_reader(self, number: int) -> SegmentFile:
         file = self.directory.open(number)

@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 from node.protocol import epoch as ep
 from node.storage_engine.catalog import row_format
+from node.storage_engine.catalog.catalog_rows import CatalogRows
 from node.storage_engine.catalog.row_format import ShardLocation
-from node.storage_engine.catalog.usage_counters import CatalogRows
 from node.storage_engine.errors import DriveError
 
 _NUMBER = struct.Struct(">I")
@@ -65,6 +65,7 @@ class SegmentTable:
         self._numbers = array("I")
         self._columns = tuple(array("I") for _ in SegmentUsage._fields)
         self.changed: set[int] = set()
+        self.unranked: set[int] = set()  # changed since maintenance last chose a segment
         self.version = 0  # counts changes
         self.live_bytes = 0
         self.garbage_bytes = 0
@@ -120,6 +121,7 @@ class SegmentTable:
         self.garbage_bytes += usage.garbage - max(0, sizes[at] - holes[at] - lives[at])
         sizes[at], lives[at], holes[at], tolerated[at] = usage
         self.changed.add(number)
+        self.unranked.add(number)
         self.version += 1
 
     def remove(self, number: int) -> None:

@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from itertools import islice
 
 from node.storage_engine.catalog import row_format
-from node.storage_engine.catalog.usage_counters import CatalogRows
+from node.storage_engine.catalog.catalog_rows import CatalogRows
 from node.storage_engine.errors import DriveError
 
 COUNT_PAGE_ROWS = 2000

@@ -19,6 +19,7 @@ from typing import Any
 from node import limits
 from node.limits import MIB
 from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.segment_table import SegmentUsage
 from node.storage_engine.catalog.wal_flusher import EncodedReply
 from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
@@ -27,12 +28,12 @@ from node.storage_engine.segments.compaction import Compactor
 from node.storage_engine.segments.conversion import BlobConverter
 from node.storage_engine.segments.copier import ShardCopier
 from node.storage_engine.segments.holes import HolePuncher, survey_index
+from node.storage_engine.segments.ranking import GarbageRanking
 from node.storage_engine.segments.worker import Job, MaintenanceThread, Step
 
 BUSY_GARBAGE_SHARE = 0.5  # copying then writes at most one byte for each that it frees
 IDLE_GARBAGE_SHARE = 0.05
 MIN_GARBAGE_SHARE = 0.01  # even when space is low
-NEW_GARBAGE_SHARE = 1 / 256  # of a segment, before its index is searched for holes again
 # Of a segment's garbage. Holes free only whole blocks, and the tombstones take some of the freed space.
 MIN_PUNCHED_SHARE = 0.93
 IDLE_AFTER_S = 5.0  # without a shard being stored or released
@@ -73,6 +74,7 @@ class SegmentMaintenance:
         self._hooks = hooks
         self._copier = ShardCopier(catalog, time.monotonic)
         self._compactor = Compactor(catalog, self._copier)
+        self._ranking = GarbageRanking(catalog.segments.table)
         self._puncher = HolePuncher(catalog)
         self._converter = BlobConverter(catalog, self._copier, self._measure_room_to_convert)
         self._auditor = SegmentAuditor(catalog, self._copier, hooks.log)
@@ -255,26 +257,17 @@ class SegmentMaintenance:
         return best, self._compactor.compact_segment(best)
 
     def _find_most_garbage(self, min_share: float, *, only_new: bool = False) -> int | None:
-        """Returns the segment with the largest share of garbage, if that is at least `min_share`.
-
-        `only_new` skips the segments that have gained little garbage since they were searched for holes.
-        """
         segments = self._segments
         growing = () if only_new else (segments.active_number, self._copier.output)
-        found = None
-        for number, size, live, holes, tolerated in segments.table:
-            garbage = size - holes - live
-            share = garbage / (garbage + live) if live and garbage > 0 else float(not live)
-            if share < min_share or number in self._retry_at:
-                continue
-            if live and number in segments.missing:
-                continue  # repair empties it
-            if live and only_new and garbage - tolerated <= NEW_GARBAGE_SHARE * size:
-                continue
-            if number in growing and garbage < segments.segment_bytes // 4:
-                continue  # it would only be replaced by another small segment
-            found, min_share = number, share
-        return found
+
+        def is_eligible(number: int, usage: SegmentUsage) -> bool:
+            if usage.live and number in segments.missing:
+                return False  # repair empties it
+            if number in growing and usage.garbage < segments.segment_bytes // 4:
+                return False  # it would only be replaced by another small segment
+            return number not in self._retry_at
+
+        return self._ranking.find_most_garbage(min_share, is_eligible, only_new=only_new)
 
     def _has_room_to_copy(self, live: int) -> bool:
         """Returns whether copies fit, with some of the reserve left for the catalog."""
