@@ -11,15 +11,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from .directory import (
-    MAX_ACCESS_KEYS,
-    USER_NAME,
-    build_next_version,
-    check_access_key,
-    check_limit,
-    check_name,
-    replace_by_name,
-)
+from .directory import MAX_ACCESS_KEYS, USER_NAME, check_access_key, check_limit, check_name
+from .entities import AccountRecord
 from .errors import (
     AccessKeyExists,
     AccountExists,
@@ -32,9 +25,12 @@ from .errors import (
     ProviderExists,
 )
 from .ids import bind_trust_policies
-from .model import ACCOUNT_ID, AccessKey, Account, Directory, KeyStatus, Provider
+from .model import ACCOUNT_ID, AccessKey, Directory, KeyStatus, Provider
+from .row_documents import write_document
+from .row_map import run_steps
+from .rows import Entity, Header, Index, row_key, scan_table
 
-MAX_ACCOUNTS = 1_000
+MAX_ACCOUNTS = 100_000
 MAX_PROVIDERS = 100
 MAX_CLIENTS = 100
 
@@ -50,17 +46,22 @@ def derive_account_id(name: str) -> str:
 def add_account(directory: Directory, name: str, key: AccessKey, *, now_s: float) -> Directory:
     check_name(USER_NAME, "account", name)
     identifier = derive_account_id(name)
-    if name in directory.owner_names or identifier in directory.directories_by_account:
+    if (
+        name in directory.list_owner_spellings(name)
+        or identifier in directory.directories_by_account
+    ):
         raise AccountExists(name)
-    check_limit("account", name, len(directory.accounts), MAX_ACCOUNTS)
+    check_limit("account", name, len(directory.account_index), MAX_ACCOUNTS)
     check_access_key(key)
     if key.id in directory.all_access_key_ids:
         raise AccessKeyExists(key.id)
-    identities = Directory(account=identifier, owner=name)
-    account = Account(
-        id=identifier, name=name, access_keys=(key,), created_s=now_s, identities=identities
+    editor = directory.start_next_version()
+    editor.put(
+        directory.account,
+        AccountRecord(id=identifier, name=name, access_keys=(key,), created_s=now_s),
     )
-    return build_next_version(directory, accounts=(*directory.accounts, account))
+    editor.set_header(identifier, Header(owner=name))
+    return directory.with_rows(editor.finish())
 
 
 def remove_account(directory: Directory, name: str) -> Directory:
@@ -69,11 +70,15 @@ def remove_account(directory: Directory, name: str) -> Directory:
     if account is None:
         raise NoSuchAccount(name)
     inside = account.identities
-    if inside.users or inside.groups or inside.roles or inside.policies:
+    if inside.user_index or inside.group_index or inside.role_index or inside.custom_policy_index:
         raise AccountInUse(name)
-    return build_next_version(
-        directory, accounts=tuple(a for a in directory.accounts if a.name != name)
-    )
+    editor = directory.start_next_version()
+    editor.remove(directory.account, directory.account_records[name])
+    left: tuple[Entity, ...] = (*inside.providers, *inside.mfa_devices, *inside.master_keys)
+    for entity in left:
+        editor.remove(account.id, entity)
+    editor.set_header(account.id, None)
+    return directory.with_rows(editor.finish())
 
 
 def change_account_keys(
@@ -88,11 +93,7 @@ def change_account_keys(
         raise LastAccessKey(found.name)
     if len(keys) > MAX_ACCESS_KEYS:
         raise LimitExceeded("access key", found.name, MAX_ACCESS_KEYS)
-    for added in {key.id for key in keys} - {key.id for key in found.access_keys}:
-        if added in directory.all_access_key_ids:
-            raise AccessKeyExists(added)
-    new = msgspec.structs.replace(found, access_keys=keys)
-    return build_next_version(directory, accounts=replace_by_name(directory.accounts, new))
+    return directory.with_changes(msgspec.structs.replace(found, access_keys=keys))
 
 
 def modify_account(
@@ -110,31 +111,39 @@ def _modify_account_directory(
 ) -> Directory:
     if account == directory.account:
         return modify(directory)
-    found = _get_account_by_id(directory, account)
-    inside = modify(found.identities)
-    if inside is found.identities:
+    before = directory.directories_by_account.get(account)
+    if before is None:
+        raise NoSuchAccount(account)
+    inside = modify(before)
+    if inside is before:
         return directory
-    for key in inside.key_index.keys() - found.identities.key_index.keys():
-        if key in directory.all_access_key_ids:
-            raise AccessKeyExists(key)
-    new = msgspec.structs.replace(found, identities=inside)
-    return build_next_version(directory, accounts=replace_by_name(directory.accounts, new))
+    rows = inside.rows
+    own = (row_key(account, ""), row_key("", ""))
+    if not all(key.startswith(own) for key in rows.changes_since(directory.rows)):
+        # The result was not derived from `before`, and must not replace the rows of other accounts.
+        document = msgspec.structs.replace(
+            inside.to_document(), account=account, owner=before.owner
+        )
+        rows = run_steps(write_document(directory.rows, document))
+    return directory.with_rows(rows).with_changes()
 
 
 def set_alias(directory: Directory, account: str, alias: str) -> Directory:
     """Sets an account's alias, or removes it if `alias` is ""."""
-    if alias and any(alias == each.alias for each in directory.directories_by_account.values()):
+    if alias and any(scan_table(directory.rows, "", Index.ALIASES, alias)):
         raise AccountExists(alias)
     return modify_account(
-        directory, account, lambda inside: build_next_version(inside, alias=alias)
+        directory,
+        account,
+        lambda inside: inside.with_rows(inside.start_next_version(alias=alias).finish()),
     )
 
 
-def _get_account_by_id(directory: Directory, identifier: str) -> Account:
-    for account in directory.accounts:
-        if account.id == identifier:
-            return account
-    raise NoSuchAccount(identifier)
+def _get_account_by_id(directory: Directory, identifier: str) -> AccountRecord:
+    inside = directory.directories_by_account.get(identifier)
+    if inside is None or inside is directory:
+        raise NoSuchAccount(identifier)
+    return directory.account_records[inside.owner]
 
 
 def add_provider(directory: Directory, provider: Provider) -> Directory:
@@ -144,22 +153,19 @@ def add_provider(directory: Directory, provider: Provider) -> Directory:
         raise InvalidName("provider", provider.url, f"{provider.url!r} is not a valid issuer URL")
     if provider.name in directory.provider_index:
         raise ProviderExists(provider.name)
-    check_limit("provider", provider.name, len(directory.providers), MAX_PROVIDERS)
+    check_limit("provider", provider.name, len(directory.provider_index), MAX_PROVIDERS)
     _check_client_id_count(provider)
-    return build_next_version(directory, providers=(*directory.providers, provider))
+    return directory.with_changes(provider)
 
 
 def change_provider(directory: Directory, provider: Provider) -> Directory:
     find_provider(directory, provider.name)
     _check_client_id_count(provider)
-    return build_next_version(directory, providers=replace_by_name(directory.providers, provider))
+    return directory.with_changes(provider)
 
 
 def remove_provider(directory: Directory, name: str) -> Directory:
-    find_provider(directory, name)
-    return build_next_version(
-        directory, providers=tuple(p for p in directory.providers if p.name != name)
-    )
+    return directory.with_changes(remove=(find_provider(directory, name),))
 
 
 def find_provider(directory: Directory, name: str) -> Provider:

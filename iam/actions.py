@@ -16,7 +16,9 @@ from fnmatch import fnmatchcase
 from .document import Document, parse
 from .errors import MalformedPolicy
 from .minio.actions import S3_ACTIONS, is_administrative
-from .model import Directory
+from .model import Directory, Group, Policy, Role, User
+from .row_map import Steps, run_steps
+from .rows import Entity, iter_entity_changes
 
 _ACTIONS = {
     "s3": """
@@ -145,23 +147,28 @@ def policy_text_warnings(text: str) -> tuple[str, ...]:
 
 def changed_policy_warnings(before: Directory, after: Directory) -> dict[str, tuple[str, ...]]:
     """Returns the warnings for policies that a directory change added or modified, by policy name."""
-    known = {text for _, text in _iter_policy_texts(before)}
-    found = {
-        name: policy_text_warnings(text)
-        for name, text in _iter_policy_texts(after)
-        if text not in known
-    }
-    return {name: warnings for name, warnings in found.items() if warnings}
+    return run_steps(find_changed_policy_warnings(before, after))
 
 
-def _iter_policy_texts(directory: Directory) -> Iterator[tuple[str, str]]:
-    for policy in directory.policies:
-        yield policy.name, policy.document
-    for holder in directory.policy_holders:
-        for inline in holder.inline:
-            yield f"{holder.name}/{inline.name}", inline.document
-    for account in directory.accounts:
-        yield from _iter_policy_texts(account.identities)
+def find_changed_policy_warnings(
+    before: Directory, after: Directory
+) -> Steps[dict[str, tuple[str, ...]]]:
+    found = {}
+    for _, old, new in iter_entity_changes(before.rows, after.rows):
+        known = {text for _, text in _iter_policy_texts(old)}
+        for name, text in _iter_policy_texts(new):
+            if text not in known and (warnings := policy_text_warnings(text)):
+                found[name] = warnings
+        yield
+    return found
+
+
+def _iter_policy_texts(entity: Entity | None) -> Iterator[tuple[str, str]]:
+    if isinstance(entity, Policy):
+        yield entity.name, entity.document
+    elif isinstance(entity, User | Group | Role):
+        for inline in entity.inline:
+            yield f"{entity.name}/{inline.name}", inline.document
 
 
 def _unknown_action_warning(action: str) -> str:

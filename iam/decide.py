@@ -76,6 +76,7 @@ _PRINCIPAL_KEYS = frozenset(
 )
 
 
+_EMPTY = Directory()
 _PRINCIPAL_TAG = "aws:principaltag/"
 # No AWS service makes requests on a user's behalf here.
 _BY_NO_SERVICE: dict[str, ContextValue] = {
@@ -220,7 +221,7 @@ def may_assume_role(
 
 
 def allows_anonymous_request(resource_policy: AnyPolicy, request: Request) -> bool:
-    decision = authorize(Directory(), ANONYMOUS, request, resource_policy=resource_policy)
+    decision = authorize(_EMPTY, ANONYMOUS, request, resource_policy=resource_policy)
     return decision is Decision.ALLOW
 
 

@@ -7,8 +7,7 @@ Policy operations are in ``policies`` and MFA devices in ``mfa``. A holder is a 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -42,9 +41,12 @@ from .model import (
     Tags,
     User,
 )
+from .row_documents import write_document
+from .row_map import run_steps
+from .rows import MEMBERS_OF
 from .strict_validation import parse_submitted_policy
 
-MAX_USERS = 10_000
+MAX_USERS = 100_000
 MAX_GROUPS = 1_000
 MAX_MEMBERS = 10_000
 MAX_ROLES = 1_000
@@ -76,25 +78,19 @@ def add_user(
     check_name(USER_NAME, "user", name)
     check_path(path)
     # Users of the default account are owners themselves, so they share a namespace with accounts.
-    if _is_name_taken(name, directory.owner_names):
+    if directory.list_owner_spellings(name):
         raise UserExists(name)
-    check_limit("user", name, len(directory.users), MAX_USERS)
+    check_limit("user", name, len(directory.user_index), MAX_USERS)
     user = User(name=name, created_s=now_s, path=path, tags=tags, boundary=boundary)
-    return build_next_version(directory, users=(*directory.users, user))
+    return directory.with_changes(user)
 
 
 def remove_user(directory: Directory, name: str) -> Directory:
     """Removes a user with their access keys, MFA devices, policy attachments and group memberships."""
-    get_user(directory, name)
-    groups = tuple(
-        msgspec.structs.replace(group, members=remove_name(group.members, name))
-        if name in group.members
-        else group
-        for group in directory.groups
+    return directory.with_changes(
+        remove=(get_user(directory, name), *directory.list_mfa_devices(name)),
+        leave=[(group, name) for group in directory.list_group_names(name)],
     )
-    users = tuple(user for user in directory.users if user.name != name)
-    devices = tuple(device for device in directory.mfa_devices if device.user != name)
-    return build_next_version(directory, users=users, groups=groups, mfa_devices=devices)
 
 
 def set_user_path(directory: Directory, name: str, path: str) -> Directory:
@@ -108,22 +104,18 @@ def rename_user(directory: Directory, name: str, new: str) -> Directory:
     if new == name:
         return directory
     check_name(USER_NAME, "user", new)
-    if _is_name_taken(new, directory.owner_names - {name, user.stable_name}):
+    if directory.list_owner_spellings(new) - {name, user.stable_name}:
         raise UserExists(new)
     made_as = "" if new == user.stable_name else user.stable_name
     renamed = msgspec.structs.replace(user, name=new, made_as=made_as)
-    users = tuple(renamed if each is user else each for each in directory.users)
-    groups = tuple(
-        msgspec.structs.replace(
-            group, members=tuple(new if m == name else m for m in group.members)
-        )
-        for group in directory.groups
+    groups = directory.list_group_names(name)
+    return directory.with_changes(
+        renamed,
+        *(msgspec.structs.replace(device, user=new) for device in directory.list_mfa_devices(name)),
+        remove=(user,),
+        leave=[(group, name) for group in groups],
+        join=[(group, new) for group in groups],
     )
-    devices = tuple(
-        msgspec.structs.replace(device, user=new) if device.user == name else device
-        for device in directory.mfa_devices
-    )
-    return build_next_version(directory, users=users, groups=groups, mfa_devices=devices)
 
 
 def set_user_enabled(directory: Directory, name: str, enabled: bool) -> Directory:
@@ -157,10 +149,7 @@ def set_access_key_status(directory: Directory, access_key_id: str, status: KeyS
 
 def set_tags(directory: Directory, holder: User | Role | Policy, tags: Tags) -> Directory:
     check_limit("tag", holder.name, len(tags) - 1, MAX_TAGS)
-    tagged = msgspec.structs.replace(holder, tags=tags)
-    if isinstance(tagged, Policy):
-        return build_next_version(directory, policies=replace_by_name(directory.policies, tagged))
-    return update_holder(directory, tagged)
+    return directory.with_changes(msgspec.structs.replace(holder, tags=tags))
 
 
 # ---- roles --------------------------------------------------------------------------------------
@@ -168,12 +157,12 @@ def set_tags(directory: Directory, holder: User | Role | Policy, tags: Tags) -> 
 
 def add_role(directory: Directory, role: Role) -> Directory:
     check_name(USER_NAME, "role", role.name)
-    if _is_name_taken(role.name, directory.role_index):
+    if directory.role_index.list_spellings(role.name):
         raise RoleExists(role.name)
-    check_limit("role", role.name, len(directory.roles), MAX_ROLES)
+    check_limit("role", role.name, len(directory.role_index), MAX_ROLES)
     check_path(role.path)
     parse_submitted_policy(role.trust, PolicyKind.TRUST)
-    return build_next_version(directory, roles=(*directory.roles, role))
+    return directory.with_changes(role)
 
 
 def change_role(directory: Directory, role: Role) -> Directory:
@@ -182,15 +171,12 @@ def change_role(directory: Directory, role: Role) -> Directory:
     if role.trust != old.trust:
         parse_submitted_policy(role.trust, PolicyKind.TRUST)
         role = msgspec.structs.replace(role, principals=None)
-    return build_next_version(directory, roles=replace_by_name(directory.roles, role))
+    return directory.with_changes(role)
 
 
 def remove_role(directory: Directory, name: str) -> Directory:
     """Removes a role, which also invalidates its sessions."""
-    get_role(directory, name)
-    return build_next_version(
-        directory, roles=tuple(role for role in directory.roles if role.name != name)
-    )
+    return directory.with_changes(remove=(get_role(directory, name),))
 
 
 # ---- groups -------------------------------------------------------------------------------------
@@ -199,55 +185,66 @@ def remove_role(directory: Directory, name: str) -> Directory:
 def add_group(directory: Directory, name: str, *, now_s: float, path: str = "/") -> Directory:
     check_name(OTHER_NAME, "group", name)
     check_path(path)
-    if _is_name_taken(name, directory.group_index):
+    if directory.group_index.list_spellings(name):
         raise GroupExists(name)
-    check_limit("group", name, len(directory.groups), MAX_GROUPS)
+    check_limit("group", name, len(directory.group_index), MAX_GROUPS)
     group = Group(name=name, created_s=now_s, path=path)
-    return build_next_version(directory, groups=(*directory.groups, group))
+    return directory.with_changes(group)
 
 
 def change_group(directory: Directory, name: str, *, new: str, path: str) -> Directory:
     group = get_group(directory, name)
     check_name(OTHER_NAME, "group", new)
     check_path(path)
-    if _is_name_taken(new, directory.group_index.keys() - {name}):
+    if {*directory.group_index.list_spellings(new)} - {name}:
         raise GroupExists(new)
     made_as = "" if new == group.stable_name else group.stable_name
     moved = msgspec.structs.replace(group, name=new, path=path, made_as=made_as)
-    groups = tuple(moved if each is group else each for each in directory.groups)
-    return build_next_version(directory, groups=groups)
+    members = group.members if new != name else ()
+    return directory.with_changes(
+        moved,
+        remove=(group,),
+        leave=[(name, user) for user in members],
+        join=[(new, user) for user in members],
+    )
 
 
 def remove_group(directory: Directory, name: str) -> Directory:
     group = get_group(directory, name)
     if group.members:
         raise GroupInUse(name, group.members)
-    return build_next_version(
-        directory, groups=tuple(g for g in directory.groups if g.name != name)
-    )
+    return directory.with_changes(remove=(group,))
 
 
 def add_member(directory: Directory, group_name: str, user_name: str) -> Directory:
     get_user(directory, user_name)
-    group = get_group(directory, group_name)
-    if user_name in group.members:
+    if group_name not in directory.group_index:
+        raise NoSuchGroup(group_name)
+    if directory.is_member(group_name, user_name):
         return directory
-    check_limit("member", group_name, len(group.members), MAX_MEMBERS)
-    return update_holder(directory, group, members=(*group.members, user_name))
+    check_limit("member", group_name, directory.count(MEMBERS_OF, group_name), MAX_MEMBERS)
+    return directory.with_changes(join=[(group_name, user_name)])
 
 
 def remove_member(directory: Directory, group_name: str, user_name: str) -> Directory:
-    group = get_group(directory, group_name)
-    if user_name not in group.members:
+    if group_name not in directory.group_index:
+        raise NoSuchGroup(group_name)
+    if not directory.is_member(group_name, user_name):
         raise NotAMember(user_name, group_name)
-    return update_holder(directory, group, members=remove_name(group.members, user_name))
+    return directory.with_changes(leave=[(group_name, user_name)])
 
 
 # ---- helpers ------------------------------------------------------------------------------------
 
 
-def build_next_version(directory: Directory, **fields: object) -> Directory:
-    return msgspec.structs.replace(directory, version=directory.version + 1, **fields)
+def build_next_version(directory: Directory, **fields: Any) -> Directory:
+    """Replaces whole fields, such as `users`. It visits every entity, which `Directory.with_changes` does not."""
+    if "accounts" in fields:
+        fields["accounts"] = tuple(each.to_document() for each in fields["accounts"])
+    old = directory.to_document()
+    new = msgspec.structs.replace(old, version=old.version + 1, **fields)
+    rows = run_steps(write_document(directory.rows, new))
+    return Directory.from_rows(rows, new.account, is_nested=directory.is_nested)
 
 
 def check_name(pattern: re.Pattern[str], kind: str, name: str) -> None:
@@ -270,11 +267,6 @@ def check_access_key(key: AccessKey) -> None:
         )
     if key.policy:
         parse_submitted_policy(key.policy)
-
-
-def _is_name_taken(name: str, others: Iterable[str]) -> bool:
-    """Returns whether the name is in use, ignoring case."""
-    return name.lower() in {other.lower() for other in others}
 
 
 def check_limit(kind: str, name: str, count: int, limit: int) -> None:
@@ -316,11 +308,14 @@ def get_holder(directory: Directory, *, user: str = "", group: str = "", role: s
 def update_holder(directory: Directory, holder: Holder, **fields: object) -> Directory:
     """Stores a user, group or role, with the given fields changed, in place of the one of the same name."""
     holder = msgspec.structs.replace(holder, **fields)
-    if isinstance(holder, User):
-        return build_next_version(directory, users=replace_by_name(directory.users, holder))
-    if isinstance(holder, Group):
-        return build_next_version(directory, groups=replace_by_name(directory.groups, holder))
-    return build_next_version(directory, roles=replace_by_name(directory.roles, holder))
+    if not isinstance(holder, Group):
+        return directory.with_changes(holder)
+    old, new = {*directory.iter_members(holder.name)}, {*holder.members}
+    return directory.with_changes(
+        holder,
+        leave=[(holder.name, user) for user in old - new],
+        join=[(holder.name, user) for user in new - old],
+    )
 
 
 def _get_user_and_key(directory: Directory, access_key_id: str) -> tuple[User, AccessKey]:

@@ -162,8 +162,12 @@ class PolicyInUse(DirectoryError):
         users: tuple[str, ...],
         groups: tuple[str, ...],
         roles: tuple[str, ...] = (),
+        *,
+        has_more: bool = False,
     ) -> None:
         holders = f"{len(users)} users, {len(groups)} groups and {len(roles)} roles"
+        if has_more:
+            holders = f"more than {len(users) + len(groups) + len(roles)} identities"
         super().__init__("policy", name, f"the policy {name!r} is still attached to {holders}")
         self.users = users
         self.groups = groups

@@ -21,8 +21,19 @@ import msgspec
 from .document import Document, PolicyKind, parse
 from .errors import MalformedPolicy
 from .evaluate import CompiledPolicy, compile_policy
-from .model import Directory, Ids, Role, canonical_id, iam_arn, principal_id, unique_owner_name
+from .model import (
+    Directory,
+    Ids,
+    Role,
+    User,
+    canonical_id,
+    iam_arn,
+    principal_id,
+    unique_owner_name,
+)
 from .principals import parse_account_principal
+from .row_map import Steps, run_steps
+from .rows import SEPARATOR, Index, RowEditor, iter_entity_changes, scan_table
 
 LOADED_KEPT = 4096
 
@@ -117,35 +128,23 @@ def bind_trust_policies(directory: Directory, *, refuse: bool = False) -> Direct
 
     With ``refuse``, meant for newly written policies, an unknown principal raises MalformedPolicy.
     """
-    changed = {
-        account: identities
-        for account, old in directory.directories_by_account.items()
-        if (identities := _bind_account_trust_policies(directory, old, refuse)) is not old
-    }
-    if not changed:
-        return directory
-    accounts = tuple(
-        msgspec.structs.replace(each, identities=changed.get(each.id, each.identities))
-        for each in directory.accounts
-    )
-    roles = changed.get(directory.account, directory).roles
-    return msgspec.structs.replace(directory, roles=roles, accounts=accounts)
+    return run_steps(bind_trust_policies_in_steps(directory, refuse=refuse))
 
 
-def _bind_account_trust_policies(
-    directory: Directory, identities: Directory, refuse: bool
-) -> Directory:
-    new = [role for role in identities.roles if role.principals is None]
-    if not new:
-        return identities
-    found: dict[str, Role] = {}
-    for role in new:
+def bind_trust_policies_in_steps(directory: Directory, *, refuse: bool = False) -> Steps[Directory]:
+    editor = RowEditor(directory.rows)
+    for unbound, _ in scan_table(directory.rows, "", Index.UNBOUND_ROLES):
+        account, name = unbound.split(SEPARATOR)
+        if (identities := directory.directories_by_account.get(account)) is None:
+            continue
+        role = identities.role_index[name]
         named = resolve_principals(directory, parse(role.trust, PolicyKind.TRUST))
         if refuse and named.missing:
             raise invalid_principal_error(named.missing[0])
-        found[role.name] = msgspec.structs.replace(role, principals=named.ids)
-    roles = tuple(found.get(role.name, role) for role in identities.roles)
-    return msgspec.structs.replace(identities, roles=roles)
+        editor.put(account, msgspec.structs.replace(role, principals=named.ids))
+        yield
+    rows = yield from editor.finish_in_steps()
+    return directory if rows is directory.rows else directory.with_rows(rows)
 
 
 def invalid_principal_error(text: str) -> MalformedPolicy:
@@ -157,16 +156,25 @@ def assign_owner_names(old: Directory, new: Directory) -> Directory:
 
     Users of other accounts need none, because their account owns what they create.
     """
-    if new.users is old.users:
-        return new
-    existing = {(user.stable_name, user.created_s) for user in old.users}
-    users = tuple(
-        user
-        if (user.stable_name, user.created_s) in existing
-        else msgspec.structs.replace(user, made_as=unique_owner_name(user))
-        for user in new.users
-    )
-    return msgspec.structs.replace(new, users=users)
+    return run_steps(assign_owner_names_in_steps(old, new))
+
+
+def assign_owner_names_in_steps(old: Directory, new: Directory) -> Steps[Directory]:
+    existing: set[tuple[str, float]] = set()
+    changed: list[User] = []
+    for account, before, after in iter_entity_changes(old.rows, new.rows):
+        if account == new.account and isinstance(before, User):
+            existing.add((before.stable_name, before.created_s))
+        if account == new.account and isinstance(after, User):
+            changed.append(after)
+        yield
+    editor = RowEditor(new.rows)
+    for user in changed:
+        if (user.stable_name, user.created_s) not in existing:
+            editor.put(new.account, msgspec.structs.replace(user, made_as=unique_owner_name(user)))
+        yield
+    rows = yield from editor.finish_in_steps()
+    return new if rows is new.rows else new.with_rows(rows)
 
 
 def refresh_principal_names(directory: Directory, text: str, ids: Ids) -> str:

@@ -6,16 +6,22 @@ from dataclasses import replace
 
 import msgspec
 
-from .directory import build_next_version
-from .imports import IamExport, ImportPlan, ImportStep, plan_import
-from .model import AccessKey, Directory, Policy
+from .imports import IamExport, ImportPlan, ImportStep, plan_import_in_steps
+from .model import AccessKey, Directory
+from .row_map import Steps, run_steps
 
 
 def plan_corrections(
     directory: Directory, export: IamExport, *, root: str, now_s: float
 ) -> ImportPlan:
     """Returns the replacements as `deeds`. `conflicts` and `differences` name what the operator has to review."""
-    found = plan_import(directory, export, root=root, root_key="", now_s=now_s)
+    return run_steps(plan_corrections_in_steps(directory, export, root, now_s))
+
+
+def plan_corrections_in_steps(
+    directory: Directory, export: IamExport, root: str, now_s: float
+) -> Steps[ImportPlan]:
+    found = yield from plan_import_in_steps(directory, export, root, "", now_s)
     policies = {each.name: each for each in found.outdated if not each.owner}
     keys = {each.name: each for each in found.outdated if each.owner}
     steps = [
@@ -34,15 +40,15 @@ def plan_corrections(
     def correct_key(key: AccessKey) -> AccessKey:
         return edit(key, policy=keys[key.id].text) if key.id in keys else key
 
-    def correct_policy(old: Policy) -> Policy:
-        outdated = policies.get(old.name)
-        return old if outdated is None else edit(old, document=outdated.text, changed_s=now_s)
-
-    users = (edit(u, access_keys=tuple(map(correct_key, u.access_keys))) for u in directory.users)
-    new = build_next_version(
-        directory, policies=tuple(map(correct_policy, directory.policies)), users=tuple(users)
-    )
-    new = new if steps else directory
+    users = (directory.user_index[name] for name in {each.owner for each in keys.values()})
+    new_users = [
+        edit(each, access_keys=tuple(map(correct_key, each.access_keys))) for each in users
+    ]
+    new_policies = [
+        edit(directory.policy_index[name], document=each.text, changed_s=now_s)
+        for name, each in policies.items()
+    ]
+    new = directory.with_changes(*new_users, *new_policies) if steps else directory
     return replace(
         found, directory=new, deeds=tuple(steps), lost=(), outdated=(), differences=found.surplus
     )

@@ -22,7 +22,6 @@ from .directory import (
     MAX_USERS,
     OTHER_NAME,
     USER_NAME,
-    build_next_version,
     check_access_key,
     check_limit,
     check_name,
@@ -40,6 +39,9 @@ from .foreign_policies import (
 from .legacy_translation import reproduce_legacy_translation
 from .model import BUILT_IN_POLICIES, AccessKey, Directory, Group, KeyStatus, Policy, User
 from .policies import MAX_ATTACHED, MAX_POLICIES
+from .row_map import Steps, run_steps
+from .rows import Entity
+from .tables import Overlay
 
 # MinIO's built-in policies, which are imported only if they are attached.
 _MINIO_BUILT_IN = frozenset({"consoleAdmin", "diagnostics", "readonly", "readwrite", "writeonly"})
@@ -126,18 +128,24 @@ def plan_import(
     """Plans an import. `root` is the source's root user, whose service accounts go to a new administrator of that
     name. `root_key` is this cluster's root access key, which no imported user may have.
     """
+    return run_steps(plan_import_in_steps(directory, export, root, root_key, now_s))
+
+
+def plan_import_in_steps(
+    directory: Directory, export: IamExport, root: str, root_key: str, now_s: float
+) -> Steps[ImportPlan]:
     planner = _ImportPlanner(directory, export, root, root_key, now_s)
-    planner.import_policies()
+    yield from planner.import_policies()
     planner.find_users_to_disable()
-    planner.import_users()
-    planner.import_access_keys()
-    planner.import_groups()
+    yield from planner.import_users()
+    yield from planner.import_access_keys()
+    yield from planner.import_groups()
     for name in export.others:
         planner.lost.append(
             f"the policies of {name!r}, who belongs to an external identity provider"
         )
     return ImportPlan(
-        directory=planner.build_directory(),
+        directory=(yield from planner.build_directory()),
         deeds=tuple(planner.steps),
         lost=tuple(planner.lost),
         conflicts=tuple(planner.conflicts),
@@ -156,12 +164,12 @@ class _ImportPlanner:
         self._root = root
         self._translate = encode_native_policy if export.ours else translate_policy
         self._now_s = now_s
-        self._users = dict(directory.user_index)
-        self._groups = dict(directory.group_index)
-        self._policies = {policy.name: policy for policy in directory.policies}
-        self._taken_keys = {*directory.all_access_key_ids, root_key}
-        self._named = {name.lower(): name for name in directory.owner_names}
-        self._groups_named = {name.lower(): name for name in directory.group_index}
+        self._users = Overlay(directory.user_index)
+        self._groups = Overlay(directory.group_index)
+        self._policies = Overlay(directory.custom_policy_index)
+        self._new_keys = {root_key}
+        self._new_user_names: dict[str, str] = {}  # by their lower-case form
+        self._new_group_names: dict[str, str] = {}
         self._local_names: dict[str, str] = {}  # local name of each imported policy
         self.steps: list[ImportStep] = []
         self.lost: list[str] = []
@@ -172,15 +180,24 @@ class _ImportPlanner:
         self._blocked: dict[str, str] = {}  # users who must not be enabled here, with the reason
         self._skipped: set[str] = set()  # blocked users who are already enabled here
 
-    def build_directory(self) -> Directory:
+    def build_directory(self) -> Steps[Directory]:
         if not self.steps:
             return self._before
-        return build_next_version(
-            self._before,
-            users=tuple(self._users.values()),
-            groups=tuple(self._groups.values()),
-            policies=tuple(self._policies.values()),
-        )
+        groups = self._groups.changed.values()
+        changed: list[Entity] = [
+            *self._users.changed.values(),
+            *self._policies.changed.values(),
+            *groups,
+        ]
+        members = ((group.name, member) for group in groups for member in group.members)
+        return (yield from self._before.with_changes_in_steps(changed, join=members))
+
+    def _is_key_taken(self, identifier: str) -> bool:
+        return identifier in self._new_keys or identifier in self._before.all_access_key_ids
+
+    def _find_owner_spelling(self, name: str) -> str:
+        stored = self._before.list_owner_spellings(name)
+        return self._new_user_names.get(name.lower()) or min(stored, default="")
 
     def _add_step(self, description: str, action: str, **given: str) -> None:
         self.steps.append(ImportStep(f"iam:{action}", given, description))
@@ -195,7 +212,7 @@ class _ImportPlanner:
         return True
 
     # ---- policies -------------------------------------------------------------------------------
-    def import_policies(self) -> None:
+    def import_policies(self) -> Steps[None]:
         export = self._export
         used = {
             name
@@ -205,6 +222,7 @@ class _ImportPlanner:
         for name, document in export.policies.items():
             if name in used or name not in _MINIO_BUILT_IN:
                 self._import_policy(name, document)
+                yield
         for name in sorted(used - export.policies.keys()):
             self.lost.append(f"the policy {name!r}, which is attached but not in the archive")
 
@@ -277,8 +295,9 @@ class _ImportPlanner:
             if reason:
                 self._blocked |= dict.fromkeys(group.members, reason)
 
-    def import_users(self) -> None:
+    def import_users(self) -> Steps[None]:
         for name, user in self._export.users.items():
+            yield
             if not self._import_user(name, user):
                 continue
             policies = self._map_policy_names(self._export.attached.get(name, ()))
@@ -309,10 +328,10 @@ class _ImportPlanner:
                 return True
             self.conflicts.append(f"the user {name!r} already exists with a different secret")
             return False
-        if other := self._named.get(name.lower()):
+        if other := self._find_owner_spelling(name):
             self.conflicts.append(f"the name {name!r} is already used by {other!r}")
             return False
-        if name in self._taken_keys:
+        if self._is_key_taken(name):
             self.conflicts.append(
                 f"the access key {name!r} already exists and belongs to another user"
             )
@@ -337,8 +356,8 @@ class _ImportPlanner:
         self._users[name] = User(
             name=name, access_keys=keys, enabled=enabled, created_s=self._now_s
         )
-        self._named[name.lower()] = name
-        self._taken_keys |= {key.id for key in keys}
+        self._new_user_names[name.lower()] = name
+        self._new_keys |= {key.id for key in keys}
         off = "" if enabled else ", disabled"
         self._add_step(f"user {name}{off}", "CreateUser", UserName=name)
         if keys:
@@ -359,8 +378,9 @@ class _ImportPlanner:
             )
 
     # ---- service accounts -----------------------------------------------------------------------
-    def import_access_keys(self) -> None:
+    def import_access_keys(self) -> Steps[None]:
         for identifier, key in self._export.keys.items():
+            yield
             owner = key.owner
             what = f"the access key {identifier!r} of {owner!r}"
             if owner in self._export.users:
@@ -377,7 +397,7 @@ class _ImportPlanner:
     def _ensure_root_user(self) -> bool:
         """Creates the source's root as an administrator if necessary, and returns whether it now exists as one."""
         name = self._root
-        if (existing := self._users.get(name)) is None and name.lower() not in self._named:
+        if (existing := self._users.get(name)) is None and not self._find_owner_spelling(name):
             if not self._passes_check(
                 f"the root {name!r}", lambda: check_name(USER_NAME, "user", name)
             ):
@@ -430,7 +450,7 @@ class _ImportPlanner:
             elif existing.secret != key.secret or not are_equivalent(existing.policy, key.policy):
                 self.conflicts.append(f"{what} already exists with a different secret or policy")
             return
-        if identifier in self._taken_keys:
+        if self._is_key_taken(identifier):
             self.conflicts.append(f"{what} already exists and belongs to another user")
             return
         if len(owner.access_keys) >= MAX_ACCESS_KEYS:
@@ -439,13 +459,13 @@ class _ImportPlanner:
             )
             return
         if self._passes_check(what, lambda: check_access_key(key)):
-            self._taken_keys.add(identifier)
+            self._new_keys.add(identifier)
             keys = (*owner.access_keys, key)
             self._users[owner.name] = msgspec.structs.replace(owner, access_keys=keys)
             self._add_create_key_step(identifier, owner.name)
 
     # ---- groups ---------------------------------------------------------------------------------
-    def import_groups(self) -> None:
+    def import_groups(self) -> Steps[None]:
         for name, group in self._export.groups.items():
             exported = self._export.groups_have.get(name, ())
             policies = self._map_policy_names(exported)
@@ -455,6 +475,7 @@ class _ImportPlanner:
                 )
                 policies = ()
             self._import_group(name, group, policies)
+            yield
 
     def _import_group(self, name: str, exported: ForeignGroup, policies: tuple[str, ...]) -> None:
         what, existing = f"the group {name!r}", self._groups.get(name)
@@ -462,7 +483,8 @@ class _ImportPlanner:
             self.conflicts.append(f"{what} already exists with different policies")
             return
         if existing is None:
-            if other := self._groups_named.get(name.lower()):
+            stored = self._before.group_index.list_spellings(name)
+            if other := self._new_group_names.get(name.lower()) or min(stored, default=""):
                 self.conflicts.append(
                     f"the group {other!r} already exists and differs from {name!r} only in case"
                 )
@@ -471,7 +493,7 @@ class _ImportPlanner:
                 return
             check_limit("group", name, len(self._groups), MAX_GROUPS)
             existing = Group(name=name, created_s=self._now_s)
-            self._groups_named[name.lower()] = name
+            self._new_group_names[name.lower()] = name
             self._add_step(f"group {name}", "CreateGroup", GroupName=name)
         if not existing.policies:
             check_limit("attached policy", name, len(policies) - 1, MAX_ATTACHED)
@@ -479,15 +501,16 @@ class _ImportPlanner:
             for each in policies:
                 description = f"policy {each} for the group {name}"
                 self._add_step(description, "AttachGroupPolicy", GroupName=name, PolicyName=each)
+        members = dict.fromkeys(existing.members)
         for member in exported.members:
             if member not in self._export.users or member not in self._users:
                 self.lost.append(f"the member {member!r} of {what}, who is not imported")
-            elif member not in existing.members and member not in self._skipped:
-                check_limit("member", name, len(existing.members), MAX_MEMBERS)
-                existing = msgspec.structs.replace(existing, members=(*existing.members, member))
+            elif member not in members and member not in self._skipped:
+                check_limit("member", name, len(members), MAX_MEMBERS)
+                members[member] = None
                 description = f"{member} in the group {name}"
                 self._add_step(description, "AddUserToGroup", GroupName=name, UserName=member)
-        self._groups[name] = existing
+        self._groups[name] = msgspec.structs.replace(existing, members=tuple(members))
 
 
 def _check_name_and_key(name: str, key: AccessKey) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from .directory import build_next_version, check_limit, replace_by_name
+from .directory import check_limit
 from .errors import InvalidName, NoSuchMasterKey
 from .model import Directory, MasterKey
 
@@ -15,7 +15,7 @@ _NAME = re.compile(r"[A-Za-z0-9_/:.@\-]{1,256}")
 
 
 def find(directory: Directory, name: str) -> MasterKey | None:
-    return next((key for key in directory.master_keys if key.name == name), None)
+    return directory.master_key_index.get(name)
 
 
 def create(directory: Directory, name: str, key: bytes) -> Directory:
@@ -26,9 +26,9 @@ def create(directory: Directory, name: str, key: bytes) -> Directory:
         )
     if find(directory, name) is not None:
         return directory
-    check_limit("master keys", "directory", len(directory.master_keys), MAX_MASTER_KEYS)
+    check_limit("master keys", "directory", len(directory.master_key_index), MAX_MASTER_KEYS)
     new = MasterKey(name=name, versions=(key,))
-    return build_next_version(directory, master_keys=(*directory.master_keys, new))
+    return directory.with_changes(new)
 
 
 def rotate(directory: Directory, name: str, key: bytes) -> Directory:
@@ -38,6 +38,4 @@ def rotate(directory: Directory, name: str, key: bytes) -> Directory:
         raise NoSuchMasterKey(name)
     check_limit("versions", f"master key {name}", len(existing.versions), MAX_VERSIONS)
     rotated = MasterKey(name=name, versions=(*existing.versions, key))
-    return build_next_version(
-        directory, master_keys=replace_by_name(directory.master_keys, rotated)
-    )
+    return directory.with_changes(rotated)

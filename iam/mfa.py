@@ -16,19 +16,17 @@ from cryptography.hazmat.primitives.twofactor.hotp import HOTP
 
 from .directory import (
     OTHER_NAME,
-    build_next_version,
     check_limit,
     check_name,
     check_path,
     get_user,
-    replace_by_name,
 )
 from .errors import MfaDeviceExists, MfaDeviceInUse, NoSuchMfaDevice, WrongCode
 from .model import Directory, MfaDevice
 
 SECRET_BYTES = 20
 STEP_S = 30
-MAX_DEVICES = 10_000
+MAX_DEVICES = 100_000
 MAX_OF_USER = 8
 SKEW_STEPS = 1  # how early or late a code may be
 SEARCHED_STEPS = 120  # the clock offset that two consecutive codes can correct
@@ -54,29 +52,27 @@ def _code_matches(device: MfaDevice, code: str, step: int) -> bool:
 
 def get_device(directory: Directory, name: str, user: str = "") -> MfaDevice:
     """Returns the named device, which must belong to `user` if one is given. Raises NoSuchMfaDevice."""
-    for device in directory.mfa_devices:
-        if device.name == name and user in ("", device.user):
-            return device
-    raise NoSuchMfaDevice(name)
+    device = directory.mfa_device_index.get(name)
+    if device is None or user not in ("", device.user):
+        raise NoSuchMfaDevice(name)
+    return device
 
 
 def add_device(directory: Directory, device: MfaDevice) -> Directory:
     """Adds an unassigned device. ``enable`` assigns it to a user."""
     check_name(OTHER_NAME, "MFA device", device.name)
     check_path(device.path)
-    if any(device.name.lower() == each.name.lower() for each in directory.mfa_devices):
+    if directory.mfa_device_index.list_spellings(device.name):
         raise MfaDeviceExists(device.name)
-    check_limit("MFA device", device.name, len(directory.mfa_devices), MAX_DEVICES)
-    return build_next_version(directory, mfa_devices=(*directory.mfa_devices, device))
+    check_limit("MFA device", device.name, len(directory.mfa_device_index), MAX_DEVICES)
+    return directory.with_changes(device)
 
 
 def remove_device(directory: Directory, name: str) -> Directory:
     device = get_device(directory, name)
     if device.user:
         raise MfaDeviceInUse(name, device.user)
-    return build_next_version(
-        directory, mfa_devices=tuple(each for each in directory.mfa_devices if each != device)
-    )
+    return directory.with_changes(remove=(device,))
 
 
 def enable(
@@ -87,32 +83,30 @@ def enable(
     device = get_device(directory, name)
     if device.user:
         raise MfaDeviceInUse(name, device.user)
-    check_limit(
-        "MFA device", user, sum(each.user == user for each in directory.mfa_devices), MAX_OF_USER
-    )
+    check_limit("MFA device", user, len(directory.list_mfa_devices(user)), MAX_OF_USER)
     given = msgspec.structs.replace(device, user=user, enabled_s=now_s)
-    return _replace_device(directory, _update_clock_offset(given, codes, now_s))
+    return directory.with_changes(_update_clock_offset(given, codes, now_s))
 
 
 def resync(
     directory: Directory, name: str, user: str, codes: tuple[str, str], *, now_s: float
 ) -> Directory:
-    return _replace_device(
-        directory, _update_clock_offset(get_device(directory, name, user), codes, now_s)
+    return directory.with_changes(
+        _update_clock_offset(get_device(directory, name, user), codes, now_s)
     )
 
 
 def disable(directory: Directory, name: str, user: str) -> Directory:
     """Unassigns the device. Its used codes remain invalid."""
     device = get_device(directory, name, user)
-    return _replace_device(directory, msgspec.structs.replace(device, user="", enabled_s=0.0))
+    return directory.with_changes(msgspec.structs.replace(device, user="", enabled_s=0.0))
 
 
 def use_code(directory: Directory, name: str, user: str, code: str, *, now_s: float) -> Directory:
     """Marks a code as used. Raises WrongCode if it is not valid."""
     device = get_device(directory, name, user)
     used_step = verify_code(device, code, now_s)
-    return _replace_device(directory, msgspec.structs.replace(device, used_step=used_step))
+    return directory.with_changes(msgspec.structs.replace(device, used_step=used_step))
 
 
 def _update_clock_offset(device: MfaDevice, codes: tuple[str, str], now_s: float) -> MfaDevice:
@@ -124,10 +118,6 @@ def _update_clock_offset(device: MfaDevice, codes: tuple[str, str], now_s: float
         if _code_matches(device, codes[0], step - 1) and _code_matches(device, codes[1], step):
             return msgspec.structs.replace(device, ahead_steps=ahead, used_step=step)
     raise WrongCode(device.name)
-
-
-def _replace_device(directory: Directory, device: MfaDevice) -> Directory:
-    return build_next_version(directory, mfa_devices=replace_by_name(directory.mfa_devices, device))
 
 
 # Former names, kept for code that imports them.

@@ -1,292 +1,71 @@
-"""The IAM data model: users, groups, roles, access keys, policies, and the `Directory` that contains them.
+"""The IAM data model: the `Directory`, and the users, groups, roles, access keys and policies that it contains.
 
-A directory is immutable; ``directory`` and ``accounts`` return new ones. Its indexes are built on first use, once
-per version, and are not part of its value.
+A directory is immutable; ``directory`` and ``accounts`` return new ones. It is a view of sorted rows (``iam.rows``)
+that successive versions share, so a lookup, a page or a change costs the same whatever the number of identities.
+Only the properties that return every entity of a kind, such as ``users``, grow with it.
 
 The top-level directory is the default account's, and each other account has a nested one. Buckets and objects are
 owned by a name: "root", the owner name of a user in the default account, or an account name.
-
-A holder is an identity that can have policies: a user, group or role.
 """
 
 from __future__ import annotations
 
-import base64
-import hashlib
-import json
-from collections.abc import Mapping
-from enum import StrEnum
-from functools import cached_property, lru_cache
-from typing import Any, TypeAlias
+from collections.abc import Iterable, Iterator, Mapping, Set
+from itertools import chain
+from typing import Any
 
 import msgspec
 
-from .evaluate import CompiledPolicy, load_policy
-from .session import Session
-
-ACCOUNT_ID = "000000000000"  # the default account
-_OWNER_SEPARATOR = "#"  # separates user name and suffix in an owner name; not valid in user names
-AWS = "aws"  # stands for the account in the ARNs of built-in policies
-
-
-def iam_arn(account: str, kind: str, name: str, path: str = "/") -> str:
-    """Builds an IAM ARN. ``kind`` is user, group, role or policy, and ``path`` begins and ends with a slash."""
-    return f"arn:aws:iam::{account}:{kind}{path}{name}"
-
-
-class KeyStatus(StrEnum):
-    ACTIVE = "Active"
-    INACTIVE = "Inactive"
-
-
-class AccessKey(msgspec.Struct, frozen=True, kw_only=True):
-    id: str
-    secret: str
-    status: KeyStatus = KeyStatus.ACTIVE
-    created_s: float  # Unix time, like all times in this module
-    policy: str = ""  # an optional document that restricts the user's permissions for this key
-    expires_s: float = 0.0  # 0: never
-    title: str = ""  # display name
-    description: str = ""
-
-    def __repr__(self) -> str:
-        return f"AccessKey(id={self.id!r}, status={self.status.value})"
-
-
-Tags: TypeAlias = tuple[tuple[str, str], ...]  # names and values
-Ids: TypeAlias = tuple[tuple[str, str], ...]  # principals as a policy names them, and their ids
-
-
-class InlinePolicy(msgspec.Struct, frozen=True, kw_only=True):
-    name: str
-    document: str
-
-
-class User(msgspec.Struct, frozen=True, kw_only=True):
-    name: str
-    access_keys: tuple[AccessKey, ...] = ()
-    policies: tuple[str, ...] = ()  # names, in the order of attachment
-    enabled: bool = True
-    created_s: float
-    path: str = "/"
-    inline: tuple[InlinePolicy, ...] = ()
-    tags: Tags = ()
-    boundary: str = ""  # the name of the permissions boundary policy
-    made_as: str = ""  # the owner name, if it differs from `name`
-
-    @property
-    def stable_name(self) -> str:
-        return self.made_as or self.name
-
-    first_name = stable_name  # former name
-
-
-class Group(msgspec.Struct, frozen=True, kw_only=True):
-    name: str
-    members: tuple[str, ...] = ()
-    policies: tuple[str, ...] = ()
-    created_s: float
-    path: str = "/"
-    inline: tuple[InlinePolicy, ...] = ()
-    made_as: str = ""
-
-    @property
-    def stable_name(self) -> str:
-        return self.made_as or self.name
-
-    first_name = stable_name  # former name
-
-
-class MfaDevice(msgspec.Struct, frozen=True, kw_only=True):
-    """A virtual MFA device (an authenticator app), which shares the 20-byte ``secret``."""
-
-    name: str
-    path: str = "/"
-    secret: bytes
-    created_s: float
-    user: str = ""  # set once the device is enabled
-    enabled_s: float = 0.0
-    ahead_steps: int = 0  # its clock offset, in steps of 30 s
-    used_step: int = 0  # time step of the last accepted code
-    tags: Tags = ()
-
-    def __repr__(self) -> str:
-        return f"MfaDevice({self.name!r}, user={self.user!r})"
-
-
-class Role(msgspec.Struct, frozen=True, kw_only=True):
-    name: str
-    trust: str  # a trust policy, JSON as it was written
-    policies: tuple[str, ...] = ()
-    created_s: float
-    path: str = "/"
-    inline: tuple[InlinePolicy, ...] = ()
-    description: str = ""
-    max_session_s: int = 3600
-    tags: Tags = ()
-    boundary: str = ""
-    # Ids of the principals in ``trust`` (``iam.ids``); None if unresolved.
-    principals: Ids | None = None
-
-
-Holder: TypeAlias = User | Group | Role
-
-
-def derive_unique_id(prefix: str, account: str, name: str, created_s: float) -> str:
-    """Returns an id that differs from that of any later entity with the same name."""
-    seed = f"{prefix} {account} {name} {created_s!r}".encode()
-    return prefix + base64.b32encode(hashlib.sha256(seed).digest()).decode("ascii")[:17]
-
-
-def principal_id(account: str, holder: Holder) -> str:
-    """Returns the unique id of a user, group or role, which a rename does not change."""
-    prefix = {User: "AIDA", Group: "AGPA", Role: "AROA"}[type(holder)]
-    name = holder.name if isinstance(holder, Role) else holder.stable_name
-    return derive_unique_id(prefix, account, name, holder.created_s)
-
-
-class PolicyVersion(msgspec.Struct, frozen=True, kw_only=True):
-    number: int
-    document: str
-    created_s: float
-
-
-class Policy(msgspec.Struct, frozen=True, kw_only=True):
-    """A managed policy. ``document`` and ``number`` are its default version, and ``others`` the remaining ones."""
-
-    name: str
-    document: str  # JSON as it was written
-    built_in: bool = False
-    created_s: float = 0.0
-    path: str = "/"
-    description: str = ""
-    number: int = 1
-    newest: int = 1  # version numbers are never reused
-    changed_s: float = 0.0
-    others: tuple[PolicyVersion, ...] = ()
-    tags: Tags = ()
-
-
-class Provider(msgspec.Struct, frozen=True, kw_only=True):
-    """An OpenID Connect identity provider, whose tokens are accepted if their audience is one of `clients`."""
-
-    url: str  # with its scheme, without a slash at the end
-    clients: tuple[str, ...] = ()
-    thumbprints: tuple[str, ...] = ()  # kept for tools that read back what they wrote
-    created_s: float
-
-    @property
-    def name(self) -> str:
-        """The issuer as ARNs and condition keys name it: without the scheme."""
-        return self.url.partition("://")[2]
-
-
-def _built_in_policy(name: str, *actions: str) -> Policy:
-    statement = {"Effect": "Allow", "Action": list(actions), "Resource": "*"}
-    document = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
-    return Policy(name=name, document=document, built_in=True)
-
-
-# Not stored: each version of Holdfast defines its own.
-BUILT_IN_POLICIES: Mapping[str, Policy] = {
-    policy.name: policy
-    for policy in (
-        _built_in_policy("readonly", "s3:Get*", "s3:List*"),
-        _built_in_policy("readwrite", "s3:*"),
-        _built_in_policy(
-            "writeonly",
-            "s3:PutObject",
-            "s3:PutObjectTagging",
-            "s3:AbortMultipartUpload",
-            "s3:ListMultipartUploadParts",
-        ),
-        _built_in_policy("admin", "*"),
-        _built_in_policy("diagnostics", "admin:Get*", "admin:List*"),
-        # The names of the equivalent AWS managed policies.
-        _built_in_policy("AdministratorAccess", "*"),
-        _built_in_policy("AmazonS3FullAccess", "s3:*"),
-        _built_in_policy("AmazonS3ReadOnlyAccess", "s3:Get*", "s3:List*"),
-        _built_in_policy("IAMFullAccess", "iam:*"),
-        _built_in_policy("IAMReadOnlyAccess", "iam:Get*", "iam:List*", "iam:Simulate*"),
-    )
-}
-
-
-class PrincipalKind(StrEnum):
-    ROOT = "Account"  # the cluster's root user, exempt from policies
-    OWNER = "Owner"  # an account's owner, with full access to that account
-    USER = "User"
-    ROLE = "AssumedRole"
-    ANONYMOUS = "Anonymous"
-
-
-@lru_cache(maxsize=1024)
-def canonical_id(name: str) -> str:
-    """Returns an owner's S3 canonical user id: the SHA-256 of the owner name, as 64 hex digits."""
-    return hashlib.sha256(b"holdfast-owner:" + name.encode()).hexdigest()
-
-
-def unique_owner_name(user: User) -> str:
-    return derive_unique_id(f"{user.name}{_OWNER_SEPARATOR}", ACCOUNT_ID, user.name, user.created_s)
-
-
-def owner_display_name(owner: str) -> str:
-    """Returns an owner's display name. Two owners may share one, but their canonical ids differ."""
-    return owner.partition(_OWNER_SEPARATOR)[0]
-
-
-class Principal(msgspec.Struct, frozen=True, kw_only=True):
-    """An authenticated caller. ``arn`` is empty for anonymous requests."""
-
-    kind: PrincipalKind
-    name: str = ""
-    arn: str = ""
-    account: str = ACCOUNT_ID
-    owner: str = ""  # the owner name for buckets and objects that it creates
-    mfa_s: float = 0.0  # when it authenticated with MFA, or 0
-    session: Session | None = None  # set for temporary credentials
-    key_policy: str = ""  # the policy of the access key that it used
-
-    @property
-    def is_root(self) -> bool:
-        return self.kind is PrincipalKind.ROOT
-
-    @property
-    def owns_created_objects(self) -> bool:
-        """Whether it is ``owner`` itself, rather than a user or role that creates objects on an account's behalf."""
-        if self.kind is PrincipalKind.USER:
-            return self.account == ACCOUNT_ID
-        return self.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER)
-
-    speaks_for_owner = owns_created_objects  # former name
-
-
-ROOT = Principal(
-    kind=PrincipalKind.ROOT, name="root", arn=f"arn:aws:iam::{ACCOUNT_ID}:root", owner="root"
+from . import rows as layout
+from .entities import (
+    ACCOUNT_ID,
+    ANONYMOUS,
+    AWS,
+    BUILT_IN_POLICIES,
+    ROOT,
+    AccessKey,
+    AccountDocument,
+    AccountRecord,
+    Credential,
+    DirectoryDocument,
+    Group,
+    Holder,
+    Ids,
+    InlinePolicy,
+    KeyStatus,
+    MasterKey,
+    MfaDevice,
+    Policy,
+    PolicyVersion,
+    Principal,
+    PrincipalKind,
+    Provider,
+    Role,
+    Tags,
+    User,
+    canonical_id,
+    derive_unique_id,
+    iam_arn,
+    owner_display_name,
+    principal_id,
+    unique_owner_name,
 )
-ANONYMOUS = Principal(kind=PrincipalKind.ANONYMOUS)
+from .evaluate import CompiledPolicy, load_policy
+from .row_documents import read_document, write_document
+from .row_map import RowMap, Steps, run_steps
+from .rows import E, Entity, Header, Index, Kind, RowEditor, read_count, read_text, scan_table
+from .tables import Lookup, PolicyTable, Table
 
+__all__ = [
+    "ACCOUNT_ID", "ANONYMOUS", "AWS", "BUILT_IN_POLICIES", "ROOT", "AccessKey", "Account",
+    "Credential", "Directory", "Group", "Holder", "Ids", "InlinePolicy", "KeyStatus", "MasterKey",
+    "MfaDevice", "Policy", "PolicyVersion", "Principal", "PrincipalKind", "Provider", "Role",
+    "Tags", "User", "canonical_id", "derive_unique_id", "iam_arn", "owner_display_name",
+    "owner_of_its_own", "owner_shown", "principal_id", "unique_id", "unique_owner_name",
+]  # fmt: skip
 
-class Credential(msgspec.Struct, frozen=True, kw_only=True):
-    """An access key's secret and the principal that it authenticates, as ``find_credential`` returns them."""
-
-    principal: Principal
-    access_key_id: str
-    secret: str
-    expires_s: float = 0.0  # 0: never
-
-    def __repr__(self) -> str:
-        return f"Credential({self.access_key_id!r} of {self.principal.name!r})"
-
-
-class MasterKey(msgspec.Struct, frozen=True, kw_only=True):
-    """A key that wraps the keys of encrypted objects. The last of `versions` (32 bytes each) wraps new ones."""
-
-    name: str
-    versions: tuple[bytes, ...]
-
-    def __repr__(self) -> str:
-        return f"MasterKey({self.name!r}, {len(self.versions)} versions)"
+OWNERS_KEPT = 4096  # owner names whose account ids are cached per directory
+_NO_ROWS = RowMap()
 
 
 class Account(msgspec.Struct, frozen=True, kw_only=True):
@@ -298,167 +77,404 @@ class Account(msgspec.Struct, frozen=True, kw_only=True):
     created_s: float
     identities: Directory
 
+    def to_document(self) -> AccountDocument:
+        fields = msgspec.structs.asdict(self)
+        fields["identities"] = self.identities.to_document()
+        return AccountDocument(**fields)
 
-class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
+
+class Directory:
     """All identities of one account. The default account's directory also contains the other accounts.
 
-    ``version`` increases by one with each change.
+    ``version`` increases by one with each change. ``owner`` is the account name, and is empty in the default
+    account, whose users are owners themselves. Entities are in the order of their names.
     """
 
-    version: int = 0
-    users: tuple[User, ...] = ()
-    policies: tuple[Policy, ...] = ()  # without the built-in ones
-    groups: tuple[Group, ...] = ()
-    master_keys: tuple[MasterKey, ...] = ()
-    roles: tuple[Role, ...] = ()
-    providers: tuple[Provider, ...] = ()
-    account: str = ACCOUNT_ID
-    # the account name; empty in the default account, whose users are owners themselves
-    owner: str = ""
-    accounts: tuple[Account, ...] = ()
-    mfa_devices: tuple[MfaDevice, ...] = ()
-    alias: str = ""  # the account alias
+    __slots__ = ("_account_ids", "account", "is_nested", "principal_policies_cache", "rows")
 
-    # ---- by name --------------------------------------------------------------------------------
-    @cached_property
-    def user_index(self) -> Mapping[str, User]:
-        return {user.name: user for user in self.users}
+    def __init__(
+        self,
+        *,
+        version: int = 0,
+        users: Iterable[User] = (),
+        policies: Iterable[Policy] = (),
+        groups: Iterable[Group] = (),
+        master_keys: Iterable[MasterKey] = (),
+        roles: Iterable[Role] = (),
+        providers: Iterable[Provider] = (),
+        account: str = ACCOUNT_ID,
+        owner: str = "",
+        accounts: Iterable[Account] = (),
+        mfa_devices: Iterable[MfaDevice] = (),
+        alias: str = "",
+    ) -> None:
+        document = DirectoryDocument(
+            version=version,
+            users=tuple(users),
+            policies=tuple(policies),
+            groups=tuple(groups),
+            master_keys=tuple(master_keys),
+            roles=tuple(roles),
+            providers=tuple(providers),
+            account=account,
+            owner=owner,
+            accounts=tuple(each.to_document() for each in accounts),
+            mfa_devices=tuple(mfa_devices),
+            alias=alias,
+        )
+        is_empty = document == DirectoryDocument(account=account)
+        rows = _NO_ROWS if is_empty else run_steps(write_document(_NO_ROWS, document))
+        self._bind(rows, account, False)
 
-    @cached_property
-    def names_by_canonical_id(self) -> Mapping[str, str]:
-        users = {canonical_id(user.stable_name): user.name for user in self.users}
-        others = (ROOT.name, *self.account_index)
-        return users | {canonical_id(name): name for name in others}
+    def _bind(self, rows: RowMap, account: str, is_nested: bool) -> None:
+        self.rows = rows  # of all accounts
+        self.account = account
+        self.is_nested = is_nested
+        self.principal_policies_cache: dict[str, Any] = {}
+        self._account_ids: dict[str, str] = {}
 
-    @cached_property
-    def owner_names(self) -> frozenset[str]:
-        firsts = (user.stable_name for user in self.users)
-        return frozenset((ROOT.name, *self.user_index, *firsts, *self.account_index))
+    @classmethod
+    def from_rows(
+        cls, rows: RowMap, account: str = ACCOUNT_ID, *, is_nested: bool = False
+    ) -> Directory:
+        directory = cls.__new__(cls)
+        directory._bind(rows, account, is_nested)
+        return directory
 
-    @cached_property
-    def group_index(self) -> Mapping[str, Group]:
-        return {group.name: group for group in self.groups}
+    def to_document(self) -> DirectoryDocument:
+        return read_document(self.rows, self.account)
 
-    @cached_property
-    def role_index(self) -> Mapping[str, Role]:
-        return {role.name: role for role in self.roles}
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Directory) and self.to_document() == other.to_document()
+
+    def __hash__(self) -> int:
+        return hash((self.account, self.version))
+
+    def __repr__(self) -> str:
+        return f"Directory(account={self.account!r}, version={self.version})"
+
+    # ---- new versions ---------------------------------------------------------------------------
+    def with_rows(self, rows: RowMap) -> Directory:
+        return Directory.from_rows(rows, self.account, is_nested=self.is_nested)
+
+    def start_next_version(self, **header: str) -> RowEditor:
+        """Returns an editor in which the version is already increased. Pass its result to `with_rows`."""
+        editor, old = RowEditor(self.rows), self._header
+        editor.set_header(
+            self.account, msgspec.structs.replace(old, version=old.version + 1, **header)
+        )
+        return editor
+
+    def with_changes(
+        self,
+        *put: Entity,
+        remove: Iterable[Entity] = (),
+        join: Iterable[tuple[str, str]] = (),
+        leave: Iterable[tuple[str, str]] = (),
+    ) -> Directory:
+        """Returns the next version, in which the entities `put` replace those of the same names.
+
+        `join` and `leave` are pairs of a group and a user; nothing else changes the members of a group.
+        """
+        return run_steps(self.with_changes_in_steps(put, remove, join, leave))
+
+    def with_changes_in_steps(
+        self,
+        put: Iterable[Entity],
+        remove: Iterable[Entity] = (),
+        join: Iterable[tuple[str, str]] = (),
+        leave: Iterable[tuple[str, str]] = (),
+    ) -> Steps[Directory]:
+        editor = self.start_next_version()
+        for entity in remove:
+            editor.remove(self.account, entity)
+        for entity in put:
+            editor.put(self.account, entity)
+            yield
+        for is_member, pairs in ((False, leave), (True, join)):
+            for group, user in pairs:
+                editor.set_member(self.account, group, user, is_member)
+                yield
+        return self.with_rows((yield from editor.finish_in_steps()))
+
+    # ---- fields ---------------------------------------------------------------------------------
+    @property
+    def _header(self) -> Header:
+        return layout.read_header(self.rows, self.account) or Header()
+
+    @property
+    def version(self) -> int:
+        return self._header.version
+
+    @property
+    def owner(self) -> str:
+        return self._header.owner
+
+    @property
+    def alias(self) -> str:
+        return self._header.alias
+
+    # ---- every entity of a kind -----------------------------------------------------------------
+    @property
+    def users(self) -> tuple[User, ...]:
+        return tuple(self.user_index.iter_after())
+
+    @property
+    def groups(self) -> tuple[Group, ...]:
+        return tuple(self.group_index.iter_after())
+
+    @property
+    def roles(self) -> tuple[Role, ...]:
+        return tuple(self.role_index.iter_after())
+
+    @property
+    def policies(self) -> tuple[Policy, ...]:
+        return tuple(self.custom_policy_index.iter_after())
+
+    @property
+    def providers(self) -> tuple[Provider, ...]:
+        return tuple(self.provider_index.iter_after())
+
+    @property
+    def mfa_devices(self) -> tuple[MfaDevice, ...]:
+        return tuple(self.mfa_device_index.iter_after())
+
+    @property
+    def master_keys(self) -> tuple[MasterKey, ...]:
+        return tuple(self.master_key_index.iter_after())
+
+    @property
+    def accounts(self) -> tuple[Account, ...]:
+        return tuple(self.account_index.iter_after())
 
     @property
     def policy_holders(self) -> tuple[Holder, ...]:
         return (*self.users, *self.groups, *self.roles)
 
-    @cached_property
-    def provider_index(self) -> Mapping[str, Provider]:
-        return {provider.name: provider for provider in self.providers}
+    @property
+    def owner_names(self) -> frozenset[str]:
+        firsts = (user.stable_name for user in self.users)
+        return frozenset((ROOT.name, *self.user_index, *firsts, *self.account_index))
 
-    @cached_property
-    def policy_index(self) -> Mapping[str, Policy]:
-        """Policies by name. A stored policy shadows a built-in one that a later version introduced."""
-        return dict(BUILT_IN_POLICIES) | {policy.name: policy for policy in self.policies}
+    # ---- by name --------------------------------------------------------------------------------
+    def _open_table(self, kind: Kind[E]) -> Table[E]:
+        return Table(self.rows, self.account, kind, kind.decode)
 
-    @cached_property
-    def key_index(self) -> Mapping[str, tuple[User, AccessKey]]:
-        return {key.id: (user, key) for user in self.users for key in user.access_keys}
+    @property
+    def user_index(self) -> Table[User]:
+        return self._open_table(layout.USERS)
+
+    @property
+    def group_index(self) -> Table[Group]:
+        def decode(value: bytes) -> Group:
+            group = layout.GROUPS.decode(value)
+            members = layout.list_members(self.rows, self.account, group.name)
+            return msgspec.structs.replace(group, members=members)
+
+        return Table(self.rows, self.account, layout.GROUPS, decode)
+
+    @property
+    def groups_without_members(self) -> Table[Group]:
+        """The groups with `members` left empty, which is faster for a large group."""
+        return self._open_table(layout.GROUPS)
+
+    @property
+    def role_index(self) -> Table[Role]:
+        return self._open_table(layout.ROLES)
+
+    @property
+    def provider_index(self) -> Table[Provider]:
+        return self._open_table(layout.PROVIDERS)
+
+    @property
+    def policy_index(self) -> Table[Policy]:
+        return PolicyTable(self.rows, self.account, layout.POLICIES, layout.POLICIES.decode)
+
+    @property
+    def custom_policy_index(self) -> Table[Policy]:
+        return self._open_table(layout.POLICIES)
+
+    @property
+    def mfa_device_index(self) -> Table[MfaDevice]:
+        return self._open_table(layout.MFA_DEVICES)
+
+    @property
+    def master_key_index(self) -> Table[MasterKey]:
+        return self._open_table(layout.MASTER_KEYS)
+
+    def list_owner_spellings(self, name: str) -> set[str]:
+        """Returns the `owner_names` that equal `name` if case is ignored."""
+        found = {*self.user_index.list_spellings(name), *self.account_index.list_spellings(name)}
+        found.update(self._list_names(Index.RESERVED_NAMES, name.lower()))
+        return found | {ROOT.name} if name.lower() == ROOT.name else found
+
+    def list_group_names(self, user: str) -> tuple[str, ...]:
+        return self._list_names(Index.USER_GROUPS, user)
+
+    def list_groups_without_members(self, user: str) -> tuple[Group, ...]:
+        return tuple(self.groups_without_members[name] for name in self.list_group_names(user))
+
+    def list_mfa_devices(self, user: str) -> tuple[MfaDevice, ...]:
+        names = self._list_names(Index.USER_DEVICES, user)
+        return tuple(self.mfa_device_index[name] for name in names)
+
+    def is_member(self, group: str, user: str) -> bool:
+        name = layout.join(user, group)
+        return read_text(self.rows, self.account, Index.USER_GROUPS, name) is not None
+
+    def iter_members(self, group: str, after: str = "") -> Iterator[str]:
+        """Yields the members that follow `after` in IAM's order, which ignores case."""
+        found = scan_table(self.rows, self.account, Index.MEMBERS, group, after=layout.fold(after))
+        return (layout.unfold(name) for name, _ in found)
+
+    def count(self, *counter: str) -> int:
+        """Returns a counter that `iam.rows` defines."""
+        return read_count(self.rows, self.account, *counter)
+
+    def _list_names(self, index: Index, within: str) -> tuple[str, ...]:
+        return tuple(name for name, _ in scan_table(self.rows, self.account, index, within))
+
+    def _iter_shared_names(self, index: Index) -> Iterator[str]:
+        return (name for name, _ in scan_table(self.rows, "", index))
+
+    @property
+    def groups_by_user(self) -> Mapping[str, tuple[Group, ...]]:
+        def find(user: str) -> tuple[Group, ...] | None:
+            return tuple(self.group_index[name] for name in self.list_group_names(user)) or None
+
+        return Lookup(find, lambda: self.user_index)
+
+    @property
+    def names_by_canonical_id(self) -> Mapping[str, str]:
+        if self.account != ACCOUNT_ID:  # the users of other accounts own nothing, and have no index
+            users = {canonical_id(user.stable_name): user.name for user in self.users}
+            return users | {canonical_id(ROOT.name): ROOT.name}
+        indexes, root = (Index.CANONICAL_ACCOUNTS, Index.CANONICAL_USERS), canonical_id(ROOT.name)
+
+        def find(identifier: str) -> str | None:
+            names = (read_text(self.rows, "", index, identifier) for index in indexes)
+            return ROOT.name if identifier == root else next(filter(None, names), None)
+
+        return Lookup(find, lambda: chain((root,), *map(self._iter_shared_names, indexes)))
 
     # ---- accounts -------------------------------------------------------------------------------
-    @cached_property
-    def account_index(self) -> Mapping[str, Account]:
-        return {account.name: account for account in self.accounts}
+    @property
+    def account_index(self) -> Table[Account]:
+        def decode(value: bytes) -> Account:
+            record = layout.ACCOUNTS.decode(value)
+            identities = Directory.from_rows(self.rows, record.id, is_nested=True)
+            return Account(**msgspec.structs.asdict(record), identities=identities)
 
-    @cached_property
+        return Table(self.rows, self.account, layout.ACCOUNTS, decode)
+
+    @property
+    def account_records(self) -> Table[AccountRecord]:
+        return self._open_table(layout.ACCOUNTS)
+
+    @property
     def directories_by_account(self) -> Mapping[str, Directory]:
-        return {self.account: self} | {each.id: each.identities for each in self.accounts}
-
-    @cached_property
-    def arns_by_principal_id(self) -> Mapping[str, str]:
-        return {
-            principal_id(account, holder): iam_arn(account, kind, holder.name, holder.path)
-            for account, each in self.directories_by_account.items()
-            for kind, holders in (("user", each.users), ("role", each.roles))
-            for holder in holders
-        }
-
-    def get_account_id(self, owner: str) -> str:
-        found = self.account_index.get(owner)
-        return self.account if found is None else found.id
-
-    @cached_property
-    def all_access_key_ids(self) -> frozenset[str]:
-        return frozenset(self.key_index).union(
-            *(account.identities.key_index for account in self.accounts),
-            *((key.id for key in account.access_keys) for account in self.accounts),
+        return Lookup(
+            self._find_directory,
+            lambda: (self.account, *(each.id for each in self.account_records.iter_after())),
         )
 
-    @cached_property
+    def _find_directory(self, account: str) -> Directory | None:
+        if account == self.account:
+            return self
+        if self.is_nested or layout.read_header(self.rows, account) is None:
+            return None
+        return Directory.from_rows(self.rows, account, is_nested=True)
+
+    @property
+    def arns_by_principal_id(self) -> Mapping[str, str]:
+        def find(identifier: str) -> str | None:
+            arn = read_text(self.rows, "", Index.PRINCIPAL_IDS, identifier)
+            return None if arn and self.is_nested and arn.split(":")[4] != self.account else arn
+
+        return Lookup(find, lambda: self._iter_shared_names(Index.PRINCIPAL_IDS))
+
+    def get_account_id(self, owner: str) -> str:
+        found = self._account_ids.get(owner)
+        if found is None:
+            if len(self._account_ids) >= OWNERS_KEPT:
+                self._account_ids.clear()
+            record = self.account_records.get(owner)
+            found = self._account_ids[owner] = self.account if record is None else record.id
+        return found
+
+    # ---- access keys ----------------------------------------------------------------------------
+    def _find_key_owner(self, identifier: str) -> tuple[str, str] | None:
+        """Returns an access key's account and user. The user is empty for the account's own key."""
+        found = read_text(self.rows, "", Index.ACCESS_KEYS, identifier)
+        if found is None:
+            return None
+        account, _, user = found.partition(layout.SEPARATOR)
+        return account, user
+
+    @property
+    def key_index(self) -> Mapping[str, tuple[User, AccessKey]]:
+        """The access keys of this account's users."""
+
+        def find(identifier: str) -> tuple[User, AccessKey] | None:
+            account, name = self._find_key_owner(identifier) or ("", "")
+            if account != self.account or not name:
+                return None
+            user = self.user_index[name]
+            return user, next(key for key in user.access_keys if key.id == identifier)
+
+        return Lookup(find, lambda: (key.id for user in self.users for key in user.access_keys))
+
+    @property
+    def all_access_key_ids(self) -> Set[str]:
+        """The ids that are in use in any account, also for a nested directory."""
+        return Lookup(
+            self._find_key_owner, lambda: self._iter_shared_names(Index.ACCESS_KEYS)
+        ).keys()
+
+    @property
     def credential_index(self) -> Mapping[str, Credential]:
         """The credentials that may be used now: active keys of enabled users, and of accounts."""
-        found = {
-            key.id: Credential(
-                principal=Principal(
-                    kind=PrincipalKind.USER,
-                    name=user.name,
-                    arn=iam_arn(self.account, "user", user.name, user.path),
-                    account=self.account,
-                    owner=self.owner or user.stable_name,
-                    key_policy=key.policy,
-                ),
-                access_key_id=key.id,
-                secret=key.secret,
-                expires_s=key.expires_s,
+        return Lookup(self._find_credential, lambda: self._iter_shared_names(Index.ACCESS_KEYS))
+
+    def _find_credential(self, identifier: str) -> Credential | None:
+        account, name = self._find_key_owner(identifier) or ("", "")
+        identities = self._find_directory(account) if account else None
+        if identities is None or (self.is_nested and not name):
+            return None
+        owner = identities.owner
+        user = identities.user_index[name] if name else None
+        keys = (user or self.account_records[owner]).access_keys
+        key = next(each for each in keys if each.id == identifier)
+        if key.status is not KeyStatus.ACTIVE or (user is not None and not user.enabled):
+            return None
+        if user is None:
+            arn = f"arn:aws:iam::{account}:root"
+            principal = Principal(
+                kind=PrincipalKind.OWNER, name=owner, arn=arn, account=account, owner=owner
             )
-            for user in self.users
-            if user.enabled
-            for key in user.access_keys
-            if key.status is KeyStatus.ACTIVE
-        }
-        for account in self.accounts:
-            found |= account.identities.credential_index
-            owner = Principal(
-                kind=PrincipalKind.OWNER,
-                name=account.name,
-                arn=f"arn:aws:iam::{account.id}:root",
-                account=account.id,
-                owner=account.name,
-            )
-            found |= {
-                key.id: Credential(principal=owner, access_key_id=key.id, secret=key.secret)
-                for key in account.access_keys
-                if key.status is KeyStatus.ACTIVE
-            }
-        return found
+            return Credential(principal=principal, access_key_id=key.id, secret=key.secret)
+        principal = Principal(
+            kind=PrincipalKind.USER,
+            name=user.name,
+            arn=iam_arn(account, "user", user.name, user.path),
+            account=account,
+            owner=owner or user.stable_name,
+            key_policy=key.policy,
+        )
+        return Credential(
+            principal=principal, access_key_id=key.id, secret=key.secret, expires_s=key.expires_s
+        )
 
     # ---- policies -------------------------------------------------------------------------------
-    @cached_property
-    def groups_by_user(self) -> Mapping[str, tuple[Group, ...]]:
-        found: dict[str, list[Group]] = {}
-        for group in self.groups:
-            for member in group.members:
-                found.setdefault(member, []).append(group)
-        return {name: tuple(groups) for name, groups in found.items()}
-
-    @cached_property
-    def principal_policies_cache(self) -> dict[str, Any]:
-        return {}
-
-    @cached_property
-    def _compiled_policies_cache(self) -> dict[str, tuple[CompiledPolicy, ...]]:
-        return {}
-
     def compiled_policies(self, holder: User | Role) -> tuple[CompiledPolicy, ...]:
         """Returns the policies of a user or role, including those of the user's groups."""
-        key = f"{type(holder).__name__}/{holder.name}"
-        found = self._compiled_policies_cache.get(key)
-        if found is None:
-            holders: list[Holder] = [holder]
-            if isinstance(holder, User):
-                holders += self.groups_by_user.get(holder.name, ())
-            names = dict.fromkeys(name for each in holders for name in each.policies)
-            documents = [self.policy_index[name].document for name in names]
-            documents += [policy.document for each in holders for policy in each.inline]
-            found = self._compiled_policies_cache[key] = tuple(
-                load_policy(document) for document in documents
-            )
-        return found
+        holders: list[Holder] = [holder]
+        if isinstance(holder, User):
+            holders += self.list_groups_without_members(holder.name)
+        names = dict.fromkeys(name for each in holders for name in each.policies)
+        documents = [self.policy_index[name].document for name in names]
+        documents += [policy.document for each in holders for policy in each.inline]
+        return tuple(load_policy(document) for document in documents)
 
     # Former names.
     account_of = get_account_id

@@ -5,17 +5,18 @@ As in ``directory``, each returns a new directory or raises an IamError.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from itertools import islice
+
 import msgspec
 
 from .directory import (
     OTHER_NAME,
-    build_next_version,
     check_limit,
     check_name,
     check_path,
     get_holder,
     remove_name,
-    replace_by_name,
     update_holder,
 )
 from .errors import (
@@ -26,13 +27,15 @@ from .errors import (
     PolicyInUse,
     PolicyIsBuiltIn,
 )
-from .model import Directory, Group, Holder, InlinePolicy, Policy, Role, User
+from .model import Directory, Holder, InlinePolicy, Policy, Role, User
+from .rows import HOLDER_TYPES, Index, fold, scan_table, unfold
 from .strict_validation import parse_submitted_policy
 
-MAX_POLICIES = 2_000
+MAX_POLICIES = 100_000
 MAX_VERSIONS = 5  # per policy
 MAX_ATTACHED = 20
 MAX_INLINE = 20  # per user, group or role
+MAX_HOLDERS_REPORTED = 1_000  # in PolicyInUse
 
 
 def put_policy(directory: Directory, name: str, document: str | bytes) -> Directory:
@@ -49,14 +52,14 @@ def add_policy(directory: Directory, policy: Policy) -> Directory:
     check_name(OTHER_NAME, "policy", policy.name)
     if policy.name in directory.policy_index:
         raise PolicyExists(policy.name)
-    check_limit("policy", policy.name, len(directory.policies), MAX_POLICIES)
+    check_limit("policy", policy.name, len(directory.custom_policy_index), MAX_POLICIES)
     _check_policy(policy)
-    return build_next_version(directory, policies=(*directory.policies, policy))
+    return directory.with_changes(policy)
 
 
 def replace_policy(directory: Directory, policy: Policy) -> Directory:
     _check_policy(policy, get_custom_policy(directory, policy.name))
-    return build_next_version(directory, policies=replace_by_name(directory.policies, policy))
+    return directory.with_changes(policy)
 
 
 def _check_policy(policy: Policy, old: Policy | None = None) -> None:
@@ -72,22 +75,26 @@ def _version_documents(policy: Policy) -> tuple[str, ...]:
 
 
 def remove_policy(directory: Directory, name: str) -> Directory:
-    get_custom_policy(directory, name)
-    users, groups, roles = (
-        tuple(holder.name for holder in holders if _uses_policy(holder, name))
-        for holders in (directory.users, directory.groups, directory.roles)
-    )
-    if users or groups or roles:
-        raise PolicyInUse(name, users, groups, roles)
-    return build_next_version(
-        directory, policies=tuple(p for p in directory.policies if p.name != name)
-    )
+    policy = get_custom_policy(directory, name)
+    found = [each for each, _ in islice(iter_holders(directory, name), MAX_HOLDERS_REPORTED + 1)]
+    if found:
+        users, groups, roles = (
+            tuple(each[1:] for each in found[:MAX_HOLDERS_REPORTED] if int(each[0]) == position)
+            for position in range(len(HOLDER_TYPES))
+        )
+        raise PolicyInUse(name, users, groups, roles, has_more=len(found) > MAX_HOLDERS_REPORTED)
+    return directory.with_changes(remove=(policy,))
 
 
-def _uses_policy(holder: Holder, policy: str) -> bool:
-    return policy in holder.policies or (
-        not isinstance(holder, Group) and holder.boundary == policy
+def iter_holders(directory: Directory, policy: str, after: str = "") -> Iterator[tuple[str, str]]:
+    """Yields the holders of a policy that follow `after`, in IAM's order, with their usage (see `iam.rows`).
+
+    A holder's name has its position in HOLDER_TYPES in front.
+    """
+    found = scan_table(
+        directory.rows, directory.account, Index.POLICY_HOLDERS, policy, after=fold(after)
     )
+    return ((unfold(name), usage.decode()) for name, usage in found)
 
 
 def attach(

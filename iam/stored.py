@@ -14,9 +14,13 @@ from collections.abc import Iterable
 import msgspec
 
 from .document import DIALECT, PolicyKind
+from .entities import DirectoryDocument
 from .errors import CorruptDirectory, MalformedPolicy
 from .evaluate import load_policy
-from .model import Directory, Group
+from .model import Directory, Group, Holder, MfaDevice, Policy, Role, User
+from .row_documents import write_document
+from .row_map import RowMap, Steps, run_steps
+from .rows import ATTACHED, BOUNDARY, EntityChange, iter_entity_changes
 
 FORMAT = 4
 _READ = (1, 2, 3, FORMAT)
@@ -35,15 +39,26 @@ class _StoredDirectory(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def encode(directory: Directory) -> bytes:
-    return msgspec.msgpack.encode(
-        {"format": oldest_sufficient_format(directory), "directory": directory}
-    )
+    document = directory.to_document()
+    return msgspec.msgpack.encode({"format": _find_format(document), "directory": document})
 
 
 def oldest_sufficient_format(directory: Directory) -> int:
-    if any(_has_minio_policies(each) for each in directory.directories_by_account.values()):
+    return _find_format(directory.to_document())
+
+
+def _list_account_documents(document: DirectoryDocument) -> list[DirectoryDocument]:
+    return [document, *(each.identities for each in document.accounts)]
+
+
+def _list_holders(document: DirectoryDocument) -> tuple[Holder, ...]:
+    return (*document.users, *document.groups, *document.roles)
+
+
+def _find_format(directory: DirectoryDocument) -> int:
+    if any(map(_has_minio_policies, _list_account_documents(directory))):
         return 4
-    if any(_uses_format_3_key_fields(each) for each in directory.directories_by_account.values()):
+    if any(map(_uses_format_3_key_fields, _list_account_documents(directory))):
         return 3
     if directory.roles or directory.providers or directory.accounts or directory.master_keys:
         return 2
@@ -58,75 +73,98 @@ def oldest_sufficient_format(directory: Directory) -> int:
     return 2 if new else 1
 
 
-def _has_minio_policies(directory: Directory) -> bool:
+def _has_minio_policies(directory: DirectoryDocument) -> bool:
     texts = [each.document for policy in directory.policies for each in policy.others]
     texts += [policy.document for policy in directory.policies]
-    texts += [each.document for holder in directory.policy_holders for each in holder.inline]
+    texts += [each.document for holder in _list_holders(directory) for each in holder.inline]
     texts += [key.policy for user in directory.users for key in user.access_keys]
     # JSON can spell the element's name with escapes.
     return any(DIALECT in json.loads(text) for text in texts if DIALECT in text or "\\u" in text)
 
 
-def _uses_format_3_key_fields(directory: Directory) -> bool:
+def _uses_format_3_key_fields(directory: DirectoryDocument) -> bool:
     keys = (key for user in directory.users for key in user.access_keys)
     return any(getattr(key, field) for key in keys for field in _SINCE_3)
 
 
 def decode(raw: bytes) -> Directory:
     """Decodes and validates a stored directory. Raises CorruptDirectory."""
+    return run_steps(decode_in_steps(raw))
+
+
+def decode_in_steps(raw: bytes, previous: Directory | None = None) -> Steps[Directory]:
+    """Like `decode`. What equals the valid directory `previous` is shared with it and not validated again."""
     try:
         stored = msgspec.msgpack.decode(raw, type=_StoredDirectory)
         if stored.format not in _READ:
             raise CorruptDirectory(
                 f"the identity data has format {stored.format}; this version reads up to {FORMAT}"
             )
-        directory = msgspec.msgpack.decode(stored.directory, type=Directory)
+        document = msgspec.msgpack.decode(stored.directory, type=DirectoryDocument)
     except (msgspec.DecodeError, RecursionError) as error:
         raise CorruptDirectory(f"the identity data cannot be read: {error}") from None
-    for each in directory.directories_by_account.values():
-        _check_invariants(each)
-    _check_unique("account", (account.name for account in directory.accounts))
-    _check_unique("account id", (directory.account, *(each.id for each in directory.accounts)))
-    keys = [key.id for each in directory.directories_by_account.values() for user in each.users
-            for key in user.access_keys]  # fmt: skip
-    keys += [key.id for account in directory.accounts for key in account.access_keys]
+    yield
+    _check_names(document)
+    yield
+    old = RowMap() if previous is None or previous.account != document.account else previous.rows
+    rows = yield from write_document(old, document)
+    for change in iter_entity_changes(old, rows):
+        _check_change(Directory.from_rows(rows, change.account), change)
+        yield
+    return Directory.from_rows(rows, document.account)
+
+
+def _check_names(document: DirectoryDocument) -> None:
+    """Checks what rows cannot represent, and the members of groups."""
+    documents = _list_account_documents(document)
+    _check_unique("account", (account.name for account in document.accounts))
+    _check_unique("account id", (document.account, *(each.id for each in document.accounts)))
+    keys = [key.id for each in documents for user in each.users for key in user.access_keys]
+    keys += [key.id for account in document.accounts for key in account.access_keys]
     _check_unique("access key", keys)
-    return directory
-
-
-def _check_invariants(directory: Directory) -> None:
-    _check_unique("user", (user.name for user in directory.users))
-    _check_unique("group", (group.name for group in directory.groups))
-    _check_unique("role", (role.name for role in directory.roles))
-    _check_unique("provider", (provider.name for provider in directory.providers))
-    _check_unique("policy", (policy.name for policy in directory.policies))
-    for policy in directory.policies:
-        if policy.built_in:
-            raise CorruptDirectory(f"the stored policy {policy.name!r} is marked as built in")
-        _check_policy_document(policy.name, policy.document)
-    for holder in directory.policy_holders:
-        boundary = "" if isinstance(holder, Group) else holder.boundary
-        for name in (*holder.policies, *filter(None, (boundary,))):
-            if name not in directory.policy_index:
-                raise CorruptDirectory(f"{holder.name!r} has the policy {name!r}, which is missing")
-        for inline in holder.inline:
-            _check_policy_document(inline.name, inline.document)
-    for user in directory.users:
-        for key in user.access_keys:
-            if key.policy:
-                _check_policy_document(key.id, key.policy)
-    for role in directory.roles:
-        _check_policy_document(role.name, role.trust, PolicyKind.TRUST)
-    _check_unique("MFA device", (device.name for device in directory.mfa_devices))
-    for device in directory.mfa_devices:
-        if device.user and device.user not in directory.user_index:
-            raise CorruptDirectory(
-                f"{device.name!r} belongs to the user {device.user!r}, who is missing"
-            )
-    for group in directory.groups:
-        for member in group.members:
-            if member not in directory.user_index:
+    for each in documents:
+        _check_unique("user", (user.name for user in each.users))
+        _check_unique("group", (group.name for group in each.groups))
+        _check_unique("role", (role.name for role in each.roles))
+        _check_unique("provider", (provider.name for provider in each.providers))
+        _check_unique("policy", (policy.name for policy in each.policies))
+        _check_unique("MFA device", (device.name for device in each.mfa_devices))
+        users = {user.name for user in each.users}
+        for group in each.groups:
+            for member in {*group.members} - users:
                 raise CorruptDirectory(f"{group.name!r} has the member {member!r}, who is missing")
+
+
+def _check_change(directory: Directory, change: EntityChange) -> None:
+    """Checks the references from a changed entity, or to a removed one."""
+    old, new = change.old, change.new
+    if new is None and isinstance(old, Policy) and old.name not in directory.policy_index:
+        if directory.count(ATTACHED, old.name) or directory.count(BOUNDARY, old.name):
+            raise CorruptDirectory(f"the policy {old.name!r} is in use, but missing")
+    elif new is None and isinstance(old, User) and directory.list_mfa_devices(old.name):
+        raise CorruptDirectory(f"the user {old.name!r} has an MFA device, but is missing")
+    elif isinstance(new, Policy):
+        if new.built_in:
+            raise CorruptDirectory(f"the stored policy {new.name!r} is marked as built in")
+        _check_policy_document(new.name, new.document)
+    elif isinstance(new, User | Group | Role):
+        _check_holder(directory, new)
+    elif isinstance(new, MfaDevice) and new.user and new.user not in directory.user_index:
+        raise CorruptDirectory(f"{new.name!r} belongs to the user {new.user!r}, who is missing")
+
+
+def _check_holder(directory: Directory, holder: Holder) -> None:
+    boundary = "" if isinstance(holder, Group) else holder.boundary
+    for name in (*holder.policies, *filter(None, (boundary,))):
+        if name not in directory.policy_index:
+            raise CorruptDirectory(f"{holder.name!r} has the policy {name!r}, which is missing")
+    for inline in holder.inline:
+        _check_policy_document(inline.name, inline.document)
+    if isinstance(holder, Role):
+        _check_policy_document(holder.name, holder.trust, PolicyKind.TRUST)
+    for key in holder.access_keys if isinstance(holder, User) else ():
+        if key.policy:
+            _check_policy_document(key.id, key.policy)
 
 
 def _check_policy_document(name: str, text: str, kind: PolicyKind = PolicyKind.IDENTITY) -> None:

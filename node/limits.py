@@ -256,7 +256,11 @@ OPENID_TAGS = 50  # session tags per token
 KEY_USE_RECORD_INTERVAL_S = 60  # how often a node records a key's use in memory
 KEY_USE_STORE_INTERVAL_S = 60.0  # how often a node checks for uses to store
 KEY_USE_RESOLUTION_S = 900  # a stored use is replaced only by one this much newer
-IDENTITY_DOCUMENT_BYTES = 8 * MIB  # the encrypted directory of users, keys and policies
+IDENTITY_DOCUMENT_BYTES = 8 * MIB  # one change, or all identities while they are a single document
+IDENTITY_DIRECTORY_BYTES = 512 * MIB  # all identities with their indexes, in each process's memory
+IDENTITY_HEAD_BYTES = 32 * KIB  # above this, the head document's changes move to a log segment
+IAM_LIST_SKIPPED_NAMES = 2000  # a filtered listing returns a truncated page after skipping these
+CONSOLE_IDENTITY_PAGE = 200  # rows of a console page, and choices in a list
 
 # ---- console and admin API -----------------------------------------------------------------------
 CONSOLE_IDENTITY_TIMEOUT_S = 0.8  # after this, a page shows identities as unavailable

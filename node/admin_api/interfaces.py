@@ -9,8 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+from iam.entities import AccountRecord
 from iam.model import Account, MasterKey
 from iam.sigv4 import RequestParts
+from iam.tables import Table
 from node.admin_api.models import (
     Alerts,
     ClusterStatus,
@@ -56,7 +58,7 @@ class AccountsAndMasterKeys(Protocol):
     """The cluster's accounts and master keys. Users and policies are left out, as they need IAM authorization."""
 
     @property
-    def accounts(self) -> tuple[Account, ...]: ...
+    def account_records(self) -> Table[AccountRecord]: ...
     @property
     def master_keys(self) -> tuple[MasterKey, ...]: ...
 

@@ -117,6 +117,7 @@ class NodeEngine:
             publish=node.membership.set_heartbeat_value,
             highest_seen=self._highest_identity_version,
             below=self.pools.nodes_below_feature_level,
+            is_upgrade_finalized=lambda: cluster.is_upgrade_finalized,
             keks=keks,
         )
         self.buckets.lister.is_account = lambda owner: self.identity.is_account(owner)

@@ -39,6 +39,7 @@ from node.drives.format_file import decode_format
 from node.errors import ConfigError, TargetFailed
 from node.iam_api.api import IamApi
 from node.identity.directory_encryption import KeyEncryptionKeys
+from node.identity.interfaces import LogSegments
 from node.identity.local_copies import LocalDirectoryCopies
 from node.identity.replica import decode_version_announcement
 from node.identity.service import derive_node_keks
@@ -332,7 +333,7 @@ class WorkerEngine(NodeEngine):
 class _ReadOnlyIdentityStore(LocalDirectoryCopies):
     """Reads the drives' copies of the identities. Only the main process writes them."""
 
-    async def write(self, version: int, data: bytes) -> None:
+    async def write(self, version: int, data: bytes, segments: LogSegments | None = None) -> None:
         pass
 
 

@@ -16,6 +16,7 @@ from typing import Any
 from iam.errors import AuthError
 from iam.model import Directory
 from iam.sigv4 import AuthKind, PayloadKind, RequestParts, content_sha256_mismatch
+from iam.tables import Table
 from node import limits
 from node.errors import Shed
 from node.guard.guard import Guard
@@ -231,10 +232,13 @@ def _use_stored_name_case(
     if directory is None:
         return parameters
     found = dict(parameters)
-    indexes = (directory.user_index, directory.group_index, directory.role_index)
+    indexes: tuple[Table[Any], ...] = (
+        directory.user_index,
+        directory.group_index,
+        directory.role_index,
+    )
     for parameter, index in zip(("UserName", "GroupName", "RoleName"), indexes, strict=True):
         name = found.get(parameter)
         if name and name not in index:
-            same = (other for other in index if other.lower() == name.lower())
-            found[parameter] = next(same, name)
+            found[parameter] = min(index.list_spellings(name), default=name)
     return found

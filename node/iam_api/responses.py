@@ -21,6 +21,7 @@ from iam.model import (
     iam_arn,
     principal_id,
 )
+from iam.rows import ATTACHED, BOUNDARY
 from node.xml_writer import Content, element, elements, replace_illegal_characters
 
 NAMESPACES = {
@@ -127,17 +128,14 @@ def policy_arn(directory: Directory, entity: Policy) -> str:
 
 
 def render_policy(directory: Directory, entity: Policy) -> Element:
-    holders = directory.policy_holders
     return {
         "PolicyName": entity.name,
         "PolicyId": derive_unique_id("ANPA", directory.account, entity.name, entity.created_s),
         "Arn": policy_arn(directory, entity),
         "Path": entity.path,
         "DefaultVersionId": f"v{entity.number}",
-        "AttachmentCount": sum(entity.name in holder.policies for holder in holders),
-        "PermissionsBoundaryUsageCount": sum(
-            not isinstance(holder, Group) and holder.boundary == entity.name for holder in holders
-        ),
+        "AttachmentCount": directory.count(ATTACHED, entity.name),
+        "PermissionsBoundaryUsageCount": directory.count(BOUNDARY, entity.name),
         "IsAttachable": True,
         "Description": entity.description or None,
         "CreateDate": format_timestamp(entity.created_s),

@@ -7,6 +7,9 @@ from dataclasses import dataclass, field
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from iam.model import Directory, Holder, Policy, PrincipalKind, Tags
+from iam.rows import fold
+from iam.tables import Table
+from node import limits
 from node.iam_api.errors import IamApiError
 from node.iam_api.responses import Element
 from node.identity.callers import Caller
@@ -61,14 +64,44 @@ class IamRequest:
 
     def paginate(self, items: Iterable[T], name: Callable[[T], str]) -> tuple[list[T], Element]:
         """Returns the requested page of `items`, sorted by name ignoring case, and the pagination elements."""
+        by_name = {name(item): item for item in items}
+
+        def list_names(after: str) -> list[str]:
+            return sorted((each for each in by_name if fold(each) > fold(after)), key=fold)
+
+        return self.paginate_names(list_names, by_name.get)
+
+    def paginate_names(
+        self, iter_names: Callable[[str], Iterable[str]], find: Callable[[str], T | None]
+    ) -> tuple[list[T], Element]:
+        """Returns the requested page of the names after the marker. `find` returns None for a name to skip.
+
+        A page ends early, and may be empty, after IAM_LIST_SKIPPED_NAMES names were skipped.
+        """
         marker, limit = self.get("Marker"), self.get("MaxItems", 100)
-        after = _case_insensitive_sort_key(codec.parse_continuation_token(marker) if marker else "")
-        found = [item for item in items if _case_insensitive_sort_key(name(item)) > after]
-        found.sort(key=lambda item: _case_insensitive_sort_key(name(item)))
-        if len(found) <= limit:
-            return found, {"IsTruncated": False}
-        marker = codec.encode_continuation_token(name(found[limit - 1]))
-        return found[:limit], {"IsTruncated": True, "Marker": marker}
+        last = codec.parse_continuation_token(marker) if marker else ""
+        found: list[T] = []
+        for position, name in enumerate(iter_names(last)):
+            item = find(name)
+            is_full = item is not None and len(found) == limit
+            if is_full or position - len(found) >= limits.IAM_LIST_SKIPPED_NAMES:
+                return found, {"IsTruncated": True, "Marker": codec.encode_continuation_token(last)}
+            if item is not None:
+                found.append(item)
+            last = name
+        return found, {"IsTruncated": False}
+
+    def paginate_table(
+        self, table: Table[Named], is_wanted: Callable[[Named], bool] = lambda item: True
+    ) -> tuple[list[Named], Element]:
+        """Returns the requested page of the wanted entities whose path begins with PathPrefix."""
+        prefix = self.get("PathPrefix")
+
+        def find(name: str) -> Named | None:
+            item = table[name]
+            return item if item.path.startswith(prefix) and is_wanted(item) else None
+
+        return self.paginate_names(table.iter_names_ignoring_case, find)
 
     def paginate_by_path(self, items: Iterable[Named]) -> tuple[list[Named], Element]:
         """Returns the requested page of the items whose path begins with PathPrefix."""
@@ -100,15 +133,13 @@ class IamRequest:
         return self.caller.principal.name
 
 
-def _case_insensitive_sort_key(name: str) -> tuple[str, str]:
-    return name.lower(), name
-
-
 def find_identity(directory: Directory, kind: str, name: str) -> Holder | None:
-    """Returns the named "user", "group" or "role", or None if it does not exist or `kind` is another."""
+    """Returns the named "user", "group" or "role", or None if it does not exist or `kind` is another.
+    A group is returned without its members.
+    """
     indexes: Mapping[str, Mapping[str, Holder]] = {
         "user": directory.user_index,
-        "group": directory.group_index,
+        "group": directory.groups_without_members,
         "role": directory.role_index,
     }
     return indexes.get(kind, {}).get(name)

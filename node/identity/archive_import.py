@@ -7,13 +7,21 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from iam.errors import AuthError
-from iam.import_corrections import plan_corrections
-from iam.imports import ImportPlan, ImportStep, OutdatedPolicy, plan_import
+from iam.import_corrections import plan_corrections_in_steps
+from iam.imports import ImportPlan, ImportStep, OutdatedPolicy, plan_import_in_steps
 from iam.model import Directory
+from iam.row_map import Steps, run_steps
 from node.errors import CodedError
 from node.identity import minio_archive
+from node.identity.steps import iter_in_steps, run_in_steps
 
 _MAX_LISTED = 20  # problems listed in one error message
+_PLANS_IN_STEPS = 3  # after as many concurrent changes, an import is planned without a pause
+
+
+class _DirectoryChanged(Exception):
+    def __init__(self, directory: Directory) -> None:
+        self.directory = directory
 
 
 class AuthorizedDirectory(Protocol):
@@ -45,12 +53,10 @@ async def import_archive(
     """
     export, problems = minio_archive.read_archive(archive)
 
-    def planned(directory: Directory) -> ImportPlan:
-        return plan_import(
-            directory, export, root=root, root_key=identities.root_key, now_s=identities.now_s
-        )
+    def planned(directory: Directory) -> Steps[ImportPlan]:
+        return plan_import_in_steps(directory, export, root, identities.root_key, identities.now_s)
 
-    found = _authorize_plan(identities, planned(identities.directory))
+    found = await _authorize_plan(identities, await run_in_steps(planned(identities.directory)))
     lost = (*problems, *found.lost)
     conflicts = (*found.conflicts, *map(_describe_outdated_policy, found.outdated))
     if not dry_run:
@@ -68,10 +74,10 @@ async def correct_imported_policies(
     """Replaces the policies of the archive that are stored as an earlier version translated them, in one change."""
     export, _ = minio_archive.read_archive(archive)
 
-    def planned(directory: Directory) -> ImportPlan:
-        return plan_corrections(directory, export, root=root, now_s=identities.now_s)
+    def planned(directory: Directory) -> Steps[ImportPlan]:
+        return plan_corrections_in_steps(directory, export, root, identities.now_s)
 
-    found = _authorize_plan(identities, planned(identities.directory))
+    found = await _authorize_plan(identities, await run_in_steps(planned(identities.directory)))
     if not dry_run:
         await _apply_plan(identities, found, planned)
     return ImportResult(
@@ -79,8 +85,8 @@ async def correct_imported_policies(
     )
 
 
-def _authorize_plan(identities: AuthorizedDirectory, found: ImportPlan) -> ImportPlan:
-    for step in found.deeds:
+async def _authorize_plan(identities: AuthorizedDirectory, found: ImportPlan) -> ImportPlan:
+    async for step in iter_in_steps(found.deeds):
         if not identities.is_allowed(step.action, **step.given):
             raise AuthError(
                 "AccessDenied", f"not authorized to create the {step.said} ({step.action})"
@@ -89,18 +95,30 @@ def _authorize_plan(identities: AuthorizedDirectory, found: ImportPlan) -> Impor
 
 
 async def _apply_plan(
-    identities: AuthorizedDirectory, found: ImportPlan, planned: Callable[[Directory], ImportPlan]
+    identities: AuthorizedDirectory,
+    found: ImportPlan,
+    planned: Callable[[Directory], Steps[ImportPlan]],
 ) -> None:
+    base, plan, plans = identities.directory, found, 1
+
     def modify(directory: Directory) -> Directory:
-        again = planned(directory)
+        is_current = directory.rows is base.rows
+        if not is_current and plans < _PLANS_IN_STEPS:
+            raise _DirectoryChanged(directory)
+        again = plan if is_current else run_steps(planned(directory))
         if (again.deeds, again.conflicts) != (found.deeds, found.conflicts):
             raise CodedError(
                 "OperationAborted", "identities were changed during the import; run it again"
             )
         return again.directory
 
-    if found.deeds:
-        await identities.update(modify)
+    while found.deeds:
+        try:
+            await identities.update(modify)
+            return
+        except _DirectoryChanged as changed:
+            base, plans = changed.directory, plans + 1
+            plan = await run_in_steps(planned(base))
 
 
 def _describe_outdated_policy(found: OutdatedPolicy) -> str:

@@ -5,6 +5,9 @@ the previous one), under the id of that secret's key-encryption key (KEK). A nod
 or with the data key that it remembers, so nodes with the old and the new secret work together without re-encrypting
 it.
 
+The head of a log (node.identity.directory_log) has the same envelope with format 2. Its segments are encrypted with
+the same data key and bound to their names, so a new secret rewrites only the head.
+
 A node's local copy also stores the version, under a MAC of the data key. Otherwise a copy with a corrupt version
 could pass for the newest.
 
@@ -18,22 +21,21 @@ import contextlib
 import hashlib
 import hmac
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TypeVar
 
 import msgspec
 
 from iam.errors import CorruptDirectory, SealBroken, WrongSecret
-from iam.ids import bind_trust_policies
 from iam.model import Directory
 from iam.secrets import KEY_BYTES, NONCE_BYTES, derive_kek, open_sealed, seal, unwrap_key, wrap_key
-from iam.stored import decode as decode_directory
 from iam.stored import encode as encode_directory
 from node.runtime.interfaces import CpuExecutor, Rng
 
 DOCUMENT = "config/iam/directory"
 FORMAT = 1
+HEAD_FORMAT = 2
 _MAX_WRAPS = 8
 
 
@@ -69,15 +71,13 @@ class KeyEncryptionKeys:
 
 
 @dataclass(frozen=True, slots=True)
-class DecryptedDirectory:
-    """A decrypted directory. `rewrap` is true if it must be rewritten because only an older secret opens it."""
+class DecryptedDocument:
+    """A decrypted directory, or head of a log. `rewrap` is true if only an older secret opens it."""
 
-    directory: Directory
-    data_key: bytes
+    plain: bytes = field(repr=False)
+    is_head: bool
+    data_key: bytes = field(repr=False)
     rewrap: bool
-
-    def __repr__(self) -> str:
-        return f"DecryptedDirectory(version={self.directory.version}, rewrap={self.rewrap})"
 
 
 async def derive_keks(
@@ -134,7 +134,7 @@ class DirectoryCipher:
         with contextlib.suppress(CorruptDirectory):
             await self.derive_kek_for_document(_decode_local_copy(data).document)
 
-    def decrypt(self, data: bytes, remembered: bytes | None) -> DecryptedDirectory:
+    def decrypt(self, data: bytes, remembered: bytes | None) -> DecryptedDocument:
         """Decrypts a document. Raises WrongSecret, SealBroken or CorruptDirectory."""
         stored = _decode_directory(data)
         data_key = self._unwrap_data_key(stored)
@@ -143,10 +143,10 @@ class DirectoryCipher:
             data_key = remembered
         if data_key is None:
             raise WrongSecret
-        plain = open_sealed(data_key, stored.sealed, self._aad)
+        plain = open_sealed(data_key, stored.sealed, self._build_aad(stored.format))
         current = any(wrap.kek_id == self._current for wrap in stored.wraps)
-        return DecryptedDirectory(
-            bind_trust_policies(decode_directory(plain)), data_key, mine and not current
+        return DecryptedDocument(
+            plain, stored.format == HEAD_FORMAT, data_key, mine and not current
         )
 
     def _unwrap_data_key(self, stored: _StoredDirectory) -> bytes | None:
@@ -157,6 +157,25 @@ class DirectoryCipher:
         return None
 
     def encrypt(self, directory: Directory, data_key: bytes) -> bytes:
+        return self._encrypt_document(FORMAT, encode_directory(directory), data_key)
+
+    def encrypt_head(self, plain: bytes, data_key: bytes) -> bytes:
+        return self._encrypt_document(HEAD_FORMAT, plain, data_key)
+
+    def encrypt_segment(self, plain: bytes, name: str, data_key: bytes) -> bytes:
+        return seal(data_key, plain, self._rng.bytes(NONCE_BYTES), self._build_segment_aad(name))
+
+    def decrypt_segment(self, data: bytes, name: str, data_key: bytes) -> bytes:
+        """Raises SealBroken if the data was modified or is another segment."""
+        return open_sealed(data_key, data, self._build_segment_aad(name))
+
+    def _build_aad(self, document_format: int) -> bytes:
+        return self._aad if document_format == FORMAT else self._aad + b"\0head"
+
+    def _build_segment_aad(self, name: str) -> bytes:
+        return self._aad + b"\0segment " + name.encode()
+
+    def _encrypt_document(self, document_format: int, plain: bytes, data_key: bytes) -> bytes:
         nonce = self._rng.bytes
         wraps = tuple(
             _WrappedKey(
@@ -164,9 +183,10 @@ class DirectoryCipher:
             )
             for name, kek in self._own.items()
         )
-        plain = encode_directory(directory)
-        sealed = seal(data_key, plain, nonce(NONCE_BYTES), self._aad)
-        return msgspec.msgpack.encode(_StoredDirectory(format=FORMAT, wraps=wraps, sealed=sealed))
+        sealed = seal(data_key, plain, nonce(NONCE_BYTES), self._build_aad(document_format))
+        return msgspec.msgpack.encode(
+            _StoredDirectory(format=document_format, wraps=wraps, sealed=sealed)
+        )
 
     def encode_local_copy(self, document: bytes, version: int, data_key: bytes) -> bytes:
         mac = self._compute_local_copy_mac(document, version, data_key)
@@ -174,7 +194,7 @@ class DirectoryCipher:
             _StoredLocalCopy(format=FORMAT, version=version, document=document, mac=mac)
         )
 
-    def decrypt_local_copy(self, data: bytes) -> tuple[int, DecryptedDirectory]:
+    def decrypt_local_copy(self, data: bytes) -> tuple[int, DecryptedDocument]:
         """Returns a local copy's version and contents. Raises WrongSecret, SealBroken or CorruptDirectory."""
         copy = _decode_local_copy(data)
         opened = self.decrypt(copy.document, None)
@@ -192,22 +212,24 @@ class DirectoryCipher:
         return self._rng.bytes(KEY_BYTES)
 
 
-def _decode_and_check_format(data: bytes, kind: type[_Stored], what: str) -> _Stored:
+def _decode_and_check_format(data: bytes, kind: type[_Stored], what: str, newest: int) -> _Stored:
     try:
         stored = msgspec.msgpack.decode(data, type=kind)
     except (msgspec.DecodeError, RecursionError) as error:
         raise CorruptDirectory(f"{what} cannot be read: {error}") from None
-    if stored.format != FORMAT:
-        raise CorruptDirectory(f"{what} has format {stored.format}; this version reads {FORMAT}")
+    if not FORMAT <= stored.format <= newest:
+        raise CorruptDirectory(
+            f"{what} has format {stored.format}; this version reads up to {newest}"
+        )
     return stored
 
 
 def _decode_directory(data: bytes) -> _StoredDirectory:
-    stored = _decode_and_check_format(data, _StoredDirectory, "the identity document")
+    stored = _decode_and_check_format(data, _StoredDirectory, "the identity document", HEAD_FORMAT)
     if not 0 < len(stored.wraps) <= _MAX_WRAPS:
         raise CorruptDirectory(f"the identity document has {len(stored.wraps)} wrapped keys")
     return stored
 
 
 def _decode_local_copy(data: bytes) -> _StoredLocalCopy:
-    return _decode_and_check_format(data, _StoredLocalCopy, "the copy of the identities")
+    return _decode_and_check_format(data, _StoredLocalCopy, "the copy of the identities", FORMAT)

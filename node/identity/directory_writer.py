@@ -45,14 +45,14 @@ class DirectoryWriter:
         changed = await self._replica.update(
             lambda d: master_keys.create(d, name, key), deadline=deadline
         )
-        return next(one for one in changed.master_keys if one.name == name)
+        return changed.master_key_index[name]
 
     async def rotate_master_key(self, name: str, *, deadline: float) -> MasterKey:
         key = self._rng.bytes(KEY_BYTES)
         changed = await self._replica.update(
             lambda d: master_keys.rotate(d, name, key), deadline=deadline
         )
-        return next(one for one in changed.master_keys if one.name == name)
+        return changed.master_key_index[name]
 
     async def create_account(self, name: str, *, deadline: float) -> Account:
         """Creates an account with one access key, whose secret is returned only this once."""

@@ -2,7 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple, Protocol, TypeVar
+
+T = TypeVar("T")
+
+
+class LogSegments(NamedTuple):
+    """The segments that a head refers to. `fetch(number)` reads one from the cluster, or raises."""
+
+    origin: int
+    numbers: range
+    fetch: Callable[[int], Awaitable[bytes]]
 
 
 class VersionBroadcaster(Protocol):
@@ -20,7 +31,10 @@ class DirectoryCopyStore(Protocol):
     async def read(self) -> tuple[bytes, ...]:
         """Returns the copies on the drives that respond in time. Never raises."""
 
-    async def write(self, version: int, data: bytes) -> None:
-        """Writes the copy durably to every online drive that lacks it, with a timeout.
+    async def read_segment(self, name: str, decode: Callable[[bytes], T]) -> T | None:
+        """Returns the first copy of a log segment for which `decode` raises no IamError, or None."""
+
+    async def write(self, version: int, data: bytes, segments: LogSegments | None = None) -> None:
+        """Writes the copy durably, after its segments, to every online drive that lacks it, with a timeout.
         Never raises: a later call retries the writes that failed.
         """

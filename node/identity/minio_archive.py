@@ -7,8 +7,10 @@ eighth file.
 
 from __future__ import annotations
 
+import io
 import json
 import re
+import zipfile
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Annotated, Any, TypeVar
@@ -20,7 +22,8 @@ from iam.errors import DirectoryError
 from iam.foreign_policies import inherits_user_policy, render_built_in_policy
 from iam.imports import SAME, ForeignGroup, ForeignKey, ForeignUser, IamExport
 from iam.model import BUILT_IN_POLICIES, AccessKey, Directory, Holder, InlinePolicy, KeyStatus, User
-from node.model.archives import InvalidArchive, pack_archive, unpack_archive
+from iam.row_map import Steps
+from node.model.archives import InvalidArchive, unpack_archive
 
 FOLDER = "iam-assets"
 _POLICIES, _USERS, _GROUPS, _KEYS = "policies.json", "users.json", "groups.json", "svcaccts.json"
@@ -184,58 +187,70 @@ def _parse_expiration(name: str, when: str | list[int] | None) -> float:
     return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp()
 
 
-def write_archive(directory: Directory) -> bytes:
+def write_archive(directory: Directory) -> Steps[bytes]:
     """Returns an archive of all users, groups, access keys and policies.
 
     Raises DirectoryError if the format cannot express a restriction, such as a permissions boundary.
     """
-    policies = {each.name: json.loads(each.document) for each in directory.policies}
-    of_users: dict[str, Any] = {}
-    of_groups: dict[str, Any] = {}
-    for holders, mapping in ((directory.users, of_users), (directory.groups, of_groups)):
-        for holder in holders:
-            attached = dict.fromkeys(
-                _MINIO_POLICY_NAMES.get(each, each) for each in holder.policies
-            )
-            names = [
-                *attached,
-                *(_export_inline_policy(policies, holder, each) for each in holder.inline),
-            ]
-            if names:
-                mapping[holder.name] = {"version": 1, "policy": ",".join(names)}
-            for name in attached.keys() - policies.keys():
-                found = BUILT_IN_POLICIES[SAME.get(name, name)]
-                policies[name] = json.loads(render_built_in_policy(found.document))
-    texts = {
-        _POLICIES: policies,
-        _USERS: {user.name: _export_user(user) for user in directory.users},
-        _GROUPS: {
-            group.name: {"version": 1, "status": "enabled", "members": group.members}
-            for group in directory.groups
-        },
-        _KEYS: {
-            key.id: _export_access_key(user, key)
-            for user in directory.users
-            for key in user.access_keys
-            if key.id != user.name
-        },
-        _OF_USERS: of_users,
-        _OF_GROUPS: of_groups,
-        _OF_OTHERS: {},
-        _HOLDFAST_MARKER: {"version": 1},
-    }
-    return pack_archive({f"{FOLDER}/{name}": json.dumps(value) for name, value in texts.items()})
+    names = (_POLICIES, _USERS, _GROUPS, _KEYS, _OF_USERS, _OF_GROUPS, _OF_OTHERS)
+    files: dict[str, dict[str, str]] = {name: {} for name in names}  # the JSON text of each entry
+    files[_HOLDFAST_MARKER] = {"version": "1"}
+    policies = files[_POLICIES]
+    for policy in directory.custom_policy_index.iter_after():
+        policies[policy.name] = _reformat_json(policy.document)
+        yield
+    for user in directory.user_index.iter_after():
+        _export_attachments(policies, user, files[_OF_USERS])
+        files[_USERS][user.name] = json.dumps(_export_user(user))
+        for key in user.access_keys:
+            if key.id != user.name:
+                files[_KEYS][key.id] = json.dumps(_export_access_key(user, key))
+        yield
+    for group in directory.group_index.iter_after():
+        _export_attachments(policies, group, files[_OF_GROUPS])
+        described = {"version": 1, "status": "enabled", "members": group.members}
+        files[_GROUPS][group.name] = json.dumps(described)
+        yield
+    return (yield from _pack_json_objects(files))
+
+
+def _pack_json_objects(files: dict[str, dict[str, str]]) -> Steps[bytes]:
+    buffer = io.BytesIO()
+    with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, entries in files.items():
+            with archive.open(f"{FOLDER}/{name}", "w") as file:
+                file.write(b"{")
+                for number, (key, text) in enumerate(entries.items()):
+                    file.write(f"{', ' if number else ''}{json.dumps(key)}: {text}".encode())
+                    yield
+                file.write(b"}")
+    return buffer.getvalue()
+
+
+def _reformat_json(text: str) -> str:
+    return json.dumps(json.loads(text))
+
+
+def _export_attachments(policies: dict[str, str], holder: Holder, mapping: dict[str, str]) -> None:
+    attached = dict.fromkeys(_MINIO_POLICY_NAMES.get(each, each) for each in holder.policies)
+    names = [*attached, *(_export_inline_policy(policies, holder, each) for each in holder.inline)]
+    if names:
+        mapping[holder.name] = json.dumps({"version": 1, "policy": ",".join(names)})
+    for name in attached:
+        if name not in policies:
+            found = BUILT_IN_POLICIES[SAME.get(name, name)]
+            policies[name] = _reformat_json(render_built_in_policy(found.document))
 
 
 _MINIO_POLICY_NAMES = {"admin": "consoleAdmin", "AdministratorAccess": "consoleAdmin"}
 
 
-def _export_inline_policy(policies: dict[str, Any], holder: Holder, inline: InlinePolicy) -> str:
+def _export_inline_policy(policies: dict[str, str], holder: Holder, inline: InlinePolicy) -> str:
     """Adds an inline policy under a name that no other policy has, and returns that name."""
     name = f"{holder.name}-{inline.name}"
     while name in policies or name in BUILT_IN_POLICIES:
         name += "-inline"
-    policies[name] = json.loads(inline.document)
+    policies[name] = _reformat_json(inline.document)
     return name
 
 

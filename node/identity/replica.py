@@ -1,6 +1,7 @@
 """Keeps this node's in-memory replica of the IAM directory (users, keys, policies) current, and commits changes.
 
-The directory is one system document, read and replaced by quorum, and has that document's version.
+One system document, read and replaced by quorum, holds the directory or the head of its log
+(node.identity.directory_store). The directory has that document's version.
 
 - Change: read, modify, replace if the version is unchanged, then notify the other nodes. The change is acknowledged
   once a quorum of nodes has applied it.
@@ -21,24 +22,25 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
-from dataclasses import dataclass, field
 
 import msgspec
 import structlog
 
-from iam.actions import changed_policy_warnings
-from iam.errors import IamError, LimitExceeded, NodesTooOld
-from iam.ids import assign_owner_names
+from iam.actions import find_changed_policy_warnings
+from iam.errors import IamError, NodesTooOld
+from iam.ids import assign_owner_names_in_steps
 from iam.model import Directory
 from iam.stored import oldest_sufficient_format
 from node import limits
 from node.buckets.system_documents import DocumentConflict, DocumentStore, SystemDocument
-from node.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES
+from node.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES, SCALE
 from node.errors import DeadlineExceeded, HoldfastError, OutcomeUnknown, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN, JOBS
-from node.identity.directory_encryption import DOCUMENT, DecryptedDirectory, DirectoryCipher
-from node.identity.interfaces import DirectoryCopyStore, VersionBroadcaster
+from node.identity.directory_encryption import DOCUMENT, DecryptedDocument, DirectoryCipher
+from node.identity.directory_store import DirectorySnapshot, DirectoryStore
+from node.identity.interfaces import DirectoryCopyStore, LogSegments, VersionBroadcaster
+from node.identity.steps import run_in_steps
 from node.observe.metrics.identity import IdentityMetrics
 from node.runtime.interfaces import Clock, Rng
 from node.runtime.scheduling import align_delay_to_tick
@@ -49,15 +51,6 @@ _READ = JOBS["identity_refresh"]
 
 class IdentityUnreadable(Unavailable):
     """This node cannot decrypt or decode the stored directory. The message gives the remedy."""
-
-
-@dataclass(frozen=True, slots=True)
-class DirectorySnapshot:
-    """One version of the directory. `version` is the document's version, or 0 if none is stored yet."""
-
-    directory: Directory
-    version: int
-    data_key: bytes | None = field(repr=False)
 
 
 class DirectoryReplica:
@@ -75,6 +68,7 @@ class DirectoryReplica:
         publish: Callable[[str, int], None],
         highest_seen: Callable[[], int],
         below: Callable[[int], tuple[str, ...]] = lambda level: (),
+        is_upgrade_finalized: Callable[[], bool] = lambda: False,
     ) -> None:
         """`below(level)` returns the nodes that do not support a feature level."""
         self.nodes = nodes  # a majority of them, this one included, has to apply a change
@@ -82,6 +76,14 @@ class DirectoryReplica:
         self._copies = copies
         self._broadcaster = spread
         self._cipher = cipher
+        self._store = DirectoryStore(
+            documents,
+            copies,
+            cipher,
+            guard,
+            clock,
+            lambda: is_upgrade_finalized() and not below(SCALE),
+        )
         self._guard = guard
         self._clock = clock
         self._rng = rng
@@ -92,8 +94,13 @@ class DirectoryReplica:
         self._log = structlog.get_logger("holdfast.identity")
         self.snapshot: DirectorySnapshot | None = None  # the current snapshot, however old
         self._verified = False  # whether the snapshot came from a quorum read
-        self._local_copy: tuple[int, DecryptedDirectory] | None = None  # as found at start-up
-        self._pending_copy: tuple[int, bytes] | None = None  # the copy to write to the local drives
+        self._head_version = 0  # of the last head that was read, which may still be loading
+        # As found at start-up, and whether it needs rewrapping.
+        self._local_copy: tuple[DirectorySnapshot, bool] | None = None
+        self._local_copy_loaded = asyncio.Event()
+        # The copy to write to the local drives.
+        self._pending_copy: tuple[int, bytes, LogSegments | None] | None = None
+        self._oversized_version = -1  # a head of this process whose changes belong in a segment
         self._rewrap = False
         self.problem = ""  # why the stored directory cannot be opened
         self._begun = float("-inf")  # when the last read began
@@ -126,10 +133,16 @@ class DirectoryReplica:
     # ---- reading --------------------------------------------------------------------------------------
 
     @property
+    def uses_log(self) -> bool:
+        return self.snapshot is not None and self.snapshot.head is not None
+
+    @property
     def lag_s(self) -> float:
         """How long this node has known that its replica is stale."""
         snapshot = self.snapshot
-        if snapshot is not None and snapshot.version >= self._highest_seen():
+        if snapshot is not None and snapshot.version >= max(
+            self._highest_seen(), self._head_version
+        ):
             self._behind_since = None
             return 0.0
         now = self._clock.monotonic()
@@ -139,7 +152,7 @@ class DirectoryReplica:
 
     async def get_current_snapshot(self, *, deadline: float) -> DirectorySnapshot:
         """Returns a snapshot at least as new as any peer has announced. Raises Unavailable otherwise."""
-        wanted = self._highest_seen()
+        wanted = max(self._highest_seen(), self._head_version)
         try:
             return await self.wait_for_version(wanted, deadline=deadline)
         except Unavailable:
@@ -214,9 +227,7 @@ class DirectoryReplica:
                 deadline=begun + _READ.total_s,
                 retry_on=(Unavailable,),
             )
-            if document is not None and self._is_newer_than_replica(document):
-                await self._cipher.derive_kek_for_document(document.data)
-            self._install_document(document)
+            await self._install_document(document)
             self._fresh_at = begun
         except Unavailable as error:
             self._fall_back_to_local_copy()
@@ -228,8 +239,8 @@ class DirectoryReplica:
     def _is_newer_than_replica(self, document: SystemDocument) -> bool:
         return not self._verified or document.version > self._current_version()
 
-    def _install_document(self, document: SystemDocument | None) -> None:
-        """Installs the document unless it is older than the replica. Raises IdentityUnreadable."""
+    async def _install_document(self, document: SystemDocument | None) -> None:
+        """Installs the document unless it is older than the replica. Raises Unavailable."""
         if document is None:
             if not self._verified:
                 self._verified = True
@@ -237,52 +248,82 @@ class DirectoryReplica:
             return
         if not self._is_newer_than_replica(document):
             return
+        await self._cipher.derive_kek_for_document(document.data)
         try:
             remembered = self.snapshot.data_key if self.snapshot else None
             opened = self._cipher.decrypt(document.data, remembered)
+            snapshot = await self._load_snapshot(opened, document.version)
         except IamError as error:
             if self.problem != str(error):
                 self.problem = str(error)
                 self._log.error("IAM directory cannot be opened", problem=self.problem)
             raise IdentityUnreadable(self.problem) from error
         self.problem = ""
-        self._rewrap = opened.rewrap
-        self._verified = True
-        self._set_snapshot(DirectorySnapshot(opened.directory, document.version, opened.data_key))
-        self._save_local_copy(document.version, document.data, opened.data_key)
+        if self._is_newer_than_replica(document):  # this process may have committed in the meantime
+            self._rewrap = opened.rewrap
+            self._verified = True
+            self._set_snapshot(snapshot)
+            self._save_local_copy(snapshot, document.data)
+
+    async def _load_snapshot(self, opened: DecryptedDocument, version: int) -> DirectorySnapshot:
+        if opened.is_head:
+            # Loading may take a while. Until then, neither this node nor its peers may use an older version.
+            self._head_version = version
+            self._publish(VERSION_NAME, max(version, self._current_version()))
+            if self._startup is not None:  # the local copy saves reading most of the log
+                await self._local_copy_loaded.wait()
+        previous = self.snapshot or (self._local_copy[0] if self._local_copy else None)
+        return await self._store.load_snapshot(opened, version, previous)
 
     def _set_snapshot(self, snapshot: DirectorySnapshot) -> None:
         self.snapshot = snapshot
-        self._publish(VERSION_NAME, snapshot.version)
+        self._publish(VERSION_NAME, max(snapshot.version, self._head_version))
         self._metrics.set_identity_version(snapshot.version)
 
     # ---- the copy on the local drives ------------------------------------------------------------------
     async def _load_local_copy(self) -> None:
         """Loads the copy from the local drives, and falls back to it if no quorum responds soon."""
         first = self._start_or_join_read()
+        try:
+            await self._load_newest_usable_copy()
+        finally:
+            self._local_copy_loaded.set()
+        await asyncio.wait({first}, timeout=limits.IDENTITY_STARTUP_QUORUM_TIMEOUT_S)
+        self._fall_back_to_local_copy()
+
+    async def _load_newest_usable_copy(self) -> None:
+        copies = []
         for data in await self._copies.read():
             await self._cipher.derive_kek_for_local_copy(data)
             try:
-                version, opened = self._cipher.decrypt_local_copy(data)
+                copies.append(self._cipher.decrypt_local_copy(data))
             except IamError as error:
                 self._log.warning("local copy of IAM directory unusable", problem=str(error))
-                continue
-            if self._local_copy is None or version > self._local_copy[0]:
-                self._local_copy = version, opened
-        await asyncio.wait({first}, timeout=limits.IDENTITY_STARTUP_QUORUM_TIMEOUT_S)
-        self._fall_back_to_local_copy()
+        for version, opened in sorted(copies, key=lambda copy: -copy[0]):
+            if self._verified:
+                return
+            try:
+                snapshot = await self._store.load_snapshot(
+                    opened, version, None, is_local_copy=True
+                )
+            except IamError as error:
+                self._log.warning("local copy of IAM directory unusable", problem=str(error))
+            else:
+                self._local_copy = None if self._verified else (snapshot, opened.rewrap)
+                return
 
     def _fall_back_to_local_copy(self) -> None:
         if self.snapshot is not None or self._local_copy is None:
             return
-        version, opened = self._local_copy
-        self._rewrap = opened.rewrap
-        self._set_snapshot(DirectorySnapshot(opened.directory, version, opened.data_key))
-        self._log.warning("no quorum for IAM directory; using local copy", version=version)
+        snapshot, self._rewrap = self._local_copy
+        self._set_snapshot(snapshot)
+        self._log.warning("no quorum for IAM directory; using local copy", version=snapshot.version)
 
-    def _save_local_copy(self, version: int, document: bytes, data_key: bytes) -> None:
+    def _save_local_copy(self, snapshot: DirectorySnapshot, document: bytes) -> None:
+        assert snapshot.data_key is not None
         self._local_copy = None
-        self._pending_copy = version, self._cipher.encode_local_copy(document, version, data_key)
+        data = self._cipher.encode_local_copy(document, snapshot.version, snapshot.data_key)
+        self._pending_copy = snapshot.version, data, self._store.describe_segments(snapshot)
         self._schedule_local_copy_write()
 
     def _schedule_local_copy_write(self) -> None:
@@ -307,15 +348,22 @@ class DirectoryReplica:
                 self._metrics.count_config_timeout("iam")
             self._metrics.set_identity_lag(self.lag_s)
             self._schedule_local_copy_write()
-            if self._rewrap:
-                with contextlib.suppress(HoldfastError, IamError):  # the next tick tries again
-                    await self._rewrap_data_key()
+            with contextlib.suppress(HoldfastError, IamError):  # the next tick tries again
+                await self._maintain_documents()
 
-    async def _rewrap_data_key(self) -> None:
-        """Rewrites the document after a change of the cluster secret, wrapping the data key with the new secret."""
+    async def _maintain_documents(self) -> None:
         deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
-        await self._compare_and_swap(lambda directory: directory, deadline, rewrap=True)
-        self._log.info("IAM directory rewrapped with current cluster secret")
+        if self._is_rewrite_due():
+            is_rewrap = self._rewrap
+            await self._compare_and_swap(lambda directory: directory, deadline, rewrite=True)
+            if is_rewrap:
+                self._log.info("IAM directory rewrapped with current cluster secret")
+        if self._verified and self.snapshot is not None:
+            await self._store.delete_abandoned_segments(self.snapshot, deadline)
+
+    def _is_rewrite_due(self) -> bool:
+        """Returns whether the document needs wrapping with a new cluster secret, or holds a large import."""
+        return self._rewrap or 0 < self._oversized_version == self._current_version()
 
     # ---- changing -------------------------------------------------------------------------------------
     async def update(
@@ -335,23 +383,24 @@ class DirectoryReplica:
         )
 
     async def _compare_and_swap(
-        self, modify: Callable[[Directory], Directory], deadline: float, *, rewrap: bool = False
+        self, modify: Callable[[Directory], Directory], deadline: float, *, rewrite: bool = False
     ) -> Directory:
         async with self._changing:
             while self._clock.monotonic() < deadline:
                 base = await self.read_fresh_snapshot(deadline=deadline)
                 directory = modify(base.directory)
-                if directory is base.directory and not (rewrap and self._rewrap):
+                if directory is base.directory and not (rewrite and self._is_rewrite_due()):
                     return directory
                 if not self._nodes_below_level(
                     IDENTITIES
                 ):  # older nodes identify owners by user name only
-                    directory = assign_owner_names(base.directory, directory)
-                self._check_format_supported(base.directory, directory)
+                    directory = await run_in_steps(
+                        assign_owner_names_in_steps(base.directory, directory)
+                    )
+                if base.head is None:
+                    self._check_format_supported(base.directory, directory)
                 data_key = base.data_key or self._cipher.new_data_key()
-                data = self._cipher.encrypt(directory, data_key)
-                if len(data) > limits.IDENTITY_DOCUMENT_BYTES:
-                    raise LimitExceeded("bytes", "directory", limits.IDENTITY_DOCUMENT_BYTES)
+                data, head = await self._store.prepare_document(base, directory, data_key, deadline)
                 try:
                     written = await self._documents.write(
                         DOCUMENT, data, expected=base.version, deadline=deadline
@@ -359,19 +408,25 @@ class DirectoryReplica:
                 except DocumentConflict:
                     continue
                 self._rewrap = False
+                if head is not None and not rewrite and len(data) > 4 * limits.IDENTITY_HEAD_BYTES:
+                    self._oversized_version = written.version
                 if written.version > self._current_version():
-                    self._set_snapshot(DirectorySnapshot(directory, written.version, data_key))
-                    self._save_local_copy(written.version, data, data_key)
+                    snapshot = DirectorySnapshot(directory, written.version, data_key, head)
+                    self._set_snapshot(snapshot)
+                    self._save_local_copy(snapshot, data)
                 break
             else:
                 raise Unavailable("the IAM directory kept changing concurrently; try again")
-        for policy, warnings in changed_policy_warnings(base.directory, directory).items():
+        found = await run_in_steps(find_changed_policy_warnings(base.directory, directory))
+        for policy, warnings in found.items():
             self._log.warning("policy has warnings", policy=policy, doubts=warnings)
         await self._announce_version_to_quorum(written.version, deadline)
         return directory
 
     def _check_format_supported(self, old: Directory, new: Directory) -> None:
         """Rejects a format that some nodes cannot read, because they could then authenticate only root."""
+        if not self._nodes_below_level(MINIO_POLICIES):
+            return
         if (needed := oldest_sufficient_format(new)) > oldest_sufficient_format(old):
             self.require_feature_level({2: IDENTITIES, 3: KEYS, 4: MINIO_POLICIES}[needed])
 

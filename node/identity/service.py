@@ -31,15 +31,18 @@ from node.identity.callers import (
     SigningScope,
 )
 from node.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys, derive_keks
+from node.identity.directory_store import DirectorySnapshot
 from node.identity.directory_writer import DirectoryWriter
 from node.identity.interfaces import DirectoryCopyStore, VersionBroadcaster
 from node.identity.key_usage import KeyUsageTracker
 from node.identity.mfa_verifier import MfaVerifier
-from node.identity.replica import DirectoryReplica, DirectorySnapshot
+from node.identity.replica import DirectoryReplica
 from node.identity.service_roles import ServiceRoleProvider
 from node.identity.sessions import SessionTokenService
 from node.observe.metrics.identity import IdentityMetrics
 from node.runtime.interfaces import Clock, CpuExecutor, Rng
+
+CREDENTIALS_KEPT = 4096  # per version of the directory
 
 
 class IdentityService:
@@ -195,6 +198,8 @@ class IdentityService:
             principal = credential.principal
             caller = Caller(access_key=access_key, name=principal.name, principal=principal)
             found = Credential(caller, credential.secret, credential.expires_s)
+            if len(self._callers) >= CREDENTIALS_KEPT:
+                self._callers.clear()
             self._callers[access_key] = found
         return found
 
@@ -326,6 +331,7 @@ def create_identity_service(
     publish: Callable[[str, int], None],
     highest_seen: Callable[[], int],
     below: Callable[[int], tuple[str, ...]],
+    is_upgrade_finalized: Callable[[], bool],
     keks: KeyEncryptionKeys,
 ) -> IdentityService:
     """Builds a node's identity service. The caller must `start` it.
@@ -346,7 +352,8 @@ def create_identity_service(
         publish,
         highest_seen,
         below,
+        is_upgrade_finalized,
     )
-    uses = KeyUsageTracker(documents, clock)
+    uses = KeyUsageTracker(documents, clock, lambda: replica.uses_log)
     user, password = settings.root_user, settings.root_password.value
     return IdentityService(user, password, settings.region, replica, keks, clock, rng, uses)

@@ -19,6 +19,7 @@ from iam.foreign_policies import (
 )
 from iam.model import AccessKey, Directory, Holder, KeyStatus, PrincipalKind, User
 from node.iam_api.local_client import AuthorizedDirectory
+from node.identity.steps import iter_in_steps
 from node.minio_admin.policies import from_minio_document, to_minio_document
 from node.minio_admin.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
 
@@ -176,7 +177,7 @@ async def list_keys_of_users(call: MinioAdminRequest) -> Any:
     allowed = await call.authorize_iam_action(action, {} if all_users else {"UserName": wanted[0]})
     shows = call.get_parameter("listType") in ("", "all", "svcacc-only")
     found = {}
-    for name in allowed.directory.user_index if all_users else wanted:
+    async for name in iter_in_steps(allowed.directory.user_index if all_users else wanted):
         if not allowed.is_allowed("iam:ListAccessKeys", UserName=name):
             continue
         user = ops.get_user(allowed.directory, name)
@@ -202,7 +203,7 @@ async def get_key(call: MinioAdminRequest) -> Any:
 
 def _merge_user_policies(allowed: AuthorizedDirectory, owner: User) -> str:
     directory = allowed.directory
-    holders: tuple[Holder, ...] = (owner, *directory.groups_by_user.get(owner.name, ()))
+    holders: tuple[Holder, ...] = (owner, *directory.list_groups_without_members(owner.name))
     texts = [each.document for holder in holders for each in holder.inline]
     for name in dict.fromkeys(name for holder in holders for name in holder.policies):
         texts.append(to_minio_document(directory.policy_index[name]))

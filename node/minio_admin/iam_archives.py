@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from node.identity import archive_import, minio_archive
+from node.identity.steps import iter_in_steps, run_in_steps
 from node.minio_admin.types import MinioAdminRequest
 
 _ADDED = {
@@ -19,11 +20,11 @@ async def export_archive(call: MinioAdminRequest) -> bytes:
     """Exports identities with their secrets. The caller must be allowed to create access keys for every user."""
     allowed = await call.authorize_iam_action("iam:ListUsers")
     allowed.require_allowed("iam:ListGroups")
-    for user in allowed.directory.users:
-        allowed.require_allowed("iam:CreateAccessKey", UserName=user.name)
-    for policy in allowed.directory.policies:
-        allowed.require_allowed("iam:GetPolicyVersion", PolicyName=policy.name)
-    return minio_archive.write_archive(allowed.directory)
+    async for name in iter_in_steps(allowed.directory.user_index):
+        allowed.require_allowed("iam:CreateAccessKey", UserName=name)
+    async for name in iter_in_steps(allowed.directory.custom_policy_index):
+        allowed.require_allowed("iam:GetPolicyVersion", PolicyName=name)
+    return await run_in_steps(minio_archive.write_archive(allowed.directory))
 
 
 async def import_archive(call: MinioAdminRequest) -> None:

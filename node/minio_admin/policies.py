@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
 from typing import Any
 
 import msgspec
@@ -12,6 +13,8 @@ from iam.directory import get_holder
 from iam.errors import MalformedPolicy, NoSuchPolicy, PolicyExists
 from iam.foreign_policies import render_built_in_policy, strip_dialect_marker, translate_policy_text
 from iam.model import Directory, Holder, Policy
+from iam.tables import Table
+from node.identity.steps import iter_in_steps
 from node.minio_admin import policy_names
 from node.minio_admin.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
 
@@ -43,9 +46,9 @@ def to_minio_document(policy: Policy) -> str:
 async def list_policies(call: MinioAdminRequest) -> Any:
     allowed = await call.authorize_iam_action("iam:ListPolicies")
     return {
-        policy_names.to_minio(name): msgspec.Raw(to_minio_document(policy).encode())
-        for name, policy in allowed.directory.policy_index.items()
-        if allowed.is_allowed("iam:GetPolicyVersion", PolicyName=name)
+        policy_names.to_minio(policy.name): msgspec.Raw(to_minio_document(policy).encode())
+        async for policy in iter_in_steps(allowed.directory.policy_index.iter_after())
+        if allowed.is_allowed("iam:GetPolicyVersion", PolicyName=policy.name)
     }
 
 
@@ -169,43 +172,54 @@ async def list_policy_entities(call: MinioAdminRequest) -> Any:
     def of(holder: Holder) -> list[str]:
         return [policy_names.to_minio(name) for name in holder.policies]
 
-    sees_users, sees_groups = (
-        [
-            each
-            for each in holders
-            if allowed.is_allowed(f"iam:ListAttached{kind}Policies", **{f"{kind}Name": each.name})
-        ]
-        for kind, holders in (("User", directory.users), ("Group", directory.groups))
-    )
-    groups_of = {
-        user.name: [
-            {"group": group.name, "policies": of(group)}
-            for group in directory.groups_by_user.get(user.name, ())
-            if group in sees_groups and group.policies
-        ]
-        for user in sees_users
+    async def list_visible(
+        kind: str, table: Table[Any], names: frozenset[str]
+    ) -> AsyncIterator[Holder]:
+        """Yields the named holders, or all of them if the request is not limited to names."""
+        scans = everything or policies
+        candidates = table.iter_after() if scans else filter(None, map(table.get, sorted(names)))
+        async for each in iter_in_steps(candidates):
+            if is_visible(kind, each):
+                yield each
+
+    def is_visible(kind: str, holder: Holder) -> bool:
+        return allowed.is_allowed(f"iam:ListAttached{kind}Policies", **{f"{kind}Name": holder.name})
+
+    holders_by_policy: dict[str, dict[str, list[str]]] = {
+        name: {"users": [], "groups": []}
+        for name in policies
+        if policy_names.to_minio(stored := policy_names.from_minio(name)) == name
+        and stored in directory.policy_index
     }
-    found = {policy_names.to_minio(name) for name in directory.policy_index}
+
+    def record_attachments(holder: Holder, field: str) -> None:
+        for name in dict.fromkeys(of(holder)):
+            if everything or name in policies:
+                found = holders_by_policy.setdefault(name, {"users": [], "groups": []})
+                found[field].append(holder.name)
+
+    user_mappings, group_mappings = [], []
+    async for user in list_visible("User", directory.user_index, users):
+        record_attachments(user, "users")
+        memberships = [
+            {"group": group.name, "policies": of(group)}
+            for group in directory.list_groups_without_members(user.name)
+            if group.policies and is_visible("Group", group)
+        ]
+        if user.name in users or (everything and (user.policies or memberships)):
+            user_mappings.append(
+                {"user": user.name, "policies": of(user), "memberOfMappings": memberships}
+            )
+    async for group in list_visible("Group", directory.groups_without_members, groups):
+        record_attachments(group, "groups")
+        if group.name in groups or (everything and group.policies):
+            group_mappings.append({"group": group.name, "policies": of(group)})
     return {
         "timestamp": format_iso_date(call.services.clock.now()),
-        "userMappings": [
-            {"user": each.name, "policies": of(each), "memberOfMappings": groups_of[each.name]}
-            for each in sees_users
-            if each.name in users or (everything and (each.policies or groups_of[each.name]))
-        ],
-        "groupMappings": [
-            {"group": each.name, "policies": of(each)}
-            for each in sees_groups
-            if each.name in groups or (everything and each.policies)
-        ],
+        "userMappings": user_mappings,
+        "groupMappings": group_mappings,
         "policyMappings": [
-            {
-                "policy": name,
-                "users": [each.name for each in sees_users if name in of(each)],
-                "groups": [each.name for each in sees_groups if name in of(each)],
-            }
-            for name in sorted(found)
-            if name in policies
-            or (everything and any(name in of(each) for each in (*sees_users, *sees_groups)))
+            {"policy": name, **holders_by_policy[name]}
+            async for name in iter_in_steps(sorted(holders_by_policy))
         ],
     }

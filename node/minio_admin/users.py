@@ -11,6 +11,7 @@ from iam import policies
 from iam.canonical import format_iso_date
 from iam.model import Directory, User
 from node.iam_api.local_client import AuthorizedDirectory
+from node.identity.steps import iter_in_steps
 from node.minio_admin import policy_names
 from node.minio_admin.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
 
@@ -42,14 +43,20 @@ def _render_user(allowed: AuthorizedDirectory, user: User) -> dict[str, Any]:
     return {
         "policyName": policy_names.format_minio_name_list(user.policies) if sees else "",
         "status": "enabled" if user.enabled else "disabled",
-        "memberOf": [group.name for group in directory.groups_by_user.get(user.name, ())],
+        "memberOf": directory.list_group_names(user.name),
         "updatedAt": format_iso_date(user.created_s),
     }
 
 
+def _encode_json(value: Any) -> msgspec.Raw:
+    """Encodes an entry of a long response, which spares the garbage collector and the final encoding the work."""
+    return msgspec.Raw(msgspec.json.encode(value))
+
+
 async def list_users(call: MinioAdminRequest) -> Any:
     allowed = await call.authorize_iam_action("iam:ListUsers")
-    return {user.name: _render_user(allowed, user) for user in allowed.directory.users}
+    users = iter_in_steps(allowed.directory.user_index.iter_after())
+    return {user.name: _encode_json(_render_user(allowed, user)) async for user in users}
 
 
 async def get_user(call: MinioAdminRequest) -> Any:
@@ -113,7 +120,7 @@ async def set_user_status(call: MinioAdminRequest) -> None:
 # ---- groups -----------------------------------------------------------------------------------------
 async def list_groups(call: MinioAdminRequest) -> Any:
     allowed = await call.authorize_iam_action("iam:ListGroups")
-    return [group.name for group in allowed.directory.groups]
+    return list(allowed.directory.group_index)
 
 
 async def get_group(call: MinioAdminRequest) -> Any:

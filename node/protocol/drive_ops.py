@@ -473,6 +473,29 @@ class IdentityWrite(msgspec.Struct, array_like=True, frozen=True, tag=41):
     data: bytes
 
 
+class IdentityLogList(msgspec.Struct, array_like=True, frozen=True, tag=75):
+    """Lists this drive's copies of the segments of the IAM log. Returns FileNames. Sent only to local drives."""
+
+
+class IdentityLogRead(msgspec.Struct, array_like=True, frozen=True, tag=76):
+    """Reads a copy of a segment of the IAM log. Returns FileContents, which is empty if there is none."""
+
+    name: str
+
+
+class IdentityLogWrite(msgspec.Struct, array_like=True, frozen=True, tag=77):
+    """Stores a copy of a segment of the IAM log. Synced. Returns Done."""
+
+    name: str
+    data: bytes
+
+
+class IdentityLogDelete(msgspec.Struct, array_like=True, frozen=True, tag=78):
+    """Deletes copies of segments of the IAM log. Returns Done."""
+
+    names: tuple[str, ...]
+
+
 class ReadUsage(msgspec.Struct, array_like=True, frozen=True, tag=37):
     """Reads the usage counters of `buckets`, or one total if it is empty. Returns BucketUsages."""
 
@@ -534,6 +557,7 @@ DriveOp = (
     | CheckTombstoneAges | PurgeTombstones
     | MarkRepaired | EnqueueRepair | StageOpen | StageWrite | StageSync | StageDrop | ShardRead
     | ShardCheck | ShardScan | ShardPin | Scrub | SaveScrubState | HealthCheck | FormatRead
+    | IdentityLogList | IdentityLogRead | IdentityLogWrite | IdentityLogDelete
     | FormatWrite | FinishRebuild | IdentityRead | IdentityWrite | RetireContents | ReadUsage
     | Recount | StoreWatermarks | Batch | AcceptRollback | CommitCopy | EnableSegments
     | MarkAllRepaired | ReadBacklog | ListRepairs | ReadEntries | ScanCheckpoint
@@ -828,6 +852,10 @@ class RecountProgress(msgspec.Struct, array_like=True, frozen=True, tag=118):
     corrected: int = 0
 
 
+class FileNames(msgspec.Struct, array_like=True, frozen=True, tag=155):
+    names: tuple[str, ...]
+
+
 class FileContents(msgspec.Struct, array_like=True, frozen=True, tag=110):
     data: bytes
 
@@ -849,7 +877,7 @@ class BatchReply(msgspec.Struct, array_like=True, frozen=True, tag=120):
 Reply = (
     Failed | Done | KeyState | CommitVote | RepairDone | ListingPage | CatalogPage | PendingPage
     | BucketIndexPage | BucketIndexIncomplete
-    | ByteCount | DriveHealthReport | FileContents | FenceState | TombstoneStates | TombstonePage
+    | ByteCount | DriveHealthReport | FileNames | FileContents | FenceState | TombstoneStates | TombstonePage
     | ScrubPage | ShardScanProgress | DigestMatch | BucketUsages | RecountProgress | RollbackStatus | BatchReply
     | BacklogSummary | RepairEntryPage
     | RepairPage | RebuildCheckpoint

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import math
 import os
+import re
 import threading
 import time
 
@@ -27,6 +28,8 @@ DRIVE_TIGHT_FRACTION = 0.05
 FORMAT_NAME = "format.json"
 FORMAT_TEMPORARY = "format.json.new"
 IDENTITY_NAME = "identity"
+IDENTITY_LOG = "identity-log"
+_LOG_SEGMENT_NAME = re.compile(r"[0-9]+-[0-9]+(\.new)?")  # ".new" is left by an interrupted write
 CHECK_NAME = "check"
 SPENT = "spent"  # marker in RETIRED: the rebuild has finished
 CATALOG, SHARDS, SEGMENTS, QUARANTINE = "catalog", "shards", "segments", "quarantine"
@@ -103,7 +106,15 @@ def move_drive_data_aside(path: str) -> None:
             )
         os.makedirs(aside, exist_ok=True)
         # Move format.json last, so that an interrupted drive still appears damaged rather than empty.
-        for name in (CATALOG, SHARDS, SEGMENTS, QUARANTINE, IDENTITY_NAME, FORMAT_NAME):
+        for name in (
+            CATALOG,
+            SHARDS,
+            SEGMENTS,
+            QUARANTINE,
+            IDENTITY_LOG,
+            IDENTITY_NAME,
+            FORMAT_NAME,
+        ):
             with contextlib.suppress(FileNotFoundError):
                 os.rename(os.path.join(path, name), os.path.join(aside, name))
             if name in (IDENTITY_NAME, FORMAT_NAME):
@@ -184,22 +195,64 @@ def _write_atomically(path: str, name: str, data: bytes) -> None:
         raise from_os_error(error, f"writing {name}", writing=True) from error
 
 
+def _check_log_segment_name(name: str) -> str:
+    if not _LOG_SEGMENT_NAME.fullmatch(name):
+        raise DriveError(DriveFault.BAD_REQUEST, f"{name!r} is not a segment of the IAM log")
+    return name
+
+
 class IamDataFile:
     """The drive's copy of the IAM data, encrypted by the node. Thread-safe."""
 
     def __init__(self, path: str) -> None:
         self._path = path
+        self._log_path = os.path.join(path, IDENTITY_LOG)
         self._lock = threading.Lock()
         self._version = 0  # the highest version that this process wrote
 
     def read(self) -> drive_ops.FileContents:
+        return self._read_file(IDENTITY_NAME)
+
+    def read_segment(self, name: str) -> drive_ops.FileContents:
+        return self._read_file(os.path.join(IDENTITY_LOG, _check_log_segment_name(name)))
+
+    def _read_file(self, name: str) -> drive_ops.FileContents:
         try:
-            with open(os.path.join(self._path, IDENTITY_NAME), "rb") as file:
-                return drive_ops.FileContents(file.read(DRIVE_MESSAGE_BYTES // 2))
+            with open(os.path.join(self._path, name), "rb") as file:
+                return drive_ops.FileContents(file.read(DRIVE_MESSAGE_BYTES * 3 // 4))
         except FileNotFoundError:
             return drive_ops.FileContents(b"")
         except OSError as error:
-            raise from_os_error(error, f"reading {IDENTITY_NAME}", writing=False) from error
+            raise from_os_error(error, f"reading {name}", writing=False) from error
+
+    def list_segments(self) -> drive_ops.FileNames:
+        try:
+            names = os.listdir(self._log_path)
+        except FileNotFoundError:
+            names = []
+        except OSError as error:
+            raise from_os_error(error, f"listing {IDENTITY_LOG}", writing=False) from error
+        return drive_ops.FileNames(tuple(sorted(filter(_LOG_SEGMENT_NAME.fullmatch, names))))
+
+    def write_segment(self, op: drive_ops.IdentityLogWrite, space: FreeSpace) -> drive_ops.Done:
+        with self._lock:
+            space.reserve_space(len(op.data))
+            try:
+                os.makedirs(self._log_path, exist_ok=True)
+                sync_directory(self._path)
+            except OSError as error:
+                raise from_os_error(error, f"creating {IDENTITY_LOG}", writing=True) from error
+            _write_atomically(self._log_path, _check_log_segment_name(op.name), op.data)
+        return drive_ops.Done()
+
+    def delete_segments(self, names: tuple[str, ...]) -> drive_ops.Done:
+        try:
+            for name in map(_check_log_segment_name, names):
+                with contextlib.suppress(FileNotFoundError):
+                    os.unlink(os.path.join(self._log_path, name))
+        except OSError as error:
+            raise from_os_error(error, f"deleting from {IDENTITY_LOG}", writing=True) from error
+        return drive_ops.Done()
 
     def write(self, op: drive_ops.IdentityWrite, space: FreeSpace) -> drive_ops.Done:
         """Replaces the copy atomically and durably."""

@@ -49,6 +49,10 @@ _ALLOWED_BEFORE_ROLLBACK_CHECK = (
     drive_ops.RetireContents,
     drive_ops.IdentityRead,
     drive_ops.IdentityWrite,
+    drive_ops.IdentityLogList,
+    drive_ops.IdentityLogRead,
+    drive_ops.IdentityLogWrite,
+    drive_ops.IdentityLogDelete,
 )
 
 
@@ -230,6 +234,14 @@ class DriveStore:
                 self.files.submit_io(self._identity.read, finish)
             case drive_ops.IdentityWrite():
                 self.files.submit_io(partial(self._identity.write, op, self._space), finish)
+            case drive_ops.IdentityLogList():
+                self.files.submit_io(self._identity.list_segments, finish)
+            case drive_ops.IdentityLogRead():
+                self.files.submit_io(partial(self._identity.read_segment, op.name), finish)
+            case drive_ops.IdentityLogWrite():
+                self.files.submit_io(partial(self._identity.write_segment, op, self._space), finish)
+            case drive_ops.IdentityLogDelete():
+                self.files.submit_io(partial(self._identity.delete_segments, op.names), finish)
             case drive_ops.HealthCheck():
                 self._reclaim_space()
                 threading.Thread(

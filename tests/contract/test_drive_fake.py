@@ -190,6 +190,13 @@ async def test_identity_copy_is_replaced_only_by_a_newer_version(kind: str, tmp_
         assert await ask(drive_ops.IdentityWrite(5, b"five")) == drive_ops.Done()
         assert await ask(drive_ops.IdentityWrite(4, b"late")) == drive_ops.Done()
         assert await ask(drive_ops.IdentityRead()) == drive_ops.FileContents(b"five")
+        assert await ask(drive_ops.IdentityLogList()) == drive_ops.FileNames(())
+        for name in ("7-1", "7-0", "7-1"):
+            assert await ask(drive_ops.IdentityLogWrite(name, name.encode())) == drive_ops.Done()
+        assert await ask(drive_ops.IdentityLogList()) == drive_ops.FileNames(("7-0", "7-1"))
+        assert await ask(drive_ops.IdentityLogDelete(("7-0", "7-5"))) == drive_ops.Done()
+        assert await ask(drive_ops.IdentityLogRead("7-0")) == drive_ops.FileContents(b"")
+        assert await ask(drive_ops.IdentityLogRead("7-1")) == drive_ops.FileContents(b"7-1")
 
 
 async def test_identity_copy_survives_a_crash(tmp_path: Path) -> None:

@@ -559,7 +559,7 @@ def test_openid_providers(iam: Any) -> None:
 
 
 def test_account_summary_and_alias(iam: Any) -> None:
-    assert iam.get_account_summary()["SummaryMap"]["UsersQuota"] == 10_000
+    assert iam.get_account_summary()["SummaryMap"]["UsersQuota"] == 100_000
     assert iam.list_account_aliases()["AccountAliases"] == []
     for alias in ("first", "second"):
         iam.create_account_alias(AccountAlias=alias)

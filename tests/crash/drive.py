@@ -23,7 +23,7 @@ SYNC_S = 0.0003
 _READING = frozenset(
     {
         *("Read", "Scan", "Entries", "Pending", "Tombstones", "Standing"),
-        *("ShardRead", "ShardCheck", "IdentityRead"),
+        *("ShardRead", "ShardCheck", "IdentityRead", "IdentityLogList", "IdentityLogRead"),
     }
 )
 

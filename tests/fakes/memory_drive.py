@@ -150,6 +150,7 @@ class MemoryDisk:
         self.engine = MemoryEngine()
         self.files: dict[bytes, bytearray] = {}
         self.identity = b""
+        self.identity_log: dict[str, bytes] = {}
         self.full = False
         self.hung = False
         self.delay_s = DELAY_S
@@ -410,6 +411,16 @@ class MemoryDrive:
                 return self._check(op), False
             case drive_ops.IdentityRead():
                 return drive_ops.FileContents(self.disk.identity), False
+            case drive_ops.IdentityLogList():
+                return drive_ops.FileNames(tuple(sorted(self.disk.identity_log))), False
+            case drive_ops.IdentityLogRead():
+                return drive_ops.FileContents(self.disk.identity_log.get(op.name, b"")), False
+            case drive_ops.IdentityLogWrite():
+                self.disk.reserve_space(len(op.data))
+                self.disk.identity_log[op.name] = op.data
+            case drive_ops.IdentityLogDelete():
+                for name in op.names:
+                    self.disk.identity_log.pop(name, None)
             case drive_ops.IdentityWrite():
                 if op.version >= self._identity_version:
                     self.disk.reserve_space(len(op.data))

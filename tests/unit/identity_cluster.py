@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
 from iam import directory as ops
+from iam.errors import IamError
 from iam.model import ACCOUNT_ID, Directory
 from iam.sigv4 import RequestParts, sign_headers
 from node.buckets.system_documents import DocumentConflict, SystemDocument
 from node.errors import HoldfastError, QuorumLost
 from node.guard.guard import Guard
 from node.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys
+from node.identity.directory_log import segment_name
+from node.identity.interfaces import LogSegments
 from node.identity.key_usage import KeyUsageTracker
 from node.identity.replica import DirectoryReplica, confirms_version, encode_version_announcement
 from node.identity.service import IdentityService
@@ -52,24 +56,40 @@ class MemoryDocumentStore:
         self.hanging = False
         self.delay_s = 0.002
         self.reads = 0
+        self.bytes_read = self.bytes_written = self.writes = 0
         self.before_write: Callable[[], None] = lambda: None
+        # Called with "write", "written", "delete" or "deleted", and the document's name.
+        self.on_step: Callable[[str, str], None] = lambda step, name: None
 
     async def read(self, name: str, *, deadline: float) -> SystemDocument | None:
         self.reads += 1
         await self._answer()
-        return self.documents.get(name)
+        found = self.documents.get(name)
+        self.bytes_read += len(found.data) if found else 0
+        return found
 
     async def write(
         self, name: str, data: bytes, *, expected: int | None, deadline: float
     ) -> SystemDocument:
         await self._answer()
         self.before_write()
+        self.on_step("write", name)
         found = self.documents.get(name)
         there = found.version if found else 0
         if expected is not None and there != expected:
             raise DocumentConflict(f"{there} is there")
         self.documents[name] = SystemDocument(data, there + 1, 0)
+        self.writes += 1
+        self.bytes_written += len(data)
+        self.on_step("written", name)
         return self.documents[name]
+
+    async def delete(self, name: str, *, expected: int | None, deadline: float) -> None:
+        assert expected is None
+        await self._answer()
+        self.on_step("delete", name)
+        self.documents.pop(name, None)
+        self.on_step("deleted", name)
 
     async def _answer(self) -> None:
         if self.hanging:
@@ -84,14 +104,24 @@ class MemoryCopies:
 
     def __init__(self) -> None:
         self.data = b""
+        self.segments: dict[str, bytes] = {}
         self.working = True
 
     async def read(self) -> tuple[bytes, ...]:
         return (self.data,) if self.working and self.data else ()
 
-    async def write(self, version: int, data: bytes) -> None:
-        if self.working:
-            self.data = data
+    async def read_segment(self, name: str, decode: Callable[[bytes], Any]) -> Any:
+        with contextlib.suppress(IamError, KeyError):
+            return decode(self.segments[name]) if self.working else None
+
+    async def write(self, version: int, data: bytes, segments: LogSegments | None = None) -> None:
+        kept = {}
+        with contextlib.suppress(HoldfastError, IamError):
+            for number in segments.numbers if segments else ():
+                name = segment_name(segments.origin, number)
+                kept[name] = self.segments.get(name) or await segments.fetch(number)
+            if self.working:
+                self.data, self.segments = data, kept
 
 
 @dataclass
@@ -144,8 +174,9 @@ class Node:
             self.publish,
             self.highest_seen,
             lambda level: tuple(world.old),
+            lambda: world.is_finalized,
         )
-        uses = KeyUsageTracker(world.store, clock)
+        uses = KeyUsageTracker(world.store, clock, lambda: self.replica.uses_log)
         self.identity = IdentityService(
             ROOT_USER, password, REGION, self.replica, keks, clock, rng, uses
         )
@@ -193,6 +224,7 @@ class IdentityCluster:
         self.offline: set[str] = set()
         self.unnotified: set[str] = set()
         self.old: list[str] = []  # nodes that run an older version
+        self.is_finalized = True
         self.names = tuple(f"node{number}:9002" for number in range(1, nodes + 1))
         self.nodes: dict[str, Node] = {}
         for name in self.names:

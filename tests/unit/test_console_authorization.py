@@ -159,7 +159,7 @@ def test_console_ports_offer_no_way_to_bypass_authorization() -> None:
                 "start_replication_resync",
             },
         ),
-        (interfaces.AccountsAndMasterKeys, {"accounts", "master_keys"}),
+        (interfaces.AccountsAndMasterKeys, {"account_records", "master_keys"}),
         (
             interfaces.AccountAndKeyAdmin,
             {"create_account", "delete_account", "create_master_key", "rotate_master_key"},

@@ -42,6 +42,7 @@ from iam.model import (
     Principal,
     PrincipalKind,
 )
+from iam.row_map import run_steps
 
 GET = Request("s3:GetObject", "arn:aws:s3:::b/k")
 PUT = Request("s3:PutObject", "arn:aws:s3:::b/k")
@@ -358,6 +359,9 @@ def test_invalid_bytes_are_a_corrupt_directory() -> None:
     ],
 )
 def test_a_stored_directory_keeps_its_invariants(change: dict[str, object]) -> None:
-    broken = msgspec.structs.replace(full(), **change)
+    broken = msgspec.structs.replace(full().to_document(), **change)
+    raw = msgspec.msgpack.encode({"format": stored.FORMAT, "directory": broken})
     with pytest.raises(CorruptDirectory):
-        stored.decode(stored.encode(broken))
+        stored.decode(raw)
+    with pytest.raises(CorruptDirectory):  # also if only the difference is validated
+        run_steps(stored.decode_in_steps(raw, full()))

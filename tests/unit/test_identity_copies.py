@@ -11,6 +11,7 @@ import pytest
 from iam import directory as ops
 from iam.errors import AuthError, SealBroken
 from iam.model import Directory, KeyStatus
+from iam.stored import decode
 from node import limits
 from node.buckets.system_documents import SystemDocument
 from node.errors import Unavailable
@@ -174,7 +175,7 @@ def test_copy_version_is_authenticated() -> None:
     document = vault.encrypt(Directory(), key)
     copy = vault.encode_local_copy(document, 7, key)
     version, opened = vault.decrypt_local_copy(copy)
-    assert (version, opened.directory, opened.data_key) == (7, Directory(), key)
+    assert (version, decode(opened.plain), opened.data_key) == (7, Directory(), key)
     fields = msgspec.msgpack.decode(copy)
     with pytest.raises(SealBroken):
         vault.decrypt_local_copy(msgspec.msgpack.encode(fields | {"version": 8}))

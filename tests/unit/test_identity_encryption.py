@@ -7,6 +7,7 @@ import pytest
 from iam import directory as directories
 from iam.errors import CorruptDirectory, SealBroken, WrongSecret
 from iam.model import Directory
+from iam.stored import decode
 from node.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys, derive_keks
 from tests.fakes.virtual_time import SeededRng
 from tests.unit.identity_cluster import CLUSTER_ID
@@ -34,7 +35,11 @@ async def test_opens_by_any_of_its_secrets() -> None:
     ):
         await vault.derive_kek_for_document(sealed)
         opened = vault.decrypt(sealed, None)
-        assert (opened.directory, opened.data_key, opened.rewrap) == (DIRECTORY, DATA_KEY, rewrap)
+        assert (decode(opened.plain), opened.data_key, opened.rewrap) == (
+            DIRECTORY,
+            DATA_KEY,
+            rewrap,
+        )
     for reader in (_vault(OLD), _vault(NEW)):
         both = _vault(NEW, OLD).encrypt(DIRECTORY, DATA_KEY)
         assert not reader.decrypt(both, None).rewrap
@@ -45,7 +50,7 @@ def test_cached_data_key_opens_but_never_triggers_rewrapping() -> None:
     with pytest.raises(WrongSecret):
         _vault(NEW).decrypt(sealed, None)
     opened = _vault(NEW).decrypt(sealed, DATA_KEY)
-    assert opened.directory == DIRECTORY and not opened.rewrap
+    assert decode(opened.plain) == DIRECTORY and not opened.rewrap
 
 
 def test_altered_cut_and_moved_documents_are_refused() -> None:
@@ -55,7 +60,9 @@ def test_altered_cut_and_moved_documents_are_refused() -> None:
         _vault(OLD).decrypt(altered, None)
     with pytest.raises(CorruptDirectory):
         _vault(OLD).decrypt(sealed[:20], None)
-    with pytest.raises(CorruptDirectory, match="format 2"):
+    with pytest.raises(CorruptDirectory, match="format 3"):
+        _vault(OLD).decrypt(sealed.replace(b"\xa6format\x01", b"\xa6format\x03"), None)
+    with pytest.raises(SealBroken):  # a directory cannot pass for the head of a log
         _vault(OLD).decrypt(sealed.replace(b"\xa6format\x01", b"\xa6format\x02"), None)
     with pytest.raises((WrongSecret, SealBroken)):
         _vault(OLD, cluster=b"another-cluster").decrypt(sealed, None)

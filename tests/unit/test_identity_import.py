@@ -20,6 +20,7 @@ from iam.evaluate import Decision, Request
 from iam.foreign_policies import translate_bucket_policy, translate_policy
 from iam.imports import ImportPlan, plan_import
 from iam.model import AccessKey, Directory, KeyStatus, Role
+from iam.row_map import run_steps
 from node import limits
 from node.identity import minio_archive
 from node.model.archives import InvalidArchive
@@ -396,7 +397,7 @@ def test_exported_archive_round_trips() -> None:
     )
     whole = policies.attach(planned(archive).directory, "admin", user="carla")
     assert whole.key_index["LESS"][1].status is KeyStatus.INACTIVE
-    export, unexpected = minio_archive.read_archive(minio_archive.write_archive(whole))
+    export, unexpected = minio_archive.read_archive(run_steps(minio_archive.write_archive(whole)))
     again = plan_import(Directory(), export, root="", root_key="", now_s=7.0)
     assert (unexpected, again.lost, again.conflicts) == ((), (), ())
     assert {*again.directory.users} == {*whole.users}

@@ -29,7 +29,9 @@ async def use(world: IdentityCluster, key: tuple[str, str], node: int = 1) -> No
 
 
 async def seen(world: IdentityCluster, key: tuple[str, str], node: int) -> KeyLastUsed | None:
-    return (await world.identity(node).key_usage.read_last_used(deadline=world.by(5))).get(key[0])
+    return (await world.identity(node).key_usage.read_last_used(key[:1], deadline=world.by(5))).get(
+        key[0]
+    )
 
 
 async def store(world: IdentityCluster, *nodes: int) -> None:
@@ -100,9 +102,7 @@ def test_deleted_keys_are_dropped_and_root_is_not_tracked() -> None:
         await change(world.identity(), ops.remove_user, "anna", deadline=world.by(5))
         await use(world, other)
         await store(world, 1)
-        assert set(await world.identity(2).key_usage.read_last_used(deadline=world.by(5))) == {
-            other[0]
-        }
+        assert await seen(world, key, 2) is None and await seen(world, other, 2) is not None
         await use(world, (ROOT_USER, ROOT_PASSWORD))
         assert not world.identity().key_usage.needs_flush()
 

@@ -13,8 +13,8 @@ from node.admin_api import models
 from node.admin_api.access_control import AccessControl
 from node.admin_api.routes.identities import (
     add_policy_attachment_routes,
+    describe_page,
     list_inline_policy_names,
-    select_page_after,
     serialize_policy,
 )
 from node.iam_api.local_client import AuthorizedDirectory
@@ -55,8 +55,8 @@ def add_group_routes(router: APIRouter, access: AccessControl) -> None:
     async def list_groups(request: Request, after: str = "") -> models.Groups:
         """Lists groups by name. To get the next page, pass the last name as `after`."""
         allowed = await access.authorize_iam_action(request, "iam:ListGroups")
-        found = select_page_after(allowed.directory.groups, after)
-        return models.Groups(groups=tuple(describe_group(allowed, group) for group in found))
+        found = await describe_page(allowed, describe_group, allowed.directory.group_index, after)
+        return models.Groups(groups=found)
 
     @router.post("/groups", status_code=201)
     async def create_group(request: Request, new: models.NewGroup) -> models.Group:
@@ -96,8 +96,8 @@ def add_role_routes(router: APIRouter, access: AccessControl) -> None:
     async def list_roles(request: Request, after: str = "") -> models.Roles:
         """Lists roles by name. To get the next page, pass the last name as `after`."""
         allowed = await access.authorize_iam_action(request, "iam:ListRoles")
-        found = select_page_after(allowed.directory.roles, after)
-        return models.Roles(roles=tuple(describe_role(allowed, role) for role in found))
+        found = await describe_page(allowed, describe_role, allowed.directory.role_index, after)
+        return models.Roles(roles=found)
 
     @router.post("/roles", status_code=201)
     async def create_role(request: Request, new: models.NewRole) -> models.Role:

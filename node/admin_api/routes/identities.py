@@ -7,7 +7,8 @@ Each route is authorized as the matching IAM action. Handlers can reach the iden
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from itertools import islice
 from typing import Protocol, TypeVar
 
 from fastapi import APIRouter, Request
@@ -17,12 +18,14 @@ from iam import policies as policy_changes
 from iam.errors import NoSuchAccessKey, NoSuchUser, PolicyExists
 from iam.model import Directory, Holder, KeyStatus, Policy, canonical_id
 from iam.model import User as StoredUser
+from iam.tables import Table
 from node import limits
 from node.admin_api import models
 from node.admin_api.access_control import AccessControl
 from node.admin_api.services import RouteServices, get_request_deadline
 from node.iam_api.local_client import AuthorizedDirectory
 from node.identity import archive_import
+from node.identity.steps import iter_in_steps
 
 
 class _HasName(Protocol):
@@ -30,6 +33,8 @@ class _HasName(Protocol):
     def name(self) -> str: ...
 
 
+_Entity = TypeVar("_Entity")
+_Model = TypeVar("_Model")
 _Row = TypeVar("_Row", bound=_HasName)
 
 
@@ -56,7 +61,7 @@ def describe_user(allowed: AuthorizedDirectory, user: StoredUser) -> models.User
     sees_policies = allowed.is_allowed("iam:ListAttachedUserPolicies", UserName=user.name)
     sees_keys = allowed.is_allowed("iam:ListAccessKeys", UserName=user.name)
     sees_groups = allowed.is_allowed("iam:ListGroupsForUser", UserName=user.name)
-    groups = tuple(group.name for group in allowed.directory.groups_by_user.get(user.name, ()))
+    groups = allowed.directory.list_group_names(user.name)
     return models.User(
         name=user.name,
         enabled=user.enabled,
@@ -69,21 +74,11 @@ def describe_user(allowed: AuthorizedDirectory, user: StoredUser) -> models.User
     )
 
 
-def describe_users(allowed: AuthorizedDirectory) -> tuple[models.User, ...]:
-    users = sorted(allowed.directory.users, key=lambda each: each.name)
-    return tuple(describe_user(allowed, user) for user in users)
-
-
 def describe_policy(allowed: AuthorizedDirectory, policy: Policy) -> models.Policy:
     """Returns the policy's model, with its document if the caller may read it."""
     reads = allowed.is_allowed("iam:GetPolicyVersion", PolicyName=policy.name)
     document = json.loads(policy.document) if reads else None
     return models.Policy(name=policy.name, document=document, built_in=policy.built_in)
-
-
-def describe_policies(allowed: AuthorizedDirectory) -> tuple[models.Policy, ...]:
-    policies = sorted(allowed.directory.policy_index.values(), key=lambda each: each.name)
-    return tuple(describe_policy(allowed, policy) for policy in policies)
 
 
 def serialize_policy(document: object) -> str:
@@ -95,14 +90,26 @@ def select_page_after(rows: Iterable[_Row], after: str) -> list[_Row]:
     return later[: limits.ADMIN_PAGE]
 
 
+async def describe_page(
+    allowed: AuthorizedDirectory,
+    describe: Callable[[AuthorizedDirectory, _Entity], _Model],
+    table: Table[_Entity],
+    after: str,
+    size: int = 0,
+) -> tuple[_Model, ...]:
+    """Returns the models of the next `size` entities, by default a page of the admin API."""
+    page = islice(table.iter_after(after), size or limits.ADMIN_PAGE)
+    return tuple([describe(allowed, entity) async for entity in iter_in_steps(page)])
+
+
 # ---- users ------------------------------------------------------------------------------------------
 def _add_user_routes(router: APIRouter, access: AccessControl) -> None:
     @router.get("/users")
     async def list_users(request: Request, after: str = "") -> models.Users:
         """Lists users by name. To get the next page, pass the last name as `after`."""
         allowed = await access.authorize_iam_action(request, "iam:ListUsers")
-        result = select_page_after(allowed.directory.users, after)
-        return models.Users(users=tuple(describe_user(allowed, user) for user in result))
+        users = await describe_page(allowed, describe_user, allowed.directory.user_index, after)
+        return models.Users(users=users)
 
     @router.post("/users", status_code=201)
     async def create_user(request: Request, new: models.NewUser) -> models.User:
@@ -155,7 +162,8 @@ async def describe_access_keys(
     user = allowed.directory.user_index.get(name)
     if user is None:
         raise NoSuchUser(name)
-    uses = await services.identity.key_usage.read_last_used(deadline=deadline)
+    keys = [key.id for key in user.access_keys]
+    uses = await services.identity.key_usage.read_last_used(keys, deadline=deadline)
 
     def used_s(key: str) -> float | None:
         sees = allowed.is_allowed("iam:GetAccessKeyLastUsed", AccessKeyId=key)
@@ -230,10 +238,8 @@ def _add_policy_routes(router: APIRouter, access: AccessControl) -> None:
     @router.get("/policies")
     async def list_policies(request: Request, after: str = "") -> models.Policies:
         allowed = await access.authorize_iam_action(request, "iam:ListPolicies")
-        result = select_page_after(allowed.directory.policy_index.values(), after)
-        return models.Policies(
-            policies=tuple(describe_policy(allowed, policy) for policy in result)
-        )
+        table = allowed.directory.policy_index
+        return models.Policies(policies=await describe_page(allowed, describe_policy, table, after))
 
     @router.post("/policies", status_code=201)
     async def put_policy(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import islice
+
 from fastapi import APIRouter, Request
 
 from iam.actions import KNOWN, policy_text_warnings
@@ -12,6 +14,7 @@ from node.admin_api import models
 from node.admin_api.access_control import AccessControl
 from node.admin_api.routes.identities import serialize_policy
 from node.admin_api.services import RouteServices, get_request_deadline
+from node.limits import ADMIN_PAGE
 
 _BUCKETS = "arn:aws:s3:::"
 
@@ -29,14 +32,14 @@ def add_policy_editor_routes(
         )
         names = [_BUCKETS + info.name for info, _ in buckets.buckets]
         directory = allowed.directory
-        users = directory.users if allowed.is_allowed("iam:ListUsers") else ()
+        users = directory.user_index if allowed.is_allowed("iam:ListUsers") else ()
         return models.PolicyCompletions(
             actions=tuple(sorted(KNOWN.values())),
             conditions=tuple(sorted(WRITTEN)),
             resources=(
                 "*",
                 *(each for name in names for each in (name, f"{name}/*")),
-                *(iam_arn(directory.account, "user", user.name) for user in users),
+                *(iam_arn(directory.account, "user", name) for name in islice(users, ADMIN_PAGE)),
             ),
         )
 

@@ -6,6 +6,7 @@ the AWS one if it exists, otherwise an `admin:` action. The root user is allowed
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import Any
 
 from fastapi import APIRouter, Request
@@ -17,7 +18,7 @@ from node.admin_api import models
 from node.admin_api.access_control import AccessControl
 from node.admin_api.routes.buckets import add_bucket_routes
 from node.admin_api.routes.groups import add_group_routes, add_role_routes
-from node.admin_api.routes.identities import add_identity_routes, select_page_after
+from node.admin_api.routes.identities import add_identity_routes
 from node.admin_api.routes.jobs import add_job_routes
 from node.admin_api.routes.migrations import add_migration_routes
 from node.admin_api.routes.policy_editor import add_policy_editor_routes
@@ -373,7 +374,7 @@ def _add_account_routes(router: APIRouter, services: RouteServices, access: Acce
                     access_keys=tuple(key.id for key in each.access_keys),
                     created_s=each.created_s,
                 )
-                for each in select_page_after(directory.accounts, after)
+                for each in islice(directory.account_records.iter_after(after), limits.ADMIN_PAGE)
             )
         )
 

@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice
+from typing import Any, NamedTuple
 
 from fastapi import Request
 from fastapi.responses import Response
 
 from iam.errors import NoSuchGroup, NoSuchPolicy, NoSuchRole, NoSuchUser
 from iam.model import Holder, canonical_id
+from iam.rows import ATTACHED
+from iam.tables import Table
+from node import limits
 from node.admin_api.routes.groups import describe_group, describe_role
 from node.admin_api.routes.identities import (
     describe_access_keys,
-    describe_policies,
+    describe_page,
     describe_policy,
     describe_user,
-    describe_users,
 )
 from node.admin_api.services import get_request_deadline
 from node.console.pages.openid import add_openid_pages
@@ -35,8 +40,45 @@ _TEMPLATE = {
 }
 
 
-def _list_policy_names(allowed: AuthorizedDirectory) -> list[str]:
-    return sorted(allowed.directory.policy_index) if allowed.is_allowed("iam:ListPolicies") else []
+class _Choices(NamedTuple):
+    """The names that a form suggests. If there are more, the form also accepts any other name."""
+
+    names: list[str]
+    has_more: bool
+
+
+def _list_choices(allowed: AuthorizedDirectory, action: str, names: Iterable[str]) -> _Choices:
+    size = limits.CONSOLE_IDENTITY_PAGE
+    found = list(islice(names, size + 1)) if allowed.is_allowed(action) else []
+    return _Choices(found[:size], len(found) > size)
+
+
+def _list_policy_names(allowed: AuthorizedDirectory) -> _Choices:
+    return _list_choices(allowed, "iam:ListPolicies", allowed.directory.policy_index)
+
+
+def _find_page_start(start: str) -> str:
+    """Returns a text that sorts just before `start`, because the page begins with that name."""
+    return start[:-1] + chr(ord(start[-1]) - 1) + "\x7f" if start and start[-1] > " " else start
+
+
+def _split_page(name: str, found: Sequence[Any], start: str) -> dict[str, Any]:
+    """Returns a page's template variables. `found` has one row more than the page if another follows."""
+    size = limits.CONSOLE_IDENTITY_PAGE
+    following = found[size].name if len(found) > size else ""
+    return {name: found[:size], "page_start": start, "next_page": following}
+
+
+async def _read_page(
+    name: str,
+    allowed: AuthorizedDirectory,
+    describe: Callable[..., Any],
+    table: Table[Any],
+    start: str,
+) -> dict[str, Any]:
+    size = limits.CONSOLE_IDENTITY_PAGE + 1
+    found = await describe_page(allowed, describe, table, _find_page_start(start), size)
+    return _split_page(name, found, start)
 
 
 def _read_inline_policies(
@@ -76,10 +118,13 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
 
     # ---- users ----
     @router.page_route("/users")
-    async def users(request: Request) -> Response:
+    async def users(request: Request, start: str = "") -> Response:
         requester = await access.authenticate(request)
         allowed = await access.authorize_iam_action(request, "iam:ListUsers")
-        return pages.render(request, "users.html", requester, users=describe_users(allowed))
+        page = await _read_page(
+            "users", allowed, describe_user, allowed.directory.user_index, start
+        )
+        return pages.render(request, "users.html", requester, **page)
 
     @router.page_route("/users/{name}")
     async def user(request: Request, name: str) -> Response:
@@ -92,7 +137,7 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         if allowed.is_allowed("iam:ListAccessKeys", UserName=name):
             deadline = get_request_deadline(request)
             keys = (await describe_access_keys(allowed, services, name, deadline=deadline)).keys
-        groups = sorted(directory.group_index) if allowed.is_allowed("iam:ListGroups") else []
+        groups = _list_choices(allowed, "iam:ListGroups", directory.group_index)
         return pages.render(
             request,
             "user.html",
@@ -106,12 +151,12 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
 
     # ---- groups ----
     @router.page_route("/groups")
-    async def groups(request: Request) -> Response:
+    async def groups(request: Request, start: str = "") -> Response:
         requester = await access.authenticate(request)
         allowed = await access.authorize_iam_action(request, "iam:ListGroups")
-        found = sorted(allowed.directory.groups, key=lambda each: each.name)
-        groups = [describe_group(allowed, each) for each in found]
-        return pages.render(request, "groups.html", requester, groups=groups)
+        table = allowed.directory.group_index
+        page = await _read_page("groups", allowed, describe_group, table, start)
+        return pages.render(request, "groups.html", requester, **page)
 
     @router.page_route("/groups/{name}")
     async def group(request: Request, name: str) -> Response:
@@ -120,7 +165,7 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         found = allowed.directory.group_index.get(name)
         if found is None:
             raise NoSuchGroup(name)
-        users = sorted(allowed.directory.user_index) if allowed.is_allowed("iam:ListUsers") else []
+        users = _list_choices(allowed, "iam:ListUsers", allowed.directory.user_index)
         return pages.render(
             request,
             "group.html",
@@ -133,13 +178,14 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
 
     # ---- roles ----
     @router.page_route("/roles")
-    async def roles(request: Request) -> Response:
+    async def roles(request: Request, start: str = "") -> Response:
         requester = await access.authenticate(request)
         allowed = await access.authorize_iam_action(request, "iam:ListRoles")
-        found = sorted(allowed.directory.roles, key=lambda each: each.name)
-        roles = [describe_role(allowed, each) for each in found]
+        page = await _read_page(
+            "roles", allowed, describe_role, allowed.directory.role_index, start
+        )
         trusts = _build_trust_policy_templates(allowed)
-        return pages.render(request, "roles.html", requester, roles=roles, trusts=trusts)
+        return pages.render(request, "roles.html", requester, trusts=trusts, **page)
 
     @router.page_route("/roles/{name}")
     async def role(request: Request, name: str) -> Response:
@@ -159,16 +205,13 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
 
     # ---- policies ----
     @router.page_route("/policies")
-    async def policies(request: Request) -> Response:
+    async def policies(request: Request, start: str = "") -> Response:
         requester = await access.authenticate(request)
         allowed = await access.authorize_iam_action(request, "iam:ListPolicies")
         directory = allowed.directory
-        holders = {
-            name: sum(name in holder.policies for holder in directory.policy_holders)
-            for name in directory.policy_index
-        }
-        policies = describe_policies(allowed)
-        return pages.render(request, "policies.html", requester, policies=policies, holders=holders)
+        page = await _read_page("policies", allowed, describe_policy, directory.policy_index, start)
+        holders = {each.name: directory.count(ATTACHED, each.name) for each in page["policies"]}
+        return pages.render(request, "policies.html", requester, holders=holders, **page)
 
     @router.page_route("/policies/edit")
     async def edit(request: Request, name: str = "") -> Response:
@@ -179,16 +222,17 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         if name and policy is None:
             raise NoSuchPolicy(name)
         shown = None if policy is None else describe_policy(allowed, policy)
-        users = sorted(allowed.directory.user_index) if allowed.is_allowed("iam:ListUsers") else []
+        users = _list_choices(allowed, "iam:ListUsers", allowed.directory.user_index)
         return pages.render(
             request, "policy.html", requester, policy=shown, template=_TEMPLATE, users=users
         )
 
     # ---- accounts ----
     @router.page_route("/accounts")
-    async def accounts(request: Request) -> Response:
+    async def accounts(request: Request, start: str = "") -> Response:
         requester = await access.make_permission_dependency("organizations:ListAccounts")(request)
         directory = await services.identity.get_directory(deadline=get_request_deadline(request))
-        accounts = sorted(directory.accounts, key=lambda each: each.name)
-        found = [(each, canonical_id(each.name)) for each in accounts]
-        return pages.render(request, "accounts.html", requester, accounts=found)
+        later = directory.account_records.iter_after(_find_page_start(start))
+        page = _split_page("accounts", list(islice(later, limits.CONSOLE_IDENTITY_PAGE + 1)), start)
+        page["accounts"] = [(each, canonical_id(each.name)) for each in page["accounts"]]
+        return pages.render(request, "accounts.html", requester, **page)

@@ -46,18 +46,21 @@ async def list_keys(call: IamRequest) -> Element:
 async def get_key_last_used(call: IamRequest) -> Element:
     """Returns the last use of any key in the caller's account, including the owner's keys."""
     wanted = call["AccessKeyId"]
-    names = {key: user.name for key, (user, _) in call.account_directory.key_index.items()}
-    for account in call.directory.accounts:
-        if account.id == call.account_id:
-            names |= {key.id: account.name for key in account.access_keys}
-    if wanted not in names:
+    directory = call.account_directory
+    account = call.directory.account_records.get(directory.owner)
+    if (found := directory.key_index.get(wanted)) is not None:
+        name = found[0].name
+    elif account is not None and any(key.id == wanted for key in account.access_keys):
+        name = account.name
+    else:
         raise NoSuchAccessKey(wanted)
-    use = (await call.identity.key_usage.read_last_used(deadline=call.deadline)).get(wanted)
+    uses = await call.identity.key_usage.read_last_used([wanted], deadline=call.deadline)
+    use = uses.get(wanted)
     usage = {"ServiceName": "N/A", "Region": "N/A"}
     if use is not None:
         date = responses.format_timestamp(use.at_s)
         usage = {"LastUsedDate": date, "ServiceName": use.service, "Region": use.region}
-    return {"UserName": names[wanted], "AccessKeyLastUsed": usage}
+    return {"UserName": name, "AccessKeyLastUsed": usage}
 
 
 async def update_key(call: IamRequest) -> None:

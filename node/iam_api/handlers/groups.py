@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from iam import directory as ops
+from iam.errors import NoSuchGroup
 from iam.model import Directory, Group
 from node.iam_api import responses
 from node.iam_api.errors import IamApiError
@@ -18,23 +21,30 @@ async def create_group(call: IamRequest) -> Element:
 
 async def get_group(call: IamRequest) -> Element:
     directory = call.account_directory
-    group = ops.get_group(directory, call["GroupName"])
-    found, rest = call.paginate(group.members, str)
-    users = [responses.render_user(directory, directory.user_index[name]) for name in found]
+    name = call["GroupName"]
+    group = directory.groups_without_members.get(name)
+    if group is None:
+        raise NoSuchGroup(name)
+    found, rest = call.paginate_names(
+        partial(directory.iter_members, name), directory.user_index.get
+    )
+    users = [responses.render_user(directory, user) for user in found]
     return {"Group": responses.render_group(directory, group), "Users": users, **rest}
 
 
 async def list_groups(call: IamRequest) -> Element:
-    return _render_group_page(call, call.account_directory.groups)
+    return _render_group_page(
+        call, *call.paginate_table(call.account_directory.groups_without_members)
+    )
 
 
 async def list_groups_for_user(call: IamRequest) -> Element:
     ops.get_user(call.account_directory, call["UserName"])
-    return _render_group_page(call, call.account_directory.groups_by_user.get(call["UserName"], ()))
+    groups = call.account_directory.list_groups_without_members(call["UserName"])
+    return _render_group_page(call, *call.paginate_by_path(groups))
 
 
-def _render_group_page(call: IamRequest, groups: tuple[Group, ...]) -> Element:
-    found, rest = call.paginate_by_path(groups)
+def _render_group_page(call: IamRequest, found: list[Group], rest: Element) -> Element:
     listed = [responses.render_group(call.account_directory, group) for group in found]
     return {"Groups": listed, **rest}
 

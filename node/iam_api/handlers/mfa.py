@@ -17,9 +17,9 @@ from node.iam_api.types import IamRequest
 def get_device_name(call: IamRequest) -> str:
     serial: str = call["SerialNumber"]
     name = serial.rpartition("/")[2]
-    for device in call.account_directory.mfa_devices:
-        if device.name == name and device_serial_number(call.account_directory, device) == serial:
-            return name
+    device = call.account_directory.mfa_device_index.get(name)
+    if device is not None and device_serial_number(call.account_directory, device) == serial:
+        return name
     raise IamApiError("NoSuchEntity", f"There is no MFA device with the serial number {serial}.")
 
 
@@ -71,7 +71,7 @@ async def list_user_devices(call: IamRequest) -> Element:
     above = call.caller.principal.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER)
     name = None if above and "UserName" not in call.params else call.target_user_name
     directory = call.account_directory
-    devices = [device for device in directory.mfa_devices if device.user and device.user == name]
+    devices = directory.list_mfa_devices(name) if name else ()
     found, rest = call.paginate(devices, lambda device: device.name)
     return {"MFADevices": [_render_assigned_device(directory, device) for device in found], **rest}
 
@@ -86,12 +86,12 @@ def _render_assigned_device(directory: Directory, device: MfaDevice) -> Element:
 
 async def list_devices(call: IamRequest) -> Element:
     directory, status = call.account_directory, call.get("AssignmentStatus", "Any")
-    devices = [
-        device
-        for device in directory.mfa_devices
-        if status in ("Any", "Assigned" if device.user else "Unassigned")
-    ]
-    found, rest = call.paginate(devices, lambda device: device.name)
+
+    def find(name: str) -> MfaDevice | None:
+        device = directory.mfa_device_index[name]
+        return device if status in ("Any", "Assigned" if device.user else "Unassigned") else None
+
+    found, rest = call.paginate_names(directory.mfa_device_index.iter_names_ignoring_case, find)
     return {"VirtualMFADevices": [_render_device(directory, device) for device in found], **rest}
 
 

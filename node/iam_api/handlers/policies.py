@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator
 
 import msgspec
 
 from iam import policies
 from iam.errors import NoSuchPolicy
-from iam.model import Directory, Group, Holder, Policy, PolicyVersion, principal_id
+from iam.model import BUILT_IN_POLICIES, Directory, Holder, Policy, PolicyVersion, principal_id
+from iam.rows import ATTACHED, BOUNDARY, HOLDER_TYPES
 from node.iam_api import responses
 from node.iam_api.errors import IamApiError
 from node.iam_api.handlers.inline_policies import get_target_identity, target_identity_kwargs
 from node.iam_api.responses import Element
-from node.iam_api.types import IamRequest
+from node.iam_api.types import IamRequest, find_identity
+
+_USAGE_BY_FILTER = {"PermissionsPolicy": (ATTACHED,), "PermissionsBoundary": (BOUNDARY,)}
+_HOLDER_KINDS = tuple(each.__name__ for each in HOLDER_TYPES)
 
 
 def policy_by_arn(directory: Directory, arn: str) -> Policy:
@@ -44,17 +48,20 @@ async def get_policy(call: IamRequest) -> Element:
 
 async def list_policies(call: IamRequest) -> Element:
     directory, scope = call.account_directory, call.get("Scope", "All")
-    listed = [
-        policy
-        for policy in directory.policy_index.values()
-        if scope in ("All", "AWS" if policy.built_in else "Local")
-    ]
-    usage = call.get("PolicyUsageFilter")
-    if usage or call.get("OnlyAttached", False):
-        holders = directory.policy_holders
-        used = {name for each in holders for name in _policy_names_for_usage(each, usage)}
-        listed = [policy for policy in listed if policy.name in used]
-    found, rest = call.paginate_by_path(listed)
+    must_be_used = call.get("PolicyUsageFilter") or call.get("OnlyAttached", False)
+
+    def is_wanted(policy: Policy) -> bool:
+        counts = (directory.count(usage, policy.name) for usage in _list_wanted_usages(call))
+        return not must_be_used or any(counts)
+
+    if scope == "AWS":
+        known = (directory.policy_index[name] for name in BUILT_IN_POLICIES)
+        found, rest = call.paginate_by_path(
+            each for each in known if each.built_in and is_wanted(each)
+        )
+    else:
+        table = directory.custom_policy_index if scope == "Local" else directory.policy_index
+        found, rest = call.paginate_table(table, is_wanted)
     return {"Policies": [responses.render_policy(directory, policy) for policy in found], **rest}
 
 
@@ -197,38 +204,38 @@ async def list_attached_policies(call: IamRequest) -> Element:
     return {"AttachedPolicies": listed, **rest}
 
 
-def _policy_names_for_usage(identity: Holder, usage: str) -> tuple[str, ...]:
-    """Returns the names of an identity's managed policies that match a PolicyUsageFilter ("" matches all)."""
-    boundary = (identity.boundary,) if not isinstance(identity, Group) and identity.boundary else ()
-    if usage == "PermissionsBoundary":
-        return boundary
-    return identity.policies if usage == "PermissionsPolicy" else (*identity.policies, *boundary)
+def _list_wanted_usages(call: IamRequest) -> tuple[str, ...]:
+    return _USAGE_BY_FILTER.get(call.get("PolicyUsageFilter"), (ATTACHED, BOUNDARY))
 
 
 async def list_entities_for_policy(call: IamRequest) -> Element:
     directory = call.account_directory
     policy, prefix = policy_by_arn(directory, call["PolicyArn"]), call.get("PathPrefix")
     wanted = call.get("EntityFilter")
-    kinds: Sequence[tuple[str, Sequence[Holder]]] = (
-        ("User", directory.users),
-        ("Group", directory.groups),
-        ("Role", directory.roles),
-    )
-    listed = [
-        (f"{order}{each.name}", kind, each)
-        for order, (kind, holders) in enumerate(kinds)
-        for each in holders
-        if policy.name in _policy_names_for_usage(each, call.get("PolicyUsageFilter"))
-        and wanted in ("", kind)
-        and each.path.startswith(prefix)
-    ]
-    found, rest = call.paginate(listed, lambda row: row[0])
+    usages: dict[str, str] = {}
+
+    def iter_names(after: str) -> Iterator[str]:
+        if wanted in _HOLDER_KINDS:  # start at the first holder of that kind
+            after = max(after, str(_HOLDER_KINDS.index(wanted)))
+        for name, usage in policies.iter_holders(directory, policy.name, after):
+            if wanted not in ("", _HOLDER_KINDS[int(name[0])]):
+                return
+            usages[name] = usage
+            yield name
+
+    def find(name: str) -> Holder | None:
+        if not any(usage in usages[name] for usage in _list_wanted_usages(call)):
+            return None
+        holder = find_identity(directory, _HOLDER_KINDS[int(name[0])].lower(), name[1:])
+        return holder if holder is not None and holder.path.startswith(prefix) else None
+
+    found, rest = call.paginate_names(iter_names, find)
     listed_by_kind = {
         f"Policy{kind}s": [
             {f"{kind}Name": each.name, f"{kind}Id": principal_id(directory.account, each)}
-            for _, of_kind, each in found
-            if of_kind == kind
+            for each in found
+            if type(each).__name__ == kind
         ]
-        for kind, _ in kinds
+        for kind in _HOLDER_KINDS
     }
     return {**listed_by_kind, **rest}

@@ -41,7 +41,7 @@ async def get_role(call: IamRequest) -> Element:
 
 
 async def list_roles(call: IamRequest) -> Element:
-    found, rest = call.paginate_by_path(call.account_directory.roles)
+    found, rest = call.paginate_table(call.account_directory.role_index)
     roles = [responses.render_role(call.account_directory, role, call.directory) for role in found]
     return {"Roles": roles, **rest}
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from iam import directory as ops
 from iam import policies
 from iam.model import Directory, PrincipalKind
+from iam.rows import ASSIGNED_DEVICES, POLICY_VERSIONS
 from node.iam_api import responses
 from node.iam_api.errors import IamApiError
 from node.iam_api.handlers.boundaries import get_requested_boundary_name
@@ -45,7 +46,7 @@ async def get_user(call: IamRequest) -> Element:
 
 async def list_users(call: IamRequest) -> Element:
     directory = call.account_directory
-    found, rest = call.paginate_by_path(directory.users)
+    found, rest = call.paginate_table(directory.user_index)
     return {"Users": [responses.render_user(directory, user) for user in found], **rest}
 
 
@@ -70,8 +71,8 @@ async def delete_user(call: IamRequest) -> None:
             for what, there in (
                 ("access keys", user.access_keys),
                 ("policies", user.policies or user.inline),
-                ("groups", directory.groups_by_user.get(name)),
-                ("MFA devices", any(device.user == name for device in directory.mfa_devices)),
+                ("groups", directory.list_group_names(name)),
+                ("MFA devices", directory.list_mfa_devices(name)),
             ):
                 if there:
                     message = f"Cannot delete entity, must remove its {what} first: {name}"
@@ -85,23 +86,23 @@ async def get_account_summary(call: IamRequest) -> Element:
     found = call.account_directory
     return {
         "SummaryMap": MapEntries(
-            Users=len(found.users),
+            Users=len(found.user_index),
             UsersQuota=ops.MAX_USERS,
-            Groups=len(found.groups),
+            Groups=len(found.group_index),
             GroupsQuota=ops.MAX_GROUPS,
-            Roles=len(found.roles),
+            Roles=len(found.role_index),
             RolesQuota=ops.MAX_ROLES,
-            Policies=len(found.policies),
+            Policies=len(found.custom_policy_index),
             PoliciesQuota=policies.MAX_POLICIES,
-            PolicyVersionsInUse=sum(1 + len(policy.others) for policy in found.policies),
+            PolicyVersionsInUse=found.count(POLICY_VERSIONS),
             VersionsPerPolicyQuota=policies.MAX_VERSIONS,
             AccessKeysPerUserQuota=ops.MAX_ACCESS_KEYS,
             AttachedPoliciesPerUserQuota=policies.MAX_ATTACHED,
             AttachedPoliciesPerGroupQuota=policies.MAX_ATTACHED,
             AttachedPoliciesPerRoleQuota=policies.MAX_ATTACHED,
-            Providers=len(found.providers),
-            MFADevices=len(found.mfa_devices),
-            MFADevicesInUse=sum(bool(device.user) for device in found.mfa_devices),
+            Providers=len(found.provider_index),
+            MFADevices=len(found.mfa_device_index),
+            MFADevicesInUse=found.count(ASSIGNED_DEVICES),
             AccountMFAEnabled=0,
         )
     }
