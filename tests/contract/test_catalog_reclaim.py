@@ -10,6 +10,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Iterable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -164,6 +165,27 @@ def test_deleted_shards_are_freed_after_a_restart(
     assert live_bytes == pytest.approx(drive.count_bytes(), abs=200 * KIB)
     assert reclaimable_bytes < 32 * KIB
     drive.check_shards()
+
+
+def test_index_of_collected_tombstones_is_compacted(drive: Drive) -> None:
+    """No register changes here, because in a large catalog their compaction does not reach the index."""
+    keys = [b"b\0%064d" % number for number in range(3000)]
+    for change in (
+        partial(drive.catalog.index_tombstone, known=False),
+        drive.catalog.unindex_tombstone,
+    ):
+        drive.settle()
+        for key in keys:
+            change(key)
+        drive.catalog.write_pending_batch()
+    drive.engine.row_files.flush()
+
+    def count_deletion_markers() -> int:
+        return sum(table.deletions for table in drive.engine.row_files.list_tables())
+
+    assert count_deletion_markers() >= len(keys)
+    drive.idle()
+    assert count_deletion_markers() == 0
 
 
 @pytest.mark.parametrize(("count", "shard_bytes"), [(500, EMBEDDED), (100, BLOB)])

@@ -386,6 +386,7 @@ class Catalog:
         row = row_format.TOMBSTONE + key
         if self.get(row) is not None:
             self.backlog.record_tombstone_change(row, -1)
+            self.garbage.record_unindexed_tombstone(row)
             self.delete(row)
 
     # ---- the repair queue ------------------------------------------------------------------------

@@ -13,6 +13,7 @@ from node.protocol.register import RegisterEntry
 from node.storage_engine.catalog import row_format
 
 _ENTRY_BYTES = 56  # an entry's epochs and framing
+_INDEX_ROW_BYTES = 32  # the value of a tombstone's index row, and RocksDB's marker for its deletion
 
 
 class GarbageSamples:
@@ -21,6 +22,10 @@ class GarbageSamples:
         self._unsampled_bytes = 0
         self.step_bytes = 0  # set by the reclaimer; without one, nothing is recorded
         self.sampled_bytes = 0  # since the catalog was opened
+        self.tombstone_index_bytes = 0  # deleted from that index since the catalog was opened
+
+    def record_unindexed_tombstone(self, row: bytes) -> None:
+        self.tombstone_index_bytes += len(row) + _INDEX_ROW_BYTES
 
     def record_dropped_entries(self, key: bytes, entries: Iterable[RegisterEntry]) -> None:
         for entry in entries:

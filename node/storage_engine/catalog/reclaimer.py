@@ -1,8 +1,8 @@
 """Frees the space of deleted data in the catalog, which RocksDB frees only when new writes trigger a compaction.
 
 Every health check starts a thread. If enough was deleted, the thread flushes the memtables, so that the
-write-ahead log can go, and compacts what compaction_plan chooses: ranges of register rows, and the blob files that hold
-the inline shards of a drive without segments. All its state is in the catalog, so it resumes after a restart.
+write-ahead log can go, and compacts what compaction_plan chooses: ranges of register rows, the tombstone index, and
+the blob files that hold the inline shards of a drive without segments. Except for the index, it resumes after restarts.
 
 The price that it pays for a freed byte depends on the situation. While deletes continue it waits for much garbage,
 because waiting makes the work cheaper and RocksDB's own compactions may do it anyway.
@@ -20,7 +20,12 @@ from node.config.drive_reserve import DEFAULT_RESERVE
 from node.limits import KIB, MIB
 from node.storage_engine.catalog import compaction_plan, row_format
 from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.catalog.compaction_plan import BlobFile, CatalogSizes, TableFile
+from node.storage_engine.catalog.compaction_plan import (
+    BlobFile,
+    CatalogSizes,
+    GarbageRange,
+    TableFile,
+)
 from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
 
@@ -65,6 +70,7 @@ class CatalogReclaimer:
         self._deleted_at = monotonic()
         self._planned_for: object = None  # the situation in which the last plan found nothing to do
         self._row_garbage_offset = 0  # the stored samples minus `samples.sampled_bytes`
+        self._compacted_index_bytes = 0  # of `samples.tombstone_index_bytes`
         self._unmerged_blob_bytes = 0  # deleted blobs that RocksDB does not count as garbage yet
         self._update_sampling_step()
 
@@ -113,6 +119,8 @@ class CatalogReclaimer:
         self._update_sampling_step()
         began = time.thread_time()
         compacted_rows = self._compact_rows(cost_ratio, free_bytes)
+        if not compacted_rows:
+            compacted_rows = self._compact_tombstone_index(cost_ratio, free_bytes)
         if self._compact_blobs(cost_ratio) or compacted_rows:
             return True
         self._planned_for = situation
@@ -166,11 +174,7 @@ class CatalogReclaimer:
         tables, sampled_bytes = self._rows.list_tables(), self._samples.sampled_bytes
         ranges = compaction_plan.group_by_bottom_file(self._read_samples(), tables)
         self._row_garbage_offset = sum(rows.garbage_bytes for rows, _ in ranges) - sampled_bytes
-        # A memtable shrinks when it is flushed: it has an index, and every version of a row.
-        memtable = TableFile("", 0, self._rows.memtable_bytes() // 2, b"", b"\xff")
-        chosen = compaction_plan.choose_row_range(
-            ranges, [*tables, memtable], self._sizes, cost_ratio=cost_ratio, free_bytes=free_bytes
-        )
+        chosen = self._choose_row_range(ranges, tables, cost_ratio, free_bytes)
         if chosen is None:
             return False
         # Rows that are sampled from here on may be too late for this compaction, and must stay.
@@ -182,6 +186,32 @@ class CatalogReclaimer:
             self._engine.write(batch, {})
         self._row_garbage_offset -= chosen.garbage_bytes
         return True
+
+    def _compact_tombstone_index(self, cost_ratio: int, free_bytes: int) -> bool:
+        """Drops the markers that collected tombstones leave in their index. Every pass has to step over them."""
+        deleted_bytes, first = self._samples.tombstone_index_bytes, row_format.TOMBSTONE
+        index = GarbageRange(first, first + b"\xff", deleted_bytes - self._compacted_index_bytes)
+        if index.garbage_bytes < compaction_plan.MIN_GARBAGE_BYTES or not self._choose_row_range(
+            [(index, 0)], self._rows.list_tables(), cost_ratio, free_bytes
+        ):
+            return False
+        self._flush()
+        self._rows.compact(index.first, index.last)
+        self._compacted_index_bytes = deleted_bytes
+        return True
+
+    def _choose_row_range(
+        self,
+        ranges: list[tuple[GarbageRange, int]],
+        tables: list[TableFile],
+        cost_ratio: int,
+        free_bytes: int,
+    ) -> GarbageRange | None:
+        # A memtable shrinks when it is flushed: it has an index, and every version of a row.
+        memtable = TableFile("", 0, self._rows.memtable_bytes() // 2, b"", b"\xff")
+        return compaction_plan.choose_row_range(
+            ranges, [*tables, memtable], self._sizes, cost_ratio=cost_ratio, free_bytes=free_bytes
+        )
 
     def _read_samples(self) -> Iterator[tuple[bytes, int]]:
         """Yields (register row, obsolete bytes) in order."""
