@@ -182,7 +182,6 @@ MAX_QUEUE_WAIT_S = (
 REPAIR_INTERVAL_S = 2.0
 REPAIR_CONCURRENCY = 8
 REPAIR_GROUP_KEYS = 16  # keys repaired with one message per node and step
-REPAIR_BATCH = 8192  # entries per run, starting with the fewest spare shards
 REPAIR_RUN_S = 45.0
 REPAIR_DEADLINE_S = 60.0
 RESOLVE_AFTER_S = 5.0  # until then, an in-doubt write is left to its coordinator

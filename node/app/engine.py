@@ -154,7 +154,7 @@ class NodeEngine:
         )
 
         self.repairs, self.redundancy_scanner, self.completion_check = build_repair_jobs(
-            node, path, pause, throttle, scheduler.job("repair")
+            node, path, scheduler
         )
         self.rebuilder, self.rollback_recovery = build_drive_rebuilder(
             node, path, scheduler.job("rebuild")

@@ -161,9 +161,7 @@ def _print_repair_status(repair: dict[str, Any], as_json: bool) -> None:
         )
     scan = repair.get("census")
     if scan and scan.get("whole") and (repair.get("queue") or repair.get("fills")):
-        terminal.print(
-            "the last redundancy scan is out of date; a new one starts when repair has finished"
-        )
+        terminal.print("the last redundancy scan is out of date until repair has finished")
     elif scan:
         print_redundancy_scan(scan, terminal)
     else:

@@ -1,36 +1,41 @@
-"""Confirms that repair is complete with a redundancy scan that starts after the last repair and finds nothing.
+"""Starts the scans that confirm that repair is complete. They cover what has changed, once the queues have drained.
 
-A repair, a drive rebuild or the return of a node or drive invalidates the last scan. The first online node then
-starts a new one once the queues have drained and every drive is online. Degraded keys go into the repair queues of
-their holders, and this repeats until a scan finds none: repair ends on a shard count, never on the absence of
-errors. SCAN_INTERVAL_FACTOR limits the share of time spent scanning.
+    a missed write           Its key is counted before its entry is removed (node.repair.queue_pages), so it needs no
+                             scan. Every other write is on all drives, which synced it before they acknowledged it.
+    a rebuild                It has written every key of its erasure set, so that set is scanned.
+    relaxed durability       A drive that returns may have lost writes that it acknowledged, so its set is scanned.
+    a degraded result        Its degraded keys are counted again, or its set is scanned if they are not all known.
+
+All sets are scanned after any of these if the cluster is so small that this takes a moment, which keeps the status
+current, or while it has a node of an older release, which does not verify its repairs. Scans queue the degraded keys
+that they find, and repeat until they find none. SCAN_INTERVAL_FACTOR limits the share of time spent on them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
-from node.limits import REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
+from node.config.feature_levels import SCALE
 from node.observe.log import Log
 from node.observe.metrics.repair import RepairMetrics
-from node.protocol import drive_ops
-from node.quorum.erasure_sets import Cluster
-from node.quorum.slot_requests import run_ops_on_slots
+from node.quorum.erasure_sets import Cluster, SetView
 from node.repair.queue import RepairQueue
-from node.repair.redundancy_scan import DegradedKey, RedundancyReport, RedundancyScanner
+from node.repair.redundancy_report import SetRedundancy
+from node.repair.redundancy_scan import RedundancyScanner
 
 MIN_SCAN_INTERVAL_S = 15.0  # between two automatic scans
 SCAN_INTERVAL_FACTOR = 9.0  # times the last scan's duration: at most a tenth of the time
 CAUGHT_UP_AGE_S = 10.0  # repair has caught up when no queue entry is older
+SMALL_CLUSTER_KEYS = 20_000
 
 
 class RepairCompletionCheck:
-    """Starts redundancy scans after repair and queues the degraded keys that they find."""
+    """The first online node starts the scans. Each node follows up on its own degraded results."""
 
     def __init__(
         self,
         cluster: Cluster,
-        report: RedundancyScanner,
+        scanner: RedundancyScanner,
         repairs: RepairQueue,
         rebuilding: Callable[[], bool],
         observer: RepairMetrics,
@@ -39,75 +44,101 @@ class RepairCompletionCheck:
         """`rebuilding` returns whether any node is known to be rebuilding a drive."""
         self._cluster = cluster
         self._clock = cluster.clock
-        self._scanner = report
+        self._scanner = scanner
         self._repairs = repairs
         self._rebuilding = rebuilding
         self._observer = observer
         self._log = log
-        self._wanted = False
-        self._all_online = True
+        self._has_changed = False  # in any way since the last scan began
+        self._sets_to_scan: set[int] = set()
+        self._replacements = {view.index: view.number for view in cluster.views}
         self._repaired = 0
         self._not_before = 0.0
 
     async def run_once(self, until: float) -> None:
         """Requests a scan if one is due, and continues the running one."""
-        self._update_scan_needed()
-        if self._wanted and self._can_start_scan():
-            self._wanted = False
-            self._scanner.request_scan()
+        complete = self._record_changes()
+        if self._can_start_scan():
+            if self._is_full_scan_needed():
+                self._request_full_scan(complete)
+            else:
+                await self._verify_changes(complete)
         report = await self._scanner.run_once(until)
         if report is not None:
-            await self._handle_scan_report(report)
+            self._record_result(report.sets, report.finished_s - report.began_s)
 
-    def _update_scan_needed(self) -> None:
-        status = self._repairs.status
-        there = all(len(self._cluster.online_slots(v)) == v.n for v in self._cluster.views)
-        back = there and not self._all_online
-        if status.queue or status.repaired != self._repaired or back or self._rebuilding():
-            self._wanted = True
-        self._repaired, self._all_online = status.repaired, there
+    def _record_changes(self) -> list[SetView]:
+        """Notes what needs a scan. Returns the sets whose drives are all online and rebuilt."""
+        cluster, status = self._cluster, self._repairs.status
+        complete = []
+        for view in cluster.views:
+            is_rebuilding = bool(cluster.rebuilding_slots(view))
+            is_online = len(cluster.online_slots(view)) == view.n
+            is_replaced = self._replacements.get(view.index, view.number) != view.number
+            self._replacements[view.index] = view.number
+            may_lose_writes = not is_online and cluster.topology.durability == "relaxed"
+            if is_rebuilding or is_replaced or may_lose_writes:
+                self._sets_to_scan.add(view.index)
+            if is_online and not is_rebuilding:
+                complete.append(view)
+        is_whole = len(complete) == len(cluster.views) and not self._sets_to_scan
+        if status.queue or status.repaired != self._repaired or not is_whole or self._rebuilding():
+            self._has_changed = True
+        self._repaired = status.repaired
+        return complete
 
     def _can_start_scan(self) -> bool:
         status = self._repairs.status
         return (
-            self._cluster.is_leader()
-            and self._all_online
-            and not self._repairs.pause.paused
-            and not self._rebuilding()
+            not self._repairs.is_paused
             and not self._scanner.is_running
             and (not status.queue or status.oldest_s < CAUGHT_UP_AGE_S)
             and self._clock.monotonic() >= self._not_before
         )
 
-    async def _handle_scan_report(self, report: RedundancyReport) -> None:
-        took_s = report.finished_s - report.began_s
+    def _is_full_scan_needed(self) -> bool:
+        keys = self._scanner.estimate_key_count([view.index for view in self._cluster.views])
+        return keys < SMALL_CLUSTER_KEYS or not self._cluster.supports_feature_level(SCALE)
+
+    def _request_full_scan(self, complete: Sequence[SetView]) -> None:
+        is_whole = len(complete) == len(self._cluster.views) and not self._rebuilding()
+        if self._has_changed and is_whole and self._cluster.is_leader():
+            self._has_changed = False
+            self._sets_to_scan.clear()
+            self._scanner.request_scan()
+
+    async def _verify_changes(self, complete: Sequence[SetView]) -> None:
+        began, is_leader = self._clock.monotonic(), self._cluster.is_leader()
+        rechecked: list[SetRedundancy] = []
+        for view in complete:
+            result = self._scanner.results.get(view.index)
+            if is_leader and view.index in self._sets_to_scan:
+                self._scanner.request_scan([view.index])
+            elif result is not None and not result.is_healthy:
+                if result.lists_all_problems:
+                    self._not_before = began + MIN_SCAN_INTERVAL_S  # also if it fails
+                    rechecked.append(await self._scanner.recheck_degraded_keys(view))
+                else:
+                    self._scanner.request_scan([view.index])
+            self._sets_to_scan.discard(view.index)
+        if rechecked:
+            self._record_result(rechecked, self._clock.monotonic() - began)
+
+    def _record_result(self, sets: Sequence[SetRedundancy], took_s: float) -> None:
         pause_s = max(MIN_SCAN_INTERVAL_S, took_s * SCAN_INTERVAL_FACTOR)
         self._not_before = self._clock.monotonic() + pause_s
-        if report.is_healthy:
-            self._log.info("redundancy scan found all objects healthy", objects=report.object_count)
+        if all(each.is_healthy for each in sets):
+            self._log.info(
+                "redundancy scan found all objects healthy",
+                objects=sum(each.objects for each in sets),
+                sets=[each.index for each in sets],
+            )
             return
-        self._wanted = True
-        if not report.degraded:
-            return  # a drive did not respond
-        self._observer.count_incomplete_repairs(len(report.degraded))
-        self._log.warning(
-            "redundancy scan found degraded objects; queueing repairs",
-            lacking=len(report.degraded),
-            unreadable=sum(each.unreadable for each in report.sets),
-        )
-        for begin in range(0, len(report.degraded), REDUNDANCY_SCAN_PAGE):
-            await self._enqueue_repairs(report.degraded[begin : begin + REDUNDANCY_SCAN_PAGE])
-
-    async def _enqueue_repairs(self, degraded: list[DegradedKey]) -> None:
-        for view in self._cluster.views:
-            wanted: dict[int, list[drive_ops.DriveOp]] = {}
-            for degraded_key in degraded:
-                if degraded_key.set_index == view.index and degraded_key.holders:
-                    entry = drive_ops.EnqueueRepair(
-                        degraded_key.key, degraded_key.epoch, tuple(sorted(degraded_key.missed))
-                    )
-                    for slot in degraded_key.holders:
-                        wanted.setdefault(slot, []).append(entry)
-            if wanted:
-                deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-                await run_ops_on_slots(self._cluster, view, wanted, deadline=deadline)
+        self._has_changed = True
+        if degraded := sum(each.degraded_count for each in sets):
+            self._observer.count_incomplete_repairs(degraded)
+            self._log.warning(
+                "redundancy scan found degraded objects; queueing repairs",
+                lacking=degraded,
+                unreadable=sum(each.unreadable for each in sets),
+            )

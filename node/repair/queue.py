@@ -1,45 +1,35 @@
-"""Processes the repair queue, which lists the writes that some drives missed.
+"""Drains the repair queue, which lists the writes that some drives missed.
 
 The queue is stored on the drives, so it survives any failure. A commit leaves an in-doubt row, which the commit
 notification removes or turns into an entry that lists the missed slots (node.repair.in_doubt_resolver handles rows
-that stay in doubt). node.repair.work_assignment assigns entries to nodes. Objects with the fewest spare shards come
-first. An entry is removed when its slots have the version, never merely because no error occurred, and only a
-redundancy scan confirms that repair is complete (node.repair.completion_check).
+that stay in doubt). A drive groups its entries by those slots and counts each group, so a node reads no entry until
+its group can be repaired. The groups with the fewest spare shards come first.
+
+    work_assignment   which node coordinates a group
+    queue_groups      its cursors in the group, and the backoff after failures
+    queue_pages       how any node repairs, verifies and removes a page of entries
 """
 
 from __future__ import annotations
 
-import heapq
-from collections.abc import Sequence
 from dataclasses import dataclass
 
-from node import limits
-from node.buckets.registry import BucketRegistry, write_retrying_stale_bucket
-from node.buckets.repair_pause import RepairPauseFlag
-from node.buckets.system_documents import DocumentConflict
+import msgspec
+
 from node.drives.dispatcher import DriveDispatcher
 from node.errors import HoldfastError
 from node.jobs.job import Job
-from node.limits import REPAIR_CONCURRENCY, REPAIR_DEADLINE_S, REPAIR_GROUP_KEYS, REPAIR_RUN_S
-from node.model.conditions import Condition
-from node.observe.log import Log
+from node.limits import REPAIR_DEADLINE_S, REPAIR_INTERVAL_S, REPAIR_RUN_S
 from node.observe.metrics.repair import RepairMetrics
 from node.protocol import drive_ops
-from node.protocol import record as records
-from node.protocol.record import Record, RecordKind
-from node.quorum.coordinator import WriteCoordinator
 from node.quorum.erasure_sets import Cluster, SetView
-from node.repair.key_repair import KeyRepairer, RepairResult, RepairTask
-from node.repair.work_assignment import DriveQueueReader, QueuePage
-from node.runtime.interfaces import Clock
+from node.repair import queue_pages, work_assignment
+from node.repair.page_repair import PAGE_KEYS
+from node.repair.queue_groups import DriveCursors, QueueGroup
+from node.repair.work_assignment import TAKEOVER_DELAY_S, Slots
 
-# Minimum time for which a failed repair ranks behind all untried ones.
-REPAIR_BACKOFF_S = 10.0
-MAX_REPAIR_BACKOFF_S = 3600.0
-MAX_BACKOFF_ENTRIES = 65_536  # failed objects whose backoff a node tracks
-
-# Number of most urgent entries that are processed before the next ones.
-_STEP_ENTRIES = REPAIR_CONCURRENCY * REPAIR_GROUP_KEYS
+MIN_PAGE_ENTRIES = 32  # a short queue is divided among the nodes, because its objects may be large
+COUNT_RUN_S = 5.0  # of each run, while a drive has not counted its backlog
 
 
 @dataclass(slots=True, kw_only=True)
@@ -50,223 +40,267 @@ class RepairStatus:
     oldest_s: float = 0.0
     repaired: int = 0
     failed: int = 0
-    working: bool = False
     last_error: str = ""
 
 
-class _RetryBackoff:
-    """Gives an object whose repair failed the lowest priority, for as long as it has been failing.
+@dataclass(slots=True)
+class _GroupPass:
+    """A group during one pass. Only one drive is read, because the others have the same entries."""
 
-    Otherwise objects that lost too many shards would keep a node from those that it can save.
-    """
-
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self._failing: dict[bytes, tuple[float, float]] = {}  # (first, last) failure time
-
-    def record_failure(self, key: bytes) -> None:
-        now = self._clock.monotonic()
-        since, _ = self._failing.pop(key, (now, now))
-        self._failing[key] = (since, now)
-        if len(self._failing) > MAX_BACKOFF_ENTRIES:
-            del self._failing[next(iter(self._failing))]
-
-    def reset(self, key: bytes) -> None:
-        self._failing.pop(key, None)
-
-    def is_backing_off(self, key: bytes) -> bool:
-        if key not in self._failing:
-            return False
-        since, last = self._failing[key]
-        wait_s = min(max(last - since, REPAIR_BACKOFF_S), MAX_REPAIR_BACKOFF_S)
-        return self._clock.monotonic() < last + wait_s
+    group: QueueGroup
+    drive: DriveCursors
+    retry_end: int  # entries from here on were not tried before this pass
+    is_taken_over: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class DueRepair:
-    """A queue entry that is due. `in_backoff` means that its repair failed recently."""
-
-    in_backoff: bool
-    spare_shards: int
-    since_s: float
-    view: SetView
-    entry: drive_ops.PendingEntry
+@dataclass(slots=True, eq=False)
+class _Page:
+    group: QueueGroup
+    entries: tuple[drive_ops.RepairEntry, ...]
+    is_retry: bool
+    read_s: float = 0.0  # a retry may pass many removed entries
 
 
 class RepairQueue:
-    """Processes this node's share of the repair queue."""
+    """Coordinates the repair of the groups that are assigned to this node."""
 
     def __init__(
-        self,
-        cluster: Cluster,
-        dispatcher: DriveDispatcher,
-        repairer: KeyRepairer,
-        writer: WriteCoordinator,
-        buckets: BucketRegistry,
-        observer: RepairMetrics,
-        log: Log,
-        pause: RepairPauseFlag,
-        job: Job,
+        self, cluster: Cluster, dispatcher: DriveDispatcher, job: Job, observer: RepairMetrics
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
-        self._pending = DriveQueueReader(cluster, dispatcher, writes=False)
-        self._repairer = repairer
-        self._writer = writer
-        self._buckets = buckets
-        self._observer = observer
-        self._log = log
+        self._drives = dispatcher
         self._job = job
-        self.pause = pause
+        self._observer = observer
         self.status = RepairStatus()
-        self._backoff = _RetryBackoff(self._clock)
+        self._groups: dict[tuple[int, Slots], QueueGroup] = {}
+        self._is_counted = True
+        self._refreshed_at = 0.0
+        # The state of the current pass.
+        self._passes: dict[QueueGroup, _GroupPass] = {}
+        self._due: list[QueueGroup] = []
+        self._next_page: _Page | None = None
+        self._running: dict[int, _Page] = {}
+        self._pages_planned = 0
+
+    @property
+    def is_paused(self) -> bool:
+        return self._job.paused
 
     async def run_once(self, until: float | None = None) -> bool:
-        """Processes the queues of this node's drives up to `until`. Returns whether anything was done."""
+        """Repairs what is due, up to `until`. Returns whether anything was repaired."""
         if until is None:
             until = self._clock.monotonic() + REPAIR_RUN_S
-        self.status.working = True
+        status, before = self.status, self.status.repaired
+        while True:
+            repaired, failed = status.repaired, status.failed
+            await self._run_pass(until)
+            # Failures among successes tend to be transient, so they get their first retry now.
+            if status.repaired == repaired or status.failed == failed:
+                return status.repaired != before
+
+    async def _run_pass(self, until: float) -> None:
         try:
-            work = await self.find_due_repairs()
-            done = False
-            for begin in range(0, len(work), _STEP_ENTRIES):
-                if self.pause.paused:
-                    break
-                done |= await self._repair_batch(work[begin : begin + _STEP_ENTRIES], until)
+            await self.find_due_groups()
+            await self._count_backlog(min(until, self._clock.monotonic() + COUNT_RUN_S))
+            while self._may_continue(until) and (first := await self._take_page()):
+                self._next_page = first
+                await self._job.run_ranges(self, first, until=until)
         finally:
-            self.status.working = False
-        return done
+            if self._next_page is not None:
+                self._next_page.group.unstarted.append(self._next_page.entries)
+            self._passes, self._due, self._next_page, self._running = {}, [], None, {}
 
-    async def find_due_repairs(self) -> list[DueRepair]:
-        """Returns up to REPAIR_BATCH due entries, those with the fewest spare shards first."""
-        depth, oldest_s = 0, 0.0
-        found: dict[bytes, DueRepair] = {}
-        for first in await self._pending.read_first_pages():
-            page: QueuePage | None = first
-            online = self._cluster.online_slots(first.view)
-            while page is not None:
-                depth = max(depth, page.depth)
-                oldest_s = max([oldest_s, *map(self._pending.age_s, page.entries)])
-                for entry in page.entries:
-                    if entry.key not in found and self._pending.is_due(page, entry):
-                        margin = _count_spare_shards(page.view, entry, online)
-                        waits = self._backoff.is_backing_off(entry.key)
-                        found[entry.key] = DueRepair(waits, margin, entry.since_s, page.view, entry)
-                if self.pause.paused:
-                    break  # one page gives the queue depth; reading more would slow clients
-                if len(found) > 2 * limits.REPAIR_BATCH:
-                    found = _select_most_urgent(found)
-                page = await self._pending.read_next_page(page)
-        self.status.queue, self.status.oldest_s = depth, oldest_s if depth else 0.0
-        self._observer.set_repair_queue(depth, self.status.oldest_s)
-        return list(_select_most_urgent(found).values())
+    def _may_continue(self, until: float) -> bool:
+        return self._clock.monotonic() < until and not self._job.paused
 
-    async def _repair_batch(self, work: Sequence[DueRepair], until: float) -> bool:
-        """Repairs a batch of entries. Returns whether anything was done."""
-        tasks = []
-        for one in work:
-            missed = frozenset(one.entry.missed) - self._cluster.rebuilding_slots(one.view)
-            if missed:
-                tasks.append(RepairTask(one.view, one.entry.key, missed))
-        results = await self._repairer.repair_all(
-            tasks, self._job, concurrency=REPAIR_CONCURRENCY, until=until
-        )
-        dequeues: dict[int, list[drive_ops.DriveOp]] = {}
-        done = False
-        for one in work:
-            if one.entry.key in results:
-                done |= await self._record_outcome(one, results[one.entry.key], dequeues)
-        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        for view in self._cluster.views:
-            if dequeue := dequeues.get(view.index):
-                self._cluster.send_one_way_ops(view, range(view.n), *dequeue, deadline=deadline)
-        return done
-
-    async def _record_outcome(
-        self,
-        work: DueRepair,
-        outcome: RepairResult | HoldfastError,
-        dequeues: dict[int, list[drive_ops.DriveOp]],
-    ) -> bool:
-        """Counts one entry's outcome and collects the operation that dequeues it. Returns whether anything was done."""
-        key = work.entry.key
-        try:
-            if isinstance(outcome, HoldfastError):
-                raise outcome
-            if outcome.below_floor:
-                await self._recommit_with_new_epoch(work.view, key)
-        except DocumentConflict:
-            return True  # a newer version exists, with its own entry if a drive missed it
-        except HoldfastError as error:
-            # One failing object never stops the others; its entry stays for a later round.
-            self._backoff.record_failure(key)
-            self.status.failed += 1
-            self.status.last_error = f"{type(error).__name__}: {error}"
-            return False
-        slots = tuple(sorted(outcome.repaired | outcome.below_floor))
-        if slots or not outcome.missing:
-            # Only these slots: another drive's entry may list slots that have not been checked yet.
-            dequeue = drive_ops.MarkRepaired(key, work.entry.epoch, slots)
-            dequeues.setdefault(work.view.index, []).append(dequeue)
-        if outcome.missing:
-            self._backoff.record_failure(key)
-            if not outcome.missing <= outcome.unreachable:
-                self._observer.count_incomplete_repairs(1)
-            return False
-        self._backoff.reset(key)
-        self.status.repaired += 1
-        self._observer.count_repaired_shards(len(outcome.repaired))
-        return True
-
-    async def _recommit_with_new_epoch(self, view: SetView, key: bytes) -> None:
-        """Rewrites a version that is at or below a drive's floor as a new version with the same data.
-
-        Uses the current bucket generation, because a failed DeleteBucket has fenced the older ones.
-        """
-        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        found = await self._repairer.find_current_version(view, key, deadline=deadline)
-        record = found.record
-        if record is None:
+    async def _count_backlog(self, until: float) -> None:
+        if self._is_counted:
             return
-        shards = self._repairer.rebuild_inline_shards(found, range(view.n))
-        bucket, name = records.split_catalog_key(key)
-        await write_retrying_stale_bucket(
-            self._writer,
-            self._buckets,
-            view,
-            await self._buckets.get(bucket, fresh=True, deadline=deadline),
-            name,
-            lambda epoch, base: records.replace(record, epoch=epoch, base=base),
-            shards={slot: shards.get(slot, b"") for slot in range(view.n)},
-            condition=_build_same_version_condition(record),
-            deadline=deadline,
+        while not self._is_counted and self._may_continue(until):
+            async with self._job.step():
+                await self._read_summaries()
+        await self.find_due_groups()
+
+    # ---- choosing groups -------------------------------------------------------------------------
+    async def find_due_groups(self) -> list[QueueGroup]:
+        """Updates the status from the drives' counters, and returns the groups for this node, most urgent first."""
+        await self._read_summaries()
+        by_set: dict[SetView, list[QueueGroup]] = {}
+        for group in self._groups.values():
+            by_set.setdefault(group.view, []).append(group)
+        due: list[QueueGroup] = []
+        tracked: list[str] = []
+        for view, groups in by_set.items():
+            online = self._cluster.online_slots(view)
+            rebuilding = self._cluster.rebuilding_slots(view)
+            for group in groups:
+                group.update_slots(online, rebuilding, self._clock.monotonic())
+            own = await self._select_own_groups(view, [each for each in groups if each.targets])
+            due += own
+            tracked += self._report_progress(view, groups, own)
+        self._job.untrack_all(keep=tracked)
+        self._refreshed_at = now = self._clock.monotonic()
+        self._due = sorted(due, key=lambda group: group.compute_urgency(now))
+        return self._due
+
+    async def _read_summaries(self) -> None:
+        op = drive_ops.ReadBacklog(continue_count=True)
+        replies = await work_assignment.ask_local_drives(self._cluster, self._drives, op)
+        found: dict[tuple[SetView, Slots], dict[bytes, drive_ops.RepairGroup]] = {}
+        depth, self._is_counted = 0, True
+        for view, drive_id, summary in replies:
+            if isinstance(summary, drive_ops.BacklogSummary):
+                self._is_counted &= summary.is_counted
+                depth = max(depth, sum(group.count for group in summary.groups))
+                for reported in summary.groups:
+                    found.setdefault((view, reported.missed), {})[drive_id] = reported
+        known, self._groups = self._groups, {}
+        for (view, missed), by_drive in found.items():
+            group = known.get((view.index, missed)) or QueueGroup(view, missed)
+            group.view = view
+            group.update_entries(by_drive, self._clock.monotonic())
+            self._groups[view.index, missed] = group
+        ages_s = (self._measure_age_s(group) for group in self._groups.values())
+        self.status.queue = max(depth, int(not self._is_counted))
+        self.status.oldest_s = max(ages_s, default=0.0)
+        self._observer.set_repair_queue(self.status.queue, self.status.oldest_s)
+
+    def _measure_age_s(self, group: QueueGroup) -> float:
+        return work_assignment.measure_age_s(self._clock, group.oldest_s)
+
+    async def _select_own_groups(self, view: SetView, groups: list[QueueGroup]) -> list[QueueGroup]:
+        if not groups:
+            return []
+        missed = [group.missed for group in groups]
+        ranks = await work_assignment.count_preceding_holders(self._cluster, view, missed)
+        own = []
+        for group in groups:
+            # The delay counts from when repair became possible, because entries age while a node is offline.
+            waited_s = min(
+                self._measure_age_s(group),
+                self._clock.monotonic() - group.waiting_since,
+                work_assignment.measure_online_time_s(self._cluster, view, group.targets),
+            )
+            rank, state = ranks[group.missed], self._passes.get(group)
+            if waited_s >= TAKEOVER_DELAY_S * rank or (state is not None and state.is_taken_over):
+                own.append(group)
+                if (state := state or self._start_group_pass(group)) is not None:
+                    state.is_taken_over = rank > 0  # or its own progress would end the takeover
+        return own
+
+    def _start_group_pass(self, group: QueueGroup) -> _GroupPass | None:
+        drive = group.choose_drive(self._clock.monotonic())
+        if drive is not None:
+            self._passes[group] = _GroupPass(group, drive, drive.tried)
+        return self._passes.get(group)
+
+    def _report_progress(
+        self, view: SetView, groups: list[QueueGroup], own: list[QueueGroup]
+    ) -> list[str]:
+        """Reports this node's groups and, if no other node does, the blocked ones. Returns the subject, if any."""
+        before = work_assignment.list_preceding_members(self._cluster, view)
+        blocked = [
+            group
+            for group in groups
+            if not group.targets and all(set(group.missed).issuperset(m.slots) for m in before)
+        ]
+        if not own and not blocked:
+            return []
+        progress = self._job.track(_describe_set(view))
+        progress.total = progress.done + sum(group.count for group in (*own, *blocked))
+        if not own:
+            progress.blocked = _describe_blocked_group(max(blocked, key=lambda each: each.count))
+        else:
+            is_failing = all(group.is_demoted for group in own)
+            progress.blocked = self.status.last_error if is_failing else ""
+        return [_describe_set(view)]
+
+    # ---- reading pages ---------------------------------------------------------------------------
+    async def _take_page(self) -> _Page | None:
+        """Returns the next page of the most urgent group that has one."""
+        if self._clock.monotonic() - self._refreshed_at >= REPAIR_INTERVAL_S:
+            await self.find_due_groups()
+        now = self._clock.monotonic()
+        for group in sorted(self._due, key=lambda each: each.compute_urgency(now)):
+            if group.unstarted:
+                return _Page(group, group.unstarted.popleft(), is_retry=False)
+            if (state := self._passes.get(group)) is not None:
+                try:
+                    if page := await self._read_page(state):
+                        return page
+                except HoldfastError:
+                    self._due.remove(group)  # another drive is chosen in the next pass
+        return None
+
+    async def _read_page(self, state: _GroupPass) -> _Page | None:
+        group, drive, began = state.group, state.drive, self._clock.monotonic()
+        while drive.retried < state.retry_end and self._clock.monotonic() >= group.retry_at:
+            entries, drive.retried = await self._list_entries(state, drive.retried, state.retry_end)
+            if drive.retried >= state.retry_end:
+                drive.retried = state.retry_end = 0  # retries start over in the next pass
+            if entries:
+                return _Page(group, entries, is_retry=True, read_s=self._clock.monotonic() - began)
+        while drive.has_untried:
+            entries, drive.tried = await self._list_entries(state, drive.tried, drive.reported.tail)
+            if entries:
+                return _Page(group, entries, is_retry=False)
+        group.finish_reading(drive, self._clock.monotonic())
+        return None
+
+    async def _list_entries(
+        self, state: _GroupPass, start: int, end: int
+    ) -> tuple[tuple[drive_ops.RepairEntry, ...], int]:
+        share = -(-state.drive.reported.count // len(state.group.view.members))
+        limit = min(max(share, MIN_PAGE_ENTRIES), PAGE_KEYS)
+        page = await self._drives.request_decoded_reply(
+            state.drive.drive_id,
+            drive_ops.ListRepairs(state.group.missed, start, end, limit),
+            deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
-        self._observer.count_recommitted_version()
+        assert isinstance(page, drive_ops.RepairEntryPage)
+        return page.entries, page.next_position
+
+    # ---- the source of ranges (node.jobs.ranges.RangeSource) ----
+    async def plan_range(self, cursor: _Page) -> tuple[bytes, _Page | None]:
+        self._pages_planned += 1
+        self._running[self._pages_planned] = cursor
+        group = cursor.group
+        request = queue_pages.PageRequest(
+            self._pages_planned, group.view.index, tuple(sorted(group.targets)), cursor.entries
+        )
+        self._next_page = await self._take_page()
+        return msgspec.msgpack.encode(request), self._next_page
+
+    async def record_result(self, request: bytes, result: bytes) -> None:
+        outcome = queue_pages.decode_outcome(result)
+        page = self._running.pop(outcome.number)
+        if outcome.unstarted:
+            page.group.unstarted.append(tuple(page.entries[at] for at in outcome.unstarted))
+        if outcome.repaired or outcome.failed:
+            page.group.record_page(
+                has_failed=outcome.failed > outcome.repaired,
+                is_retry=page.is_retry,
+                took_s=page.read_s + outcome.took_s,
+                now=self._clock.monotonic(),
+            )
+        self.status.repaired += outcome.repaired
+        self.status.failed += outcome.failed
+        self.status.last_error = outcome.error or self.status.last_error
+        self._observer.count_repaired_shards(outcome.shards)
+        self._observer.count_incomplete_repairs(outcome.incomplete)
+        self._job.track(_describe_set(page.group.view)).add(outcome.repaired, outcome.size_bytes)
+
+    async def save_cursor(self, cursor: _Page) -> None:
+        """Stores nothing: the queue itself is the progress, because repaired entries are removed."""
 
 
-def _build_same_version_condition(record: Record) -> Condition:
-    """Returns the condition that the key still has this version, or is absent if it is a tombstone."""
-
-    def condition(there: Record | None) -> None:
-        same = there is None if record.kind == RecordKind.TOMBSTONE else there is not None
-        if not same or (there is not None and there.epoch != record.epoch):
-            raise DocumentConflict("the key was overwritten during its repair")
-
-    return condition
+def _describe_set(view: SetView) -> str:
+    return f"erasure set {view.index}"
 
 
-def _count_spare_shards(
-    view: SetView, entry: drive_ops.PendingEntry, online: frozenset[int]
-) -> int:
-    bucket = entry.key.partition(b"\0")[0].decode(errors="replace")
-    return len(online.difference(entry.missed)) - view.geometry_for(bucket).k
-
-
-def _select_most_urgent(found: dict[bytes, DueRepair]) -> dict[bytes, DueRepair]:
-    """Returns the first REPAIR_BATCH entries by fewest spare shards, then age. Recent failures come last."""
-
-    def urgency(item: tuple[bytes, DueRepair]) -> tuple[bool, int, float]:
-        return item[1].in_backoff, item[1].spare_shards, item[1].since_s
-
-    urgent = heapq.nsmallest(limits.REPAIR_BATCH, found.items(), key=urgency)
-    return dict(urgent)
+def _describe_blocked_group(group: QueueGroup) -> str:
+    if len(group.online) < group.view.read_quorum:
+        return "too few drives of the set are online"
+    nodes = sorted({group.view.node_of[slot] for slot in group.missed if slot < group.view.n})
+    return f"drives of {', '.join(nodes)} are offline or being rebuilt"

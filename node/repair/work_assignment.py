@@ -1,161 +1,93 @@
-"""Reads the repair and in-doubt queues on this node's drives, and decides which node handles each entry.
+"""Decides which node coordinates a piece of repair work that the drives of several nodes know of.
 
-Every node reads the entries of its own drives. The online nodes that hold a key are ranked by a hash of it. The
-first handles the entry, and each of the others takes over after a delay. Two nodes may safely handle the same key,
-because the drives validate every step.
+A repair entry is on every drive that received the commit notification. The members of an erasure set are ranked, and
+the first one whose drives have entries for the same missed slots coordinates their repair. The others take over if
+none of those entries is removed for a while. Two nodes may safely handle the same key, because the drives validate
+every step.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Collection
-from dataclasses import dataclass
 from hashlib import blake2b
 
+from node.config.feature_levels import SCALE
 from node.drives.dispatcher import DriveDispatcher
 from node.drives.monitored_drive import DriveState
 from node.errors import HoldfastError
 from node.limits import REPAIR_DEADLINE_S
 from node.protocol import drive_ops
-from node.quorum.erasure_sets import Cluster, SetView
+from node.quorum.erasure_sets import Cluster, SetMember, SetView
+from node.quorum.slot_requests import run_ops_on_slots
+from node.runtime.interfaces import Clock
 
-REPAIR_PAGE = 1000
-TAKEOVER_DELAY_S = 10.0  # time that each node gets before the next takes over
+TAKEOVER_DELAY_S = 10.0  # time without progress that each node gets before the next takes over
+SUMMARY_TIMEOUT_S = 2.0
 
-
-@dataclass(frozen=True, slots=True)
-class _CandidateNodes:
-    """The nodes that can repair a given set of missed slots (`able`, in set order).
-
-    `online_s` is how long the nodes with those slots have been online, or None if none is.
-    """
-
-    able: tuple[str, ...]
-    online_s: float | None
+Slots = tuple[int, ...]
 
 
-class WorkAssignment:
-    """Determines which nodes can handle the entries of one queue page, as of when the page was read.
-
-    Results are cached: queues grow to millions of entries, and nearly all of them miss the same few slots.
-    """
-
-    def __init__(self, cluster: Cluster, view: SetView) -> None:
-        self._cluster = cluster
-        self._view = view
-        self._alive = frozenset(member.node for member in cluster.online_members(view))
-        self._rebuilding = cluster.rebuilding_slots(view)
-        self._cache: dict[tuple[int, ...], _CandidateNodes] = {}
-
-    def candidate_nodes(self, missed: tuple[int, ...]) -> _CandidateNodes:
-        known = self._cache.get(missed)
-        if known is None:
-            known = self._cache[missed] = self._compute_candidate_nodes(missed)
-        return known
-
-    def _compute_candidate_nodes(self, missed: tuple[int, ...]) -> _CandidateNodes:
-        view, me, membership = self._view, self._cluster.me, self._cluster.membership
-        # A drive that is being rebuilt gets its data from the rebuild. Writes that it misses wait until that ends.
-        missing = set(missed) - self._rebuilding
-        there = self._alive.intersection(view.node_of[slot] for slot in missing)
-        able = tuple(
-            member.node
-            for member in view.members
-            if member.node in self._alive and not missing.issuperset(member.slots)
-        )
-        since_s = [membership.peer_state(node).since_s for node in there - {me}]
-        return _CandidateNodes(able, min(since_s, default=math.inf) if there else None)
-
-
-@dataclass(frozen=True, slots=True)
-class QueuePage:
-    """A page of one drive's queue. `cursor` is b"" on the last page."""
-
-    drive_id: bytes
-    view: SetView
-    entries: tuple[drive_ops.PendingEntry, ...]
-    depth: int
-    cursor: bytes
-    assignment: WorkAssignment
-
-
-class DriveQueueReader:
-    """Reads the queues of in-doubt writes (`writes`) or of repair entries."""
-
-    def __init__(self, cluster: Cluster, dispatcher: DriveDispatcher, *, writes: bool) -> None:
-        self._cluster = cluster
-        self._clock = cluster.clock
-        self._drives = dispatcher
-        self._writes = writes
-
-    async def read_first_pages(self) -> list[QueuePage]:
-        """Returns the first page of each online drive, requested concurrently."""
-        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        op = self._build_list_op(b"")
-        asked = [
-            (drive.drive_id, view, self._drives.submit_op(drive.drive_id, op, deadline=deadline))
-            for drive in self._drives.local_drives()
-            if drive.state is DriveState.ONLINE
-            and (view := self._cluster.set_for_drive(drive.drive_id)) is not None
-        ]
-        pages = []
-        for drive_id, view, answer in asked:
-            try:
-                reply = drive_ops.decode_reply(await answer)
-            except HoldfastError:
-                continue  # the drive is read again in the next run
-            if isinstance(reply, drive_ops.PendingPage):
-                pages.append(self._build_page(drive_id, view, reply))
-        return pages
-
-    async def read_next_page(self, page: QueuePage) -> QueuePage | None:
-        """Returns the next page, or None at the end or if the drive fails."""
-        if not page.cursor:
-            return None
-        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+async def ask_local_drives(
+    cluster: Cluster, dispatcher: DriveDispatcher, op: drive_ops.DriveOp
+) -> list[tuple[SetView, bytes, drive_ops.Reply]]:
+    """Sends `op` to all online drives of this node at once. Returns (set, drive id, reply) for those that respond."""
+    deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
+    asked = [
+        (view, drive.drive_id, dispatcher.submit_op(drive.drive_id, op, deadline=deadline))
+        for drive in dispatcher.local_drives()
+        if drive.state is DriveState.ONLINE
+        and (view := cluster.set_for_drive(drive.drive_id)) is not None
+    ]
+    replies = []
+    for view, drive_id, answer in asked:
         try:
-            reply = await self._drives.request_decoded_reply(
-                page.drive_id, self._build_list_op(page.cursor), deadline=deadline
-            )
+            replies.append((view, drive_id, drive_ops.decode_reply(await answer)))
         except HoldfastError:
-            return None
-        if not isinstance(reply, drive_ops.PendingPage):
-            return None
-        return self._build_page(page.drive_id, page.view, reply)
+            continue  # the drive is asked again in the next run
+    return replies
 
-    def _build_list_op(self, after: bytes) -> drive_ops.ListPending:
-        return drive_ops.ListPending(
-            after, REPAIR_PAGE, writes=self._writes, repairs=not self._writes
-        )
 
-    def _build_page(self, drive_id: bytes, view: SetView, page: drive_ops.PendingPage) -> QueuePage:
-        depth = page.depth_in_doubt if self._writes else page.depth_repair
-        cursor = page.entries[-1].key if page.more and page.entries else b""
-        return QueuePage(
-            drive_id, view, page.entries, depth, cursor, WorkAssignment(self._cluster, view)
-        )
+def list_preceding_members(cluster: Cluster, view: SetView) -> list[SetMember]:
+    """Returns the online members that rank before this node. Each set starts with another member."""
+    first = view.index % len(view.members)
+    ranked = [*view.members[first:], *view.members[:first]]
+    online = cluster.online_members(view)
+    return [m for m in ranked[: ranked.index(view.by_node[cluster.me])] if m in online]
 
-    def age_s(self, entry: drive_ops.PendingEntry) -> float:
-        """Returns an entry's wall-clock age. A future timestamp counts as old, because the clock was set back."""
-        age_s = self._clock.now() - entry.since_s
-        return age_s if age_s >= 0 else REPAIR_DEADLINE_S
 
-    def is_due(self, page: QueuePage, entry: drive_ops.PendingEntry, after_s: float = 0.0) -> bool:
-        """Returns whether this node should handle an entry now. No node does during the first `after_s`.
+async def count_preceding_holders(
+    cluster: Cluster, view: SetView, groups: Collection[Slots]
+) -> dict[Slots, int]:
+    """Returns for each of `groups` how many nodes that rank before this one have entries in it.
 
-        Higher-ranked nodes go first. The delay counts from when repair became possible: entries age while a node is
-        offline, and all other nodes would otherwise start on them together when it returns.
-        """
-        candidates = page.assignment.candidate_nodes(entry.missed)
-        if entry.decided and candidates.online_s is None:
-            return False  # no online drive needs the repair
-        age_s = self.age_s(entry)
-        rank = rendezvous_rank(entry.key, self._cluster.me, candidates.able)
-        # An in-doubt write may have reached only the last-ranked node, and it may make its key unreadable meanwhile.
-        wait_s = TAKEOVER_DELAY_S * (rank if entry.decided else min(rank, 1))
-        if wait_s and candidates.online_s is not None:
-            age_s = min(age_s, candidates.online_s)
-        return age_s >= after_s + wait_s
+    Older releases cannot be asked, so every node that did not miss the writes entirely is then assumed to have some.
+    """
+    members = list_preceding_members(cluster, view)
+    if not members or not cluster.supports_feature_level(SCALE):
+        return {
+            missed: sum(not set(missed).issuperset(member.slots) for member in members)
+            for missed in groups
+        }
+    ops = dict.fromkeys((slot for m in members for slot in m.slots), (drive_ops.ReadBacklog(),))
+    deadline = cluster.clock.monotonic() + cluster.backpressure.extend(SUMMARY_TIMEOUT_S)
+    holders: dict[Slots, set[str]] = {}
+    for slot, (reply,) in (await run_ops_on_slots(cluster, view, ops, deadline=deadline)).items():
+        for group in reply.groups if isinstance(reply, drive_ops.BacklogSummary) else ():
+            holders.setdefault(group.missed, set()).add(view.node_of[slot])
+    return {missed: len(holders.get(missed, ())) for missed in groups}
+
+
+def measure_online_time_s(cluster: Cluster, view: SetView, slots: Collection[int]) -> float:
+    """Returns for how long the peers with these slots have all been online."""
+    peers = {view.node_of[slot] for slot in slots} - {cluster.me}
+    return min((cluster.membership.peer_state(peer).since_s for peer in peers), default=math.inf)
+
+
+def measure_age_s(clock: Clock, since_s: float) -> float:
+    """Returns the age of a wall-clock timestamp. One in the future counts as old, because the clock was set back."""
+    age_s = clock.now() - since_s
+    return age_s if age_s >= 0 else REPAIR_DEADLINE_S
 
 
 def rendezvous_rank(key: bytes, me: str, nodes: Collection[str]) -> int:

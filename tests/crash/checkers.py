@@ -145,7 +145,9 @@ def check_no_orphaned_parts(world: CrashCluster) -> None:
 async def check_redundancy(world: CrashCluster) -> None:
     """Checks with a redundancy scan that every object has all its shards."""
     census = await world.census(world.online()[0])
-    lacking = [(short.key, sorted(short.missed)) for short in census.degraded]
+    lacking = [
+        (short.key, sorted(short.holders)) for each in census.sets for short in each.degraded
+    ]
     assert census.is_healthy, (
-        f"missing shards: {lacking}, objects by shards {dict(census.objects_by_shard_count)}"
+        f"degraded keys and their holders: {lacking}, objects by shards {dict(census.objects_by_shard_count)}"
     )

@@ -11,7 +11,8 @@ from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
-from node.repair.work_assignment import rendezvous_rank
+from node.repair.queue import MIN_PAGE_ENTRIES
+from node.repair.work_assignment import TAKEOVER_DELAY_S
 from node.storage_engine.catalog import row_format
 from tests.crash.cluster import COORDINATOR, OTHER, CrashCluster, retry_unavailable
 from tests.crash.scenario import (
@@ -48,20 +49,10 @@ async def _users_seen(world: CrashCluster, at: int) -> Hashable:
     return seen
 
 
-def _key_repaired_by(world: CrashCluster, number: int) -> str:
-    """Returns a key for which this node is the first repairer."""
-    for count in range(1000):
-        key = f"key{count}"
-        encoded = records.catalog_key("bucket", key)
-        if rendezvous_rank(encoded, world.names[number - 1], world.names) == 0:
-            return key
-    raise AssertionError("no such key")
-
-
 async def _lose_a_shard(world: CrashCluster) -> None:
     """Deletes a shard file of the other node and queues its repair."""
     await world.bucket()
-    key = world.notes["key"] = _key_repaired_by(world, COORDINATOR)
+    key = world.notes["key"] = KEY
     await world.put(key, LARGE_OLD, at=4)
     await asyncio.sleep(2)
     drive = world.node(OTHER).drives[0]
@@ -85,6 +76,22 @@ async def _lose_a_shard(world: CrashCluster) -> None:
             view, dict.fromkeys(range(view.n), entry), d
         ),
     )
+    await asyncio.sleep(TAKEOVER_DELAY_S)  # the coordinator ranks second
+
+
+MISSED_KEYS = [f"missed{number}" for number in range(MIN_PAGE_ENTRIES + 2)]
+
+
+async def _miss_two_pages(world: CrashCluster) -> None:
+    """Writes small objects that a drive of the other node misses."""
+    await world.bucket()
+    world.notes["key"] = MISSED_KEYS[-1]
+    disk = world.node(OTHER).drives[0].disk
+    disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
+    for key in MISSED_KEYS:
+        await world.put(key, SMALL_OLD, at=4)
+    disk.refuse = lambda op: None
+    await asyncio.sleep(TAKEOVER_DELAY_S + 2)
 
 
 async def _repair(world: CrashCluster) -> None:
@@ -226,6 +233,13 @@ MAINTENANCE_SCENARIOS = [
         act=_repair,
         observe=_repaired_seen,
         states={"old": LARGE_OLD, "new": LARGE_OLD},
+    ),
+    Scenario(
+        name="repair-pages",
+        prepare=_miss_two_pages,
+        act=_repair,
+        observe=_repaired_seen,
+        states={"old": SMALL_OLD, "new": SMALL_OLD},
     ),
     Scenario(
         name="resolve-forward",

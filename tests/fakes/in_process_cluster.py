@@ -44,7 +44,7 @@ from node.observe.metrics import Metrics
 from node.peer_api.server import CallContext
 from node.quorum.epoch_cache import EpochCache
 from node.quorum.erasure_sets import DRIVES_ONLINE, VIEW
-from node.repair.redundancy_scan import RedundancyReport
+from node.repair.redundancy_report import RedundancyReport
 from node.rpc.methods import RpcMethod
 from node.runtime.arena import Arena
 from node.runtime.http_client import HttpResponse

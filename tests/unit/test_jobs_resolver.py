@@ -13,7 +13,7 @@ from node.errors import BucketNotEmpty, OutcomeUnknown
 from node.limits import MIB, RESOLVE_AFTER_S
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from node.repair.work_assignment import TAKEOVER_DELAY_S
+from node.repair.in_doubt_resolver import RESOLVE_TAKEOVER_S
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, make_data, simulate
 from tests.unit.test_objects_tombstones import raise_floor_above_missed_write
 
@@ -62,7 +62,8 @@ def test_write_that_reached_one_node_waits_for_one_takeover_at_most() -> None:
         in_doubt = world.node(1).drives[0].catalog.in_doubt
         assert len(in_doubt) == 12
         written_s = max(since_s for epochs in in_doubt.values() for since_s in epochs.values())
-        await asyncio.sleep(written_s + RESOLVE_AFTER_S + TAKEOVER_DELAY_S + 1 - world.clock.now())
+        due_s = written_s + RESOLVE_AFTER_S + 3 * RESOLVE_TAKEOVER_S
+        await asyncio.sleep(due_s + 1 - world.clock.now())
         await run_resolver(world)
         await asyncio.sleep(1)
         assert undecided(world) == 0

@@ -12,8 +12,9 @@ from node import limits
 from node.errors import HoldfastError
 from node.limits import MIB
 from node.protocol import drive_ops
+from node.repair import queue
 from node.repair.key_repair import RepairResult
-from node.repair.redundancy_scan import RedundancyReport
+from node.repair.redundancy_report import RedundancyReport
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 
@@ -200,7 +201,7 @@ def test_queue_check_does_not_query_membership_per_entry(
         monkeypatch.setattr(
             engine.cluster, "online_members", lambda view: looks.append(view) or before(view)
         )
-        assert await at(world, 1, engine.repairs.find_due_repairs()) == []
+        assert await at(world, 1, engine.repairs.find_due_groups()) == []
         assert engine.repairs.status.queue == 60
         assert len(looks) < 30
 
@@ -259,7 +260,7 @@ async def enqueue(world: InProcessCluster, key: str, missed: tuple[int, ...]) ->
 
 
 def test_unrepairable_objects_block_no_other_repair(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "REPAIR_BATCH", 2)
+    monkeypatch.setattr(queue, "PAGE_KEYS", 2)
 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
@@ -295,14 +296,15 @@ def test_fewest_spare_shards_are_repaired_first() -> None:
             await enqueue(world, key, tuple(range(15, 15 - count, -1)))
         await asyncio.sleep(60.0)  # every node's grace period has passed
         repairs = world.node(1).engine.repairs
-        work = await at(world, 1, repairs.find_due_repairs())
-        assert [each.entry.key for each in work] == [
-            b"bucket\0six",
-            b"bucket\0three",
-            b"bucket\0two",
-            b"bucket\0one",
-        ]
+        work = await at(world, 1, repairs.find_due_groups())
+        assert [len(each.missed) for each in work] == [6, 3, 2, 1]
         assert [each.spare_shards for each in work] == [2, 5, 6, 7]
+        sent: list[bytes] = []
+        world.disk(15).seen = lambda op: sent.extend(
+            [op.key] if isinstance(op, drive_ops.Repair) else []
+        )
+        await at(world, 1, repairs.run_once())
+        assert sent == [b"bucket\0six", b"bucket\0three", b"bucket\0two", b"bucket\0one"]
 
     simulate(scenario)
 
@@ -322,13 +324,13 @@ def test_pause_stops_a_running_round() -> None:
         async def first_ones(*args: Any, **named: Any) -> RepairResult:
             brought.append(args)
             if len(brought) == 2:
-                repairs.pause.set_cached_value(True)
+                world.node(1).engine.pause.set_cached_value(True)
             return await before(*args, **named)
 
         world.node(1).engine.data_path.repairer.repair = first_ones
         await at(world, 1, repairs.run_once())
         assert 0 < repairs.status.repaired < 12
-        repairs.pause.set_cached_value(False)
+        world.node(1).engine.pause.set_cached_value(False)
         await world.repair()
         assert (await world.census()).is_healthy
 

@@ -11,7 +11,6 @@ from locks.messages import LockMode
 from node.app.builders.data_path import DataPath
 from node.app.node_components import NodeComponents
 from node.buckets.repair_pause import RepairPauseFlag
-from node.buckets.throttle import BackgroundThrottle
 from node.cluster.pools import PoolManager
 from node.errors import ClientError
 from node.jobs.client_load import ClientLoad
@@ -24,6 +23,7 @@ from node.observe.log import get_logger
 from node.quorum.erasure_sets import SetView
 from node.repair.completion_check import RepairCompletionCheck
 from node.repair.queue import RepairQueue
+from node.repair.queue_pages import QueuePageRepairer
 from node.repair.rebuild import DriveRebuilder
 from node.repair.redundancy_scan import RedundancyScanner
 from node.repair.rollback_recovery import RollbackRecovery
@@ -45,17 +45,14 @@ def build_scheduler(node: NodeComponents, path: DataPath, pause: RepairPauseFlag
 
 
 def build_repair_jobs(
-    node: NodeComponents,
-    path: DataPath,
-    pause: RepairPauseFlag,
-    throttle: BackgroundThrottle,
-    job: Job,
+    node: NodeComponents, path: DataPath, scheduler: JobScheduler
 ) -> tuple[RepairQueue, RedundancyScanner, RepairCompletionCheck]:
     cluster, metrics, log = path.cluster, node.metrics.repair, get_logger("holdfast.repair")
-    repairs = RepairQueue(
-        cluster, node.gate, path.repairer, path.writer, path.buckets, metrics, log, pause, job
-    )
-    scanner = RedundancyScanner(cluster, node.gate, throttle)
+    job = scheduler.job("repair")
+    pages = QueuePageRepairer(cluster, path.repairer, path.writer, path.buckets, job, metrics)
+    job.handle_ranges(pages.repair_page)
+    repairs = RepairQueue(cluster, node.gate, job, metrics)
+    scanner = RedundancyScanner(cluster, node.gate, scheduler.job("scan"))
     is_rebuilding = node.status_exchange.is_any_drive_rebuilding
     completion_check = RepairCompletionCheck(cluster, scanner, repairs, is_rebuilding, metrics, log)
     return repairs, scanner, completion_check
