@@ -19,6 +19,7 @@ from node.buckets.quorum_listing import QuorumPageFetcher
 from node.errors import QuorumLost
 from node.model.listings import ListedObject, ObjectListing
 from node.protocol import drive_ops
+from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import RecordKind
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
@@ -174,7 +175,7 @@ class KeyLister:
             for name, entry in one.newest.items():
                 if all_in_reach or page_end is None or page_end.covers_entry(*name):
                     known = found.get(name)
-                    if known is None or entry.epoch > known[1].epoch:
+                    if known is None or _rank_among_sets(view, entry) > _rank_among_sets(*known):
                         found[name] = (view, entry)
         live: list[drive_ops.ListingEntry] = []
         for name in sorted(found):
@@ -292,6 +293,13 @@ class KeyLister:
                 f"responded, {view.read_quorum} needed"
             )
         return _merge_pages(scanned.distinct_pages())
+
+
+def _rank_among_sets(view: SetView, entry: drive_ops.ListingEntry) -> tuple[bool, bytes]:
+    """Ranks the entries of one key in different sets. A tombstone from an earlier placement hides nothing elsewhere."""
+    is_deleted = entry.kind == RecordKind.TOMBSTONE
+    is_outdated = is_deleted and entry.epoch < ep.min_epoch_after_relocation(view.revision)
+    return not is_outdated, entry.epoch
 
 
 def _merge_pages(pages: list[drive_ops.ListingPage]) -> _SetListing:

@@ -84,7 +84,7 @@ class DocumentStore:
             )
             for name, key in zip(batch, keys, strict=True):
                 found = results.get(key)
-                if found is None or (found.record is None and view.is_rebalancing):
+                if found is None or (view.is_rebalancing and not found.supersedes_previous_set):
                     documents[name] = await self.read(name, deadline=deadline)
                 else:
                     documents[name] = await self._decode_document(name, found, deadline)

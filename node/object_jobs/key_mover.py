@@ -28,7 +28,7 @@ from node.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX, parse_upload
 from node.objects.versions import noncurrent_record_name, parse_noncurrent_record_name
 from node.protocol import drive_ops
 from node.protocol import record as records
-from node.protocol.record import Record, RecordKind
+from node.protocol.record import MOVED_GENERATION, Record, RecordKind
 from node.quorum.coordinator import WriteCoordinator
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.quorum.group_commit import GroupCommitter, tombstone_factory
@@ -39,7 +39,6 @@ from node.repair.verify import verify_shards
 
 MOVE_CONCURRENCY = 4  # keys per range
 MAX_MOVE_RANGES = 2  # per process, however many sets are rebalancing: each key holds stripe buffers
-_CLEARED = 1 << 62  # tombstone generation, high enough that no deleted bucket rejects it
 
 Name = tuple[str, str]  # (bucket, key)
 
@@ -222,7 +221,7 @@ class KeyMover:
             view = self._get_view(request)
             names = [records.split_catalog_key(one.key) for one in compress(group, verified)]
             for name in await self._group_committer.delete_without_locks(
-                view, names, _CLEARED, deadline=self._new_deadline()
+                view, names, MOVED_GENERATION, deadline=self._new_deadline()
             ):
                 with suppress(HoldfastError):
                     await self._delete_old_copy(view, name)
@@ -242,7 +241,7 @@ class KeyMover:
         found = await self._lookup.find(
             owning_set, key, inline=True, everywhere=True, deadline=deadline
         )
-        if found.record is not None:
+        if found.record is not None and found.supersedes_previous_set:
             await verify_shards(self._cluster, found, placed_by[0])
             if name == placed_by and (
                 found.record.version_id or NULL_SORT_KEY in found.record.system
@@ -285,7 +284,7 @@ class KeyMover:
         await self._writer.write(
             view,
             name,
-            tombstone_factory(now_ns, _CLEARED),
+            tombstone_factory(now_ns, MOVED_GENERATION),
             skip_absent=True,
             deadline=self._new_deadline(),
         )

@@ -235,6 +235,10 @@ def parse_bucket_for_usage(name: bytes) -> tuple[bytes, bool] | None:
 _SYSTEM, _VERSION = SYSTEM_BUCKET.encode(), VERSION_PREFIX.encode()
 
 
+# The generation of the tombstone that replaces a relocated key's previous copy. No deleted bucket rejects it.
+MOVED_GENERATION = 1 << 62
+
+
 def new_tombstone(epoch: bytes, base: bytes, mtime_ns: int, bucket_generation: int) -> Record:
     assert len(epoch) == ep.EPOCH_BYTES
     return Record(

@@ -340,7 +340,7 @@ class WriteCoordinator:
         fence = b""
         for _attempt in range(COMMIT_ATTEMPTS):
             found = await self._lookup.find(view, key, fence=fence, deadline=deadline)
-            if found.record is not None:
+            if found.supersedes_previous_set:
                 if condition is never_written_condition:
                     raise RelocationTargetOccupied()
                 if condition is None:

@@ -31,7 +31,7 @@ from node.protocol.read_rules import (
     ReportedEntry,
     determine_current_version,
 )
-from node.protocol.record import Record, RecordKind
+from node.protocol.record import MOVED_GENERATION, Record, RecordKind
 from node.quorum import messages
 from node.quorum.erasure_sets import Cluster, SetMember, SetView
 from node.quorum.fan_out import FanOut
@@ -63,6 +63,21 @@ class LookupResult:
     def highest_epoch(self) -> bytes:
         """The highest epoch in any response, which is the base for a write on top of this result."""
         return max(map(_highest, self.responses.values()), default=ep.ZERO)
+
+    @property
+    def supersedes_previous_set(self) -> bool:
+        """Whether a key that is being relocated has been written in its new erasure set, which this result is from.
+
+        A tombstone from before this placement does not count. It remains from when the key last left this set.
+        """
+        record = self.record
+        if record is None or record.kind != RecordKind.TOMBSTONE:
+            return record is not None
+        # Repair can raise the epoch of a tombstone, but keeps its generation.
+        return (
+            record.bucket_generation != MOVED_GENERATION
+            and record.epoch >= ep.min_epoch_after_relocation(self.view.revision)
+        )
 
     def inline_shards(self) -> dict[int, drive_ops.Shard]:
         """Returns the framed inline shards that the holders sent, by slot."""
@@ -364,7 +379,7 @@ class QuorumLookup:
     ) -> LookupResult:
         """Returns the version of a key from its owning erasure set or, if it has not moved yet, from `former`."""
         version = await self.find(view, key, inline=inline, deadline=deadline)
-        if version.record is not None or former is None:
+        if former is None or version.supersedes_previous_set:
             return version
         left = await self.find(former, key, inline=inline, deadline=deadline)
         if left.record is not None and left.record.kind != RecordKind.TOMBSTONE:

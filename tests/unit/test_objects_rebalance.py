@@ -141,6 +141,36 @@ def test_drained_pool_is_empty() -> None:
     simulate(scenario, **TWO_POOLS)
 
 
+def test_keys_return_to_a_pool_that_still_has_their_tombstones() -> None:
+    """A pool is added and drained again before the tombstones of the previous copies are collected."""
+
+    async def scenario(world: InProcessCluster) -> None:
+        data = await fill(world)
+        world.set_weights(0, 1)
+        await move(world)
+        data["gone"] = b"written again"  # the first pool has a client's tombstone for it
+        await world.put("gone", data["gone"])
+        world.set_weights(1, 0)
+        await check(world, data)
+        with pytest.raises(PreconditionFailed):
+            new = Conditions(if_none_match=("*",))
+            await world.on(
+                2,
+                lambda o, d: o.put(
+                    "bucket", "k3", BytesBody(b"x"), NewObjectMetadata(), conditions=new, deadline=d
+                ),
+            )
+        data["k1"] = b"overwritten"
+        await world.put("k1", data["k1"])
+        await world.delete("k2")
+        del data["k2"]
+        await move(world)
+        await check(world, data)
+        assert (live_keys(world, 0), live_keys(world, 1)) == (data.keys(), set())
+
+    simulate(scenario, **TWO_POOLS)
+
+
 def test_node_with_stale_placement_refuses_relocated_keys() -> None:
     async def scenario(world: InProcessCluster) -> None:
         data = await fill(world)
