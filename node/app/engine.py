@@ -342,6 +342,7 @@ class NodeEngine:
         metrics.locks.set_locks_held(self.locks.table.size)
         metrics.locks.set_locks_revoked(self.locks.table.broken)
         self.cluster.latencies.update_slow_nodes(metrics.quorum)
+        self.cluster.update_rebuilding_nodes()
         self.cluster.backpressure.refresh()  # also publishes the delays of the drives
         for view in self.cluster.views:
             online = self.cluster.online_slots(view)

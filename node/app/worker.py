@@ -340,6 +340,7 @@ class _ReadOnlyIdentityStore(LocalDirectoryCopies):
 def _build_worker_jobs(worker: S3Worker, engine: NodeEngine) -> Iterable[PeriodicJob]:
     async def evaluate_peers() -> None:
         engine.cluster.latencies.update_slow_nodes(worker.metrics.quorum)
+        engine.cluster.update_rebuilding_nodes()
         engine.cluster.backpressure.refresh()
 
     return (

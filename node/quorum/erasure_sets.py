@@ -165,6 +165,7 @@ class Cluster:
         self.avoided_for_writes = local.avoided_for_writes
         self.worker_revisions = local.worker_revisions
         self._tasks: set[asyncio.Task[object]] = set()
+        self._rebuilding_nodes: dict[int, set[str]] = {}  # by set
 
     def update_topology(self, topology: Topology) -> None:
         """Applies a drive replacement or pool change to all requests that start from now on."""
@@ -261,11 +262,24 @@ class Cluster:
         return list(self.reachability(view).online_members)
 
     def members_by_preference(self, view: SetView) -> list[SetMember]:
-        """Returns the online members by preference: this node, its site, the rest; quiet and slow ones last."""
+        """Returns the online members by preference: this node, its site, the rest; quiet and slow ones last.
+
+        Within a site, nodes with a replacement drive come last, because asking them may cost another round trip.
+        """
         found = list(self.reachability(view).nearest)
+        if rebuilding := self._rebuilding_nodes.get(view.index):
+            is_far = self.topology.is_at_other_site
+            found.sort(key=lambda member: (is_far(member.node), member.node in rebuilding))
         if last := self._nodes_avoided_for_reads():
             found.sort(key=lambda member: member.node in last)
         return found
+
+    def update_rebuilding_nodes(self) -> None:
+        """Notes which members have a replacement drive. Call it periodically, so that requests need not check."""
+        self._rebuilding_nodes = {
+            view.index: {view.node_of[slot] for slot in self.rebuilding_slots(view)}
+            for view in self.views
+        }
 
     def is_set_responsive(self, view: SetView) -> bool:
         """Returns whether every member is online and none is unresponsive."""

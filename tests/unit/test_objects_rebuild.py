@@ -33,6 +33,7 @@ async def rebuild(world: InProcessCluster, turns: int = 1) -> None:
     for _ in range(turns):
         await world.spawn(node.process, node.engine.rebuilder.run_once())
         await asyncio.sleep(3.0)
+        world.run_in(node.process, node.engine.publish_heartbeat_values)
 
 
 def is_rebuilding(world: InProcessCluster) -> bool:

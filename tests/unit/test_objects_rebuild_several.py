@@ -142,3 +142,25 @@ def test_write_that_lost_drives_may_have_committed_needs_overwrite(
         assert not count_rebuilding(world)
 
     simulate(scenario)
+
+
+def test_reads_do_not_ask_a_node_that_is_rebuilding() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await world.put("small", make_data(SMALL))
+        await world.repair()
+        world.power_off(2)
+        await world.detect_failures()
+        await world.replace(2, 0)
+        for _ in range(2):  # the second round acts on the heartbeats of the first
+            for node in world.up():
+                world.run_in(node.process, node.engine.publish_heartbeat_values)
+            await asyncio.sleep(1)
+        assert count_rebuilding(world) == 1
+        assert await world.get("small") == make_data(SMALL)
+        asked: set[str] = set()
+        world.on_send = lambda sender, target, _: asked.add(target)
+        assert await world.get("small") == make_data(SMALL)
+        assert asked - {world.names[0]} == {world.names[2]}
+
+    simulate(scenario)
