@@ -15,7 +15,7 @@ NODE = 4  # not the first node, which runs the cluster-wide jobs
 POLL_S = 0.02
 START_TIMEOUT_S = 60.0
 FINISH_TIMEOUT_S = 3600.0
-FIRST_WRITE_BYTES = 2048  # more than a new catalog writes before it receives keys
+FIRST_PAGE_BYTES = 16 << 10  # far more than an idle catalog logs between two polls
 
 
 class DriveReplacement:
@@ -40,22 +40,22 @@ class DriveReplacement:
             "the new drives",
             step_s=0.2,
         )
-        self._initial_log_bytes = self._count_log_bytes()
+        self._log_bytes_at_resume = 0
 
     def resume(self) -> None:
+        self._log_bytes_at_resume = self._count_log_bytes()
         self._set_paused(False)
 
     def wait_until_started(self) -> None:
-        """Waits for the first write to a new drive. Jobs run periodically, so `resume` does not mark the start."""
-        wait_until(
-            lambda: (
-                self._count_log_bytes() > self._initial_log_bytes + FIRST_WRITE_BYTES
-                or self._is_finished()
-            ),
-            START_TIMEOUT_S,
-            "the first rebuilt key",
-            step_s=POLL_S,
-        )
+        """Waits for the first page of small objects. Jobs run periodically, so `resume` does not mark the start."""
+        before = self._log_bytes_at_resume
+
+        def has_started() -> bool:
+            nonlocal before
+            previous, before = before, self._count_log_bytes()
+            return before - previous >= FIRST_PAGE_BYTES or self._is_finished()
+
+        wait_until(has_started, START_TIMEOUT_S, "the first rebuilt keys", step_s=POLL_S)
 
     def wait_until_finished(self, timeout_s: float = FINISH_TIMEOUT_S) -> bool:
         """Returns whether the rebuild finished in time. If so, pauses repair to keep the next scan from starting."""

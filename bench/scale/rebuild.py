@@ -1,7 +1,8 @@
 """Measures the rebuild of 4 KiB objects on four nodes with four drives.
 
 One cluster has a drive replaced while it is idle, beside four GETs a second, and under saturating GETs; then all
-drives of a node are replaced. To measure only some conditions, at one size:
+drives of a node are replaced. A rebuild is timed from its first write, which omits the reads for its first pages and
+so flatters sizes below about 20,000 objects. To measure only some conditions, at one size:
 
     python -m bench.scale.rebuild --objects 20000 idle saturated
 """
@@ -20,7 +21,7 @@ from bench import s3load
 from bench.cluster import DRIVES
 from bench.keys import name_key
 from bench.scale.cluster import ScaleCluster, start_cluster
-from bench.scale.drive_replacement import DriveReplacement
+from bench.scale.drive_replacement import NODE, DriveReplacement
 from bench.scale.frame import Case, Figure, Sizes
 
 BUCKET = "bench"
@@ -104,13 +105,15 @@ def measure_idle(
 ) -> tuple[float, float, list[float]]:
     """Returns the objects per second, the milliseconds of CPU per object, and each node's share of the CPU."""
     replacement = DriveReplacement(cluster, drives)
+    replacement.resume()
+    replacement.wait_until_started()
     with cluster.measure() as cost:
-        replacement.resume()
-        replacement.wait_until_started()
-        began = time.perf_counter()
         replacement.finish()
-        rate = objects / (time.perf_counter() - began)
-    return rate, 1000 * cost.cpu_s / objects, [s / cost.cpu_s for s in cost.cpu_s_by_node]
+    return (
+        objects / cost.elapsed_s,
+        1000 * cost.cpu_s / objects,
+        [s / cost.cpu_s for s in cost.cpu_s_by_node],
+    )
 
 
 def measure_light(cluster: ScaleCluster, objects: int) -> float:
@@ -157,6 +160,8 @@ def measure_conditions(objects: int, conditions: Sequence[str] = CONDITIONS) -> 
                 cluster, objects, DRIVES
             )
             found |= {f"CPU share of node {n}": share for n, share in enumerate(shares, 1)}
+            del shares[NODE - 1]  # it also has to store everything
+            found["busiest survivor"] = max(shares) / sum(shares)
     for condition in ("light", "saturated"):
         if "idle" in conditions and condition in conditions:
             found[f"{condition} / idle"] = found[f"{condition} rate"] / found["idle rate"]
@@ -167,7 +172,7 @@ CASES = [
     Case(
         name="small-objects",
         counts="objects",
-        sizes=Sizes(small=100, default=2000, full=50_000),
+        sizes=Sizes(small=200, default=4000, full=50_000),
         measure=measure_conditions,
         figures=[
             Figure("idle rate", "objects/s", min_ratio=0.5),
@@ -181,7 +186,8 @@ CASES = [
             Figure("node rate", "objects/s", min_ratio=0.5),
             Figure("node CPU per object", "ms", max_ratio=2),
             *(Figure(f"CPU share of node {node}") for node in (1, 2, 3)),
-            Figure("CPU share of node 4", "replaced", at_most=0.5),
+            Figure("CPU share of node 4", "replaced"),
+            Figure("busiest survivor", "share of the survivors' CPU", at_most=0.5),
         ],
     )
 ]
