@@ -228,7 +228,7 @@ class CatalogFiller:
                     drive.catalog.advance_bucket_fence(name.encode(), self._epoch_number)
                 else:  # as if it held an object, so that it has a usage counter
                     drive.catalog.usage.record_change(
-                        records.catalog_key(name, ""), records.NOTHING, (1, 0)
+                        records.catalog_key(name, ""), records.NOTHING, (1, 0, 1)
                     )
 
     # ---- records ----
@@ -319,7 +319,8 @@ class CatalogFiller:
         else:  # without shards, all drives have the same rows
             self._ingest(self._encode_registers(writes, None), drives)
         if size is not None:
-            usage = (len(writes), len(writes) * size)
+            checksum = sum(records.decode_usage_contribution(w.record)[2] for w in writes)
+            usage = (len(writes), len(writes) * size, checksum)
             for drive in drives:
                 drive.catalog.usage.record_change(writes[0].key, records.NOTHING, usage)
 

@@ -3,20 +3,30 @@
 Every acknowledged write is on at least one of any R drives of its set, so a key's newest entry among them is
 current if it is committed. An in-doubt entry is looked up as by a read. If too few drives respond, the listing
 fails with 503 rather than return an incomplete page. The cursor is the last key, so it survives a node failure
-between pages.
+between pages. Each set is asked for about its share of a page, and again if it falls short.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import AnyStr
+
+import msgspec
 
 from node.buckets.paged_scan import MAX_ROUND_KEYS, PagedScan, PageTimer
-from node.buckets.quorum_listing import QuorumPageFetcher
-from node.errors import QuorumLost
+from node.buckets.quorum_listing import QuorumPageFetcher, ScanSender
+from node.buckets.set_listing import (
+    GROUP,
+    Name,
+    PageEnd,
+    SetListing,
+    add_margin,
+    find_earliest_end,
+    merge_pages,
+    plan_refills,
+)
+from node.buckets.set_listing import common_prefix as common_prefix
 from node.model.listings import ListedObject, ObjectListing
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
@@ -25,46 +35,11 @@ from node.protocol.record import RecordKind
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.quorum.lookup import QuorumLookup
 
-_GROUP = 0  # entry kind of a common prefix (a "group")
-_FEW = 100  # smaller pages are requested from all drives, saving a round
-
+MAX_SKIPPED_ROWS = 4000  # per drive and scan; they take about as long as a full page
+_FEW = 100  # smaller pages are requested from all drives, saving a round trip
+_MAX_REFILLS = 4  # per round
 
 Slots = Mapping[int, Collection[int]]  # by set index
-_Name = tuple[bytes, bool]  # (name, is a group): a key may equal its group's name
-
-
-@dataclass(frozen=True, slots=True)
-class _PageEnd:
-    """Where a listing page ends: at `key`, which is a common prefix if `group` is set."""
-
-    key: bytes
-    group: bool
-
-    @property
-    def sort_position(self) -> tuple[bytes, int]:
-        """The sort position. A common prefix sorts after all of its keys, where its scan resumes."""
-        return (_prefix_upper_bound(self.key), 0) if self.group else (self.key, 1)
-
-    def covers_entry(self, key: bytes, group: bool) -> bool:
-        """Returns whether a key, or the start of a common prefix (`group`), is at or before the page's end."""
-        if group:
-            return key <= self.key
-        return (key, 1) <= self.sort_position
-
-    def next_page_cursor(self, prefix: bytes, delimiter: bytes) -> bytes:
-        """Returns where the scan resumes. A key that equals its common prefix must not skip the whole prefix."""
-        if not self.group and common_prefix(self.key, prefix, delimiter) == self.key:
-            return self.key + b"\0"  # sorts before the next key: keys contain no NUL
-        return self.key
-
-
-@dataclass(slots=True)
-class _SetListing:
-    """The merged listing entries of one erasure set, complete up to `page_end` (None: to the end)."""
-
-    newest: dict[_Name, drive_ops.ListingEntry]
-    page_end: _PageEnd | None
-    proven: set[bytes]  # common prefixes that all responses show as non-empty
 
 
 class KeyLister:
@@ -111,8 +86,8 @@ class KeyLister:
                 marker = None if scan.cursor is None else _to_marker(scan.cursor, last)
         del found[limit:]
         return ObjectListing(
-            objects=tuple([_to_listed_object(entry) for entry in found if entry.kind != _GROUP]),
-            common_prefixes=tuple([entry.key.decode() for entry in found if entry.kind == _GROUP]),
+            objects=tuple([_to_listed_object(entry) for entry in found if entry.kind != GROUP]),
+            common_prefixes=tuple([entry.key.decode() for entry in found if entry.kind == GROUP]),
             next_after=marker,
         )
 
@@ -152,6 +127,7 @@ class KeyLister:
         with_records: bool = False,
         markers: bool = False,
         only: Slots | None = None,
+        max_skipped: int | None = None,
         deadline: float,
     ) -> tuple[list[drive_ops.ListingEntry], bytes | None]:
         """Returns the live entries in order, and the cursor up to which they are complete (None: the end).
@@ -159,17 +135,17 @@ class KeyLister:
         This is one round of bounded work. Among deleted keys it returns few entries or none, so only the cursor
         shows whether more follow. `only` limits each set to the given slots. `markers` includes delete markers.
         """
+        timer, views = self.start_page_timer(deadline), self._cluster.views
+        limit, max_skipped = min(limit, MAX_ROUND_KEYS), max_skipped or MAX_SKIPPED_ROWS
         scan = drive_ops.Scan(
-            bucket, prefix, after, delimiter, min(limit, MAX_ROUND_KEYS), with_records
+            bucket, prefix, after, delimiter, limit, with_records, b"", max_skipped, b"", markers
         )
-        scanned = await asyncio.gather(
-            *(self._scan_set(view, scan, only, deadline) for view in self._cluster.views)
-        )
-        page_end = _earliest_page_end(s.page_end for s in scanned if s.page_end is not None)
-        found: dict[_Name, tuple[SetView, drive_ops.ListingEntry]] = {}
+        listings = await self._scan_sets(views, scan, only, timer)
+        page_end = find_earliest_end(listings)
+        found: dict[Name, tuple[SetView, drive_ops.ListingEntry]] = {}
         proven: set[bytes] = set()
-        for view, one in zip(self._cluster.views, scanned, strict=True):
-            if not self._cluster.is_rebalancing:  # else a key may be deleted in its new set
+        for view, one in zip(views, listings, strict=True):
+            if not view.is_rebalancing:  # else a key may be deleted in its new set
                 proven |= one.proven
             all_in_reach = one.page_end is page_end
             for name, entry in one.newest.items():
@@ -177,25 +153,51 @@ class KeyLister:
                     known = found.get(name)
                     if known is None or _rank_among_sets(view, entry) > _rank_among_sets(*known):
                         found[name] = (view, entry)
-        live: list[drive_ops.ListingEntry] = []
-        for name in sorted(found):
-            key, (view, entry) = name[0], found[name]
-            if entry.kind == _GROUP:
-                # One drive's entry is not enough: it may have missed the deletes.
-                if key in proven or await self._has_key_with_prefix(bucket, key, None, deadline):
-                    live.append(entry)
-                continue
-            if not entry.decided:
-                entry = await self._resolve_in_doubt_entry(view, bucket, entry, deadline)
-            if entry.kind == RecordKind.OBJECT or (markers and entry.kind == RecordKind.MARKER):
-                live.append(_roll_up_to_prefix(entry, prefix, delimiter) if delimiter else entry)
+        live, early_end = await self._select_live_entries(found, proven, scan, timer)
+        page_end = early_end or page_end
         if delimiter:
             live = list({entry.key: entry for entry in live if entry.key != after}.values())
         if page_end is None:
             return live, None
-        if live and live[-1].kind == _GROUP and page_end.key.startswith(live[-1].key):
+        if live and live[-1].kind == GROUP and page_end.key.startswith(live[-1].key):
             return live, live[-1].key  # the next round must not list this prefix again
         return live, page_end.next_page_cursor(prefix, delimiter)
+
+    async def _select_live_entries(
+        self,
+        found: Mapping[Name, tuple[SetView, drive_ops.ListingEntry]],
+        proven: Collection[bytes],
+        scan: drive_ops.Scan,
+        timer: PageTimer,
+    ) -> tuple[list[drive_ops.ListingEntry], PageEnd | None]:
+        """Returns the live entries in order, and where they end if checking all of them would take too long."""
+        live: list[drive_ops.ListingEntry] = []
+        wanted_kinds, names = _list_wanted_kinds(scan), sorted(found)
+        for position, name in enumerate(names):
+            view, entry = found[name]
+            if not (entry.key in proven if entry.kind == GROUP else entry.decided):
+                # A common prefix may stand for the key of the same name, so the two stay together.
+                if position and timer.is_over() and names[position - 1][0] != entry.key:
+                    return live, PageEnd(*names[position - 1])
+                if entry.kind != GROUP:
+                    entry = await self._resolve_in_doubt_entry(
+                        view, scan.bucket, entry, timer.deadline
+                    )
+                else:  # one drive's entry is not enough: it may have missed the deletes
+                    keys, cursor = await self.list_entries(
+                        scan.bucket,
+                        prefix=entry.key,
+                        after=scan.after,
+                        limit=2,
+                        deadline=timer.deadline,
+                    )
+                    if not keys and cursor is not None:
+                        return live, PageEnd(cursor)
+                    if not keys:
+                        continue
+            if entry.kind in wanted_kinds:
+                live.append(_roll_up_to_prefix(entry, scan) if scan.delimiter else entry)
+        return live, None
 
     async def scan_system_bucket(
         self,
@@ -247,52 +249,49 @@ class KeyLister:
             records.storage_class_of(record),
         )
 
-    async def _has_key_with_prefix(
+    async def _scan_sets(
+        self, views: Sequence[SetView], scan: drive_ops.Scan, only: Slots | None, timer: PageTimer
+    ) -> list[SetListing]:
+        """Returns each set's listing. Together they cover `scan.limit` entries, unless that takes too much work."""
+        listings = [SetListing() for _ in views]
+        share = min(scan.limit, add_margin(scan.limit / len(views)))
+        sizes = dict.fromkeys(range(len(views)), share)
+        for _ in range(1 + _MAX_REFILLS):
+            await self._extend_listings(views, listings, sizes, scan, only, timer.deadline)
+            sizes = plan_refills(listings, scan.limit, _list_wanted_kinds(scan))
+            if not sizes or timer.is_over():
+                break
+        return listings
+
+    async def _extend_listings(
         self,
-        bucket: str,
-        prefix: bytes,
+        views: Sequence[SetView],
+        listings: Sequence[SetListing],
+        sizes: Mapping[int, int],
+        scan: drive_ops.Scan,
         only: Slots | None,
         deadline: float,
-        *,
-        markers: bool = False,
-    ) -> bool:
-        cursor = b""
-        while True:
-            live, end = await self.list_entries(
-                bucket,
-                prefix=prefix,
-                after=cursor,
-                limit=32,
-                markers=markers,
-                only=only,
-                deadline=deadline,
-            )
-            if live:
-                return True
-            if end is None:
-                return False
-            cursor = end
-
-    async def has_keys(
-        self, bucket: str, *, markers: bool = False, only: Slots | None = None, deadline: float
-    ) -> bool:
-        """Returns whether the bucket has a key. With `markers`, a current delete marker counts too."""
-        return await self._has_key_with_prefix(bucket, b"", only, deadline, markers=markers)
-
-    async def _scan_set(
-        self, view: SetView, scan: drive_ops.Scan, only: Slots | None, deadline: float
-    ) -> _SetListing:
-        drives = frozenset(range(view.n) if only is None else only[view.index])
-        scanned = QuorumPageFetcher(self._cluster, view, scan, drives, deadline)
-        if scan.limit > _FEW:
-            await scanned.fetch_page_from_one_drive()
-        await scanned.fetch_until_quorum()
-        if len(scanned.pages) < view.read_quorum:
-            raise QuorumLost(
-                f"no read quorum for the listing: {len(scanned.pages)} of {view.n} drives "
-                f"responded, {view.read_quorum} needed"
-            )
-        return _merge_pages(scanned.distinct_pages())
+    ) -> None:
+        """Appends a page to each listing whose position is in `sizes`."""
+        sender = ScanSender(self._cluster, max(scan.limit, *sizes.values()), deadline)
+        fetchers = []
+        for position, size in sizes.items():
+            view = views[position]
+            drives = frozenset(range(view.n) if only is None else only[view.index])
+            following = _build_following_scan(scan, view, listings[position], size)
+            fetchers.append(QuorumPageFetcher(self._cluster, view, following, drives, sender))
+        # All sets take each step together, so that their scans share messages.
+        if sender.page_keys > _FEW:
+            await asyncio.gather(*(each.fetch_page_from_one_drive() for each in fetchers))
+        fetched = await asyncio.gather(*(each.fetch_until_quorum() for each in fetchers))
+        disputed = {}
+        for (position, size), pages in zip(sizes.items(), fetched, strict=True):
+            merged = merge_pages(pages, size)
+            listings[position].extend(merged)
+            if merged.needs_tombstones:
+                disputed[position] = MAX_ROUND_KEYS
+        if disputed:
+            await self._extend_listings(views, listings, disputed, scan, only, deadline)
 
 
 def _rank_among_sets(view: SetView, entry: drive_ops.ListingEntry) -> tuple[bool, bytes]:
@@ -302,60 +301,34 @@ def _rank_among_sets(view: SetView, entry: drive_ops.ListingEntry) -> tuple[bool
     return not is_outdated, entry.epoch
 
 
-def _merge_pages(pages: list[drive_ops.ListingPage]) -> _SetListing:
-    """Returns each key's newest entry, up to the point that every truncated page covers.
+def _build_following_scan(
+    scan: drive_ops.Scan, view: SetView, listing: SetListing, size: int
+) -> drive_ops.Scan:
+    """Returns the scan that continues a set's listing.
 
-    `pages` has the distinct pages of R drives. A common prefix is proven non-empty if every page reports the same
-    write as its first live object: an epoch identifies one write of one key, and it is current if R drives hold it
-    as newest.
+    While keys move, a tombstone in one set overrides an object in another, and must not be hidden. The horizon covers
+    a move that this node has not learned of yet.
     """
-    page_end = _earliest_page_end(
-        _PageEnd(p.entries[-1].key, p.entries[-1].kind == _GROUP)
-        for p in pages
-        if p.more and p.entries
+    end, shows_tombstones = listing.page_end, view.is_rebalancing or listing.needs_tombstones
+    return msgspec.structs.replace(
+        scan,
+        after=scan.after if end is None else end.next_page_cursor(scan.prefix, scan.delimiter),
+        limit=size,
+        hide_below=b"" if shows_tombstones else view.horizon,
     )
-    newest: dict[_Name, drive_ops.ListingEntry] = {}
-    prefix_epochs: dict[bytes, list[bytes]] = {}
-    alike = len(pages) == 1
-    for page in pages:
-        for entry in page.entries:
-            name = (entry.key, entry.kind == _GROUP)
-            if not alike and page_end is not None and not page_end.covers_entry(*name):
-                continue
-            if entry.kind == _GROUP:
-                prefix_epochs.setdefault(entry.key, []).append(entry.epoch)
-            known = newest.get(name)
-            if known is None or (entry.epoch, entry.decided) > (known.epoch, known.decided):
-                newest[name] = entry
-    proven = {
-        key
-        for key, epochs in prefix_epochs.items()
-        if epochs[0] and len(epochs) == len(pages) and len(set(epochs)) == 1
-    }
-    return _SetListing(newest, page_end, proven)
 
 
-def _earliest_page_end(page_ends: Iterable[_PageEnd]) -> _PageEnd | None:
-    return min(page_ends, key=lambda page_end: page_end.sort_position, default=None)
-
-
-def _prefix_upper_bound(group: bytes) -> bytes:
-    """Returns the smallest byte string above every key with this prefix. In UTF-8 the last byte cannot overflow."""
-    return group[:-1] + bytes((group[-1] + 1,))
-
-
-def common_prefix(key: AnyStr, prefix: AnyStr, delimiter: AnyStr) -> AnyStr | None:
-    """Returns the common prefix that a listing shows in place of the key, if any."""
-    cut = key.find(delimiter, len(prefix)) if delimiter else -1
-    return key[: cut + len(delimiter)] if cut >= 0 else None
+def _list_wanted_kinds(scan: drive_ops.Scan) -> tuple[int, ...]:
+    kinds = (int(RecordKind.OBJECT), GROUP)
+    return (*kinds, int(RecordKind.MARKER)) if scan.markers else kinds
 
 
 def _roll_up_to_prefix(
-    entry: drive_ops.ListingEntry, prefix: bytes, delimiter: bytes
+    entry: drive_ops.ListingEntry, scan: drive_ops.Scan
 ) -> drive_ops.ListingEntry:
     """Replaces a live key by its common prefix, if it has one. Drives may have listed it individually."""
-    group = common_prefix(entry.key, prefix, delimiter)
-    return entry if group is None else drive_ops.ListingEntry(group, _GROUP)
+    group = common_prefix(entry.key, scan.prefix, scan.delimiter)
+    return entry if group is None else drive_ops.ListingEntry(group, GROUP)
 
 
 def _to_marker(cursor: bytes, last_listed: str) -> str:

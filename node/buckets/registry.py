@@ -30,6 +30,7 @@ from node.buckets.bucket_documents import (
 )
 from node.buckets.bucket_limit import BucketLimit
 from node.buckets.bucket_listing import BucketLister
+from node.buckets.emptiness import EmptinessUndecided, Fence
 from node.buckets.listing import KeyLister, Slots
 from node.buckets.system_documents import DocumentConflict, DocumentStore, SystemDocument
 from node.cluster.membership import PeerStatus
@@ -348,7 +349,7 @@ class BucketRegistry:
         raise LockContended("too many concurrent changes to the bucket")
 
     async def delete(
-        self, name: str, is_empty: Callable[[Slots | None], Awaitable[bool]], *, deadline: float
+        self, name: str, is_empty: Callable[[Fence | None], Awaitable[bool]], *, deadline: float
     ) -> int:
         """Deletes an empty bucket and returns its last generation.
 
@@ -363,7 +364,9 @@ class BucketRegistry:
         fenced = await self._fence_bucket_writes(name, document.version, deadline)
         self.evict(name)
         try:
-            empty = await is_empty(fenced)
+            empty = await is_empty(Fence(document.version, fenced))
+        except EmptinessUndecided:
+            raise  # the fence keeps the progress valid for a retry, until a write lifts it
         except BaseException:
             self._cluster.spawn_task(self._bump_bucket_generation(document, deadline))
             raise

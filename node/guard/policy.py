@@ -93,6 +93,7 @@ DRIVE_OPERATIONS: dict[str, CallPolicy] = {
     "Scrub": CallPolicy(attempt_s=5.0, max_running=64),
     "ScrubMark": CallPolicy(attempt_s=3.0, max_running=64),
     "Tallies": CallPolicy(attempt_s=3.0, max_running=1024),
+    "ReadKeyChecksum": CallPolicy(attempt_s=3.0, max_running=1024),
     "Recount": CallPolicy(attempt_s=5.0, max_running=16),
     "ShardScan": CallPolicy(attempt_s=10.0, max_running=64),
     "BucketFence": CallPolicy(attempt_s=3.0, max_running=_DQ),

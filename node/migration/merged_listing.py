@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import TypeVar
 
 from node.buckets.listing import common_prefix
 from node.buckets.version_listing import versions_after_marker
+from node.limits import MAX_LIST_KEYS
 from node.migration.importer import VersionImporter
 from node.migration.job import Job
 from node.migration.job_store import JobStore
@@ -22,6 +25,7 @@ from node.objects.store import ObjectStore
 from node.protocol import epoch as ep
 from node.protocol.record import CLASS_HEADER, Record, RecordKind, storage_class_of
 
+T = TypeVar("T")
 Row = str | tuple[ListedVersion, ...]  # a common prefix, or a key's merged versions
 
 
@@ -61,17 +65,15 @@ class MergedListing:
     async def list_objects(self, job: Job, request: ListRequest, after: str) -> ObjectListing:
         info = await self._objects.get_cached_bucket(job.bucket, deadline=request.deadline)
         rows: list[str | ListedObject] = []
-        last: str | None = after
-        while last is not None and len(rows) <= request.limit:
-            page = await self._merge_page(job, request, last)
-            for row in page.rows:
-                if isinstance(row, str):
-                    rows.append(row)
-                elif not row[0].is_delete_marker:
-                    rows.append(_to_listed_object(row[0], info.owner))
-            last = page.after
+
+        def select_shown(row: Row) -> Sequence[str | ListedObject]:
+            if isinstance(row, str):
+                return (row,)
+            return () if row[0].is_delete_marker else (_to_listed_object(row[0], info.owner),)
+
+        last = await self._fill_page(job, request, after, rows, select_shown)
         shown = rows[: request.limit]
-        end = shown[-1] if len(rows) > request.limit else None
+        end = shown[-1] if len(rows) > request.limit else last
         return ObjectListing(
             objects=tuple(row for row in shown if not isinstance(row, str)),
             common_prefixes=tuple(row for row in shown if isinstance(row, str)),
@@ -84,18 +86,38 @@ class MergedListing:
         rows: list[str | ListedVersion] = []
         if after_version:
             rows += await self._list_key_versions_after(job, request, after, after_version)
+
+        def select_shown(row: Row) -> Sequence[str | ListedVersion]:
+            if isinstance(row, str):
+                return (row,)
+            # Without versioning, a delete marker only hides the source's object.
+            return [version for version in row if job.versioned or not version.is_delete_marker]
+
+        last = await self._fill_page(job, request, after, rows, select_shown)
+        return _to_version_listing(rows, request.limit, last)
+
+    async def _fill_page(
+        self,
+        job: Job,
+        request: ListRequest,
+        after: str,
+        rows: list[T],
+        select_shown: Callable[[Row], Sequence[T]],
+    ) -> str | None:
+        """Adds to `rows` until they exceed the limit or time runs out. Returns the key reached, or None at the end."""
+        timer = self._objects.lister.start_page_timer(request.deadline)
         last: str | None = after
         while last is not None and len(rows) <= request.limit:
-            page = await self._merge_page(job, request, last)
+            if last == after:
+                page = await self._merge_page(job, request, last)
+            elif timer.is_over():
+                break
+            else:  # deleted keys took up the first page, and more may follow
+                page = await self._merge_page(job, replace(request, limit=MAX_LIST_KEYS), last)
             for row in page.rows:
-                if isinstance(row, str):
-                    rows.append(row)
-                else:  # without versioning, a delete marker only hides the source's object
-                    rows += [
-                        version for version in row if job.versioned or not version.is_delete_marker
-                    ]
+                rows += select_shown(row)
             last = page.after
-        return _to_version_listing(rows, request.limit)
+        return last
 
     async def _list_key_versions_after(
         self, job: Job, request: ListRequest, key: str, after_version: str
@@ -115,14 +137,7 @@ class MergedListing:
         source_page = await source.lister.list_page(
             after, prefix=request.prefix, delimiter=request.delimiter, limit=request.limit
         )
-        local_page = await self._objects.list_versions(
-            job.bucket,
-            prefix=request.prefix,
-            delimiter=request.delimiter,
-            after=after,
-            limit=1000,
-            deadline=request.deadline,
-        )
+        local_page = await self._list_local_page(job, request, after)
         ends = [end for end in (source_page.after, local_page.next_key or None) if end is not None]
         until = min(ends, key=str.encode, default=None)
         local: dict[str, list[ListedVersion]] = {}
@@ -148,7 +163,27 @@ class MergedListing:
                 )
                 if versions := self._merge_versions(diff):
                     rows[key] = versions
+        group = common_prefix(until or "", request.prefix, request.delimiter)
+        if group is not None and group in rows:  # one side ended within it, among deleted keys
+            until = group
         return _MergedPage(tuple(rows[name] for name in sorted(rows, key=str.encode)), until)
+
+    async def _list_local_page(self, job: Job, request: ListRequest, after: str) -> VersionListing:
+        list_versions = partial(
+            self._objects.list_versions,
+            job.bucket,
+            prefix=request.prefix,
+            delimiter=request.delimiter,
+            after=after,
+            limit=MAX_LIST_KEYS,
+            deadline=request.deadline,
+        )
+        page = await list_versions(may_truncate=True)
+        group = common_prefix(page.next_key, request.prefix, request.delimiter)
+        if page.next_version and group == page.next_key:
+            # As a marker without its version, this deleted key would skip the common prefix that it equals.
+            return await list_versions()
+        return page
 
     def _merge_versions(self, diff: KeyDiff) -> tuple[ListedVersion, ...]:
         """Returns a key's versions from both sides, newest first."""
@@ -189,9 +224,11 @@ def _source_version_to_record(version: SourceVersion, system: dict[str, str]) ->
     )
 
 
-def _to_version_listing(rows: Sequence[str | ListedVersion], limit: int) -> VersionListing:
+def _to_version_listing(
+    rows: Sequence[str | ListedVersion], limit: int, reached: str | None
+) -> VersionListing:
     page = rows[:limit]
-    following = ("", "")
+    following = (reached or "", "")
     if len(rows) > limit:
         last = page[-1]
         following = (last, "") if isinstance(last, str) else (last.key, last.version_id)

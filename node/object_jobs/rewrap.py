@@ -164,7 +164,10 @@ class DataKeyRewrapper:
                 (RewrapCursor(bucket, True, each.key, each.upload_id), each.encryption)
                 for each in uploads.uploads
             ]
-            return entries, entries[-1][0] if uploads.next_key else RewrapCursor(bucket, False)
+            if uploads.next_key:
+                upload_id = uploads.next_upload_id or ""
+                return entries, RewrapCursor(bucket, True, uploads.next_key, upload_id)
+            return entries, RewrapCursor(bucket, False)
         page = await self._objects.version_lister.list_page(
             bucket,
             prefix="",

@@ -28,7 +28,7 @@ from node.quorum.lookup import QuorumLookup
 SWEEP_CONCURRENCY = 8  # concurrent cleanup writes
 SWEEP_DEADLINE_S = 30.0
 
-UPLOAD_PREFIX, PART_PREFIX = "multipart/", "part/"
+UPLOAD_PREFIX, PART_PREFIX = records.UPLOAD_PREFIX, "part/"
 ID_BYTES = 24
 
 
@@ -229,50 +229,58 @@ class UploadRecords:
         limit: int,
         deadline: float,
     ) -> UploadListing:
+        """Returns a page of uploads. If time runs out among finished ones, it is truncated and may be empty."""
         root = f"multipart/{bucket}/"
-        cursor = b""
-        if after_key:
-            # Without an upload id, continue after all uploads of that key.
-            behind = after_upload_id or "\x7f"
-            cursor = f"{root}{after_key}\0{behind}".encode()
+
+        def to_cursor(key: str, upload_id: str | None) -> bytes:
+            """Without an upload id, the scan continues after all uploads of the key or common prefix."""
+            if upload_id:
+                return f"{root}{key}\0{upload_id}".encode()
+            is_prefix = common_prefix(key, prefix, delimiter) == key
+            return (root + key).encode() + (b"\xff" if is_prefix else b"\0\xff")
+
+        scan = self._lister.open_scan(
+            SYSTEM_BUCKET,
+            self._lister.start_page_timer(deadline),
+            prefix=(root + prefix).encode(),
+            after=to_cursor(after_key, after_upload_id) if after_key else b"",
+            with_records=True,
+        )
         uploads: list[UploadInfo] = []
         prefixes: list[str] = []
-        last: tuple[str, str | None] = ("", None)
-        while True:
-            live, end = await self._lister.list_entries(
-                SYSTEM_BUCKET,
-                prefix=(root + prefix).encode(),
-                after=cursor,
-                limit=1000,
-                with_records=True,
-                deadline=deadline,
+        marker: tuple[str | None, str | None] = (None, None)
+
+        def build_page() -> UploadListing:
+            return UploadListing(
+                uploads=tuple(uploads),
+                common_prefixes=tuple(prefixes),
+                next_key=marker[0],
+                next_upload_id=marker[1],
             )
+
+        while (live := await scan.read_round(limit + 1 - len(uploads) - len(prefixes))) is not None:
             for entry in live:
                 key, upload_id = parse_upload_record_name(bucket, entry.key)
                 rolled = common_prefix(key, prefix, delimiter)
-                if rolled is not None and (prefixes[-1:] == [rolled] or rolled == after_key):
+                if prefixes[-1:] == [rolled]:
                     continue
                 if len(uploads) + len(prefixes) == limit:
-                    return UploadListing(
-                        uploads=tuple(uploads),
-                        common_prefixes=tuple(prefixes),
-                        next_key=last[0] or None,
-                        next_upload_id=last[1],
-                    )
+                    return build_page()
                 if rolled is not None:
                     prefixes.append(rolled)
-                    last = (rolled, None)
+                    marker = (rolled, None)
                 else:
                     uploads.append(to_upload_info(key, upload_id, decode_entry_record(entry)))
-                    last = (key, upload_id)
-            if end is None:
-                return UploadListing(
-                    uploads=tuple(uploads),
-                    common_prefixes=tuple(prefixes),
-                    next_key=None,
-                    next_upload_id=None,
-                )
-            cursor = end
+                    marker = (key, upload_id)
+            if scan.cursor is None:
+                marker = (None, None)
+                break
+            key, upload_id = parse_upload_record_name(bucket, scan.cursor)
+            if prefixes[-1:] == [common_prefix(key, prefix, delimiter)]:
+                scan.cursor = to_cursor(prefixes[-1], None)
+            else:
+                marker = (key, upload_id)
+        return build_page()
 
 
 def upload_record_name(bucket: str, key: str, upload_id: str) -> str:

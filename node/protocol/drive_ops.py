@@ -224,7 +224,7 @@ class Scan(msgspec.Struct, array_like=True, frozen=True, tag=10):
     """Lists the keys of `bucket` with `prefix` after `after`, in byte order. Returns ListingPage.
 
     With a `delimiter`, keys with a common prefix become one entry of kind 0. Tombstones (kind 2) are included,
-    because merging the pages of several drives needs them.
+    unless they are hidden. Released drives ignore the last three fields, and their replies remain valid.
     """
 
     bucket: str
@@ -234,6 +234,9 @@ class Scan(msgspec.Struct, array_like=True, frozen=True, tag=10):
     limit: int = 1000
     records: bool = False  # include the newest entry's full record
     known: bytes = b""  # another drive's page digest; if it matches, the reply is DigestMatch
+    max_skipped: int = 0  # the page ends after this many rows that it does not list; 0: never
+    hide_below: bytes = b""  # committed tombstones and delete markers below this epoch are hidden
+    markers: bool = False  # delete markers are not hidden
 
 
 class ListEntries(msgspec.Struct, array_like=True, frozen=True, tag=11):
@@ -502,6 +505,13 @@ class ReadUsage(msgspec.Struct, array_like=True, frozen=True, tag=37):
     buckets: tuple[str, ...]
 
 
+class ReadKeyChecksum(msgspec.Struct, array_like=True, frozen=True, tag=65):
+    """Reads the checksum of a bucket's current versions, or of its multipart uploads. Returns KeyChecksum."""
+
+    bucket: str
+    uploads: bool = False
+
+
 class Recount(msgspec.Struct, array_like=True, frozen=True, tag=38):
     """Starts or continues a usage recount, for up to `keys` keys. Returns RecountProgress."""
 
@@ -553,6 +563,7 @@ class Batch(msgspec.Struct, array_like=True, frozen=True, tag=43):
 DriveOp = (
     Read | Fence | Commit | MarkCommitted | Discard | Repair | CollectTombstones | BucketFence
     | ScanBuckets
+    | ReadKeyChecksum
     | AdoptView | RestoreFence | ListTombstones | CheckTombstones | Scan | ListEntries | ListPending
     | CheckTombstoneAges | PurgeTombstones
     | MarkRepaired | EnqueueRepair | StageOpen | StageWrite | StageSync | StageDrop | ShardRead
@@ -642,8 +653,12 @@ class ListingEntry(msgspec.Struct, array_like=True, frozen=True):
 
 
 class ListingPage(msgspec.Struct, array_like=True, frozen=True, tag=105):
+    """A page that stopped among skipped rows is complete up to the key `end`. `hidden` counts the hidden keys."""
+
     entries: tuple[ListingEntry, ...]
     more: bool
+    end: bytes = b""
+    hidden: int = 0
 
 
 class DigestMatch(msgspec.Struct, array_like=True, frozen=True, tag=116):
@@ -737,6 +752,7 @@ class DriveHealthReport(msgspec.Struct, array_like=True, frozen=True, tag=109):
     reclaimable_bytes: int = 0  # space of deleted data that the drive has not freed yet
     uses_segments: bool = False  # see EnableSegments
     unconverted_bytes: int = 0  # small shards that have yet to move from the catalog to segments
+    needs_recount: bool = False  # the usage counters lack their checksums
 
 
 class FenceState(msgspec.Struct, array_like=True, frozen=True, tag=111):
@@ -844,6 +860,13 @@ class BucketIndexIncomplete(msgspec.Struct, array_like=True, frozen=True, tag=15
     """The drive is still building its bucket index. Each request advances the build."""
 
 
+class KeyChecksum(msgspec.Struct, array_like=True, frozen=True, tag=145):
+    """A checksum of committed versions: 0 if there are none, None if unknown. `in_doubt` is an uncommitted key."""
+
+    checksum: int | None
+    in_doubt: bytes | None = None
+
+
 class RecountProgress(msgspec.Struct, array_like=True, frozen=True, tag=118):
     """The progress of a recount. When `done`, `corrected` is the number of buckets whose counters were wrong."""
 
@@ -878,6 +901,7 @@ Reply = (
     Failed | Done | KeyState | CommitVote | RepairDone | ListingPage | CatalogPage | PendingPage
     | BucketIndexPage | BucketIndexIncomplete
     | ByteCount | DriveHealthReport | FileNames | FileContents | FenceState | TombstoneStates | TombstonePage
+    | KeyChecksum
     | ScrubPage | ShardScanProgress | DigestMatch | BucketUsages | RecountProgress | RollbackStatus | BatchReply
     | BacklogSummary | RepairEntryPage
     | RepairPage | RebuildCheckpoint
@@ -895,7 +919,13 @@ def listing_page_digest(page: ListingPage) -> bytes:
         entry.key + entry.epoch if entry.kind else entry.key + b"\xff" + entry.epoch
         for entry in page.entries
     ]
-    return hash_page_keys(names, more=page.more)
+    return hash_listing(names, more=page.more, end=page.end, hidden=page.hidden)
+
+
+def hash_listing(names: list[bytes], *, more: bool, end: bytes, hidden: int) -> bytes:
+    """Returns the digest of a listing page. It equals a released drive's unless the page has skipped rows."""
+    skipped = [b"\xff%d\xff%b" % (hidden, end)] if end or hidden else []
+    return hash_page_keys(names + skipped, more=more)
 
 
 def catalog_page_digest(page: CatalogPage) -> bytes:

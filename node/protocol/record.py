@@ -17,6 +17,7 @@ from node.protocol import epoch as ep
 FORMAT = 1
 SYSTEM_BUCKET = ".holdfast.sys"
 VERSION_PREFIX = "version/"  # prefix of noncurrent versions in the system bucket
+UPLOAD_PREFIX = "multipart/"  # prefix of multipart uploads in the system bucket
 
 
 class RecordError(Exception):
@@ -97,7 +98,7 @@ def decode(data: bytes) -> Record:
 def decode_head_if_no_shard_files(data: bytes) -> Record | RecordHead:
     """Like `decode`, but returns only the head, at half the cost, if the record has no shard files."""
     body = data[:-8]
-    if body.startswith(_HEAD) and xxhash.xxh3_64_digest(body) == data[-8:]:
+    if body.startswith(HEAD) and xxhash.xxh3_64_digest(body) == data[-8:]:
         try:
             head = _head_decoder.decode(body[1:])
         except msgspec.MsgspecError as error:
@@ -130,9 +131,9 @@ def split_catalog_key(name: bytes) -> tuple[str, str]:
     return bucket.decode(), key.decode()
 
 
-# A version's contribution to its bucket's usage: objects and bytes.
-UsageDelta = tuple[int, int]
-NOTHING: UsageDelta = (0, 0)
+# A version's contribution to its bucket's usage: objects, bytes and its term of the key checksum.
+UsageDelta = tuple[int, int, int]
+NOTHING: UsageDelta = (0, 0, 0)
 
 
 class RecordHead(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -163,18 +164,24 @@ def decode_head(data: bytes) -> Record | RecordHead:
 
 
 def usage_contribution(record: Record | RecordHead) -> UsageDelta:
-    """Returns the record's contribution to usage. Tombstones and delete markers count as nothing."""
-    return (1, record.size) if record.kind == _OBJECT else NOTHING
+    """Returns the record's contribution to usage. A delete marker counts only in the key checksum.
+
+    That term is positive, so the checksum is zero only without keys, and small enough to add up billions.
+    """
+    if record.kind == _TOMBSTONE:
+        return NOTHING
+    term = 1 + (xxhash.xxh3_64_intdigest(record.epoch) >> 34)
+    return (1, record.size, term) if record.kind == _OBJECT else (0, 0, term)
 
 
 # The kind follows the format byte, the array header, the epoch and the base.
-_HEAD = bytes((FORMAT, 0xDC, 0, len(Record.__struct_fields__)))
-_KIND_AT = len(_HEAD) + 2 * (2 + ep.EPOCH_BYTES)
+HEAD = bytes((FORMAT, 0xDC, 0, len(Record.__struct_fields__)))
+KIND_AT = len(HEAD) + 2 * (2 + ep.EPOCH_BYTES)
 
 
 def is_tombstone(data: bytes) -> bool:
     """Returns whether a record from a verified row is a tombstone. Raises RecordError."""
-    kind = data[_KIND_AT] if data.startswith(_HEAD) else decode(data).kind
+    kind = data[KIND_AT] if data.startswith(HEAD) else decode(data).kind
     return kind == _TOMBSTONE
 
 
@@ -186,7 +193,7 @@ def has_shard_files(data: bytes) -> bool:
 
 def decode_usage_contribution(data: bytes) -> UsageDelta:
     """Like `usage_contribution`, for an encoded record from a verified row. Raises RecordError."""
-    if data.startswith(_HEAD) and data[_KIND_AT] != _OBJECT:
+    if data.startswith(HEAD) and data[KIND_AT] == _TOMBSTONE:
         return NOTHING
     return usage_contribution(decode_head(data))
 
@@ -220,19 +227,6 @@ def storage_class_of(record: Record | ListingFields) -> str:
             return ""
         headers = msgspec.msgpack.decode(headers, type=dict[str, str])
     return headers.get(CLASS_HEADER, "")
-
-
-def parse_bucket_for_usage(name: bytes) -> tuple[bytes, bool] | None:
-    """Returns (bucket, is noncurrent version) for a catalog key, or None for an internal key."""
-    bucket, _, key = name.partition(b"\0")
-    if bucket != _SYSTEM:
-        return bucket, False
-    if key.startswith(_VERSION):
-        return key[len(_VERSION) :].partition(b"/")[0], True
-    return None
-
-
-_SYSTEM, _VERSION = SYSTEM_BUCKET.encode(), VERSION_PREFIX.encode()
 
 
 # The generation of the tombstone that replaces a relocated key's previous copy. No deleted bucket rejects it.

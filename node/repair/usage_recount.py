@@ -43,6 +43,8 @@ class UsageRecounter:
     def _is_recount_due(self, drive: LocalDriveStatus) -> bool:
         if drive.state is not DriveState.ONLINE or drive.usage is None or drive.usage.rebuilding:
             return False
+        if drive.usage.needs_recount:
+            return True
         # A clock that was set back must not postpone the next recount indefinitely.
         return not 0 <= self._clock.now() - drive.usage.counted_s < RECOUNT_EVERY_S
 

@@ -180,6 +180,7 @@ class DriveStore:
             drive_ops.ShardPin: self._postpone_shard_deletion,
             drive_ops.ScanBuckets: self.catalog.bucket_index.scan_buckets,
             drive_ops.ReadUsage: self.catalog.usage.read_usage,
+            drive_ops.ReadKeyChecksum: self.catalog.usage.read_key_checksum,
             drive_ops.Recount: self.catalog.usage.recount,
             drive_ops.StoreWatermarks: self._watermarks.store_watermarks,
         }
@@ -445,6 +446,7 @@ class DriveStore:
             self._ack_record.has_passed_rollback_check,
             live_bytes=live_bytes,
             reclaimable_bytes=reclaimable_bytes,
+            needs_recount=catalog.usage.needs_checksums,
             uses_segments=catalog.uses_segments,
             unconverted_bytes=catalog.estimate_unconverted_bytes(),
         )

@@ -103,12 +103,14 @@ class MemoryEngine:
                 (self._set_shard if shard else self._set)(name, value)
         self._undo.clear()
 
-    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def scan(
+        self, start: bytes, end: bytes, *, max_deleted_run: int = 0
+    ) -> Iterator[tuple[bytes, bytes]]:
         order = self._order
         for name in order[bisect.bisect_left(order, start) : bisect.bisect_left(order, end)]:
             yield name, self.rows[name]
 
-    def open_cursor(self, end: bytes) -> MemoryCursor:
+    def open_cursor(self, end: bytes, *, max_deleted_run: int = 0) -> MemoryCursor:
         return MemoryCursor(self._order, self.rows, end)
 
     def estimate_inline_shard_bytes(self) -> int:
@@ -218,6 +220,7 @@ class MemoryDrive:
             drive_ops.ScanBuckets: self.catalog.bucket_index.scan_buckets,
             drive_ops.FinishRebuild: rebuild.finish_rebuild,
             drive_ops.ReadUsage: self.catalog.usage.read_usage,
+            drive_ops.ReadKeyChecksum: self.catalog.usage.read_key_checksum,
             drive_ops.Recount: self.catalog.usage.recount,
             drive_ops.Scrub: scrubs.scrub_next_keys,
             drive_ops.ShardPin: self._keep,
@@ -439,6 +442,7 @@ class MemoryDrive:
                     rebuilding=catalog.rebuilding,
                     scrub=catalog.scrub,
                     counted_s=catalog.usage.counted_s,
+                    needs_recount=catalog.usage.needs_checksums,
                     uses_segments=catalog.uses_segments,
                 )
                 return usage, False

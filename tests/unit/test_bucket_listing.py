@@ -217,8 +217,10 @@ def count_rows_read(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     work: Counter[str] = Counter()
     scan, get, current_row = MemoryEngine.scan, MemoryEngine.get, MemoryCursor.current_row
 
-    def counted_scan(self: MemoryEngine, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        for row in scan(self, start, end):
+    def counted_scan(
+        self: MemoryEngine, *bounds: bytes, **options: int
+    ) -> Iterator[tuple[bytes, bytes]]:
+        for row in scan(self, *bounds, **options):
             work["rows"] += 1
             yield row
 

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 import pytest
 import xxhash
+from msgspec.structs import astuple
 
 from node.drives import format_file as formats
 from node.drives.format_file import (
@@ -40,13 +41,18 @@ GOLDEN_3: dict[str, Any] = json.loads((DIRECTORY / "format-3.json").read_text())
 GOLDEN_SEGMENTS: dict[str, Any] = json.loads((DIRECTORY / "segments.json").read_text())
 GOLDEN_BACKLOG: dict[str, Any] = json.loads((DIRECTORY / "backlog.json").read_text())
 GOLDEN_BUCKETS: dict[str, Any] = json.loads((DIRECTORY / "buckets.json").read_text())
+GOLDEN_CHECKSUMS: dict[str, Any] = json.loads((DIRECTORY / "key-checksums.json").read_text())
 OLD, NEW = ep.make_epoch(3, bytes(range(16))), ep.make_epoch(4, bytes(range(16, 32)))
 DATA = bytes(range(100, 116))
 RECORDS = {name: bytes.fromhex(text) for name, text in GOLDEN["records"].items()}
 STORED = {
     name: (bytes.fromhex(each["row"]), bytes.fromhex(each["value"]))
     for name, each in (
-        GOLDEN["rows"] | GOLDEN_BUCKETS["rows"] | GOLDEN_SEGMENTS["rows"] | GOLDEN_BACKLOG["rows"]
+        GOLDEN["rows"]
+        | GOLDEN_CHECKSUMS["rows"]
+        | GOLDEN_BUCKETS["rows"]
+        | GOLDEN_SEGMENTS["rows"]
+        | GOLDEN_BACKLOG["rows"]
     ).items()
 }
 
@@ -86,8 +92,8 @@ def again(name: str) -> bytes:
             return row_format.encode(row, row_format.decode_data(row, value))
         case "staged":
             return row_format.encode(row, row_format.decode_staged(row, value))
-        case "tally":
-            return row_format.encode(row, row_format.decode_usage(row, value))
+        case "tally" | "usage_with_checksums":
+            return row_format.encode_usage(row, astuple(row_format.decode_usage(row, value)))
         case "undecided" | "tombstone_since" | "counted":
             return row_format.encode_timestamp(row, row_format.decode_timestamp(row, value))
         case "scrub":
@@ -271,6 +277,15 @@ def test_bucket_index_usage_total_and_recount_rows_load() -> None:
     total, _ = catalog.usage.read_usage(drive_ops.ReadUsage(()))
     assert total == drive_ops.BucketUsages((drive_ops.UsageCounts(2, 10),))
     assert catalog.usage.recount(drive_ops.Recount(10))[0] == drive_ops.RecountProgress(True, 7, 1)
+
+
+def test_stored_key_checksum_is_that_of_the_golden_object() -> None:
+    """A different hash would leave a remainder in every bucket that is emptied after an upgrade."""
+    engine = filled()
+    engine.write(dict(STORED[name] for name in (*GOLDEN_CHECKSUMS["rows"], "counted")), {})
+    catalog = Catalog(engine, DATA, lambda: 1.0, MemorySegments())  # type: ignore[arg-type]
+    reply, _ = catalog.usage.read_key_checksum(drive_ops.ReadKeyChecksum("photos"))
+    assert reply == drive_ops.KeyChecksum(rec.decode_usage_contribution(RECORDS["object"])[2])
 
 
 def test_every_row_type_has_a_golden_sample() -> None:

@@ -149,7 +149,9 @@ def test_recount_includes_changes_on_both_sides_of_its_cursor() -> None:
     drive = Drive()
     for key in "bdfh":
         drive.put("one", key, 10)
-    drive.catalog.usage.record_change(b"one\0none", rec.NOTHING, (95, 59))  # make the counter wrong
+    drive.catalog.usage.record_change(
+        b"one\0none", rec.NOTHING, (95, 59, 9)
+    )  # make the counter wrong
     assert not drive.recount(keys=2).done
     for key in "acgi":
         drive.put("one", key, 100)
@@ -169,7 +171,7 @@ def test_recount_resumes_after_a_restart_only_on_a_finalized_drive(is_finalized:
         drive.catalog.enable_segments()
     for key in "abcdef":
         drive.put("one", key, 10)
-    drive.catalog.usage.record_change(b"empty\0none", rec.NOTHING, (1, 1))  # a counter without keys
+    drive.catalog.usage.record_change(b"empty\0none", rec.NOTHING, (1, 1, 1))  # it has no keys
     assert drive.recount(keys=2).keys == 2
     drive.catalog.write_pending_batch()
     drive.open()
@@ -238,3 +240,29 @@ def test_repairing_a_corrupt_register_invalidates_the_counters() -> None:
     drive.keys.repair(drive_ops.Repair(name, rec.encode(record), highest=record.epoch))
     assert drive.tallies() == {}
     assert drive.recount().done and drive.tallies() == drive.held()
+
+
+def read_key_checksum(drive: Drive) -> int | None:
+    answer, _ = drive.catalog.usage.read_key_checksum(drive_ops.ReadKeyChecksum("one"))
+    assert isinstance(answer, drive_ops.KeyChecksum)
+    return answer.checksum
+
+
+def test_key_checksum_survives_a_restart_only_if_no_older_release_can_open_the_drive() -> None:
+    drive = Drive()
+    drive.put("one", "a", 10)
+    checksum = read_key_checksum(drive)
+    assert checksum
+    drive.catalog.write_pending_batch()
+    drive.open()
+    assert read_key_checksum(drive) is None and not drive.catalog.usage.needs_checksums
+    # An older release rewrites the row without the checksums.
+    row = row_format.USAGE + b"one"
+    drive.disk.engine.write({row: row_format.encode(row, UsageCounts(1, 10))}, {})
+    drive.open()
+    drive.catalog.enable_segments()
+    assert read_key_checksum(drive) is None and drive.catalog.usage.needs_checksums
+    assert drive.recount() == drive_ops.RecountProgress(True, 1, corrected=0)
+    drive.catalog.write_pending_batch()
+    drive.open()
+    assert read_key_checksum(drive) == checksum and not drive.catalog.usage.needs_checksums

@@ -222,19 +222,16 @@ def test_key_below_floor_is_repaired_despite_bucket_fence(
         await world.bucket()
         await raise_floor_above_missed_write(world, make_data(size))
         # DeleteBucket's first check finds no key, and its second does.
-        lister = world.node(3).engine.data_path.lister
-        looked = 0
-        any_key = lister.has_keys
+        checker = world.node(3).objects.emptiness
+        is_empty = checker.is_empty
 
-        async def once_blind(bucket: str, **options: Any) -> bool:
-            nonlocal looked
-            looked += 1
-            return looked > 1 and await any_key(bucket, **options)
+        async def once_blind(bucket: str, fence: Any, *, deadline: float) -> bool:
+            return fence is None or await is_empty(bucket, fence, deadline=deadline)
 
-        lister.has_keys = once_blind  # type: ignore[method-assign]
+        checker.is_empty = once_blind  # type: ignore[method-assign]
         with pytest.raises(BucketNotEmpty):
             await world.on(3, lambda o, d: o.delete_bucket("bucket", deadline=d))
-        lister.has_keys = any_key  # type: ignore[method-assign]
+        checker.is_empty = is_empty  # type: ignore[method-assign]
         assert (await world.census()).objects_by_shard_count[14] == 1
         for node in world.up():
             node.engine.pause.set_cached_value(False)

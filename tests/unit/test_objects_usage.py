@@ -155,7 +155,7 @@ def test_recount_corrects_and_reports_wrong_counter() -> None:
         await asyncio.sleep(SETTLED_S)
         node = world.node(1)
         tallies = node.drives[0].catalog.usage
-        tallies.record_change(b"bucket\0none", (0, 0), (7, 7))
+        tallies.record_change(b"bucket\0none", (0, 0, 0), (7, 7, 7))
         corrected: list[int] = []
         node.metrics.count_usage_corrections = corrected.append
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)

@@ -80,6 +80,7 @@ def test_pages_without_time_list_every_version_once(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.buckets.paged_scan.LIST_PAGE_S", 0.0)
+    monkeypatch.setattr("node.buckets.listing.MAX_SKIPPED_ROWS", 2)
 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()

@@ -6,6 +6,7 @@ from node.app.builders.data_path import DataPath
 from node.app.node_components import NodeComponents
 from node.buckets import event_outbox
 from node.buckets.access_log import AccessLog
+from node.buckets.emptiness import EmptinessChecker
 from node.buckets.encryption import DataKeyManager, KeyRing
 from node.buckets.event_outbox import EventOutbox
 from node.buckets.quota import QuotaEnforcer
@@ -105,6 +106,7 @@ def build_object_store(
         relocator=relocator,
         buckets=buckets,
         lister=lister,
+        emptiness=EmptinessChecker(cluster, lister),
         version_lister=VersionLister(lister),
         usage_reader=usages,
         quotas=quotas,

@@ -169,7 +169,7 @@ function updateList() {
   $("sum").textContent = some ? `${count(entries.length)}${next === null ? "" : "+"} shown` : "";
   $("rows").closest("table").setAttribute("aria-rowcount", next === null ? entries.length + 1 : -1);
   $("rows").closest("table").hidden = !some;
-  $("empty").hidden = some || Boolean(reading || failure);
+  $("empty").hidden = some || next !== null || Boolean(reading || failure);
   $("empty").parentElement.hidden = !some && Boolean(failure);
   $("ask-folder").hidden = !asksForFolder();
   $("incomplete").hidden = !failure || asksForFolder();

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 
+from node.buckets.emptiness import EmptinessChecker
 from node.buckets.encryption import require_vault_feature_level, uses_vault_by_default
-from node.buckets.listing import KeyLister, Slots
+from node.buckets.listing import KeyLister
 from node.buckets.registry import BucketRegistry
 from node.buckets.usage import UsageReader
 from node.buckets.version_listing import VersionLister
-from node.errors import HoldfastError
+from node.limits import LIST_PAGE_S
 from node.model.buckets import NO_SETTINGS, BucketInfo, BucketPage, BucketUsage
 from node.model.encryption import DEFAULT_ENCRYPTION
 from node.model.listings import ObjectListing, VersionListing
@@ -26,6 +28,7 @@ class BucketOperations(StoreOperations):
     cluster: Cluster
     buckets: BucketRegistry
     lister: KeyLister
+    emptiness: EmptinessChecker
     version_lister: VersionLister
     usage_reader: UsageReader
     uploads: UploadRecords
@@ -89,13 +92,15 @@ class BucketOperations(StoreOperations):
         return await self.buckets.configure(bucket, checked, at_once=at_once, deadline=deadline)
 
     async def delete_bucket(self, bucket: str, *, deadline: float) -> None:
-        async def is_empty(only: Slots | None) -> bool:
-            return not await self.lister.has_keys(
-                bucket, markers=True, only=only, deadline=deadline
-            )
-
+        is_empty = partial(self.emptiness.is_empty, bucket, deadline=deadline)
         generation = await self.buckets.delete(bucket, is_empty, deadline=deadline)
-        with suppress(HoldfastError):  # node.objects.upload_cleanup cleans up the rest
+        # Aborting many uploads continues after the response, and node.objects.upload_cleanup does what fails.
+        aborting = self.cluster.spawn_task(self._abort_uploads(bucket, generation, deadline))
+        left_s = deadline - self.cluster.clock.monotonic()
+        await asyncio.wait([aborting], timeout=min(LIST_PAGE_S, left_s / 2))
+
+    async def _abort_uploads(self, bucket: str, generation: int, deadline: float) -> None:
+        if await self.emptiness.may_have_uploads(bucket, deadline=deadline):
             await self.uploads.abort_bucket_uploads(bucket, generation)
 
     async def list_objects(

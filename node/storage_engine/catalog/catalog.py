@@ -134,6 +134,7 @@ class Catalog:
             self.put_with_checksum(row_format.ROW_CONVERSION, b"")
             self.mark_unsynced(row_format.ROW_FORMAT)
             self.bucket_index.store_count()
+            self.usage.store_checksum_validity()
 
     def estimate_unconverted_bytes(self) -> int:
         """Returns the size of the blob shards, which is 0 exactly when none is left to convert. Thread-safe."""

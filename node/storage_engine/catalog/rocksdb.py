@@ -36,6 +36,10 @@ class CatalogLockedError(DriveError):
     """Another process, perhaps a hung predecessor, still has the catalog open."""
 
 
+class TooManyDeletedRows(Exception):
+    """An iterator met more obsolete entries between two rows than its `max_deleted_run`, and has no position."""
+
+
 class RocksDatabase:
     """An open RocksDB database. Thread-safe. A failed write or flush deliberately leaves it unusable."""
 
@@ -115,9 +119,14 @@ class RocksDatabase:
         """Returns the sequence number of the latest write, which continues across reopening."""
         return int(self._db.latest_sequence_number())
 
-    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yields rows from `start` (inclusive) to `end` (exclusive), at half the cost of a cursor."""
-        options = _bounded_read_options(end)
+    def scan(
+        self, start: bytes, end: bytes, *, max_deleted_run: int = 0
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """Yields rows from `start` (inclusive) to `end` (exclusive), at half the cost of a cursor.
+
+        With `max_deleted_run`, it may raise TooManyDeletedRows.
+        """
+        options = _bounded_read_options(end, max_deleted_run)
         rows = cast(
             "Iterator[tuple[bytes, bytes]]", self._db.items(from_key=start, read_opt=options)
         )
@@ -125,14 +134,14 @@ class RocksDatabase:
         for last in rows:
             yield last
         # This iterator also stops silently at an unreadable block. A cursor detects that case.
-        cursor = self.open_cursor(end)
+        cursor = self.open_cursor(end, max_deleted_run=max_deleted_run)
         cursor.seek(start if last is None else last[0] + b"\0")
         while (item := cursor.current_row()) is not None:
             yield item
             cursor.next()
 
-    def open_cursor(self, end: bytes) -> Cursor:
-        options = _bounded_read_options(end)
+    def open_cursor(self, end: bytes, *, max_deleted_run: int = 0) -> Cursor:
+        options = _bounded_read_options(end, max_deleted_run)
         return Cursor(self._db.iter(options), options, self._record_corruption)
 
     def _record_corruption(self, error: DriveError) -> DriveError:
@@ -301,14 +310,17 @@ class Cursor:
         try:
             cursor.status()
         except Exception as error:
+            if "too many internal keys skipped" in str(error).lower():
+                raise TooManyDeletedRows from error
             raise self._noted(_to_drive_error(error, "scan")) from error
         return None
 
 
-def _bounded_read_options(end: bytes) -> rocksdict.ReadOptions:
+def _bounded_read_options(end: bytes, max_deleted_run: int) -> rocksdict.ReadOptions:
     """Returns options with an upper bound. The caller must keep them alive, because RocksDB holds a raw pointer."""
     options = rocksdict.ReadOptions()
     options.set_iterate_upper_bound(end)
+    options.set_max_skippable_internal_keys(max_deleted_run)  # 0 means no limit
     return options
 
 

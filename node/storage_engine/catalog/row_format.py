@@ -28,6 +28,7 @@ Every value ends with an XXH3-64 checksum seeded by the row's key, which detects
 from __future__ import annotations
 
 import struct
+from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple, TypeVar
 
@@ -36,6 +37,7 @@ from xxhash import xxh3_64_digest, xxh3_64_intdigest
 
 from node.limits import DRIVE_EMBEDDED_SHARD_BYTES
 from node.protocol import epoch as ep
+from node.protocol import record as rec
 from node.protocol.drive_ops import DriveFault, RebuildCheckpoint, ScrubState, UsageCounts
 from node.protocol.register import EntryRow as EntryRow
 from node.protocol.register import KeyRegister, RegisterEntry
@@ -67,6 +69,7 @@ ROW_COUNTED = META + b"counted"  # time of the last recount; absent if the count
 ROW_USAGE_TOTAL = META + b"usage"  # the sum of all usage counters
 ROW_RECOUNT = META + b"recount"  # the cursor of a recount in progress
 ROW_BUCKET_COUNT = META + b"buckets"  # absent unless the bucket index is complete and trusted
+ROW_KEY_CHECKSUMS = META + b"checksums"  # present if the usage rows have valid checksums
 ROW_FILE_BYTES = META + b"files"  # the total size of the referenced shard files
 ROW_ROLLED_BACK = META + b"forgot"  # synced writes were lost; the drive must not vote
 ROW_SYNCED_MARK = META + b"synced"  # the segment and offset up to which appends are durable
@@ -93,6 +96,26 @@ class RegisterRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
     highest: bytes
     entries: tuple[EntryRow, ...]
+
+
+class UsageRow(UsageCounts, array_like=True, frozen=True):
+    """A bucket's counters. Older releases ignore the checksums, and drop them when they rewrite the row."""
+
+    key_checksum: int = 0
+    upload_checksum: int = 0
+
+
+CURRENT_COUNT, NONCURRENT_COUNT, KEY_CHECKSUM, UPLOAD_CHECKSUM = (
+    0,
+    2,
+    4,
+    5,
+)  # positions in a UsageRow
+_SYSTEM = rec.SYSTEM_BUCKET.encode()
+_COUNTED_PREFIXES = (
+    (rec.VERSION_PREFIX.encode(), NONCURRENT_COUNT),
+    (rec.UPLOAD_PREFIX.encode(), UPLOAD_CHECKSUM),
+)
 
 
 class RepairQueueRow(msgspec.Struct, array_like=True, frozen=True):
@@ -144,6 +167,9 @@ class StagedFileRow(msgspec.Struct, array_like=True, frozen=True):
 _ONE_ENTRY = slice(3 + ep.EPOCH_BYTES, 7 + ep.EPOCH_BYTES)
 _ITS_EPOCH = slice(_ONE_ENTRY.stop, _ONE_ENTRY.stop + ep.EPOCH_BYTES)
 _ONE_ENTRY_HEAD = b"\x91\x94\xc4\x18"
+# The entry's base follows, and then its record, whose MessagePack header has one or two bytes for the length.
+_ITS_RECORD = _ITS_EPOCH.stop + 2 + ep.EPOCH_BYTES
+_RECORD_STARTS = {b"\xc4": _ITS_RECORD + 2, b"\xc5": _ITS_RECORD + 3}
 
 _encoder = msgspec.msgpack.Encoder()
 _LOST_AT_THE_END = _encoder.encode(SHARD_LOST)
@@ -193,7 +219,7 @@ decode_data = partial(_decode, msgspec.msgpack.Decoder(ShardFileRow))
 decode_staged = partial(_decode, msgspec.msgpack.Decoder(StagedFileRow))
 decode_scrub = partial(_decode, msgspec.msgpack.Decoder(ScrubState))
 decode_rebuild_checkpoint = partial(_decode, msgspec.msgpack.Decoder(RebuildCheckpoint))
-decode_usage = partial(_decode, msgspec.msgpack.Decoder(UsageCounts))
+decode_usage = partial(_decode, msgspec.msgpack.Decoder(UsageRow))
 
 
 def decode_newest_epoch(row: bytes, value: bytes) -> bytes:
@@ -207,11 +233,36 @@ def decode_newest_epoch(row: bytes, value: bytes) -> bytes:
     return entries[-1].epoch if entries else b""
 
 
+def peek_kind_of_only_entry(value: bytes) -> int:
+    """Returns the record kind of a register with a single entry, without verifying it. Returns 0 if it cannot tell."""
+    start = _RECORD_STARTS.get(value[_ITS_RECORD : _ITS_RECORD + 1])
+    if start and value[_ONE_ENTRY] == _ONE_ENTRY_HEAD and value.startswith(rec.HEAD, start):
+        return value[start + rec.KIND_AT]
+    return 0
+
+
 def is_inline_shard_lost(row: bytes, value: bytes) -> bool:
     """Returns whether the newest entry has lost its inline shard, which is the last field of the row."""
     if not value.endswith(_LOST_AT_THE_END, 0, -8):
         return False  # the common case needs no decoding
     return decode_register(row, value).entries[-1].shard == SHARD_LOST
+
+
+def encode_usage(row: bytes, numbers: Sequence[int]) -> bytes:
+    """Encodes the fields of a UsageRow. Checksums of zero are left out."""
+    counts, checksums = numbers[:KEY_CHECKSUM], numbers[KEY_CHECKSUM:]
+    return encode(row, UsageRow(*numbers) if any(checksums) else UsageCounts(*counts))
+
+
+def find_usage_counter(name: bytes) -> tuple[bytes, int] | None:
+    """Returns the bucket of a catalog key and the position of its counter in a UsageRow, or None if it has none."""
+    bucket, _, key = name.partition(b"\0")
+    if bucket != _SYSTEM:
+        return bucket, CURRENT_COUNT
+    for prefix, position in _COUNTED_PREFIXES:
+        if key.startswith(prefix):
+            return key[len(prefix) :].partition(b"/")[0], position
+    return None
 
 
 def encode_timestamp(row: bytes, since_s: float) -> bytes:

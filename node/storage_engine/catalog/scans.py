@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import islice
 
-from node.limits import SCAN_PAGE_BYTES
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
@@ -13,6 +11,7 @@ from node.protocol.drive_ops import DriveFault
 from node.protocol.register import RegisterEntry
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog, shard_file_ids
+from node.storage_engine.catalog.listing_scan import ListingScan
 from node.storage_engine.errors import DriveError
 
 MAX_PAGE = 10_000
@@ -30,78 +29,7 @@ class ScanOps:
         if self._catalog.rebuilding:
             raise DriveError(DriveFault.REBUILDING, "this drive was replaced and is being rebuilt")
         self._catalog.write_pending_batch()
-        return self._list_unless_digest_matches(op), self._catalog.has_unsynced_rows()
-
-    def _list_unless_digest_matches(
-        self, op: drive_ops.Scan
-    ) -> drive_ops.ListingPage | drive_ops.DigestMatch:
-        if op.known and not op.delimiter and self._compute_listing_page_digest(op) == op.known:
-            return drive_ops.DigestMatch()
-        page = self._build_listing_page(op)
-        return (
-            drive_ops.DigestMatch()
-            if op.known and drive_ops.listing_page_digest(page) == op.known
-            else page
-        )
-
-    def _compute_listing_page_digest(self, op: drive_ops.Scan) -> bytes:
-        """Returns the digest of a page without common prefixes, at a sixth of the cost of building it."""
-        base = row_format.REGISTER + op.bucket.encode() + b"\0"
-        skip, limit = len(base), min(max(op.limit, 0), MAX_PAGE)
-        rows = self._catalog.engine.scan(
-            base + _first_scan_key(op), row_format.prefix_upper_bound(base + op.prefix)
-        )
-        newest = (
-            row[skip:] + epoch
-            for row, value in rows
-            if (epoch := row_format.decode_newest_epoch(row, value))
-        )
-        names = list(islice(newest, limit + 1))
-        return drive_ops.hash_page_keys(names[:limit], more=len(names) > limit)
-
-    def _build_listing_page(self, op: drive_ops.Scan) -> drive_ops.ListingPage:
-        base = row_format.REGISTER + op.bucket.encode() + b"\0"
-        prefix, delimiter = op.prefix, op.delimiter
-        limit = min(max(op.limit, 0), MAX_PAGE)
-        cursor = self._catalog.engine.open_cursor(row_format.prefix_upper_bound(base + prefix))
-        cursor.seek(base + _first_scan_key(op))
-        in_doubt = self._catalog.in_doubt
-        skip = len(base)
-        listed: list[drive_ops.ListingEntry] = []
-        sent_bytes = 0  # a large multipart object's record can be 2 MB
-        while (item := cursor.current_row()) is not None:
-            row, value = item
-            full = len(listed) >= limit or (
-                sent_bytes > 0 and sent_bytes + len(value) > SCAN_PAGE_BYTES
-            )
-            if full and not _splits_common_prefix(listed, row[skip:], op):
-                return drive_ops.ListingPage(tuple(listed), True)
-            entries = row_format.decode_register(row, value).entries
-            if not entries:
-                cursor.next()
-                continue
-            key, newest = row[skip:], entries[-1]
-            record = rec.decode_listing_fields(newest.record)
-            decided = newest.epoch not in in_doubt.get(row[1:], ())
-            if delimiter and decided and record.kind == rec.RecordKind.OBJECT:
-                # Only a committed object proves that its common prefix is not empty. In-doubt keys and tombstones
-                # before it are listed individually, so that the pages of several drives can be merged.
-                cut = key.find(delimiter, len(prefix))
-                if cut >= 0:
-                    common = key[: cut + len(delimiter)]
-                    listed.append(drive_ops.ListingEntry(common, 0, newest.epoch))
-                    beyond = row_format.prefix_upper_bound(common)
-                    if not beyond:
-                        return drive_ops.ListingPage(tuple(listed), False)
-                    cursor.seek(base + beyond)
-                    continue
-            listed.append(
-                _build_listing_entry(key, newest, record, decided=decided, whole=op.records)
-            )
-            if op.records:
-                sent_bytes += len(newest.record)
-            cursor.next()
-        return drive_ops.ListingPage(tuple(listed), False)
+        return ListingScan(self._catalog, op).run(), self._catalog.has_unsynced_rows()
 
     def list_catalog_entries(self, op: drive_ops.ListEntries) -> tuple[drive_ops.Reply, bool]:
         """Lists keys. A key with a corrupt row or lost data has kind 0 and an empty epoch, and needs repair."""
@@ -230,51 +158,3 @@ def _hash_register_rows(rows: Iterable[tuple[bytes, bytes]], limit: int) -> byte
 
 def _is_tombstone(entry: RegisterEntry) -> bool:
     return rec.is_tombstone(entry.payload.record)
-
-
-def _first_scan_key(op: drive_ops.Scan) -> bytes:
-    """Returns the first key that a scan may list. After a common prefix, it skips all keys with that prefix."""
-    if not op.after or op.after < op.prefix:
-        return op.prefix
-    if op.delimiter and op.after.startswith(op.prefix):
-        cut = op.after.find(op.delimiter, len(op.prefix))
-        if cut >= 0 and cut + len(op.delimiter) == len(op.after):
-            return row_format.prefix_upper_bound(op.after) or op.after + b"\0"
-    return op.after + b"\0"
-
-
-def _splits_common_prefix(
-    listed: list[drive_ops.ListingEntry], following: bytes, op: drive_ops.Scan
-) -> bool:
-    """Returns whether the page would end with a key that is also the common prefix of the next key.
-
-    The next request would mistake that key for an already listed prefix and skip the keys under it.
-    """
-    if not op.delimiter or not listed or listed[-1].kind == 0:
-        return False
-    last = listed[-1].key
-    cut = last.find(op.delimiter, len(op.prefix))
-    return cut >= 0 and cut + len(op.delimiter) == len(last) and following.startswith(last)
-
-
-def _build_listing_entry(
-    key: bytes,
-    newest: row_format.EntryRow,
-    record: rec.Record | rec.ListingFields,
-    *,
-    decided: bool,
-    whole: bool,
-) -> drive_ops.ListingEntry:
-    return drive_ops.ListingEntry(
-        key,
-        record.kind,
-        newest.epoch,
-        decided,
-        record.size,
-        record.mtime_ns,
-        record.etag,
-        record.owner,
-        newest.record if whole else b"",
-        record.checksums,
-        rec.storage_class_of(record),
-    )

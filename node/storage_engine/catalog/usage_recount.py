@@ -36,7 +36,7 @@ class _Counters(Protocol):
     counted_s: float
 
     def get(self, row: bytes) -> list[int]: ...
-    def add(self, row: bytes, is_older: bool, change: UsageDelta) -> None: ...
+    def add(self, row: bytes, at: int, change: UsageDelta) -> None: ...
     def clear(self, row: bytes) -> None: ...
     def replace(self, row: bytes, numbers: list[int]) -> bool: ...
     def mark_accurate(self, total: Sequence[int]) -> None: ...
@@ -73,14 +73,14 @@ class UsageRecount:
         self.state = None
         self._catalog.delete(ROW_RECOUNT)
 
-    def record_change(self, key: bytes, bucket: bytes, is_older: bool, change: UsageDelta) -> None:
+    def record_change(self, key: bytes, bucket: bytes, at: int, change: UsageDelta) -> None:
         state = self.state
         if state is None or state.phase is _Phase.CLEARING:
             return
         if state.phase is _Phase.ADOPTING or key <= state.after:
-            self._counters.add(_TOTAL, is_older, change)
+            self._counters.add(_TOTAL, at, change)
             if state.phase is _Phase.COUNTING or bucket > state.after:
-                self._counters.add(RECOUNTED + bucket, is_older, change)
+                self._counters.add(RECOUNTED + bucket, at, change)
 
     def continue_recount(self, rows: int) -> drive_ops.RecountProgress:
         """Processes up to `rows` rows of each phase."""
@@ -122,13 +122,13 @@ class UsageRecount:
 
     def _count_registers(self, state: _State, limit: int) -> bool:
         rows = list(islice(self._scan(row_format.REGISTER, state.after), limit))
-        for owner, group in groupby(rows, lambda item: rec.parse_bucket_for_usage(item[0][1:])):
+        for owner, group in groupby(rows, lambda item: row_format.find_usage_counter(item[0][1:])):
             if owner is not None:
-                objects, sizes = zip(
+                objects, sizes, terms = zip(
                     *(self._compute_row_usage(*item) for item in group), strict=True
                 )
                 for row in (_TOTAL, RECOUNTED + owner[0]):
-                    self._counters.add(row, owner[1], (sum(objects), sum(sizes)))
+                    self._counters.add(row, owner[1], (sum(objects), sum(sizes), sum(terms)))
         if rows:
             state.after, state.keys = rows[-1][0][1:], state.keys + len(rows)
         return len(rows) < limit

@@ -1,0 +1,201 @@
+"""Builds the page of one Scan operation from a drive's registers, with bounded work.
+
+Three kinds of rows cost a scan time without filling its page: deleted keys that the request hides, registers that
+hold only a promise, and RocksDB's own tombstones, which collected keys leave until the next compaction. A request
+with `max_skipped` limits all three, and its page then reports how far the scan came.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+
+from node.limits import MIB, SCAN_PAGE_BYTES
+from node.protocol import drive_ops
+from node.protocol import record as rec
+from node.storage_engine.catalog import row_format
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.garbage_samples import find_garbage_boundary
+from node.storage_engine.catalog.rocksdb import Cursor, TooManyDeletedRows
+
+_MAX_PAGE = 10_000
+_MAX_DELETED_RUN = 200  # obsolete RocksDB entries between two rows
+MAX_GARBAGE_BYTES = 4 * MIB  # crossed after a longer run; at most about 25,000 collected keys
+_TOMBSTONE, _MARKER = int(rec.RecordKind.TOMBSTONE), int(rec.RecordKind.MARKER)
+
+Row = tuple[bytes, bytes]
+
+
+class ListingScan:
+    """The state of one Scan operation. The catalog's pending batch must have been written."""
+
+    def __init__(self, catalog: Catalog, op: drive_ops.Scan) -> None:
+        self._catalog = catalog
+        self._op = op
+        self._base = row_format.REGISTER + op.bucket.encode() + b"\0"
+        self._limit = min(max(op.limit, 0), _MAX_PAGE)
+        self._upper_bound = row_format.prefix_upper_bound(self._base + op.prefix)
+        self._max_deleted_run = _MAX_DELETED_RUN if op.max_skipped else 0
+        self._boundary = b""  # the last row to scan, if the range has too much garbage
+        self._cursor: Cursor | None = None
+        self._skipped = self._hidden = 0
+        self._end = b""  # see ListingPage
+
+    def run(self) -> drive_ops.ListingPage | drive_ops.DigestMatch:
+        op = self._op
+        rows = self._iterate_listed_rows(self._base + _first_scan_key(op))
+        if op.known and not op.delimiter:
+            first_rows = list(islice(rows, self._limit + 1))
+            if self._compute_digest(first_rows) == op.known:
+                return drive_ops.DigestMatch()
+            rows = iter(first_rows)
+        page = self._build_page(rows)
+        if op.known and drive_ops.listing_page_digest(page) == op.known:
+            return drive_ops.DigestMatch()
+        return page
+
+    def _compute_digest(self, rows: list[Row]) -> bytes:
+        """Returns the digest of a page without common prefixes, at a sixth of the cost of building it."""
+        skip, newest_epoch = len(self._base), row_format.decode_newest_epoch
+        names = [row[skip:] + newest_epoch(row, value) for row, value in rows[: self._limit]]
+        more = len(rows) > self._limit or bool(self._end)
+        return drive_ops.hash_listing(names, more=more, end=self._end, hidden=self._hidden)
+
+    def _build_page(self, rows: Iterator[Row]) -> drive_ops.ListingPage:
+        op, in_doubt, skip = self._op, self._catalog.in_doubt, len(self._base)
+        listed: list[drive_ops.ListingEntry] = []
+        sent_bytes = 0  # a large multipart object's record can be 2 MB
+        while (item := next(rows, None)) is not None:
+            row, value = item
+            key = row[skip:]
+            full = len(listed) >= self._limit or (
+                sent_bytes > 0 and sent_bytes + len(value) > SCAN_PAGE_BYTES
+            )
+            if full and not _splits_common_prefix(listed, key, op):
+                return drive_ops.ListingPage(tuple(listed), True, b"", self._hidden)
+            newest = row_format.decode_register(row, value).entries[-1]
+            record = rec.decode_listing_fields(newest.record)
+            decided = newest.epoch not in in_doubt.get(row[1:], ())
+            if op.delimiter and decided and record.kind == rec.RecordKind.OBJECT:
+                # Only a committed object proves that its common prefix is not empty. In-doubt keys and tombstones
+                # before it are listed individually, so that the pages of several drives can be merged.
+                cut = key.find(op.delimiter, len(op.prefix))
+                if cut >= 0:
+                    common = key[: cut + len(op.delimiter)]
+                    listed.append(drive_ops.ListingEntry(common, 0, newest.epoch))
+                    beyond = row_format.prefix_upper_bound(common)
+                    if not beyond:
+                        break
+                    rows = self._iterate_listed_rows(self._base + beyond)
+                    continue
+            listed.append(
+                _build_listing_entry(key, newest, record, decided=decided, whole=op.records)
+            )
+            if op.records:
+                sent_bytes += len(newest.record)
+        return drive_ops.ListingPage(tuple(listed), bool(self._end), self._end, self._hidden)
+
+    def _iterate_listed_rows(self, start: bytes) -> Iterator[Row]:
+        """Yields the rows from `start` on that belong on the page. Sets `_end` if it stops early."""
+        op, in_doubt = self._op, self._catalog.in_doubt
+        hidden_kinds = (_TOMBSTONE,) if op.markers else (_TOMBSTONE, _MARKER)
+        peek_kind, hide_below = row_format.peek_kind_of_only_entry, op.hide_below
+        row = b""
+        try:
+            for item in self._read_rows(start):
+                row, value = item
+                kind = peek_kind(value)
+                if (
+                    kind in hidden_kinds
+                    and row_format.decode_newest_epoch(row, value) < hide_below
+                    and row[1:] not in in_doubt
+                ):
+                    row_format.verify_checksum(row, value)  # corruption must not hide a key
+                    self._hidden += 1
+                elif kind or row_format.decode_newest_epoch(row, value):
+                    yield item
+                    continue
+                self._skipped += 1
+                if self._skipped == op.max_skipped:
+                    self._end = row[len(self._base) :]
+                    return
+        except TooManyDeletedRows:
+            start = row + b"\0" if row else start
+            self._limit_range_by_garbage(start)
+            yield from self._iterate_listed_rows(start)
+        else:
+            self._end = self._boundary[len(self._base) :]
+
+    def _read_rows(self, start: bytes) -> Iterator[Row]:
+        engine = self._catalog.engine
+        if not self._op.delimiter:
+            return engine.scan(start, self._upper_bound, max_deleted_run=self._max_deleted_run)
+        if self._cursor is None:  # one cursor serves the seeks past all common prefixes
+            self._cursor = engine.open_cursor(
+                self._upper_bound, max_deleted_run=self._max_deleted_run
+            )
+        return _iterate_from(self._cursor, start)
+
+    def _limit_range_by_garbage(self, start: bytes) -> None:
+        """Lets the scan cross a limited amount of garbage. RocksDB does not report where it gave up."""
+        self._boundary = find_garbage_boundary(
+            self._catalog.engine, start, self._upper_bound, MAX_GARBAGE_BYTES
+        )
+        if self._boundary:
+            self._upper_bound = self._boundary + b"\0"
+        self._max_deleted_run, self._cursor = 0, None
+
+
+def _iterate_from(cursor: Cursor, start: bytes) -> Iterator[Row]:
+    cursor.seek(start)
+    while (item := cursor.current_row()) is not None:
+        yield item
+        cursor.next()
+
+
+def _first_scan_key(op: drive_ops.Scan) -> bytes:
+    """Returns the first key that a scan may list. After a common prefix, it skips all keys with that prefix."""
+    if not op.after or op.after < op.prefix:
+        return op.prefix
+    if op.delimiter and op.after.startswith(op.prefix):
+        cut = op.after.find(op.delimiter, len(op.prefix))
+        if cut >= 0 and cut + len(op.delimiter) == len(op.after):
+            return row_format.prefix_upper_bound(op.after) or op.after + b"\0"
+    return op.after + b"\0"
+
+
+def _splits_common_prefix(
+    listed: list[drive_ops.ListingEntry], following: bytes, op: drive_ops.Scan
+) -> bool:
+    """Returns whether the page would end with a key that is also the common prefix of the next key.
+
+    The next request would mistake that key for an already listed prefix and skip the keys under it.
+    """
+    if not op.delimiter or not listed or listed[-1].kind == 0:
+        return False
+    last = listed[-1].key
+    cut = last.find(op.delimiter, len(op.prefix))
+    return cut >= 0 and cut + len(op.delimiter) == len(last) and following.startswith(last)
+
+
+def _build_listing_entry(
+    key: bytes,
+    newest: row_format.EntryRow,
+    record: rec.Record | rec.ListingFields,
+    *,
+    decided: bool,
+    whole: bool,
+) -> drive_ops.ListingEntry:
+    return drive_ops.ListingEntry(
+        key,
+        record.kind,
+        newest.epoch,
+        decided,
+        record.size,
+        record.mtime_ns,
+        record.etag,
+        record.owner,
+        newest.record if whole else b"",
+        record.checksums,
+        rec.storage_class_of(record),
+    )
