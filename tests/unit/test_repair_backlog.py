@@ -34,7 +34,7 @@ class DriveWork:
         self.rows = 0
         for disk in world.all_disks():
             disk.seen = lambda op: self.ops.update([type(op).__name__])
-            disk.engine.scan = lambda *bounds, e=disk.engine: self._count(type(e).scan(e, *bounds))
+            disk.engine.scan = lambda *a, e=disk.engine, **k: self._count(type(e).scan(e, *a, **k))
 
     def _count(self, rows: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
         for row in rows:
