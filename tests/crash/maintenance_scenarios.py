@@ -27,7 +27,8 @@ from tests.crash.scenario import (
     prepare_bucket,
 )
 from tests.fakes.memory_drive import MemoryDisk
-from tests.unit.identity_cluster import create_user
+from tests.unit.identity_cluster import change, create_user
+from tests.unit.test_identity_log import add_users
 
 
 async def _users(world: CrashCluster) -> None:
@@ -37,6 +38,28 @@ async def _users(world: CrashCluster) -> None:
 async def _create_user(world: CrashCluster) -> None:
     identity = world.node(COORDINATOR).engine.identity
     await world.on(COORDINATOR, lambda o, d: create_user(identity, "second", deadline=d))
+
+
+_MANY = tuple(f"user{number:06}" for number in range(120))
+
+
+def _add_many_users(at: int, numbers: range) -> Step:
+    """Returns a change that by itself fills the head of the identity log."""
+
+    async def add(world: CrashCluster) -> None:
+        identity = world.node(at).engine.identity
+        await world.on(at, lambda o, d: change(identity, add_users, numbers, deadline=d))
+
+    return add
+
+
+async def _fill_the_identity_log(world: CrashCluster) -> None:
+    """Leaves a full head and an obsolete segment, so that the next change writes one segment and deletes one."""
+    await _users(world)
+    for numbers in (range(60), range(60, 120)):
+        await _add_many_users(1, numbers)(world)
+    head = world.node(1).engine.identity.replica.snapshot.head
+    assert head.next_changes and head.deleted < head.first
 
 
 async def _users_seen(world: CrashCluster, at: int) -> Hashable:
@@ -225,6 +248,22 @@ MAINTENANCE_SCENARIOS = [
         act=_create_user,
         observe=_users_seen,
         states={"old": ("first",), "new": ("first", "second")},
+        options={"with_identity": True},
+    ),
+    Scenario(
+        name="identity-conversion",
+        prepare=_users,
+        act=_add_many_users(COORDINATOR, range(60)),
+        observe=_users_seen,
+        states={"old": ("first",), "new": ("first", *_MANY[:60])},
+        options={"with_identity": True},
+    ),
+    Scenario(
+        name="identity-compaction",
+        prepare=_fill_the_identity_log,
+        act=_create_user,
+        observe=_users_seen,
+        states={"old": ("first", *_MANY), "new": ("first", "second", *_MANY)},
         options={"with_identity": True},
     ),
     Scenario(

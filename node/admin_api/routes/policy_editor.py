@@ -10,11 +10,11 @@ from iam.actions import KNOWN, policy_text_warnings
 from iam.condition_keys import WRITTEN
 from iam.model import iam_arn
 from iam.strict_validation import parse_submitted_policy
+from node import limits
 from node.admin_api import models
 from node.admin_api.access_control import AccessControl
 from node.admin_api.routes.identities import serialize_policy
 from node.admin_api.services import RouteServices, get_request_deadline
-from node.limits import ADMIN_PAGE
 
 _BUCKETS = "arn:aws:s3:::"
 
@@ -39,7 +39,10 @@ def add_policy_editor_routes(
             resources=(
                 "*",
                 *(each for name in names for each in (name, f"{name}/*")),
-                *(iam_arn(directory.account, "user", name) for name in islice(users, ADMIN_PAGE)),
+                *(
+                    iam_arn(directory.account, "user", name)
+                    for name in islice(users, limits.ADMIN_PAGE)
+                ),
             ),
         )
 
