@@ -40,10 +40,14 @@ def _iter_batches(count: int, size: int) -> Iterator[range]:
 # ---- users, in a real cluster ---------------------------------------------------------------------
 def _import_users(cluster: ScaleCluster, numbers: range) -> None:
     names = [f"user{number:06}" for number in numbers]
-    files = {
+    files: dict[str, object] = {
         "users.json": {name: {"secretKey": SECRET, "status": "enabled"} for name in names},
         "policies.json": {name: _build_policy(name) for name in names},
         "user_mappings.json": {name: {"policy": name} for name in names},
+        **{
+            f"{name}.json": {}
+            for name in ("groups", "svcaccts", "group_mappings", "stsuser_mappings")
+        },
         "holdfast.json": {"version": 1},
     }
     archive = pack_archive({f"iam-assets/{name}": json.dumps(each) for name, each in files.items()})

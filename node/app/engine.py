@@ -36,6 +36,7 @@ from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
 from node.cluster.pools import LEVEL
 from node.cluster.rollback_check import RollbackCheck
 from node.cluster.topology import Topology
+from node.config.feature_levels import SCALE
 from node.drives.startup_classification import DriveClassification
 from node.errors import TargetFailed
 from node.identity.directory_encryption import KeyEncryptionKeys
@@ -117,7 +118,7 @@ class NodeEngine:
             publish=node.membership.set_heartbeat_value,
             highest_seen=self._highest_identity_version,
             below=self.pools.nodes_below_feature_level,
-            is_upgrade_finalized=lambda: cluster.is_upgrade_finalized,
+            can_use_log=self._can_use_identity_log,
             keks=keks,
         )
         self.buckets.lister.is_account = lambda owner: self.identity.is_account(owner)
@@ -243,6 +244,11 @@ class NodeEngine:
         if node.notify_identity_change is None:
             return peers
         return PeerAndWorkerBroadcaster(peers, node.notify_identity_change)
+
+    def _can_use_identity_log(self) -> bool:
+        """The conversion cannot be undone, so a node that this process has never seen counts as an old one."""
+        old_nodes = self.pools.nodes_below_feature_level(SCALE, self.topology.lock_servers)
+        return self.cluster.is_upgrade_finalized and not old_nodes
 
     def _highest_identity_version(self) -> int:
         states = self._node.membership.peer_states()

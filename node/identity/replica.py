@@ -33,7 +33,7 @@ from iam.model import Directory
 from iam.stored import oldest_sufficient_format
 from node import limits
 from node.buckets.system_documents import DocumentConflict, DocumentStore, SystemDocument
-from node.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES, SCALE
+from node.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES
 from node.errors import DeadlineExceeded, HoldfastError, OutcomeUnknown, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN, JOBS
@@ -68,22 +68,17 @@ class DirectoryReplica:
         publish: Callable[[str, int], None],
         highest_seen: Callable[[], int],
         below: Callable[[int], tuple[str, ...]] = lambda level: (),
-        is_upgrade_finalized: Callable[[], bool] = lambda: False,
+        can_use_log: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`below(level)` returns the nodes that do not support a feature level."""
+        """`below(level)` returns the nodes that do not support a feature level.
+        `can_use_log()` returns whether no older release will ever need to read the directory.
+        """
         self.nodes = nodes  # a majority of them, this one included, has to apply a change
         self._documents = documents
         self._copies = copies
         self._broadcaster = spread
         self._cipher = cipher
-        self._store = DirectoryStore(
-            documents,
-            copies,
-            cipher,
-            guard,
-            clock,
-            lambda: is_upgrade_finalized() and not below(SCALE),
-        )
+        self._store = DirectoryStore(documents, copies, cipher, guard, clock, can_use_log)
         self._guard = guard
         self._clock = clock
         self._rng = rng

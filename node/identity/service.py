@@ -331,7 +331,7 @@ def create_identity_service(
     publish: Callable[[str, int], None],
     highest_seen: Callable[[], int],
     below: Callable[[int], tuple[str, ...]],
-    is_upgrade_finalized: Callable[[], bool],
+    can_use_log: Callable[[], bool],
     keks: KeyEncryptionKeys,
 ) -> IdentityService:
     """Builds a node's identity service. The caller must `start` it.
@@ -352,7 +352,7 @@ def create_identity_service(
         publish,
         highest_seen,
         below,
-        is_upgrade_finalized,
+        can_use_log,
     )
     uses = KeyUsageTracker(documents, clock, lambda: replica.uses_log)
     user, password = settings.root_user, settings.root_password.value

@@ -13,6 +13,7 @@ from iam.directory import get_holder
 from iam.errors import MalformedPolicy, NoSuchPolicy, PolicyExists
 from iam.foreign_policies import render_built_in_policy, strip_dialect_marker, translate_policy_text
 from iam.model import Directory, Holder, Policy
+from iam.rows import HOLDER_TYPES
 from iam.tables import Table
 from node.identity.steps import iter_in_steps
 from node.minio_admin import policy_names
@@ -175,9 +176,14 @@ async def list_policy_entities(call: MinioAdminRequest) -> Any:
     async def list_visible(
         kind: str, table: Table[Any], names: frozenset[str]
     ) -> AsyncIterator[Holder]:
-        """Yields the named holders, or all of them if the request is not limited to names."""
-        scans = everything or policies
-        candidates = table.iter_after() if scans else filter(None, map(table.get, sorted(names)))
+        """Yields the holders that the request names or that have one of its policies, or else all of them."""
+        wanted = set(names)
+        for policy in {*policies, *map(policy_names.from_minio, policies)}:
+            async for name, _ in iter_in_steps(ops.iter_holders(directory, policy)):
+                if HOLDER_TYPES[int(name[0])].__name__ == kind:
+                    wanted.add(name[1:])
+        named = filter(None, map(table.get, sorted(wanted)))
+        candidates = table.iter_after() if everything else named
         async for each in iter_in_steps(candidates):
             if is_visible(kind, each):
                 yield each

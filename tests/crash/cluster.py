@@ -130,7 +130,7 @@ class CrashNode(FakeNode):
             self.metrics,  # type: ignore[arg-type]
             self.membership.set_heartbeat_value,
             highest_seen,
-            is_upgrade_finalized=lambda: True,
+            can_use_log=lambda: True,
         )
         self.engine.identity = IdentityService(
             "root",

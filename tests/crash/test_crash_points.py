@@ -30,12 +30,15 @@ pytestmark = pytest.mark.timeout(600)
 
 MAIN_WRITES = {"put-inline", "put-large", "overwrite-inline", "delete", "complete"}
 VICTIMS = (Victim.COORDINATOR, Victim.OTHER)
+# Left to the full run: the other node only stores the same kinds of shards as in "identity".
+LONG_PAIRS = {("identity-conversion", Victim.OTHER), ("identity-compaction", Victim.OTHER)}
 # A client retries only if its own node failed.
 PAIRS = [
     pytest.param(name, victim, marks=() if name in MAIN_WRITES else pytest.mark.system)
     for name, scenario in SCENARIOS.items()
     for victim in VICTIMS
     if victim is Victim.COORDINATOR or scenario.retry is None
+    if (name, victim) not in LONG_PAIRS
 ]
 
 

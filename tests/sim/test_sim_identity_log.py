@@ -9,6 +9,8 @@ import pytest
 
 from iam.errors import AuthError
 from node import limits
+from node.cluster.pools import LEVEL
+from node.config.feature_levels import SCALE
 from node.identity import directory_log
 from node.identity.directory_log import segment_name
 from node.protocol import drive_ops
@@ -77,3 +79,21 @@ def test_a_node_starts_alone_from_its_drives_copies(monkeypatch: pytest.MonkeyPa
         assert drive_ops.FileContents(b"corrupt") not in repaired
 
     assert simulate(scenario, seed=5, drives=2).anomalies == []
+
+
+def test_a_node_at_an_older_level_prevents_the_conversion() -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start(30)
+        for first, level in ((0, SCALE - 1), (60, SCALE)):
+            world.boxes[4].node.membership.set_heartbeat_value(LEVEL, level)
+            await asyncio.sleep(2)
+            identity, deadline = (
+                world.engine(1).identity,
+                world.boxes[1].node.clock.monotonic() + 10,
+            )
+            await world.on(
+                1, change(identity, add_users, range(first, first + 60), deadline=deadline)
+            )
+            assert identity.replica.uses_log == (level == SCALE)
+
+    assert simulate(scenario, seed=5, drives=1).anomalies == []

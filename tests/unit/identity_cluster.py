@@ -174,7 +174,7 @@ class Node:
             self.publish,
             self.highest_seen,
             lambda level: tuple(world.old),
-            lambda: world.is_finalized,
+            lambda: world.is_finalized and not world.old,
         )
         uses = KeyUsageTracker(world.store, clock, lambda: self.replica.uses_log)
         self.identity = IdentityService(
