@@ -18,8 +18,10 @@ from collections import Counter
 from dataclasses import dataclass, field
 from hashlib import md5
 from random import Random
+from unittest import mock
 from xml.etree import ElementTree
 
+from node.repair import completion_check
 from tests.sim.client import Response
 from tests.sim.faults import NEMESES, WORKER_NEMESES, FaultInjector
 from tests.sim.history import (
@@ -468,8 +470,11 @@ def run_seed(seed: int, plan: Plan | None = None) -> Result:
         await run_scenario(world, plan, result)
 
     began = time.perf_counter()
+    # As in a large cluster, no full scan follows a repair on even seeds, so none can make up for a lost entry.
+    small_keys = completion_check.SMALL_CLUSTER_KEYS * (seed % 2)
     try:
-        simulate(whole, seed=seed, workers=plan.workers)
+        with mock.patch.object(completion_check, "SMALL_CLUSTER_KEYS", small_keys):
+            simulate(whole, seed=seed, workers=plan.workers)
     except Exception as error:
         result.anomalies.append(f"run failed: {type(error).__name__}: {error}")
     result.real_s = time.perf_counter() - began
