@@ -100,7 +100,7 @@ class NodeEngine:
         self.runner = JobRunner(node.guard, node.clock, node.rng, get_logger("holdfast.jobs"))
         self.pause = pause = RepairPauseFlag(path.documents)
         self.scheduler = scheduler = build_scheduler(node, path, pause)
-        self.throttle = throttle = BackgroundThrottle(
+        self.throttle = BackgroundThrottle(
             node.clock, lambda: node.count_requests().running + (scheduler.get_load() > 0)
         )
 
