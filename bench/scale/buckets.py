@@ -14,6 +14,7 @@ from chaos.http_client import Credentials, Query, S3Client
 REQUESTS = 200
 CREATED = 100
 IDLE_S = 10.0
+SETTLE_S = 25.0  # for the work that follows a start, which would count towards the requests
 OWN_BUCKETS = ["own-1", "own-2", "own-3"]
 _PAGES = ("page behind deleted buckets", "page with a prefix", "account with three buckets")
 
@@ -41,6 +42,7 @@ def measure_buckets(size: int) -> dict[str, float]:
             filler.add_buckets(((f"a-{n:06}", "tenant") for n in range(size // 5)), deleted=True)
             filler.add_buckets((name, f"owner-of-{name}") for name in names)
             filler.add_buckets((name, "tenant") for name in OWN_BUCKETS)
+        time.sleep(SETTLE_S)
         credentials = Credentials(access_key=key["access_key"], secret_key=key["secret_key"])
         tenant = S3Client(
             ("127.0.0.1", cluster.base_port), credentials, timeout_s=REQUEST_TIMEOUT_S

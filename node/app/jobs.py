@@ -20,7 +20,6 @@ from node.limits import (
     RESOLVE_INTERVAL_S,
     SHARD_KEEP_INTERVAL_S,
     STATUS_REPORT_INTERVAL_S,
-    UPLOAD_SWEEP_S,
 )
 from node.s3.authorization.principal_ids import PrincipalIdBackfill
 from node.status.drive_metrics import update_drive_metrics
@@ -39,6 +38,7 @@ SCRUB_INTERVAL_S = 5.0
 SMART_INTERVAL_S = 3600.0  # between SMART health queries
 SMART_CONCURRENCY = 16  # a full node finishes within the job's timeout even if every query hangs
 USAGE_REFRESH_S = 10.0  # between usage refreshes and checks for drives to recount
+UPLOAD_CLEANUP_CHECK_S = 30.0  # also the delay after a run that failed or is unfinished
 BACKFILL_INTERVAL_S = 1.0
 ACCESS_LOG_INTERVAL_S = 10.0
 VAULT_TOKEN_READ_S = 1.0  # between reads of the token file
@@ -132,8 +132,9 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
         make_periodic_job("move", REBALANCE_INTERVAL_S, engine.rebalancer.run_once, has_settings),
         PeriodicJob(
             "upload_sweep",
-            UPLOAD_SWEEP_S,
+            UPLOAD_CLEANUP_CHECK_S,
             lambda deadline: engine.upload_sweep.run_once(deadline=deadline),
+            once_serving(engine.upload_sweep.is_due),
         ),
         # bucket features
         PeriodicJob("usage", USAGE_REFRESH_S, usage),

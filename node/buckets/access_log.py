@@ -7,6 +7,7 @@ beyond ACCESS_LOG_WAITING_BYTES are dropped and counted. No request waits for it
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
@@ -22,6 +23,7 @@ from node.observe.metrics.buckets import BucketMetrics
 from node.runtime.interfaces import Clock, Rng
 
 ACCESS_LOG_WRITE_S = 10.0
+ACCESS_LOG_CONCURRENCY = 8  # thousands of buckets may each have their own destination
 TARGET = "logging-target"  # bucket setting: a LogDestination, or "" if logging is off
 
 
@@ -95,10 +97,16 @@ class AccessLog:
     async def flush(self, *, everything: bool = False) -> None:
         """Writes the buffers that are due. Those that cannot be written are kept."""
         now = self._clock.monotonic()
-        for destination, buffer in list(self._buffers.items()):
-            old = now - buffer.since >= ACCESS_LOG_AGE_S
-            if everything or old or buffer.size_bytes >= ACCESS_LOG_OBJECT_BYTES:
-                await self._write_buffer(destination, buffer)
+        due = [
+            (destination, buffer)
+            for destination, buffer in self._buffers.items()
+            if everything
+            or now - buffer.since >= ACCESS_LOG_AGE_S
+            or buffer.size_bytes >= ACCESS_LOG_OBJECT_BYTES
+        ]
+        for begin in range(0, len(due), ACCESS_LOG_CONCURRENCY):
+            batch = due[begin : begin + ACCESS_LOG_CONCURRENCY]
+            await asyncio.gather(*(self._write_buffer(*each) for each in batch))
 
     async def _write_buffer(self, destination: _Destination, buffer: _LineBuffer) -> None:
         owner, target, day = destination

@@ -25,6 +25,7 @@ from node.buckets.registry import BucketRegistry
 from node.buckets.system_documents import DocumentStore
 from node.errors import HoldfastError
 from node.jobs.job import Job
+from node.limits import UPLOAD_SWEEP_S
 from node.objects.upload_records import (
     PART_PREFIX,
     UPLOAD_PREFIX,
@@ -87,8 +88,12 @@ class UploadCleanupJob:
         self._cursor = _Cursor()
         self._pass: _Pass | None = None
         self._online_at_start: object = None  # the nodes when the last whole pass began
+        self._ran_at = float("-inf")  # the last run that left nothing urgent
         self._cleared = 0  # in this run
         self._problem: HoldfastError | None = None
+
+    def is_due(self) -> bool:
+        return self._clock.monotonic() >= self._ran_at + UPLOAD_SWEEP_S
 
     async def run_once(self, *, deadline: float) -> int:
         """Returns the number of uploads cleaned up. After Unavailable, the next run resumes at the cursor."""
@@ -98,7 +103,7 @@ class UploadCleanupJob:
             return 0
         if self._job.paused:
             return 0
-        self._cleared, self._problem = 0, None
+        began, self._cleared, self._problem = self._clock.monotonic(), 0, None
         try:
             await self._load_cursor(deadline)
             await self._run_passes(deadline)
@@ -108,6 +113,8 @@ class UploadCleanupJob:
         except HoldfastError as error:
             self._job.track().blocked = str(error)
             raise
+        if self._pass is None or not self._pass.is_urgent:
+            self._ran_at = began
         return self._cleared
 
     async def _load_cursor(self, deadline: float) -> None:

@@ -85,8 +85,10 @@ async def _bucket_seen(world: CrashCluster, at: int) -> bool:
         return True
 
     there: bool = await retry_unavailable(head)
-    listed = await retry_unavailable(lambda: world.on(at, lambda o, d: o.list_buckets(deadline=d)))
-    assert ("bucket" in {b.name for b in listed}) == there, f"node {at}: list and HEAD disagree"
+    listed = await retry_unavailable(
+        lambda: world.on(at, lambda o, d: o.list_bucket_names(deadline=d))
+    )
+    assert ("bucket" in listed) == there, f"node {at}: list and HEAD disagree"
     return there
 
 

@@ -65,7 +65,8 @@ async def sent(
 
 
 async def settings(console: Console) -> dict[str, dict[str, str]]:
-    return {each.name: each.settings for each in await console.store.list_buckets(deadline=1e9)}
+    page = await console.store.list_bucket_page("", 1000, deadline=1e9)
+    return {each.name: each.settings for each in page.buckets}
 
 
 async def test_import_applies_exactly_the_exported_settings() -> None:

@@ -134,7 +134,7 @@ async def test_user_without_permissions_is_denied_on_every_route(console: Consol
         assert "ann" not in answer.text.replace("/ann", "")
     assert console.identities.identity().replica.snapshot == before and not console.view.asked
     store = console.store
-    assert [each.name for each in await store.list_buckets(deadline=1e9)] == ["photos"]
+    assert await store.list_bucket_names(deadline=1e9) == ["photos"]
     assert (await store.head("photos", "a", deadline=1e9)).size == 1 and not store.calls[
         "start_replication_resync"
     ]

@@ -122,7 +122,10 @@ def test_create_list_and_delete_buckets() -> None:
 
         async def names(at: int) -> list[str]:
             return [
-                info.name for info in await world.on(at, lambda o, d: o.list_buckets(deadline=d))
+                info.name
+                for info in (
+                    await world.on(at, lambda o, d: o.list_bucket_page("", 10, deadline=d))
+                ).buckets
             ]
 
         assert await names(3) == ["abc", "abc-1", "zoo"]

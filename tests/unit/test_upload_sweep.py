@@ -187,6 +187,12 @@ def test_unreadable_key_blocks_no_other_upload(monkeypatch: pytest.MonkeyPatch) 
         with pytest.raises(QuorumLost):
             await sweep(world)
         assert await uploads(world) == ["a"]
+        job = world.node(1).engine.scheduler.job("upload-cleanup")
+        assert [each.blocked for each in job.build_reports()] == ["its outcome is unknown"]
+        assert world.node(1).engine.upload_sweep.is_due()
+        monkeypatch.undo()
+        assert sum(await sweep(world)) == 1
+        assert not job.build_reports() and not world.node(1).engine.upload_sweep.is_due()
 
     simulate(scenario)
 

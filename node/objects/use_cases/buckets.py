@@ -65,11 +65,6 @@ class BucketOperations(StoreOperations):
         """Returns up to `limit` buckets after the name `after`, optionally only those with a `setting`."""
         return await self.buckets.list_page(after, limit, setting=setting, deadline=deadline)
 
-    async def list_buckets(self, *, setting: str = "", deadline: float) -> tuple[BucketInfo, ...]:
-        """Returns all buckets, or all with a `setting`, in one page. That can take long: prefer `list_bucket_page`."""
-        page = await self.list_bucket_page("", sys.maxsize, setting=setting, deadline=deadline)
-        return page.buckets
-
     async def configure_bucket(
         self,
         bucket: str,
