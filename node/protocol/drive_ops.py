@@ -653,7 +653,7 @@ class ListingEntry(msgspec.Struct, array_like=True, frozen=True):
 
 
 class ListingPage(msgspec.Struct, array_like=True, frozen=True, tag=105):
-    """A page that stopped among skipped rows is complete up to the key `end`. `hidden` counts the hidden keys."""
+    """A page that stopped among skipped rows is complete up to the key `end`. `hidden` is 0 if it hides no key."""
 
     entries: tuple[ListingEntry, ...]
     more: bool
@@ -924,7 +924,7 @@ def listing_page_digest(page: ListingPage) -> bytes:
 
 def hash_listing(names: list[bytes], *, more: bool, end: bytes, hidden: int) -> bytes:
     """Returns the digest of a listing page. It equals a released drive's unless the page has skipped rows."""
-    skipped = [b"\xff%d\xff%b" % (hidden, end)] if end or hidden else []
+    skipped = [b"\xff%d\xff%b" % (hidden > 0, end)] if end or hidden else []
     return hash_page_keys(names + skipped, more=more)
 
 

@@ -47,6 +47,7 @@ def write_keys(
                 catalog = catalogs[drive_id]
                 before = usage_of_key_state(catalog.load_key_state(name))
                 catalog.usage.record_change(name, before, usage)
+                catalog.deleted_runs.exclude(row)
                 catalog.put(row, value)
     for catalog in catalogs.values():
         catalog.write_pending_batch()

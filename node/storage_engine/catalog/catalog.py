@@ -24,6 +24,7 @@ from node.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.backlog import Backlog
 from node.storage_engine.catalog.bucket_index import BucketIndex
+from node.storage_engine.catalog.deleted_runs import DeletedRuns
 from node.storage_engine.catalog.garbage_samples import GarbageSamples
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.catalog.segment_store import SegmentStore
@@ -88,6 +89,7 @@ class Catalog:
         self.marked = 0  # the last batch with a marked row
         self.usage = UsageCounters(self)
         self.bucket_index = BucketIndex(self)
+        self.deleted_runs = DeletedRuns()
         self.garbage = GarbageSamples(self.put_number)
         self.file_space = ShardFileSpace(self)
         self.was_clean = self._validate_or_init(drive_id, new_cluster, fresh=fresh)
@@ -288,6 +290,8 @@ class Catalog:
     def store_key_state(self, key: bytes, register: KeyRegister) -> None:
         self.cached_registers.pop(key, None)
         row = row_format.REGISTER + key
+        if self.deleted_runs.runs:
+            self.deleted_runs.exclude(row)
         if key.startswith(BUCKET_KEY_PREFIX):
             self.bucket_index.update(key, [entry.payload for entry in register.entries])
         if not register.entries and register.highest <= self.floor:

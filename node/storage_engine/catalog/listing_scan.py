@@ -2,12 +2,13 @@
 
 Three kinds of rows cost a scan time without filling its page: deleted keys that the request hides, registers that
 hold only a promise, and RocksDB's own tombstones, which collected keys leave until the next compaction. A request
-with `max_skipped` limits all three, and its page then reports how far the scan came.
+with `max_skipped` limits all three, and its page then reports how far the scan came. Long runs of them are
+stepped over only once (node.storage_engine.catalog.deleted_runs).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from itertools import islice
 
 from node.limits import MIB, SCAN_PAGE_BYTES
@@ -15,6 +16,7 @@ from node.protocol import drive_ops
 from node.protocol import record as rec
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.deleted_runs import RunTracker
 from node.storage_engine.catalog.garbage_samples import find_garbage_boundary
 from node.storage_engine.catalog.rocksdb import Cursor, TooManyDeletedRows
 
@@ -38,6 +40,7 @@ class ListingScan:
         self._max_deleted_run = _MAX_DELETED_RUN if op.max_skipped else 0
         self._boundary = b""  # the last row to scan, if the range has too much garbage
         self._cursor: Cursor | None = None
+        self._tracker = RunTracker(catalog.deleted_runs)
         self._skipped = self._hidden = 0
         self._end = b""  # see ListingPage
 
@@ -97,34 +100,69 @@ class ListingScan:
 
     def _iterate_listed_rows(self, start: bytes) -> Iterator[Row]:
         """Yields the rows from `start` on that belong on the page. Sets `_end` if it stops early."""
-        op, in_doubt = self._op, self._catalog.in_doubt
+        resume: bytes | None = start
+        while resume is not None:
+            resume = yield from self._iterate_until_known_run(*self._seek_past_known_run(resume))
+
+    def _seek_past_known_run(self, start: bytes) -> tuple[bytes, bytes]:
+        """Returns where to continue, and the row after which the next known run of deleted keys begins."""
+        runs, hide_below = self._catalog.deleted_runs, self._op.hide_below
+        while hide_below and (run := runs.find_next(start)) and run.newest_epoch < hide_below:
+            if run.start > start:
+                return start, run.start.removesuffix(b"\0")
+            runs.mark_used(run)
+            self._tracker.finish(start)
+            self._hidden += bool(run.newest_epoch)
+            start = run.end
+        return min(start, self._upper_bound), self._upper_bound
+
+    def _iterate_until_known_run(
+        self, start: bytes, last_row: bytes
+    ) -> Generator[Row, None, bytes | None]:
+        """Yields the listed rows up to `last_row`. Returns where to continue, or None if the scan is over."""
+        op, in_doubt, tracker = self._op, self._catalog.in_doubt, self._tracker
         hidden_kinds = (_TOMBSTONE,) if op.markers else (_TOMBSTONE, _MARKER)
         peek_kind, hide_below = row_format.peek_kind_of_only_entry, op.hide_below
-        row = b""
+        previous = b""
         try:
             for item in self._read_rows(start):
                 row, value = item
                 kind = peek_kind(value)
                 if (
                     kind in hidden_kinds
-                    and row_format.decode_newest_epoch(row, value) < hide_below
+                    and (epoch := row_format.decode_newest_epoch(row, value)) < hide_below
                     and row[1:] not in in_doubt
                 ):
                     row_format.verify_checksum(row, value)  # corruption must not hide a key
                     self._hidden += 1
+                    self._skipped += 1
+                    if kind == _TOMBSTONE:
+                        tracker.add_tombstone(row, epoch, previous, start)
+                    elif tracker.run is not None:
+                        tracker.finish(row)
                 elif kind or row_format.decode_newest_epoch(row, value):
+                    if tracker.run is not None:
+                        tracker.finish(row)
                     yield item
-                    continue
-                self._skipped += 1
-                if self._skipped == op.max_skipped:
+                else:
+                    self._skipped += 1
+                if self._skipped == op.max_skipped > 0:
+                    tracker.finish(row + b"\0")
                     self._end = row[len(self._base) :]
-                    return
+                    return None
+                if row >= last_row:
+                    tracker.finish(row + b"\0")
+                    return row + b"\0"
+                previous = row
         except TooManyDeletedRows:
-            start = row + b"\0" if row else start
+            start = previous + b"\0" if previous else start
             self._limit_range_by_garbage(start)
-            yield from self._iterate_listed_rows(start)
-        else:
-            self._end = self._boundary[len(self._base) :]
+            if hide_below:
+                tracker.add_collected_keys(start, _MAX_DELETED_RUN)
+            return start
+        tracker.finish(self._upper_bound)
+        self._end = self._boundary[len(self._base) :]
+        return None
 
     def _read_rows(self, start: bytes) -> Iterator[Row]:
         engine = self._catalog.engine
