@@ -15,8 +15,10 @@ from node.migration.job import TaskKind, queue_task_if_absent, reason_not_verifi
 from node.migration.source_versions import SourceVersion, assign_sort_keys
 from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObjectMetadata
+from node.protocol.record import RecordKind
 from node.runtime.http_client import HttpResponse
 from node.shards.upload_bodies import BytesBody
+from tests.fakes.catalog_rows import write_keys
 from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster, is_copied
 
@@ -62,6 +64,37 @@ def test_unversioned_bucket_keeps_timestamps_and_client_changes() -> None:
         assert await world.get("old", bucket=HERE) == b"new"
         assert (await world.versions(HERE))[-1] == (await world.versions(SOURCE))[-1]
         assert reason_not_verified(await world.task(TaskKind.VERIFY)) == ""
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("delimiter", ["", "/"])
+def test_merged_listing_continues_after_empty_pages(
+    delimiter: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(world: MigratingCluster) -> None:
+        await world.source()
+        for key in ("b/there", "d"):
+            await world.write(key, to=SOURCE)
+        await world.begin()
+        deleted = [f"{folder}/{name}" for folder in "abc" for name in ("", *"123456")]
+        write_keys(world, deleted, RecordKind.TOMBSTONE, bucket=HERE)
+        write_keys(world, ["c/here"], bucket=HERE)
+        monkeypatch.setattr("node.buckets.listing.MAX_SKIPPED_ROWS", 2)
+        monkeypatch.setattr("node.buckets.paged_scan.LIST_PAGE_S", 0.0)
+        pages: list[list[str]] = []
+        after = ""
+        while after is not None:
+            page = await world.client(
+                lambda store, d, at=after: store.list_objects(
+                    HERE, delimiter=delimiter, after=at, deadline=d
+                )
+            )
+            pages.append([*page.common_prefixes, *(one.key for one in page.objects)])
+            after = page.next_after
+        assert pages[0] == []
+        expected = ["b/", "c/", "d"] if delimiter else ["b/there", "c/here", "d"]
+        assert [name for names in pages for name in names] == expected
 
     run(scenario)
 
