@@ -29,6 +29,7 @@ from node.storage_engine.layout import FreeSpace
 OpResult = tuple[drive_ops.Reply, bool]
 
 _TOMBSTONE = int(rec.RecordKind.TOMBSTONE)  # enum lookups are slow
+_ADDED = drive_ops.RepairDone(reg.RepairOutcome.ADDED)
 _ROW_BYTES = 1088  # approximate size of an inline record's rows, excluding the shard
 
 _NONCURRENT_PREFIX = rec.catalog_key(
@@ -203,6 +204,8 @@ class KeyOps:
     def repair(self, op: drive_ops.Repair) -> OpResult:
         catalog, key = self._catalog, _validate_key(op.key)
         record = _decode_record(op.record)
+        if op.shard and record.inline and not op.bare and self._add_absent_object(op, record):
+            return _ADDED, True
         # Repair restores a corrupt row in the same way as a key on a replacement drive.
         register, lost = self._load_state_and_loss_flag(key)
         if lost:
@@ -243,6 +246,31 @@ class KeyOps:
         catalog.apply_refcount_changes(plan)
         catalog.mark_unsynced(row_format.REGISTER + key)
         return drive_ops.RepairDone(verdict), True
+
+    def _add_absent_object(self, op: drive_ops.Repair, record: rec.Record) -> bool:
+        """Stores an inline object if its key has no row, at half the cost of the general case. Returns whether it did.
+
+        Nearly every key of a rebuild takes this path, and one drive process must take them all.
+        """
+        catalog, key, epoch = self._catalog, op.key, record.epoch
+        row = row_format.REGISTER + key
+        is_refused = epoch <= catalog.floor or (
+            catalog.rebuilding and not (op.refill and op.highest)
+        )
+        if is_refused or key in catalog.in_doubt or catalog.get(row) is not None:
+            return False
+        self._space.reserve_space(len(op.shard) + _ROW_BYTES)
+        field = row_format.encode_inline_shard_field(op.shard)
+        if field == row_format.SHARD_APART:
+            field = catalog.store_inline_shard(key, epoch, op.shard)
+        entry = RegisterEntry(
+            epoch, True, row_format.EntryRow(epoch, record.base, op.record, field)
+        )
+        highest = max(epoch, op.highest) if catalog.rebuilding else epoch
+        catalog.usage.record_change(key, rec.NOTHING, rec.usage_contribution(record))
+        catalog.store_key_state(key, KeyRegister(highest, (entry,)))
+        catalog.mark_unsynced(row)
+        return True
 
     def _store_repaired_shard(
         self, op: drive_ops.Repair, register: KeyRegister, epoch: bytes, known: RegisterEntry | None
