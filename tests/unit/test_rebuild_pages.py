@@ -288,7 +288,8 @@ def test_bucket_fences_are_copied_in_pages(monkeypatch: pytest.MonkeyPatch) -> N
         await replace_drives(world, 1, 2)
         counter = WorkCounter(world)
         await start_rebuild(world)
-        assert [drive.catalog.generations for drive in list_drives(world)[13:15]] == [expected] * 2
+        for drive in list_drives(world)[13:15]:
+            assert {name: drive.catalog.load_bucket_fence(name) for name in expected} == expected
         assert counter.count(drive_ops.BucketFence) == 2 * 2 * 95, "before and after the scan"
         view, deadline = world.node(1).engine.cluster.views[0], world.clock.monotonic() + 9
         ops = {0: [drive_ops.AdoptView(2, "b004", 10), drive_ops.AdoptView(2)]}
