@@ -15,6 +15,7 @@ from node.model.notifications import NOTIFICATION, NotificationEvent
 from node.protocol import drive_ops
 from node.protocol.record import SYSTEM_BUCKET
 from node.quorum.slot_requests import run_ops_on_slots
+from node.status.replication import fetch_replication_status
 from tests.fakes.in_process_cluster import InProcessCluster, simulate_with
 from tests.unit import test_objects_replication as replication
 from tests.unit.test_objects_events import RULE, WebhookCluster, left, put
@@ -132,6 +133,12 @@ def test_paused_replication_sends_nothing_and_reports_its_backlog() -> None:
         await world.run_delivery()
         (report,) = scheduler.build_reports()
         assert (report.done, report.total) == (0, 2) and await world.keys(bucket="there") == []
+        engine = world.node(3).engine
+        status = await world.on(
+            3, lambda _, d: fetch_replication_status(engine, "here", "", deadline=d)
+        )
+        (destination,) = status.destinations
+        assert destination.waiting == 2 and destination.oldest_s > 1
         scheduler.controls.settings = JobSettings()
         await asyncio.sleep(1)
         await world.run_delivery()
