@@ -50,6 +50,9 @@ def main(argv: list[str] | None = None) -> int:
             args.json.write_text(json.dumps(list(map(dataclasses.asdict, results)), indent=1))
     if results:
         print(f"\n{format_table(results)}")
+    if args.size == "small" and not args.at:
+        print("Small sizes only show that the cases run; their figures are mostly noise.")
+        return int(any(result.error for result in results))
     return 0 if all(result.has_passed for result in results) else 1
 
 
