@@ -198,9 +198,6 @@ ROLLBACK_WARN_AFTER_S = 30.0  # a rolled-back drive waits this long for peers be
 MOVE_GRACE_S = 60.0  # the previous copy is kept this long, which outlasts any listing
 MAX_PENDING_MOVE_DELETES = 50_000  # previous copies awaiting deletion
 
-# Under client load, background work pauses for at least this multiple of its working time.
-THROTTLE_DELAY_FACTOR = 3.0
-MAX_THROTTLE_DELAY_S = 1.0
 
 # ---- scrub ---------------------------------------------------------------------------------------
 SCRUB_EVERY_S = 14 * 86400.0  # from the end of a drive's scrub to the next

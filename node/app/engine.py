@@ -31,7 +31,6 @@ from node.app.builders.object_store import (
 from node.app.job_runner import JobRunner, PeriodicJob
 from node.app.node_components import NodeComponents
 from node.buckets.repair_pause import RepairPauseFlag
-from node.buckets.throttle import BackgroundThrottle
 from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
 from node.cluster.pools import LEVEL
 from node.cluster.rollback_check import RollbackCheck
@@ -100,9 +99,6 @@ class NodeEngine:
         self.runner = JobRunner(node.guard, node.clock, node.rng, get_logger("holdfast.jobs"))
         self.pause = pause = RepairPauseFlag(path.documents)
         self.scheduler = scheduler = build_scheduler(node, path, pause)
-        self.throttle = BackgroundThrottle(
-            node.clock, lambda: node.count_requests().running + (scheduler.get_load() > 0)
-        )
 
         self.identity = create_identity_service(
             node.settings,

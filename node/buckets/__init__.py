@@ -1,4 +1,4 @@
 """Bucket-level services: configuration, listings, usage, quotas, encryption, access logs and event outboxes.
 
-It also has the system documents that store such state, and the throttle and pause switch of background jobs.
+It also has the system documents that store such state, and the pause switch of repair.
 """
