@@ -42,6 +42,7 @@ GOLDEN_SEGMENTS: dict[str, Any] = json.loads((DIRECTORY / "segments.json").read_
 GOLDEN_BACKLOG: dict[str, Any] = json.loads((DIRECTORY / "backlog.json").read_text())
 GOLDEN_BUCKETS: dict[str, Any] = json.loads((DIRECTORY / "buckets.json").read_text())
 GOLDEN_CHECKSUMS: dict[str, Any] = json.loads((DIRECTORY / "key-checksums.json").read_text())
+GOLDEN_REBUILD: dict[str, Any] = json.loads((DIRECTORY / "rebuild.json").read_text())
 OLD, NEW = ep.make_epoch(3, bytes(range(16))), ep.make_epoch(4, bytes(range(16, 32)))
 DATA = bytes(range(100, 116))
 RECORDS = {name: bytes.fromhex(text) for name, text in GOLDEN["records"].items()}
@@ -51,6 +52,7 @@ STORED = {
         GOLDEN["rows"]
         | GOLDEN_CHECKSUMS["rows"]
         | GOLDEN_BUCKETS["rows"]
+        | GOLDEN_REBUILD["rows"]
         | GOLDEN_SEGMENTS["rows"]
         | GOLDEN_BACKLOG["rows"]
     ).items()
@@ -96,6 +98,8 @@ def again(name: str) -> bytes:
             return row_format.encode_usage(row, astuple(row_format.decode_usage(row, value)))
         case "undecided" | "tombstone_since" | "counted":
             return row_format.encode_timestamp(row, row_format.decode_timestamp(row, value))
+        case "rebuild_checkpoint":
+            return row_format.encode(row, row_format.decode_rebuild_checkpoint(row, value))
         case "scrub":
             return row_format.encode(row, row_format.decode_scrub(row, value))
         case "bucket" | "format" | "view" | "released_file" | "garbage_sample":
