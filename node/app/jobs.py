@@ -32,7 +32,8 @@ PAUSE_REFRESH_S = 30.0  # between reads of the operators' job settings
 PAUSE_READ_S = 5.0
 REDUNDANCY_SCAN_RUN_S = 50.0
 REDUNDANCY_SCAN_INTERVAL_S = 1.0
-REBUILD_INTERVAL_S = 3.0
+REBUILD_INTERVAL_S = 0.5  # between checks whether a drive needs one
+ROLLBACK_INTERVAL_S = 3.0
 REBALANCE_INTERVAL_S = 3.0
 SCRUB_INTERVAL_S = 5.0
 SMART_INTERVAL_S = 3600.0  # between SMART health queries
@@ -121,8 +122,13 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
         make_periodic_job("heal", REPAIR_INTERVAL_S, repair),
         make_periodic_job("settle", RESOLVE_INTERVAL_S, engine.resolver.run_once),
         make_periodic_job("collect", COLLECT_INTERVAL_S, engine.collector.run_once, has_settings),
-        make_periodic_job("fill", REBUILD_INTERVAL_S, engine.rebuilder.run_once, has_settings),
-        make_periodic_job("rollback", REBUILD_INTERVAL_S, engine.rollback_recovery.run_once),
+        make_periodic_job(
+            "fill",
+            REBUILD_INTERVAL_S,
+            engine.rebuilder.run_once,
+            lambda: has_settings() and engine.rebuilder.is_due(),
+        ),
+        make_periodic_job("rollback", ROLLBACK_INTERVAL_S, engine.rollback_recovery.run_once),
         make_periodic_job(
             "census",
             REDUNDANCY_SCAN_INTERVAL_S,

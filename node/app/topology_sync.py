@@ -9,6 +9,7 @@ from node.app.workers.supervisor import WorkerSupervisor
 from node.cluster.pools import CAPACITY, FREE, REVISION
 from node.errors import HoldfastError
 from node.limits import GIB, HANDSHAKE_REQUEST_TIMEOUT_S
+from node.quorum.erasure_sets import VIEW
 from node.runtime.scheduling import align_delay_to_tick
 
 REVISION_INTERVAL_S = 0.2  # between checks for a peer with a newer topology
@@ -18,12 +19,19 @@ HANDSHAKE_INTERVAL_S = 5.0  # between handshakes with each peer
 async def run_topology_sync_loop(node: NodeComponents, supervisor: WorkerSupervisor | None) -> None:
     """Runs handshakes periodically, and immediately with a peer whose heartbeats show a newer topology."""
     synced_at: dict[str, float] = {}
+    replacements = 0  # the most drive replacements that a peer's heartbeat has shown
     while True:
         now, alive = node.clock.monotonic(), node.membership.online_peers()
         never = -HANDSHAKE_INTERVAL_S
         due = [peer for peer in alive if now - synced_at.get(peer, never) >= HANDSHAKE_INTERVAL_S]
         ahead = [peer for peer in alive if peer not in due and _peer_has_newer_topology(node, peer)]
         due += ahead[:1]
+        # A rebuild starts only when every node knows of the replacement.
+        for peer in alive:
+            if (count := node.membership.peer_heartbeat_value(peer, VIEW)) > replacements:
+                replacements = count
+                if peer not in due:
+                    due.append(peer)
         synced_at.update(dict.fromkeys(due, now))
         if due:
             timeout_s = HANDSHAKE_REQUEST_TIMEOUT_S + node.membership.timeout_extension_s

@@ -66,7 +66,12 @@ class DriveRebuilder:
         self._job = job
         self.rebuilds: dict[bytes, RebuildProgress] = {}
         self._finished: set[bytes] = set()  # finished, possibly before a drive check reports it
+        self._retry_at = 0.0
         job.handle_ranges(RangeRebuilder(cluster, repairer, job).rebuild_range)
+
+    def is_due(self) -> bool:
+        has_work = self._drives.rebuilding_drives_bitmask() or self.rebuilds
+        return bool(has_work) and self._clock.monotonic() >= self._retry_at
 
     async def run_once(self) -> None:
         """Rebuilds all erasure sets concurrently, until each is finished, blocked or paused."""
@@ -84,6 +89,9 @@ class DriveRebuilder:
                 for index in [index for index, task in tasks.items() if task.done()]:
                     tasks.pop(index).result()
                 if not tasks:
+                    # News of a replacement spreads within a second, whereas other obstacles last.
+                    if self.rebuilds and self._cluster.do_all_nodes_know_replacements():
+                        self._retry_at = self._clock.monotonic() + RECHECK_S
                     return
         finally:
             for task in tasks.values():
@@ -252,4 +260,5 @@ class DriveRebuilder:
             await self._send_to_drive(drive.drive_id, op)
             self._forget_drive(drive.drive_id)
             self._finished.add(drive.drive_id)
+            self._drives.check_health_now(drive.drive_id)  # repair waits for its report
             self._log.info("drive rebuild finished", drive=drive.drive, keys=drive.keys)

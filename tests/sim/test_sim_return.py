@@ -15,6 +15,7 @@ pytestmark = pytest.mark.system
 
 GONE = 4
 REPAIR_BEGINS_S = 5.0
+REBUILT_S = 4.0  # for a nearly empty drive, from its first health check
 SERVES_S = 6.0  # from the start of the last node's process; less than a lock lease
 
 
@@ -49,6 +50,25 @@ def test_returning_node_is_repaired_and_cluster_serves_soon_after_blackout() -> 
         assert await get(world, 2, "missed7") == b"x"
 
     assert simulate(scenario, seed=1).anomalies == []
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_replaced_drive_is_rebuilt_and_repaired_without_idle_waits(seed: int) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        assert (await world.client.request(1, "PUT", "/bucket")).status == 200
+        world.power_off(GONE)
+        await asyncio.sleep(4.0)
+        await put(world, 1, "missed", b"x")
+        world.drive(GONE, 1).wipe()
+        world.power_on(GONE)
+        await world.until(lambda: world.boxes[GONE].serving, 30)
+        rebuilding = world.boxes[GONE].node.gate.rebuilding_drives_bitmask
+        await world.until(rebuilding, 30)
+        await world.until(lambda: not rebuilding(), REBUILT_S)
+        await world.wait_healthy(REPAIR_BEGINS_S)
+
+    assert simulate(scenario, seed=seed).anomalies == []
 
 
 def test_returning_node_does_not_keep_the_locks_of_an_offline_node() -> None:
