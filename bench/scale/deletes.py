@@ -41,17 +41,23 @@ def delete_objects(s3: S3Client, rows: Sequence[tuple[str, str]]) -> None:
 
 
 # ---- versions ----
-def measure_page(cluster: ScaleCluster, key: str, marker: str, expected: Sequence[str]) -> float:
+def measure_page(
+    cluster: ScaleCluster,
+    key: str,
+    marker: str,
+    expected: Sequence[str],
+    repeats: int = PAGE_REPEATS,
+) -> float:
     """Returns the CPU time of a page in ms. `expected` are the ids that follow `marker`."""
     query = [("versions", ""), ("prefix", key), ("max-keys", str(PAGE))]
     query += [("key-marker", key), ("version-id-marker", marker)] if marker else []
     with cluster.connect() as s3, cluster.measure() as cost:
-        for _ in range(PAGE_REPEATS):
+        for _ in range(repeats):
             body = s3.request_expecting_status("GET", f"/{BUCKET}", query).body.decode()
     listed = [part.partition("<")[0] for part in body.split("<VersionId>")[1:]]
     if listed != list(expected[:PAGE]):
         raise RuntimeError(f"the page of {key} has the wrong versions")
-    return 1000 * cost.cpu_s / PAGE_REPEATS
+    return 1000 * cost.cpu_s / repeats
 
 
 def measure_deletes(cluster: ScaleCluster, order: str, ids: list[str]) -> dict[str, float]:
@@ -64,10 +70,13 @@ def measure_deletes(cluster: ScaleCluster, order: str, ids: list[str]) -> dict[s
             for version in singles:
                 query = [("versionId", version)]
                 s3.request_expecting_status("DELETE", f"/{BUCKET}/{order}", query, ok=204)
+    # A drive steps over a run of tombstones once, so the first page that meets them costs more than later ones.
+    first_page_ms = measure_page(cluster, order, "", sorted(ids[-PAGE:]), repeats=1)
     return {
+        f"first page after the {order} are deleted": first_page_ms,
         f"DeleteObjects, {order} first": 1000 * bulk_cost.cpu_s / len(bulk),
         f"DeleteObject, {order} first": 1000 * single_cost.cpu_s / len(singles),
-        f"page after the {order} are deleted": measure_page(
+        f"later page after the {order} are deleted": measure_page(
             cluster, order, "", sorted(ids[-PAGE:])
         ),
     }
@@ -194,11 +203,15 @@ CASES = [
                 "middle page",
                 "DeleteObjects, newest first",
                 "DeleteObject, newest first",
-                "page after the newest are deleted",
+                "later page after the newest are deleted",
                 "DeleteObjects, oldest first",
                 "DeleteObject, oldest first",
-                "page after the oldest are deleted",
+                "later page after the oldest are deleted",
             )
+        ]
+        + [
+            Figure(f"first page after the {order} are deleted", "ms of CPU")
+            for order in ("newest", "oldest")
         ],
     ),
     Case(
