@@ -149,5 +149,6 @@ async def check_redundancy(world: CrashCluster) -> None:
         (short.key, sorted(short.holders)) for each in census.sets for short in each.degraded
     ]
     assert census.is_healthy, (
-        f"degraded keys and their holders: {lacking}, objects by shards {dict(census.objects_by_shard_count)}"
+        f"missing shards; keys and their holders: {lacking}, "
+        f"objects by shards {dict(census.objects_by_shard_count)}"
     )

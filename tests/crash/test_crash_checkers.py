@@ -23,6 +23,7 @@ from node.quorum import messages
 from node.quorum.lookup import QuorumLookup
 from node.repair.key_repair import KeyRepairer, RepairResult
 from node.repair.rebuild_scan import RebuildScan
+from node.repair.shard_count import ShardCounter
 from node.shards.upload_receiver import ShardReceiver
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
@@ -292,7 +293,13 @@ def test_detects_missing_shards(monkeypatch: pytest.MonkeyPatch) -> None:
     ) -> RepairResult:
         return RepairResult(frozenset(missed), frozenset())
 
+    async def find_nothing(*_: object) -> list[object]:
+        return []
+
     monkeypatch.setattr(KeyRepairer, "repair", claim_success)
+    # The queue verifies each repair, so the checker is reached only if that is broken too.
+    assert "repair does not finish" in failure_of(SCENARIOS["repair"], None)
+    monkeypatch.setattr(ShardCounter, "count_keys", find_nothing)
     assert "missing shards" in failure_of(SCENARIOS["repair"], None)
 
 
