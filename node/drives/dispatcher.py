@@ -109,6 +109,11 @@ class DriveDispatcher:
         if (drive := self._by_id.get(drive_id)) is not None:
             self._health.check_now(drive)
 
+    def check_all_drives_soon(self) -> None:
+        for drive in self._drives:
+            if drive.state is DriveState.ONLINE:
+                self._health.check_soon(drive)
+
     def add_state_listener(self, listener: Callable[[LocalDriveStatus], None]) -> None:
         self._health.state_listeners.append(listener)
 

@@ -33,6 +33,7 @@ class QuorumDelayMeter:
         self._drives = dispatcher
         self._guard = guard
         self._waiting_until = 0.0
+        self._peer_drives_wait = False
 
     def measure(self) -> QuorumDelays:
         cluster = self._cluster
@@ -42,6 +43,7 @@ class QuorumDelayMeter:
             self._publish(DRIVE_DELAY.format(index), seconds)
         self._publish(STRIPE_DELAY, stripes_s)
         by_node = {peer: self._measure_peer(peer) for peer in cluster.membership.online_peers()}
+        self._check_drives_if_peers_stall()
         by_node[cluster.me] = 0.0, stripes_s
         by_set = [self._measure_set(view, local_s, by_node) for view in cluster.views]
         drives_s, calls_s, streams_s = map(max, zip((0.0, 0.0, 0.0), *by_set, strict=True))
@@ -57,6 +59,17 @@ class QuorumDelayMeter:
             heartbeats_s=membership.delay_s,
             is_waiting=now < self._waiting_until,
         )
+
+    def _check_drives_if_peers_stall(self) -> None:
+        """Checks this node's drives when a peer first reports a delay.
+
+        Idle drives would otherwise show a common stall only at their next check, after the peer has failed its own.
+        """
+        peers, first_drive = self._cluster.membership.online_peers(), DRIVE_DELAY.format(0)
+        waited = self._peer_drives_wait
+        self._peer_drives_wait = any(self._published_s(peer, first_drive) for peer in peers)
+        if self._peer_drives_wait and not waited:
+            self._drives.check_all_drives_soon()
 
     def _publish(self, name: str, seconds: float) -> None:
         membership = self._cluster.membership

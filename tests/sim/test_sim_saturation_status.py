@@ -6,6 +6,8 @@ import asyncio
 import json
 from typing import Any
 
+import pytest
+
 from node.admin_api import models
 from node.console.health_summary import summarize_health
 from tests.sim.saturation import freeze_file_systems, hang_drive, list_drives
@@ -28,6 +30,22 @@ async def fetch_status(world: SimulatedCluster) -> models.ClusterStatus:
 async def fetch_pending_alerts(world: SimulatedCluster) -> set[str]:
     alerts = await fetch(world, "alerts")
     return {alert["name"] for alert in alerts["alerts"] + alerts["pending"]}
+
+
+@pytest.mark.parametrize("delay_s", [0.0, 0.75, 1.5, 2.25])
+def test_idle_drives_that_stall_together_stay_online_whenever_they_are_checked(
+    delay_s: float,
+) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        await asyncio.sleep(5 + delay_s)
+        with freeze_file_systems(list_drives(world)):
+            await asyncio.sleep(8)
+            gates = [world.boxes[number].node.gate for number in (1, 2, 3, 4)]
+            states = {drive.state.name for gate in gates for drive in gate.local_drives()}
+        assert states == {"ONLINE"}
+
+    assert simulate(scenario, seed=1, drives=2).anomalies == []
 
 
 def test_drives_that_stall_together_are_saturated_and_a_sole_one_is_failing() -> None:
