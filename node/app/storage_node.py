@@ -27,9 +27,10 @@ from node.app.workers.supervisor import NO_REVISION, WorkerSupervisor
 from node.cluster.bootstrap import ClusterBootstrap
 from node.cluster.bootstrap_rpc import ClusterHandshake, RpcFormatFileClient
 from node.cluster.membership import Membership, PeerStatus
-from node.cluster.pools import LEVEL, LISTED
+from node.cluster.pools import LEVEL, LISTED, NEWEST_LEVEL
 from node.cluster.topology import build_topology
 from node.cluster.upgrade import UpgradeFinalizer
+from node.config import feature_levels
 from node.config.settings import Settings
 from node.config.volumes import volume_list_hash
 from node.console.lazy_loading import LazyConsole
@@ -262,6 +263,7 @@ class Node:
         self.peers.start()
         self.membership.start()
         self.membership.set_heartbeat_value(LEVEL, self.settings.feature_level)
+        self.membership.set_heartbeat_value(NEWEST_LEVEL, feature_levels.NEWEST)
         self.membership.set_heartbeat_value(LISTED, volume_list_hash(self.settings.volumes))
         self._spawn_task(self._start_engine())
         self._spawn_task(self._preload_console_after_delay())

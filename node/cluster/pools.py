@@ -47,6 +47,7 @@ from node.runtime.interfaces import Clock, Rng
 
 # Heartbeat fields.
 LEVEL = "feature_level"  # a node that omits it has the oldest level
+NEWEST_LEVEL = "newest_level"  # of the node's version, even if it is held at an older LEVEL
 REVISION = "revision"  # of the cluster format on the node's drives
 LISTED = "listed"  # a digest of the node's volume list
 CAPACITY = "capacity_gib"  # total of its drives

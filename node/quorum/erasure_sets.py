@@ -18,7 +18,7 @@ import msgspec
 from erasure.geometry import Geometry
 from erasure.placement import compute_rotation, shard_of_slot
 from node.cluster.membership import Membership
-from node.cluster.pools import LEVEL
+from node.cluster.pools import LEVEL, NEWEST_LEVEL
 from node.cluster.topology import ErasureSet, Topology
 from node.config.feature_levels import OLDEST
 from node.errors import PlacementChanged
@@ -227,6 +227,15 @@ class Cluster:
         published = [state.versions for state in self.membership.peer_states() if state.versions]
         mine = self.membership.local_heartbeat_value(LEVEL)
         return min([mine, *(versions.get(LEVEL, OLDEST) for versions in published)]) >= level
+
+    def understands_feature_level(self, level: int) -> bool:
+        """Returns whether every node that was ever seen knows a level's messages, even if it is held below it."""
+        return all(
+            max(state.versions.get(LEVEL, OLDEST), state.versions.get(NEWEST_LEVEL, OLDEST))
+            >= level
+            for state in self.membership.peer_states()
+            if state.versions
+        )
 
     @property
     def is_upgrade_finalized(self) -> bool:

@@ -147,7 +147,8 @@ class TombstoneCollector:
 
     def _find_blocker(self, view: SetView) -> str:
         cluster = self._cluster
-        if not cluster.supports_feature_level(SCALE):
+        # Nodes that are only held at an older level have no other collector.
+        if not cluster.understands_feature_level(SCALE):
             return "until the upgrade is complete, only the older nodes collect tombstones"
         usable = len(cluster.online_slots(view) - cluster.rebuilding_slots(view))
         if usable < view.n:

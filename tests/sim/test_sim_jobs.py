@@ -156,11 +156,11 @@ def test_heal_pause_and_job_pauses_agree():
 def test_status_shows_the_runs_of_other_nodes_and_the_raised_share():
     async def scenario(world):
         await world.start()
-        progress = world.engine(2).scheduler.job("inventory").track("photos", total=1000)
+        progress = world.engine(2).scheduler.job("scan").track("photos", total=1000)
         for _ in range(10):
             await asyncio.sleep(1)
             progress.add(25)
-        (shown,) = (await list_jobs(world, 1))["inventory"]["runs"]
+        (shown,) = (await list_jobs(world, 1))["scan"]["runs"]
         assert (shown["subject"], shown["done"]) == ("photos", 250)
         assert shown["eta_s"] == pytest.approx(30, rel=0.1)
         progress.blocked = "the destination is missing"
@@ -168,7 +168,7 @@ def test_status_shows_the_runs_of_other_nodes_and_the_raised_share():
         world.power_off(4)
         await asyncio.sleep(10)
         jobs = await list_jobs(world, 1)
-        assert jobs["inventory"]["state"] == "blocked"
+        assert jobs["scan"]["state"] == "blocked"
         assert jobs["repair"]["effective_share"] == 100 > jobs["repair"]["share"]
         world.power_on(3)
         world.power_on(4)

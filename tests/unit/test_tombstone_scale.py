@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from node.cluster.pools import LEVEL
+from node.cluster.pools import LEVEL, NEWEST_LEVEL
 from node.config.feature_levels import SCALE
 from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_INTERVAL_S
 from node.model.objects import Conditions, NewObjectMetadata
@@ -166,7 +166,10 @@ def test_grace_period_starts_when_the_last_drive_gets_the_tombstone(
     simulate(scenario, drives=1)
 
 
-def test_older_node_gets_no_new_operation_and_is_reported() -> None:
+@pytest.mark.parametrize(
+    "upgraded", [LEVEL, NEWEST_LEVEL]
+)  # the latter: still held at the old level
+def test_older_node_gets_no_new_operation_and_is_reported(upgraded: str) -> None:
     async def scenario(world: InProcessCluster) -> None:
         add_tombstones(world, range(3))
         world.node(3).membership.set_heartbeat_value(LEVEL, SCALE - 1)
@@ -175,7 +178,7 @@ def test_older_node_gets_no_new_operation_and_is_reported() -> None:
         await run_collector(world)
         assert {type(op) for op in seen} <= {drive_ops.ListTombstones, drive_ops.HealthCheck}
         assert "upgrade" in get_blocker(world)
-        world.node(3).membership.set_heartbeat_value(LEVEL, SCALE)
+        world.node(3).membership.set_heartbeat_value(upgraded, SCALE)
         await asyncio.sleep(1)
         await run_collector(world)
         assert tombstones(world) == [0] * 4 and not get_blocker(world)
