@@ -21,7 +21,7 @@ POLL_S = 0.05
 
 
 def measure_queue(entries: int) -> dict[str, float]:
-    with start_cluster(nodes=4, drives=1, on_disk=entries > 1_000_000) as cluster:
+    with start_cluster(nodes=4, drives=1, on_disk=True) as cluster:  # 5 million need gigabytes
         cluster.create_bucket(BUCKET)
         _set_paused(cluster, True)
         cluster.stop()
