@@ -127,8 +127,10 @@ class KeyRepairer:
             if _has_shard_files(version.record):
                 holders = set(version.holders) - plan.keys()
                 began = self._clock.monotonic()
-                staged = await self.shard_files.rebuild(version, plan.keys(), holders)
-                deadline += self._clock.monotonic() - began  # a large object takes any time
+                try:
+                    staged = await self.shard_files.rebuild(version, plan.keys(), holders)
+                finally:
+                    deadline += self._clock.monotonic() - began  # a large object takes any time
                 plan = {slot: plan[slot] for slot in staged}
         except (QuorumLost, DataCorrupt):
             intact = self._slots_not_rebuilding(view) - set(missed)

@@ -52,14 +52,18 @@ class RecordedRepair:
         yield
         self.is_admitted = False
 
-    async def run(self, slots: list[int], *, as_job: bool = True) -> RepairResult:
+    async def run(
+        self, slots: list[int], *, as_job: bool = True, bare: bool = False
+    ) -> RepairResult:
         node = self.world.node(1)
 
         async def repair() -> RepairResult:
             async with Step(self.admit) if as_job else contextlib.nullcontext():
                 deadline = self.world.clock.monotonic() + REPAIR_DEADLINE_S
                 view, repairer = node.engine.cluster.views[0], node.engine.data_path.repairer
-                return await repairer.repair(view, b"bucket\0k", slots, deadline=deadline)
+                return await repairer.repair(
+                    view, b"bucket\0k", slots, bare=bare, deadline=deadline
+                )
 
         return await self.world.spawn(node.process, repair())
 
@@ -120,6 +124,18 @@ def test_repair_that_outlasts_its_deadline_is_committed() -> None:
         repair = RecordedRepair(world, gap_s=REPAIR_DEADLINE_S * 0.6)
         assert (await repair.run([1])).repaired == {1}
         assert read_files(world, [1]) == intact
+
+    simulate(scenario)
+
+
+def test_object_found_unreadable_after_the_deadline_gets_its_record() -> None:
+    """Otherwise the rebuild that waits for this key would never end."""
+
+    async def scenario(world: InProcessCluster) -> None:
+        await store_and_damage(world, [*range(8), 15])  # in the last stripe
+        repair = RecordedRepair(world, gap_s=REPAIR_DEADLINE_S * 0.6)
+        assert (await repair.run([15], bare=True)).repaired == {15}
+        assert len(repair.reads_by_step) == PIECES
 
     simulate(scenario)
 
