@@ -50,22 +50,30 @@ class RepairCompletionCheck:
         self._observer = observer
         self._log = log
         self._has_changed = False  # in any way since the last scan began
-        self._sets_to_scan: set[int] = set()
+        # No node can tell the leader of an outage of its own, so its start counts as one.
+        is_relaxed = cluster.topology.durability == "relaxed"
+        self._sets_to_scan = {view.index for view in cluster.views if is_relaxed}
         self._replacements = {view.index: view.number for view in cluster.views}
         self._repaired = 0
         self._not_before = 0.0
+        self._scanned_s = 0.0  # spent on the running scan, without its outages and pauses
 
     async def run_once(self, until: float) -> None:
         """Requests a scan if one is due, and continues the running one."""
+        await self._scanner.load_checkpoint()  # or an interrupted scan would absorb the request
         complete = self._record_changes()
         if self._can_start_scan():
             if self._is_full_scan_needed():
                 self._request_full_scan(complete)
             else:
                 await self._verify_changes(complete)
+        began = self._clock.monotonic()
         report = await self._scanner.run_once(until)
+        if report is not None or self._scanner.is_running:
+            self._scanned_s += self._clock.monotonic() - began
         if report is not None:
-            self._record_result(report.sets, report.finished_s - report.began_s)
+            self._record_result(report.sets, self._scanned_s)
+            self._scanned_s = 0.0
 
     def _record_changes(self) -> list[SetView]:
         """Notes what needs a scan. Returns the sets whose drives are all online and rebuilt."""

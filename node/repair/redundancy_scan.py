@@ -130,8 +130,7 @@ class RedundancyScanner:
 
     async def run_once(self, until: float) -> RedundancyReport | None:
         """Continues the background scan up to `until`. Returns its report if it has just finished."""
-        if self._checkpoint_number is None:
-            await self._load_checkpoint()
+        await self.load_checkpoint()
         await self._start_wanted_scan()
         scan = self.progress
         if scan is None:
@@ -240,7 +239,10 @@ class RedundancyScanner:
         op = drive_ops.ScanCheckpoint(msgspec.msgpack.encode(checkpoint))
         await ask_local_drives(self._cluster, self._drives, op)
 
-    async def _load_checkpoint(self) -> None:
+    async def load_checkpoint(self) -> None:
+        """Restores an interrupted scan. It does nothing once a drive has been read."""
+        if self._checkpoint_number is not None:
+            return
         replies = await ask_local_drives(self._cluster, self._drives, drive_ops.ScanCheckpoint())
         found: list[_Checkpoint] = []
         for _, _, reply in replies:

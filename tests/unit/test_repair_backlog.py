@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 
@@ -354,6 +355,36 @@ def test_rebuild_is_followed_by_a_scan_of_its_set_only() -> None:
         assert list(results) == [rebuilt] and results[rebuilt].is_healthy
 
     simulate(scenario, drives=8)
+
+
+@pytest.mark.usefixtures("large_cluster")
+@pytest.mark.parametrize("is_scanning", [False, True])
+def test_leader_scans_after_its_own_power_off_with_relaxed_durability(
+    monkeypatch: pytest.MonkeyPatch, is_scanning: bool
+) -> None:
+    strict = InProcessCluster.topology
+    monkeypatch.setattr(
+        InProcessCluster, "topology", lambda *args: replace(strict(*args), durability="relaxed")
+    )
+    monkeypatch.setattr(redundancy_scan, "RANGE_KEYS", 4)
+
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await put_missing(world, [f"k{number:02}" for number in range(40)])
+        if is_scanning:
+            scanner = world.node(1).engine.redundancy_scanner
+            scanner.request_scan()
+            await at(world, 1, scanner.run_once(world.clock.monotonic() + 0.008))
+            assert scanner.progress.cursor[1] > b"bucket\0k00"
+            await asyncio.sleep(1)
+        world.power_off(1)
+        await world.power_on(1)
+        lose_row(world, 0, b"bucket\0k00")
+        await asyncio.sleep(4)
+        await repair_and_check(world, 8)
+        assert holds(world, 0, "k00")
+
+    simulate(scenario)
 
 
 # ---- the job "scan" ----

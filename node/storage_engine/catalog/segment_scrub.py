@@ -24,7 +24,7 @@ _PAGE_SHARDS = 512
 class SegmentCursor(msgspec.Struct, array_like=True):
     """The position of a scrub that reads the segments first."""
 
-    last: int  # later segments were written, and so verified, after the scrub began
+    last: int  # later segments were written after the scrub began, and wait for the next one
     segment: int = 0  # above `last` once the keys are being scanned
     offset: int = 0
     indexed_bytes: int = 0  # in this segment, before `offset`
