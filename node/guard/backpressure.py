@@ -68,6 +68,11 @@ class Backpressure:
     def is_saturated(self) -> bool:
         return self.refresh().streams_s > 0
 
+    @property
+    def has_progress(self) -> bool:
+        """Whether delayed operations have recently completed, which tells slow drives from stalled ones."""
+        return self._completed_delay.value_s(self._clock.monotonic()) >= NOTICEABLE_DELAY_S
+
     def extend(self, timeout_s: float) -> float:
         """Returns a timeout for work that involves peers, extended for the current delay."""
         return timeout_s + min(SLOW_FACTOR * self.refresh().calls_s, MAX_CALL_S)
@@ -109,9 +114,8 @@ class Backpressure:
 
     def _is_delay_confirmed(self) -> bool:
         """Returns whether anything other than unanswered calls shows that the cluster is slow."""
-        delays, now = self.refresh(), self._clock.monotonic()
-        completed_s = self._completed_delay.value_s(now)
-        return bool(delays.drives_s or delays.heartbeats_s) or completed_s >= NOTICEABLE_DELAY_S
+        delays = self.refresh()
+        return bool(delays.drives_s or delays.heartbeats_s) or self.has_progress
 
     def record_slow_response(self, target: CallTarget, began: float, now: float) -> float:
         """Records a noticeably delayed response. Returns the seconds that count against the target."""

@@ -17,13 +17,14 @@ from erasure.plan import ReadPlan, ShardSource, pick_replacements, plan_read
 from erasure.stripe import StripeLayout
 from node.errors import DataCorrupt, HoldfastError, QuorumLost
 from node.guard.extensible_timeout import ExtensibleTimeout
-from node.limits import MAX_SHARD_READER_LAG_S, SHARD_READER_LAG_S
+from node.limits import MAX_SHARD_READER_LAG_S, SHARD_READER_LAG_S, STALL_TIMEOUT_S
 from node.protocol.record import Part, Record
 from node.quorum.erasure_sets import SetView
 from node.shards import stripes
 from node.shards.download_streams import ShardStream, ShardStreamFactory, StripeFrames
 
 # Retries of unresponsive shards per stripe when no others are left. More would exceed OPEN_TIMEOUT_S.
+_SWITCH_AFTER_STALL_S = 0.8 * STALL_TIMEOUT_S
 _MAX_RETRIES = 2
 _BULK_LAG_S = 4 * SHARD_READER_LAG_S
 _QUIET_COST = 100.0  # cost factor that makes a shard the last resort
@@ -79,6 +80,7 @@ class StripeReader:
         self._corrupt: set[int] = set()  # shards that failed their checksum in the current stripe
         self._lag_s = _BULK_LAG_S if bulk else SHARD_READER_LAG_S
         self._retries_left = 0
+        self._stripe_began = 0.0
         self._streams: list[ShardStream] = []
         me, known, barred = sources.cluster.me, set(holders), set(exclude)
         reachable = {member.node for member in sources.cluster.online_members(view)}
@@ -130,6 +132,7 @@ class StripeReader:
         stripe, k = self._stripe, self._record.k
         self._retries_left = _MAX_RETRIES
         self._corrupt.clear()
+        self._stripe_began = asyncio.get_running_loop().time()
         held: list[StripeFrames] = []
         intact_blocks: dict[int, memoryview] = {}
         try:
@@ -172,9 +175,21 @@ class StripeReader:
         is_last_resort = self._lag_s > SHARD_READER_LAG_S
         extend = backpressure.extend_for_streams if is_last_resort else backpressure.extend
 
+        # While drives stall, all attempts together get STALL_TIMEOUT_S, of which the other shards get the end.
+        is_early = began < self._stripe_began + _SWITCH_AFTER_STALL_S
+        stall_s = (
+            self._stripe_began + (_SWITCH_AFTER_STALL_S if is_early else STALL_TIMEOUT_S) - began
+        )
+
+        def compute_limit_s() -> float:
+            limit_s = extend(self._lag_s)
+            return limit_s if backpressure.has_progress else min(limit_s, stall_s)
+
         def time_limit() -> ExtensibleTimeout:
             spent_s = time() - began
-            return ExtensibleTimeout(self._lag_s - spent_s, lambda: extend(self._lag_s) - spent_s)
+            return ExtensibleTimeout(
+                min(self._lag_s, stall_s) - spent_s, lambda: compute_limit_s() - spent_s
+            )
 
         for stream in streams:
             try:

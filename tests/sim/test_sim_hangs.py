@@ -235,6 +235,17 @@ def test_sampled_requests_end_in_time_when_a_call_hangs() -> None:
     assert violations(run(lambda stage: run_cases(stage, seed=1))) == []
 
 
+def test_download_fails_in_time_when_every_shard_read_hangs() -> None:
+    async def play(stage: IdleCluster) -> list[Verdict]:
+        requests = s3_requests(stage.upload_id, stage.etag)
+        ask = next(each for each in requests if each.name == "GetObject large")
+        return [
+            await run_in_fork(stage.play(Case(ask, 200, Hang(call=Call("drive", "ShardRead")))))
+        ]
+
+    assert violations(run(play)) == []
+
+
 @pytest.mark.full
 @pytest.mark.timeout(1800)
 def test_every_request_ends_in_time_when_any_call_hangs() -> None:
