@@ -169,8 +169,10 @@ class KeyMover:
     ) -> tuple[list[drive_ops.CatalogEntry], bytes | None]:
         """Returns one page of the range in key order, and the cursor after it if the range continues."""
         view, op = self._get_view(request), drive_ops.ListEntries(request.after, request.limit)
+        # A replacement drive omits the keys that it is still missing, so it must not count towards the quorum.
+        slots = sorted(set(range(view.n)) - self._cluster.rebuilding_slots(view))
         responses = await run_ops_on_slots(
-            self._cluster, view, dict.fromkeys(range(view.n), (op,)), deadline=self._new_deadline()
+            self._cluster, view, dict.fromkeys(slots, (op,)), deadline=self._new_deadline()
         )
         pages = [a[0] for a in responses.values() if a and isinstance(a[0], drive_ops.CatalogPage)]
         if len(pages) < view.read_quorum:

@@ -302,16 +302,24 @@ class WriteCoordinator:
         return LockedKey(resource, b"", held)
 
     async def _check_condition_and_get_epoch(
-        self, view: SetView, key: bytes, condition: Condition, deadline: float
+        self,
+        view: SetView,
+        key: bytes,
+        condition: Condition,
+        deadline: float,
+        least: bytes = ep.ZERO,
     ) -> bytes:
-        """Checks the condition on the resolved version and returns the base. Fences first if the base is higher."""
+        """Checks the condition on the resolved version and returns the base, which is at least `least`.
+
+        Fences first if the base is higher than the version.
+        """
         fence = b""
         for _attempt in range(COMMIT_ATTEMPTS):
             found: LookupResult = await self._lookup.find(view, key, fence=fence, deadline=deadline)
             record = found.record
             condition(_none_if_tombstone(record))
             checked = record.epoch if record is not None else ep.ZERO
-            base = found.highest_epoch
+            base = max(found.highest_epoch, least)
             agreeing = sum(state.highest >= base for state in found.responses.values())
             if base == checked or agreeing >= view.read_quorum:
                 return base
@@ -337,17 +345,21 @@ class WriteCoordinator:
             )
             if _none_if_tombstone(found.record) is None:
                 return None
+        # An older release may have written an object below this. Its tombstone must still hide the previous set.
+        least = ep.min_epoch_after_relocation(view.revision)
         fence = b""
         for _attempt in range(COMMIT_ATTEMPTS):
             found = await self._lookup.find(view, key, fence=fence, deadline=deadline)
+            base = max(found.highest_epoch, least)
             if found.supersedes_previous_set:
                 if condition is never_written_condition:
                     raise RelocationTargetOccupied()
                 if condition is None:
-                    return found.highest_epoch
-                return await self._check_condition_and_get_epoch(view, key, condition, deadline)
+                    return base
+                return await self._check_condition_and_get_epoch(
+                    view, key, condition, deadline, least
+                )
             left = await self._lookup.fence_and_find_in_previous_set(former, key, deadline=deadline)
-            base = max(found.highest_epoch, ep.min_epoch_after_relocation(view.revision))
             if condition is None:
                 return base
             if sum(state.highest >= base for state in found.responses.values()) >= view.read_quorum:

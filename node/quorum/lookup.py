@@ -31,7 +31,7 @@ from node.protocol.read_rules import (
     ReportedEntry,
     determine_current_version,
 )
-from node.protocol.record import MOVED_GENERATION, Record, RecordKind
+from node.protocol.record import Record, RecordKind
 from node.quorum import messages
 from node.quorum.erasure_sets import Cluster, SetMember, SetView
 from node.quorum.fan_out import FanOut
@@ -73,11 +73,7 @@ class LookupResult:
         record = self.record
         if record is None or record.kind != RecordKind.TOMBSTONE:
             return record is not None
-        # Repair can raise the epoch of a tombstone, but keeps its generation.
-        return (
-            record.bucket_generation != MOVED_GENERATION
-            and record.epoch >= ep.min_epoch_after_relocation(self.view.revision)
-        )
+        return record.epoch >= ep.min_epoch_after_relocation(self.view.revision)
 
     def inline_shards(self) -> dict[int, drive_ops.Shard]:
         """Returns the framed inline shards that the holders sent, by slot."""

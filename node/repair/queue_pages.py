@@ -15,12 +15,13 @@ import msgspec
 from node.buckets.registry import BucketRegistry, write_retrying_stale_bucket
 from node.buckets.system_documents import DocumentConflict
 from node.config.feature_levels import SCALE
-from node.errors import HoldfastError, QuorumLost
+from node.errors import HoldfastError, PlacementChanged, QuorumLost
 from node.jobs.job import Job
 from node.limits import REPAIR_CONCURRENCY, REPAIR_DEADLINE_S
 from node.model.conditions import Condition
 from node.observe.metrics.repair import RepairMetrics
 from node.protocol import drive_ops
+from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.drive_ops import RepairEntry
 from node.protocol.record import Record, RecordKind
@@ -182,13 +183,21 @@ class QueuePageRepairer:
             return
         shards = self._repairer.rebuild_inline_shards(found, range(view.n))
         bucket, name = records.split_catalog_key(key)
+        arrived = ep.min_epoch_after_relocation(view.revision)
+
+        def make(epoch: bytes, base: bytes) -> Record:
+            if record.kind == RecordKind.TOMBSTONE and record.epoch < arrived <= base:
+                # The old tombstone would become a delete of the copy in the key's previous set.
+                raise PlacementChanged("the key is being relocated to this erasure set")
+            return records.replace(record, epoch=epoch, base=base)
+
         await write_retrying_stale_bucket(
             self._writer,
             self._buckets,
             view,
             await self._buckets.get(bucket, fresh=True, deadline=deadline),
             name,
-            lambda epoch, base: records.replace(record, epoch=epoch, base=base),
+            make,
             shards={slot: shards.get(slot, b"") for slot in range(view.n)},
             condition=_build_same_version_condition(record),
             deadline=deadline,

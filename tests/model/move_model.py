@@ -9,6 +9,7 @@ checks with an exact linearizability monitor that two such registers behave as o
 The topology revision is 0 (owner A), then 1 (owner B, previous owner A), then 2 (owner B). An operation keeps the
 revision that its node knew at its start, and may stop forever at any step. Epochs carry the revision in their high
 part: `HORIZON` freezes the previous set, and all epochs of the new set are above `BEGINNING`.
+A key may be returning to B, which then starts with a tombstone from an earlier placement.
 """
 
 from __future__ import annotations
@@ -20,6 +21,8 @@ from dataclasses import dataclass, replace
 
 HORIZON, BEGINNING = 100, 150
 ABSENT, TOMBSTONE = 0, -1  # register values; clients see both as 0
+RETURNING = -2  # a start: the previous set holds 1, and the owning set an old tombstone
+BACKGROUND = ("mover", "sweep", "repair")
 
 RULES = {
     "freeze": "a write that finds nothing at home fences the former home first",
@@ -29,6 +32,8 @@ RULES = {
     "above_copies": "the new home's epochs are above all of the former one's clean-up",
     "mover_sees_deletes": "a copy is made only where the new home has nothing, not even a tombstone",
     "keep_tombstones": "a tombstone at home stays while the former home may hold the key",
+    "ignore_old_tombstones": "a tombstone at home from an earlier placement counts as nothing",
+    "repair_keeps_old": "repair does not raise such a tombstone to the epochs of this placement",
     "wait_for_old": "the change ends only when no operation of an older revision is in progress",
 }
 
@@ -93,7 +98,7 @@ def linearize_pending(state: State) -> State:
         for index, op in enumerate(state.ops):
             if op.revision < 0 or op.result is not None or results[index] is not None:
                 continue
-            if op.kind in ("mover", "sweep"):
+            if op.kind in BACKGROUND:
                 continue
             after, result = apply_op(op, value)
             new = (after, (*results[:index], result, *results[index + 1 :]))
@@ -106,10 +111,9 @@ def linearize_pending(state: State) -> State:
 class Model:
     def __init__(self, ops: tuple[Op, ...], start: int, without: str = "") -> None:
         self.without = without
+        home, start = (Register(5, 5, TOMBSTONE), 1) if start == RETURNING else (Register(), start)
         first = Register(3, 3, start) if start else Register()
-        self.start = State(
-            Register(), first, 0, ops, frozenset({(start, tuple(None for _ in ops))})
-        )
+        self.start = State(home, first, 0, ops, frozenset({(start, tuple(None for _ in ops))}))
 
     def on(self, rule: str) -> bool:
         return rule != self.without
@@ -124,7 +128,7 @@ class Model:
                 continue
             if op.revision < 0:
                 for revision in {state.revision, max(state.revision - 1, 0)}:
-                    if op.kind in ("mover", "sweep") and revision != 1:
+                    if op.kind in BACKGROUND and revision != 1:
                         continue
                     yield (
                         f"{op.kind}{index} begins at revision {revision}",
@@ -164,6 +168,13 @@ class Model:
             ):
                 gone = Register(state.home.top, 0, ABSENT)
                 yield self._answer(state, index, 0, home=gone)
+        elif op.kind == "repair":
+            # rewrites a tombstone that is below a drive's floor, on the top
+            home = state.home
+            is_raised = home.epoch < self._beginning <= home.top
+            if home.value == TOMBSTONE and not (is_raised and self.on("repair_keeps_old")):
+                again = Register(home.top + 1, home.top + 1, TOMBSTONE)
+                yield self._answer(state, index, 0, home=again)
         elif op.revision == 1:
             yield from self._moving(state, index, op)
         else:
@@ -207,7 +218,7 @@ class Model:
         """Steps during a relocation, which involve both sets."""
         home, former = state.home, state.former
         if op.step == 0:  # in the owning set
-            if home.value != ABSENT:
+            if self._is_written(home):
                 value = max(home.value, 0)
                 if op.kind == "get":
                     yield self._answer(state, index, value)
@@ -260,10 +271,17 @@ class Model:
     def _beginning(self) -> int:
         return BEGINNING if self.on("above_copies") else HORIZON
 
+    def _is_old_tombstone(self, register: Register) -> bool:
+        is_old = register.value == TOMBSTONE and register.epoch < self._beginning
+        return is_old and self.on("ignore_old_tombstones")
+
+    def _is_written(self, home: Register) -> bool:
+        return home.value != ABSENT and not self._is_old_tombstone(home)
+
     def _fence_home(self, state: State, index: int, op: Op, then: int):
         """Fences the owning set up to the base, and continues only if that set is still empty."""
         home = fence(state.home, op.seen[-1])
-        found = home.value != ABSENT and not self._ignored(op, home)
+        found = self._is_written(home) and not self._ignored(op, home)
         after = replace(op, step=0, seen=()) if found else replace(op, step=then)
         what = "finds something there" if found else "fences home"
         return f"{op.kind}{index} {what}", self._with(state, index, after, home=home)
@@ -281,7 +299,7 @@ class Model:
             else:
                 yield self._answer(state, index, 0, former=frozen)
         elif op.step == 1:
-            nothing = home.value == ABSENT or self._ignored(op, home)
+            nothing = not self._is_written(home) or self._ignored(op, home)
             step = (4 if self.on("fence_home") else 2) if nothing else 3
             seen = replace(op, step=step, seen=(*op.seen, max(home.top, self._beginning)))
             yield f"mover{index} looks home", self._with(state, index, seen)
@@ -311,7 +329,7 @@ class Model:
                 if after in before:
                     continue
                 before[after] = (state, what)
-                if not after.spec or self._disagrees(after):
+                if not after.spec or self._disagrees(after) or self._has_lost_value(after):
                     return len(before), self._trace(before, after)
                 queue.append(after)
         return len(before), None
@@ -322,22 +340,28 @@ class Model:
             (value, results)
             for value, results in state.spec
             if all(
-                op.result is None or op.kind in ("mover", "sweep") or results[i] == op.result
+                op.result is None or op.kind in BACKGROUND or results[i] == op.result
                 for i, op in enumerate(state.ops)
             )
         )
         return replace(state, spec=kept)
 
     def _disagrees(self, state: State) -> bool:
-        """Returns whether a listing, which merges both sets by highest epoch, differs from a read."""
+        """Returns whether a listing, which takes the highest epoch except for old tombstones, differs from a read."""
         if state.revision != 1 or any(op.result is None and op.revision >= 0 for op in state.ops):
             return False
         home, former = state.home, state.former
-        read = max(home.value if home.value != ABSENT else former.value, 0)
-        if home.epoch == former.epoch and home.epoch:
+        read = max(home.value if self._is_written(home) else former.value, 0)
+        if home.epoch == former.epoch and self._is_written(home):
             return True  # a tie has no defined winner
-        newest = home if home.epoch > former.epoch else former
+        newest = max(former, home, key=lambda one: (not self._is_old_tombstone(one), one.epoch))
         return max(newest.value, 0) != read
+
+    @staticmethod
+    def _has_lost_value(state: State) -> bool:
+        """Returns whether the change has ended with a value in the owning set that no order of operations gives."""
+        stored = max(state.home.value, 0)
+        return state.revision == 2 and all(value != stored for value, _ in state.spec)
 
     @staticmethod
     def _trace(before: dict, state: State) -> list[str]:
@@ -353,7 +377,7 @@ def put(value: int) -> Op:
 
 
 CREATE, DELETE, GET = Op("create", 7), Op("delete"), Op("get")
-MOVER, SWEEP = Op("mover"), Op("sweep")
+MOVER, SWEEP, REPAIR = Op("mover"), Op("sweep"), Op("repair")
 RUNS: dict[str, tuple[tuple[Op, ...], int]] = {
     "put, get, mover": ((put(2), GET, MOVER), 1),
     "2 puts, get, mover": ((put(2), put(3), GET, MOVER), 1),
@@ -365,6 +389,13 @@ RUNS: dict[str, tuple[tuple[Op, ...], int]] = {
     "put, create, get, 2 movers": ((put(2), CREATE, GET, MOVER, MOVER), 0),
     "put, delete, get, mover": ((put(2), DELETE, GET, MOVER), 1),
     "put, get, 2 movers, sweep": ((put(2), GET, MOVER, MOVER, SWEEP), 1),
+    "returning: mover": ((MOVER,), RETURNING),
+    "returning: get, mover, repair": ((GET, MOVER, REPAIR), RETURNING),
+    "returning: put, delete, get, mover": ((put(2), DELETE, GET, MOVER), RETURNING),
+    "returning: create, delete, get, mover, repair": (
+        (CREATE, DELETE, GET, MOVER, REPAIR),
+        RETURNING,
+    ),
 }
 
 
@@ -373,6 +404,8 @@ SHOWN_BY = {
     "mover_sees_deletes": "delete, 2 gets, mover",
     "keep_tombstones": "delete, get, mover, sweep",
     "wait_for_old": "2 creates, get",
+    "ignore_old_tombstones": "returning: mover",
+    "repair_keeps_old": "returning: get, mover, repair",
 }
 
 

@@ -12,8 +12,10 @@ from node.model.buckets import BucketUsage
 from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObjectMetadata
 from node.object_jobs import key_mover, rebalance
+from node.protocol import epoch
 from node.protocol import record as records
 from node.protocol.record import RecordKind
+from node.quorum.group_commit import tombstone_factory
 from node.shards.upload_bodies import BytesBody
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
@@ -171,6 +173,94 @@ def test_keys_return_to_a_pool_that_still_has_their_tombstones() -> None:
     simulate(scenario, **TWO_POOLS)
 
 
+async def start_moving_back(world: InProcessCluster) -> None:
+    """Leaves "k" in the second pool, on its way back to the first, which still has its tombstone."""
+    await world.bucket()
+    await world.put("k", b"1")
+    world.set_weights(0, 1)
+    await move(world)
+    world.set_weights(1, 0)
+
+
+def test_repair_does_not_turn_an_old_tombstone_into_a_delete() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await start_moving_back(world)
+        new = Conditions(if_none_match=("*",))
+        with pytest.raises(PreconditionFailed):  # it leaves a fence in the first pool
+            await world.on(
+                2,
+                lambda o, d: o.put(
+                    "bucket", "k", BytesBody(b"x"), NewObjectMetadata(), conditions=new, deadline=d
+                ),
+            )
+        node = world.node(1)
+        view = node.engine.cluster.set_for_key("bucket", "k")
+        pages = node.engine.scheduler.executor.handlers["repair"].__self__
+        recommit = pages._recommit_with_new_epoch  # noqa: SLF001
+        with pytest.raises(PlacementChanged):
+            await world.spawn(node.process, recommit(view, records.catalog_key("bucket", "k")))
+        await check(world, {"k": b"1"})
+        await move(world)
+        await check(world, {"k": b"1"})
+
+    simulate(scenario, **TWO_POOLS)
+
+
+@pytest.mark.parametrize("is_conditional", [False, True])
+def test_delete_is_kept_after_an_older_release_overwrote_a_returning_key(
+    is_conditional: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Older releases continue from the epoch of the old tombstone."""
+
+    async def scenario(world: InProcessCluster) -> None:
+        await start_moving_back(world)
+        await world.on(1, lambda o, d: o.head_bucket("bucket", deadline=d))  # it is returning too
+        with monkeypatch.context() as older:
+            older.setattr(epoch, "min_epoch_after_relocation", lambda _: epoch.ZERO)
+            await world.put("k", b"2")
+        node = world.node(2)
+        view = node.engine.cluster.set_for_key("bucket", "k")
+        deleting = node.engine.data_path.writer.write(
+            view,
+            ("bucket", "k"),
+            tombstone_factory(0, 1 << 61),
+            condition=(lambda _: None) if is_conditional else None,
+            skip_absent=True,
+            former=view.previous_set_for_key("bucket", "k"),
+            deadline=world.clock.monotonic() + 10,
+        )
+        await world.spawn(node.process, deleting)
+        await check(world, {})
+        await move(world)
+        with pytest.raises(NoSuchKey):
+            await world.get("k")
+
+    simulate(scenario, **TWO_POOLS)
+
+
+def test_versions_and_uploads_return_to_a_pool_that_still_has_their_tombstones() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await versioned(world)
+        ids = [await put(world, "k", b"%d" % number) for number in range(4)]
+        upload = await world.on(
+            1, lambda o, d: o.create_upload("bucket", "u", NewObjectMetadata(), deadline=d)
+        )
+        world.set_weights(0, 1)
+        await move(world)
+        world.set_weights(1, 0)
+        for deleted in (ids.pop(0), ids.pop()):  # a noncurrent version, then the current one
+            await delete(world, "k", deleted)
+        for _ in range(2):
+            assert [one.version_id for one in await versions(world)] == ids[::-1]
+            assert [await get(world, "k", one) for one in ids] == [b"1", b"2"]
+            page = await world.on(3, lambda o, d: o.list_uploads("bucket", deadline=d))
+            assert [one.upload_id for one in page.uploads] == [upload.upload_id]
+            await move(world)
+
+    simulate(scenario, **TWO_POOLS)
+
+
 def test_node_with_stale_placement_refuses_relocated_keys() -> None:
     async def scenario(world: InProcessCluster) -> None:
         data = await fill(world)
@@ -310,6 +400,20 @@ def test_rebalance_does_not_finish_while_a_node_is_offline() -> None:
         await world.power_on(4)
         await move(world)
         await check(world, data)
+
+    simulate(scenario, **TWO_POOLS)
+
+
+def test_replacement_drives_cannot_confirm_that_a_set_is_empty() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        world.set_weights(0, 1)
+        node = world.node(1)
+        node.engine.cluster.rebuilding_slots = lambda view: frozenset(range(1, view.n))
+        request = key_mover.encode(key_mover.MoveRequest(world.revision, 0, 0.0, b"", None, 10))
+        handler = node.engine.scheduler.executor.handlers["rebalance"]
+        with pytest.raises(Unavailable, match="too few drives"):
+            await world.spawn(node.process, handler(request))
 
     simulate(scenario, **TWO_POOLS)
 
