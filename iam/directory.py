@@ -30,6 +30,7 @@ from .model import (
     AccessKey,
     Account,
     Directory,
+    DirectoryView,
     Group,
     Holder,
     KeyStatus,
@@ -239,6 +240,8 @@ def remove_member(directory: Directory, group_name: str, user_name: str) -> Dire
 
 def build_next_version(directory: Directory, **fields: Any) -> Directory:
     """Replaces whole fields, such as `users`. It visits every entity, which `Directory.with_changes` does not."""
+    if not isinstance(directory, DirectoryView):
+        return msgspec.structs.replace(directory, version=directory.version + 1, **fields)
     if "accounts" in fields:
         fields["accounts"] = tuple(each.to_document() for each in fields["accounts"])
     old = directory.to_document()

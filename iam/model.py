@@ -1,8 +1,8 @@
 """The IAM data model: the `Directory`, and the users, groups, roles, access keys and policies that it contains.
 
-A directory is immutable; ``directory`` and ``accounts`` return new ones. It is a view of sorted rows (``iam.rows``)
-that successive versions share, so a lookup, a page or a change costs the same whatever the number of identities.
-Only the properties that return every entity of a kind, such as ``users``, grow with it.
+A directory is immutable; ``directory`` and ``accounts`` return new ones of the same class. Lookups and changes use
+sorted rows (``iam.rows``) that successive versions share. A `DirectoryView` holds nothing else, so a lookup, a page or
+a change costs the same whatever the number of identities.
 
 The top-level directory is the default account's, and each other account has a nested one. Buckets and objects are
 owned by a name: "root", the owner name of a user in the default account, or an account name.
@@ -11,6 +11,7 @@ owned by a name: "root", the owner name of a user in the default account, or an 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Set
+from functools import cached_property
 from itertools import chain
 from typing import Any
 
@@ -51,21 +52,20 @@ from .entities import (
     unique_owner_name,
 )
 from .evaluate import CompiledPolicy, load_policy
-from .row_documents import read_document, write_document
+from .row_documents import order_like, read_document, write_document
 from .row_map import RowMap, Steps, run_steps
 from .rows import E, Entity, Header, Index, Kind, RowEditor, read_count, read_text, scan_table
 from .tables import Lookup, PolicyTable, Table
 
 __all__ = [
     "ACCOUNT_ID", "ANONYMOUS", "AWS", "BUILT_IN_POLICIES", "ROOT", "AccessKey", "Account",
-    "Credential", "Directory", "Group", "Holder", "Ids", "InlinePolicy", "KeyStatus", "MasterKey",
+    "Credential", "Directory", "DirectoryView", "Group", "Holder", "Ids", "InlinePolicy", "KeyStatus", "MasterKey",
     "MfaDevice", "Policy", "PolicyVersion", "Principal", "PrincipalKind", "Provider", "Role",
     "Tags", "User", "canonical_id", "derive_unique_id", "iam_arn", "owner_display_name",
     "owner_of_its_own", "owner_shown", "principal_id", "unique_id", "unique_owner_name",
 ]  # fmt: skip
 
 OWNERS_KEPT = 4096  # owner names whose account ids are cached per directory
-_NO_ROWS = RowMap()
 
 
 class Account(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,79 +83,62 @@ class Account(msgspec.Struct, frozen=True, kw_only=True):
         return AccountDocument(**fields)
 
 
-class Directory:
+class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     """All identities of one account. The default account's directory also contains the other accounts.
 
     ``version`` increases by one with each change. ``owner`` is the account name, and is empty in the default
-    account, whose users are owners themselves. Entities are in the order of their names.
+    account, whose users are owners themselves. Each change builds all fields again, unless this is a `DirectoryView`.
     """
 
-    __slots__ = ("_account_ids", "account", "is_nested", "principal_policies_cache", "rows")
+    version: int = 0
+    users: tuple[User, ...] = ()
+    policies: tuple[Policy, ...] = ()  # without the built-in ones
+    groups: tuple[Group, ...] = ()
+    master_keys: tuple[MasterKey, ...] = ()
+    roles: tuple[Role, ...] = ()
+    providers: tuple[Provider, ...] = ()
+    account: str = ACCOUNT_ID
+    owner: str = ""
+    accounts: tuple[Account, ...] = ()
+    mfa_devices: tuple[MfaDevice, ...] = ()
+    alias: str = ""
 
-    def __init__(
-        self,
-        *,
-        version: int = 0,
-        users: Iterable[User] = (),
-        policies: Iterable[Policy] = (),
-        groups: Iterable[Group] = (),
-        master_keys: Iterable[MasterKey] = (),
-        roles: Iterable[Role] = (),
-        providers: Iterable[Provider] = (),
-        account: str = ACCOUNT_ID,
-        owner: str = "",
-        accounts: Iterable[Account] = (),
-        mfa_devices: Iterable[MfaDevice] = (),
-        alias: str = "",
-    ) -> None:
-        document = DirectoryDocument(
-            version=version,
-            users=tuple(users),
-            policies=tuple(policies),
-            groups=tuple(groups),
-            master_keys=tuple(master_keys),
-            roles=tuple(roles),
-            providers=tuple(providers),
-            account=account,
-            owner=owner,
-            accounts=tuple(each.to_document() for each in accounts),
-            mfa_devices=tuple(mfa_devices),
-            alias=alias,
+    @staticmethod
+    def from_rows(rows: RowMap, account: str = ACCOUNT_ID, *, is_nested: bool = False) -> Directory:
+        # msgspec bypasses a view's properties. This value makes it refuse to encode one, rather than omit everything.
+        return DirectoryView(account=account, users=NotImplemented)._bind(rows, is_nested)
+
+    def _bind(self, rows: RowMap, is_nested: bool) -> Directory:
+        self.__dict__.update(
+            rows=rows, is_nested=is_nested, principal_policies_cache={}, _account_ids={}
         )
-        is_empty = document == DirectoryDocument(account=account)
-        rows = _NO_ROWS if is_empty else run_steps(write_document(_NO_ROWS, document))
-        self._bind(rows, account, False)
+        return self
 
-    def _bind(self, rows: RowMap, account: str, is_nested: bool) -> None:
-        self.rows = rows  # of all accounts
-        self.account = account
-        self.is_nested = is_nested
-        self.principal_policies_cache: dict[str, Any] = {}
-        self._account_ids: dict[str, str] = {}
+    @cached_property
+    def rows(self) -> RowMap:
+        """The rows of all accounts."""
+        return run_steps(write_document(RowMap(), self.to_document()))
 
-    @classmethod
-    def from_rows(
-        cls, rows: RowMap, account: str = ACCOUNT_ID, *, is_nested: bool = False
-    ) -> Directory:
-        directory = cls.__new__(cls)
-        directory._bind(rows, account, is_nested)
-        return directory
+    @cached_property
+    def is_nested(self) -> bool:
+        return False
+
+    @cached_property
+    def principal_policies_cache(self) -> dict[str, Any]:
+        return {}
+
+    @cached_property
+    def _account_ids(self) -> dict[str, str]:
+        return {}
 
     def to_document(self) -> DirectoryDocument:
-        return read_document(self.rows, self.account)
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Directory) and self.to_document() == other.to_document()
-
-    def __hash__(self) -> int:
-        return hash((self.account, self.version))
-
-    def __repr__(self) -> str:
-        return f"Directory(account={self.account!r}, version={self.version})"
+        fields = msgspec.structs.asdict(self)
+        fields["accounts"] = tuple(each.to_document() for each in self.accounts)
+        return DirectoryDocument(**fields)
 
     # ---- new versions ---------------------------------------------------------------------------
     def with_rows(self, rows: RowMap) -> Directory:
-        return Directory.from_rows(rows, self.account, is_nested=self.is_nested)
+        return _build_directory(rows, read_document(rows, self.account), self, self.is_nested)
 
     def start_next_version(self, **header: str) -> RowEditor:
         """Returns an editor in which the version is already increased. Pass its result to `with_rows`."""
@@ -197,56 +180,11 @@ class Directory:
                 yield
         return self.with_rows((yield from editor.finish_in_steps()))
 
-    # ---- fields ---------------------------------------------------------------------------------
     @property
     def _header(self) -> Header:
         return layout.read_header(self.rows, self.account) or Header()
 
-    @property
-    def version(self) -> int:
-        return self._header.version
-
-    @property
-    def owner(self) -> str:
-        return self._header.owner
-
-    @property
-    def alias(self) -> str:
-        return self._header.alias
-
     # ---- every entity of a kind -----------------------------------------------------------------
-    @property
-    def users(self) -> tuple[User, ...]:
-        return tuple(self.user_index.iter_after())
-
-    @property
-    def groups(self) -> tuple[Group, ...]:
-        return tuple(self.group_index.iter_after())
-
-    @property
-    def roles(self) -> tuple[Role, ...]:
-        return tuple(self.role_index.iter_after())
-
-    @property
-    def policies(self) -> tuple[Policy, ...]:
-        return tuple(self.custom_policy_index.iter_after())
-
-    @property
-    def providers(self) -> tuple[Provider, ...]:
-        return tuple(self.provider_index.iter_after())
-
-    @property
-    def mfa_devices(self) -> tuple[MfaDevice, ...]:
-        return tuple(self.mfa_device_index.iter_after())
-
-    @property
-    def master_keys(self) -> tuple[MasterKey, ...]:
-        return tuple(self.master_key_index.iter_after())
-
-    @property
-    def accounts(self) -> tuple[Account, ...]:
-        return tuple(self.account_index.iter_after())
-
     @property
     def policy_holders(self) -> tuple[Holder, ...]:
         return (*self.users, *self.groups, *self.roles)
@@ -362,7 +300,7 @@ class Directory:
     def account_index(self) -> Table[Account]:
         def decode(value: bytes) -> Account:
             record = layout.ACCOUNTS.decode(value)
-            identities = Directory.from_rows(self.rows, record.id, is_nested=True)
+            identities = self._open_account(record.id)
             return Account(**msgspec.structs.asdict(record), identities=identities)
 
         return Table(self.rows, self.account, layout.ACCOUNTS, decode)
@@ -383,7 +321,19 @@ class Directory:
             return self
         if self.is_nested or layout.read_header(self.rows, account) is None:
             return None
-        return Directory.from_rows(self.rows, account, is_nested=True)
+        return self._open_account(account)
+
+    def _open_account(self, account: str) -> Directory:
+        return self._nested_directories[account]
+
+    @cached_property
+    def _nested_directories(self) -> dict[str, Directory]:
+        """The other accounts' directories by id, which share this one's rows."""
+        rows = self.rows
+        return {
+            each.id: _build_directory(rows, read_document(rows, each.id), each.identities, True)
+            for each in self.accounts
+        }
 
     @property
     def arns_by_principal_id(self) -> Mapping[str, str]:
@@ -485,6 +435,76 @@ class Directory:
     own_facts = property(lambda self: self.principal_policies_cache)
     taken_keys = property(lambda self: self.all_access_key_ids)
     groups_of = property(lambda self: self.groups_by_user)
+
+
+def _header_field(name: str) -> Any:
+    return property(lambda self: getattr(self._header, name))
+
+
+def _table_field(table: str) -> Any:
+    return property(lambda self: tuple(getattr(self, table).iter_after()))
+
+
+class DirectoryView(Directory, frozen=True):
+    """A directory that reads its fields from the rows on use, in the order of the entities' names.
+
+    Nodes use only these. The functions of `msgspec.structs` do not work on one.
+    """
+
+    version = _header_field("version")
+    owner = _header_field("owner")
+    alias = _header_field("alias")
+    users = _table_field("user_index")
+    policies = _table_field("custom_policy_index")
+    groups = _table_field("group_index")
+    master_keys = _table_field("master_key_index")
+    roles = _table_field("role_index")
+    providers = _table_field("provider_index")
+    accounts = _table_field("account_index")
+    mfa_devices = _table_field("mfa_device_index")
+
+    def to_document(self) -> DirectoryDocument:
+        return read_document(self.rows, self.account)
+
+    def with_rows(self, rows: RowMap) -> Directory:
+        return Directory.from_rows(rows, self.account, is_nested=self.is_nested)
+
+    def _open_account(self, account: str) -> Directory:
+        return Directory.from_rows(self.rows, account, is_nested=True)
+
+    def __eq__(self, other: object) -> bool:
+        if not isinstance(other, Directory):
+            return False
+        return self.to_document() == read_document(other.rows, other.account)
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __hash__(self) -> int:
+        return hash((self.account, self.version))
+
+    def __repr__(self) -> str:
+        return f"DirectoryView(account={self.account!r}, version={self.version})"
+
+
+def _build_directory(
+    rows: RowMap, document: DirectoryDocument, old: Directory | None, is_nested: bool
+) -> Directory:
+    """Returns the `document` of `rows` as a directory. Entities keep their order in `old`, and new ones follow."""
+    if old is not None:
+        document = order_like(document, old.to_document())
+    known = {} if old is None else {each.id: each.identities for each in old.accounts}
+
+    def build_account(account: AccountDocument) -> Account:
+        fields = msgspec.structs.asdict(account)
+        fields["identities"] = _build_directory(
+            rows, account.identities, known.get(account.id), True
+        )
+        return Account(**fields)
+
+    fields = msgspec.structs.asdict(document)
+    fields["accounts"] = tuple(map(build_account, document.accounts))
+    return Directory(**fields)._bind(rows, is_nested)
 
 
 # Former names, kept for code that imports them.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import msgspec
@@ -71,6 +71,28 @@ def write_document(rows: RowMap, document: DirectoryDocument) -> Steps[RowMap]:
                 editor.set_member(account, entity.name, member, is_added)
                 yield
     return (yield from editor.finish_in_steps())
+
+
+def order_like(document: DirectoryDocument, old: DirectoryDocument) -> DirectoryDocument:
+    """Puts one account's entities, and the members of its groups, in the order of `old`. New ones come last."""
+    members = {group.stable_name: group.members for group in old.groups}
+    fields = {kind.field: getattr(document, kind.field) for kind in (*IDENTITY_KINDS, ACCOUNTS)}
+    fields[GROUPS.field] = [
+        msgspec.structs.replace(
+            group, members=_sort_like(group.members, members.get(group.stable_name, ()))
+        )
+        for group in document.groups
+    ]
+    ordered = {field: _sort_like(items, getattr(old, field)) for field, items in fields.items()}
+    return msgspec.structs.replace(document, **ordered)
+
+
+def _sort_like(items: Iterable[Any], old: Iterable[Any]) -> tuple[Any, ...]:
+    def identify(item: Any) -> str:
+        return item if isinstance(item, str) else getattr(item, "stable_name", item.name)
+
+    positions = {identify(item): position for position, item in enumerate(old)}
+    return tuple(sorted(items, key=lambda item: positions.get(identify(item), len(positions))))
 
 
 def _get_identities(account: AccountDocument) -> DirectoryDocument:

@@ -89,11 +89,13 @@ def _uses_format_3_key_fields(directory: DirectoryDocument) -> bool:
 
 def decode(raw: bytes) -> Directory:
     """Decodes and validates a stored directory. Raises CorruptDirectory."""
-    return run_steps(decode_in_steps(raw))
+    run_steps(decode_in_steps(raw))
+    stored = msgspec.msgpack.decode(raw, type=_StoredDirectory)
+    return msgspec.msgpack.decode(stored.directory, type=Directory)
 
 
 def decode_in_steps(raw: bytes, previous: Directory | None = None) -> Steps[Directory]:
-    """Like `decode`. What equals the valid directory `previous` is shared with it and not validated again."""
+    """Like `decode`, but returns a view. It shares what equals the valid `previous`, which is not validated again."""
     try:
         stored = msgspec.msgpack.decode(raw, type=_StoredDirectory)
         if stored.format not in _READ:

@@ -30,6 +30,7 @@ from iam.actions import find_changed_policy_warnings
 from iam.errors import IamError, NodesTooOld
 from iam.ids import assign_owner_names_in_steps
 from iam.model import Directory
+from iam.row_map import RowMap
 from iam.stored import oldest_sufficient_format
 from node import limits
 from node.buckets.system_documents import DocumentConflict, DocumentStore, SystemDocument
@@ -239,7 +240,7 @@ class DirectoryReplica:
         if document is None:
             if not self._verified:
                 self._verified = True
-                self._set_snapshot(DirectorySnapshot(Directory(), 0, None))
+                self._set_snapshot(DirectorySnapshot(Directory.from_rows(RowMap()), 0, None))
             return
         if not self._is_newer_than_replica(document):
             return

@@ -348,8 +348,8 @@ def test_identity_providers_of_other_accounts_require_https() -> None:
 
 
 def test_corruption_inside_an_account_is_detected() -> None:
-    directory = world().to_document()
-    account = next(each for each in directory.accounts if each.identities.users)
+    directory = world()
+    account = directory.accounts[0]
     inside = account.identities
     for broken in (
         msgspec.structs.replace(
@@ -359,8 +359,7 @@ def test_corruption_inside_an_account_is_detected() -> None:
         msgspec.structs.replace(account, id=ACCOUNT_ID),
     ):
         with pytest.raises(CorruptDirectory):
-            document = msgspec.structs.replace(directory, accounts=(broken,))
-            stored.decode(msgspec.msgpack.encode({"format": stored.FORMAT, "directory": document}))
+            stored.decode(stored.encode(msgspec.structs.replace(directory, accounts=(broken,))))
 
 
 def test_documents_of_roles_are_checked_when_they_are_written() -> None:

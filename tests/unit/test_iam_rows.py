@@ -35,6 +35,8 @@ ACCOUNTS = ("red", "blue", "bob")
 KEYS = tuple(f"KEY{number}" for number in range(12))
 TRUST = json.dumps({"Statement": {"Effect": "Allow", "Principal": "*", "Action": "sts:AssumeRole"}})
 
+EMPTY = Directory.from_rows(RowMap())
+
 
 def policy_text(bucket: object) -> str:
     statement = {"Effect": "Allow", "Action": "s3:*", "Resource": f"arn:aws:s3:::{bucket}/*"}
@@ -128,7 +130,7 @@ def check_indexes(directory: Directory, document: DirectoryDocument) -> None:
 
 @pytest.mark.parametrize("seed", range(6))
 def test_incremental_rows_equal_those_built_from_scratch(seed: int) -> None:
-    rng, directory, follower, changes = random.Random(seed), Directory(), Directory(), 0
+    rng, directory, follower, changes = random.Random(seed), EMPTY, EMPTY, 0
     for number in range(1000):
         with contextlib.suppress(IamError):
             new = make_random_change(rng, 1000.0 + 100 * number)(directory)
@@ -174,13 +176,13 @@ def test_row_map_behaves_like_a_sorted_dict(seed: int, monkeypatch: pytest.Monke
 def test_the_garbage_collector_does_not_see_the_identities() -> None:
     gc.collect()
     before = len(gc.get_objects())
-    directory = Directory(users=(User(name=f"u{n}", created_s=1.0) for n in range(2000)))
+    directory = EMPTY.with_changes(*(User(name=f"u{n}", created_s=1.0) for n in range(2000)))
     gc.collect()
     assert len(directory.user_index) == 2000 and len(gc.get_objects()) - before < 100
 
 
 def _two_accounts() -> tuple[Directory, str]:
-    directory = Directory()
+    directory = EMPTY
     for name in ("red", "blue"):
         key = AccessKey(id=name.upper(), secret="12345678", created_s=1.0)
         directory = accounts.add_account(directory, name, key, now_s=1.0)
