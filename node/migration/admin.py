@@ -28,7 +28,7 @@ from node.errors import (
 )
 from node.http.asgi import Scope
 from node.identity.callers import Caller
-from node.limits import MIB
+from node.limits import MAX_BUCKETS_LISTED, MIB
 from node.migration import job as jobs
 from node.migration.bucket_settings import (
     PlannedSettings,
@@ -92,7 +92,9 @@ class MigrationAdmin:
         names: list[str] = []
         token = ""
         while True:
-            query = (("continuation-token", token),) if token else ()
+            # AWS and Holdfast refuse a request without paging parameters if there are more buckets than a page.
+            query: tuple[tuple[str, str], ...] = (("max-buckets", str(MAX_BUCKETS_LISTED)),)
+            query += (("continuation-token", token),) if token else ()
             response = await source.bucket.send_request("GET", "", query, max_bytes=16 * MIB)
             if response.status != 200:
                 raise CodedError("SourceRefuses", f"{target} {error_from_response(response)}")

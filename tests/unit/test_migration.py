@@ -11,6 +11,7 @@ import pytest
 
 from node import limits
 from node.errors import PreconditionFailed, Unavailable
+from node.migration.admin import MigrationAdmin
 from node.migration.job import TaskKind, queue_task_if_absent, reason_not_verified
 from node.migration.source_versions import SourceVersion, assign_sort_keys
 from node.model.listings import CompletedPart
@@ -427,5 +428,30 @@ def test_conditions_and_copies_see_objects_that_are_only_at_the_source() -> None
         await world.begin()
         await world.client(requests)
         assert [await world.read(key) for key in "acd"] == [b"a", b"c", b"d"]
+
+    run(scenario)
+
+
+def test_source_buckets_are_listed_in_pages(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MAX_BUCKETS_LISTED", 2)
+    monkeypatch.setattr("node.migration.admin.MAX_BUCKETS_LISTED", 2)
+    names = tuple(f"bucket-{number}" for number in range(5))
+
+    async def scenario(world: MigratingCluster) -> None:
+        for name in names:
+            await world.make(name)
+        engine = world.node(1).engine
+        admin = MigrationAdmin(
+            engine.objects,
+            engine.migration.job_store,
+            engine.migration.sources,
+            None,
+            engine.pools.nodes_below_feature_level,
+            world.clock,
+            create_key=engine.migration.create_key,
+            wake=engine.migration.worker.wake,
+        )
+        listed = await world.on(1, lambda _, d: admin.list_source_buckets("default"))
+        assert tuple(name for name in listed if name.startswith("bucket-")) == names
 
     run(scenario)
