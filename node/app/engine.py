@@ -118,6 +118,7 @@ class NodeEngine:
             keks=keks,
         )
         self.buckets.lister.is_account = lambda owner: self.identity.is_account(owner)
+        self.identity.directory_writer.relabel_buckets = self.buckets.label_for_default_account
         own_keys = MasterKeyRing(lambda: self.identity, node.clock, node.rng)
         self.vault_keys, self.vault_token = build_vault_key_ring(node, cluster, own_keys)
         endpoints = build_remote_targets(node)

@@ -57,19 +57,23 @@ class BucketLister:
         *,
         label: str = EVERY,
         prefix: str = "",
+        is_wanted_owner: Callable[[str], bool] = lambda owner: True,
         until: float = float("inf"),
         deadline: float,
     ) -> BucketPage[BucketSummary]:
         """Returns up to `limit` buckets after the name `after`. Only after `until` may a page end early."""
         found: list[BucketSummary] = []
+        skipped = 0
         while True:
-            wanted = min(
-                limit + 1 - len(found), MAX_LIST_KEYS
-            )  # one more shows that a page follows
+            # One more shows that a page follows. The requests grow while they return unwanted buckets.
+            wanted = min(limit + 1 - len(found) + skipped, MAX_LIST_KEYS)
             candidates = await self._find_candidates(
                 drive_ops.ScanBuckets(label, prefix, after, wanted), deadline
             )
-            found += await self._resolve_candidates(candidates, label, deadline)
+            summaries = await self._resolve_candidates(candidates, label, deadline)
+            kept = [each for each in summaries if is_wanted_owner(each.owner)]
+            found += kept
+            skipped += len(summaries) - len(kept)
             if len(found) > limit:
                 return BucketPage(tuple(found[:limit]), found[limit - 1].name)
             if candidates.end is None:

@@ -64,7 +64,7 @@ from node.rpc.methods import RpcMethod
 BUCKET_NOTIFY_RETRY_S = 0.1
 T = TypeVar("T")
 RENEWALS = 2  # refreshes of a stale bucket per write
-
+_RELABEL_PAGE = 32  # buckets that are rewritten concurrently
 
 _OLD = float("-inf")
 _notices = msgspec.msgpack.Decoder(tuple[str, int])
@@ -268,6 +268,7 @@ class BucketRegistry:
         deadline: float,
         *,
         add_labels: bool = False,
+        in_default_account: bool = False,
     ) -> SystemDocument:
         """Replaces the `previous` document. Raises DocumentConflict if it has changed.
 
@@ -277,7 +278,14 @@ class BucketRegistry:
         annotations = {}
         if labels is not None or previous is None or add_labels:
             is_default = (
-                DEFAULT_ACCOUNT in labels if labels else not self.lister.is_account(stored.owner)
+                in_default_account
+                or (
+                    DEFAULT_ACCOUNT in labels
+                    if labels
+                    else not self.lister.is_account(stored.owner)
+                )
+                # An older release would delete the account without relabeling its buckets.
+                or not self._cluster.is_upgrade_finalized
             )
             current = compute_labels(stored, in_default_account=is_default)
             annotations = bucket_labels.encode_annotations(current, stored.created_s)
@@ -289,6 +297,37 @@ class BucketRegistry:
             annotations=annotations,
             deadline=deadline,
         )
+
+    async def label_for_default_account(self, owner: str, deadline: float) -> None:
+        """Labels an account's buckets so that the default account lists them once the account is deleted."""
+        after: str | None = ""
+        while after is not None:
+            page = await self.lister.list_summaries(
+                after, _RELABEL_PAGE, label=bucket_labels.make_owner_label(owner), deadline=deadline
+            )
+            names = [DOCUMENT_PREFIX + each.name for each in page.buckets]
+            documents = await self._documents.read_many(names, deadline=deadline)
+            await asyncio.gather(
+                *(self._add_default_label(each, deadline) for each in documents.values())
+            )
+            after = page.next_after
+
+    async def _add_default_label(self, document: SystemDocument | None, deadline: float) -> None:
+        while document is not None:
+            labels = get_stored_labels(document)
+            if (
+                labels is None or DEFAULT_ACCOUNT in labels
+            ):  # every listing considers an unlabeled one
+                return
+            stored = decode_stored_bucket(document.data)
+            try:
+                document = await self._write_bucket(
+                    stored, document, deadline, in_default_account=True
+                )
+            except DocumentConflict:
+                document = await self._documents.read(
+                    DOCUMENT_PREFIX + stored.name, deadline=deadline
+                )
 
     async def configure(
         self,

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 from iam import accounts, master_keys, mfa
 from iam.errors import AccessKeyExists
@@ -14,6 +15,7 @@ from iam.secrets import (
     generate_access_key_id,
     generate_secret_key,
 )
+from node.errors import HoldfastError
 from node.identity.replica import DirectoryReplica
 from node.runtime.interfaces import Clock, Rng
 
@@ -26,6 +28,8 @@ class DirectoryWriter:
         self._replica = replica
         self._clock = clock
         self._rng = rng
+        # Called with an account's name and a deadline, so that the default account can list the buckets it leaves.
+        self.relabel_buckets: Callable[[str, float], Awaitable[None]] | None = None
 
     def new_access_key(self, access_key: str = "", secret: str = "") -> AccessKey:
         if access_key == self.root_key:
@@ -69,9 +73,17 @@ class DirectoryWriter:
         )
 
     async def delete_account(self, name: str, *, deadline: float) -> None:
+        """Relabels the buckets first, which shows them to nobody, so that a failure can be retried."""
+        if self.relabel_buckets is not None:
+            snapshot = await self._replica.read_fresh_snapshot(deadline=deadline)
+            accounts.remove_account(snapshot.directory, name)  # raises if it would be refused
+            await self.relabel_buckets(name, deadline)
         await self._replica.update(
             lambda directory: accounts.remove_account(directory, name), deadline=deadline
         )
+        if self.relabel_buckets is not None:  # for those that were created in the meantime
+            with suppress(HoldfastError):
+                await self.relabel_buckets(name, deadline)
 
     async def change_account_keys(
         self,

@@ -18,7 +18,8 @@ CATALOG_PREFIX = records.catalog_key(records.SYSTEM_BUCKET, DOCUMENT_PREFIX)
 
 EVERY = ""  # every bucket has this label
 UNLABELED = "?"
-DEFAULT_ACCOUNT = "default-account"  # the owner is root or a user, not an account
+# The owner may be root, a user or a deleted account. A listing still has to skip the owners that are accounts.
+DEFAULT_ACCOUNT = "default-account"
 
 _LABELS, _CREATED = "labels", "created"  # annotations of the record
 

@@ -8,6 +8,8 @@ from typing import Any
 import pytest
 
 from node import limits
+from node.quorum.erasure_sets import Cluster
+from node.s3.messages import codec
 from tests.contract.test_iam_botocore import document
 from tests.fakes.s3_server import S3TestServer, error_of, serve_s3
 
@@ -56,3 +58,31 @@ def test_each_account_lists_its_own_buckets_within_the_limits(
     monkeypatch.setattr(limits, "MAX_BUCKETS", len(owners))
     assert error_of(red.create_bucket, Bucket="another") == ("TooManyBuckets", 400)
     assert error_of(sam.create_bucket, Bucket="a-1") == ("BucketAlreadyExists", 409)
+
+
+@pytest.mark.parametrize("by_older_release", [False, True])
+def test_the_default_account_lists_the_buckets_of_a_deleted_account(
+    server: S3TestServer, by_older_release: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.buckets.registry._RELABEL_PAGE", 2)
+    monkeypatch.setattr(Cluster, "is_upgrade_finalized", not by_older_release)
+    red = server.client("s3", *server.create_account("red")[1])
+    guest, writer = server.client("s3", *server.guest_key), server.identity.directory_writer
+    reds, roots = ["a-1", "a-2", "a-3"], ["b-1", "b-2"]
+    for names, client in ((reds, red), (roots, server.client("s3"))):
+        for name in names:
+            client.create_bucket(Bucket=name)
+    if by_older_release:
+        writer.relabel_buckets = None
+    with server.guest_allowed("s3:ListAllMyBuckets"):
+        assert list_names(guest) == roots
+        server.in_loop(writer.delete_account("red", deadline=server.deadline()))
+        assert list_names(guest) == reds + roots
+
+        red = server.client("s3", *server.create_account("red")[1])
+        assert (list_names(guest), list_names(red)) == (roots, reds)
+        red.put_object(Bucket="a-1", Key="key", Body=b"data")
+        # The other account's buckets neither use up a page nor appear in its token.
+        page = guest.list_buckets(MaxBuckets=1)
+        assert [bucket["Name"] for bucket in page["Buckets"]] == ["b-1"]
+        assert codec.parse_continuation_token(page["ContinuationToken"]) == "b-1"

@@ -40,7 +40,10 @@ class LocalStore:
         """Starts the node on the running loop. A single node is ready immediately."""
         if self._task is None:
             self.cluster.start()
-            self.cluster.node(1).engine.identity = self._identity  # holds the master keys
+            engine = self.cluster.node(1).engine
+            relabel = engine.identity.directory_writer.relabel_buckets
+            self._identity.directory_writer.relabel_buckets = relabel
+            engine.identity = self._identity  # holds the master keys
             self._task = asyncio.create_task(self._stop_when_cancelled())
 
     async def _stop_when_cancelled(self) -> None:

@@ -84,7 +84,7 @@ def _select_account(request: Request) -> tuple[str, Callable[[str], bool]]:
         return EVERY, lambda owner: True
     if is_account(caller.owner):
         return make_owner_label(caller.owner), lambda owner: True
-    # An account may since have taken the name of a deleted user, and with it their buckets.
+    # Some buckets of other accounts have this label too.
     return DEFAULT_ACCOUNT, lambda owner: not is_account(owner)
 
 
@@ -92,15 +92,15 @@ async def _list_account_summaries(
     request: Request, prefix: str, after: str, limit: int, until: float
 ) -> BucketPage[BucketSummary]:
     label, is_own = _select_account(request)
-    page = await request.store.buckets.lister.list_summaries(
+    return await request.store.buckets.lister.list_summaries(
         after,
         limit,
         label=label,
         prefix=prefix,
+        is_wanted_owner=is_own,
         until=until,
         deadline=request.deadline,
     )
-    return BucketPage(tuple(each for each in page.buckets if is_own(each.owner)), page.next_after)
 
 
 async def _list_buckets_as_minio(
