@@ -46,7 +46,7 @@ class _ScanCursor:
             bucket, timer, prefix=root + prefix.encode(), with_records=True, markers=True
         )
         self._root = root
-        self._scanned = b""
+        self._scanned = self._sought = b""
         self.entries: deque[tuple[bytes, drive_ops.ListingEntry]] = deque()
 
     @property
@@ -57,7 +57,14 @@ class _ScanCursor:
     def seek(self, after: bytes) -> None:
         while self.entries and self.entries[0][0] <= after:
             self.entries.popleft()
-        self._scanned = max(self._scanned, after)
+        self._scanned, self._sought = max(self._scanned, after), max(self._sought, after)
+
+    def rewind(self, after: bytes) -> None:
+        """Discards what was scanned after a position, so that it is read again. No seek is undone."""
+        after = max(after, self._sought)
+        while self.entries and self.entries[-1][0] > after:
+            self.entries.pop()
+        self._scanned = min(self._scanned, after)
 
     async def read_round(self, wanted: int, *, may_stop: bool) -> bool:
         scan, skip = self._scan, len(self._root)
@@ -111,7 +118,12 @@ class _VersionScan:
 
     async def read_round(self, wanted: int, *, may_stop: bool) -> bool:
         """Fetches more versions. With `may_stop`, returns False instead if the page must end."""
-        return await self._choose_next_cursor().read_round(wanted, may_stop=may_stop)
+        cursor = self._choose_next_cursor()
+        has_read = await cursor.read_round(wanted, may_stop=may_stop)
+        if cursor is self._current and cursor.entries:
+            # An earlier scan of the noncurrent versions lacks those that these entries have replaced since.
+            self._noncurrent.rewind(cursor.frontier[0])
+        return has_read
 
     def _choose_next_cursor(self) -> _ScanCursor:
         """Prefers the current versions, because a write saves the old version before it replaces it."""

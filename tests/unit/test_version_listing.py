@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import random
+from typing import Any
 
 import pytest
 
+from node.buckets.listing import KeyLister
 from node.model.listings import VersionListing
 from node.model.objects import DeleteRequest
+from node.protocol.record import SYSTEM_BUCKET, RecordKind
 from node.s3.response_fields import parse_version_id
+from tests.fakes.catalog_rows import write_keys
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
 from tests.unit.test_objects_versions import delete, put, versioned
 
@@ -52,6 +56,40 @@ def test_deleting_each_page_before_the_next_misses_no_version() -> None:
             await delete_together(world, rows)
             seen, markers = seen + rows, (page.next_key, page.next_version)
         assert seen == written[::-1]
+
+    simulate(scenario, drives=1)
+
+
+def test_version_that_becomes_noncurrent_during_a_page_is_listed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Otherwise lifecycle takes the new delete marker for the key's only version, and undoes the delete."""
+    monkeypatch.setattr("node.buckets.listing.MAX_SKIPPED_ROWS", 2)
+    list_entries = KeyLister.list_entries
+
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await versioned(world)
+        write_keys(world, [f"a{n}" for n in range(5)], RecordKind.TOMBSTONE)
+        version = await put(world, "k", b"")
+        scanned, deleted = asyncio.Event(), asyncio.Event()
+
+        async def pause_after_noncurrent_scan(
+            lister: KeyLister, bucket: str, **options: Any
+        ) -> Any:
+            found = await list_entries(lister, bucket, **options)
+            if bucket == SYSTEM_BUCKET and not scanned.is_set():
+                scanned.set()
+                await deleted.wait()
+            return found
+
+        monkeypatch.setattr(KeyLister, "list_entries", pause_after_noncurrent_scan)
+        listing = asyncio.create_task(list_page(world, ("", "")))
+        await scanned.wait()
+        await world.delete("k")
+        deleted.set()
+        marker, *older = (await listing).versions
+        assert marker.is_delete_marker and [one.version_id for one in older] == [version]
 
     simulate(scenario, drives=1)
 
