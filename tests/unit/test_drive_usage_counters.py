@@ -248,6 +248,15 @@ def read_key_checksum(drive: Drive) -> int | None:
     return answer.checksum
 
 
+def test_recount_does_not_report_a_bucket_with_a_corrupt_register_as_empty() -> None:
+    drive = Drive()
+    drive.put("one", "a", 5)
+    drive.catalog.write_pending_batch()
+    drive.disk.engine.write({row_format.REGISTER + rec.catalog_key("one", "a"): b"corrupt"}, {})
+    assert drive.recount().done
+    assert read_key_checksum(drive) != 0
+
+
 def test_key_checksum_survives_a_restart_only_if_no_older_release_can_open_the_drive() -> None:
     drive = Drive()
     drive.put("one", "a", 10)

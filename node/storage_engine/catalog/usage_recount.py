@@ -28,6 +28,7 @@ from node.storage_engine.errors import DriveError
 
 _MAX_PAGE = 10_000
 _TOTAL = RECOUNTED  # the row of the bucket without a name
+_UNREADABLE: UsageDelta = (0, 0, 1)  # it may be an object, so the key checksum must not be zero
 
 
 class _Counters(Protocol):
@@ -134,13 +135,13 @@ class UsageRecount:
         return len(rows) < limit
 
     def _compute_row_usage(self, row: bytes, value: bytes) -> UsageDelta:
-        """Returns what a key's stored row adds to bucket usage: nothing if corrupt (its repair forces a recount)."""
+        """Returns what a key's stored row adds to bucket usage. The repair of a corrupt row forces a recount."""
         try:
             entries = row_format.decode_register(row, value).entries
             if entries and entries[0].epoch not in self._catalog.in_doubt.get(row[1:], ()):
                 return rec.decode_usage_contribution(entries[0].record)
         except (DriveError, rec.RecordError, msgspec.MsgspecError):
-            pass
+            return _UNREADABLE
         return NOTHING
 
     def _adopt_rows(self, state: _State, limit: int) -> bool:
