@@ -43,12 +43,17 @@ class AdminApi:
 
     def fetch_all_pages(self, collection: str, cursor_field: str = "name") -> list[dict[str, Any]]:
         rows: list[dict[str, Any]] = []
+        after = ""
         while True:
-            query = (("after", str(rows[-1][cursor_field])),) if rows else ()
-            page = get_response_list(self.request("GET", f"/{collection}", query=query), collection)
+            query = (("after", after),) if after else ()
+            response = self.request("GET", f"/{collection}", query=query)
+            page = get_response_list(response, collection)
             rows += page
-            if len(page) < ADMIN_PAGE:
+            # A page of buckets is short if one was deleted while it was read, and then names its own end.
+            following = response.get("next_after") if isinstance(response, dict) else None
+            if not following and len(page) < ADMIN_PAGE:
                 return rows
+            after = str(following or page[-1][cursor_field])
 
 
 def add_connection_options(command: Command) -> Command:

@@ -568,6 +568,18 @@ def test_list_fetches_every_page(node: str, monkeypatch: pytest.MonkeyPatch) -> 
     assert [line.split()[0] for line in shown.output.splitlines()[1:]] == ["b/2", "b/3", "b/1"]
 
 
+def test_bucket_list_continues_after_a_short_page(
+    node: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pages = {
+        (): {"buckets": [{"name": "aaa", "objects": None}], "next_after": "bbb"},
+        (("after", "bbb"),): {"buckets": [{"name": "ccc", "objects": None}], "next_after": None},
+    }
+    monkeypatch.setattr(AdminApi, "request", staticmethod(lambda *_, query: pages[query]))
+    shown = run("bucket", "list", "--console", node, **ROOT)
+    assert [line.split()[0] for line in shown.output.splitlines()[1:]] == ["aaa", "ccc"]
+
+
 def test_logs_and_trace_print_one_line_per_entry(node: str) -> None:
     line = {
         "timestamp": "2026-01-02T03:04:05Z", "level": "error", "logger": "holdfast.s3",
