@@ -32,7 +32,9 @@ _SPECS = (
     JobSpec("rebuild", Priority.HIGH, 30, "keys", "Fills replacement drives."),
     JobSpec("repair", Priority.HIGH, 30, "keys", "Restores writes that drives missed."),
     JobSpec("tombstones", Priority.NORMAL, 30, "keys", "Removes the records of deleted keys."),
-    JobSpec("replication", Priority.NORMAL, 25, "objects", "Copies objects to remote targets."),
+    # Clients' writes create this work, so with a lower share it falls behind while they are busy.
+    JobSpec("replication", Priority.NORMAL, 100, "objects", "Copies objects to remote targets."),
+    JobSpec("resync", Priority.NORMAL, 25, "objects", "Finds objects to replicate."),
     JobSpec("migration", Priority.NORMAL, 25, "keys", "Copies buckets from other servers."),
     JobSpec("rebalance", Priority.NORMAL, 20, "keys", "Moves objects between pools."),
     JobSpec("lifecycle", Priority.NORMAL, 20, "keys", "Applies lifecycle rules."),

@@ -99,6 +99,7 @@ class _DeliveryState:
     key_backoffs: dict[str, dict[LaneName, _Backoff]] = field(default_factory=dict)  # by target
     problems: dict[str, str] = field(default_factory=dict)  # the last failure of each target
     senders: set[asyncio.Future[None]] = field(default_factory=set)
+    step_end: float = 0.0  # until which senders may start deliveries
 
 
 class DeliveryJob:
@@ -263,21 +264,21 @@ class DeliveryJob:
     async def _send_events(self, state: _DeliveryState) -> bool:
         """Sends events for at most EVENTS_RUN_S, and returns whether any was ready.
 
-        Deliveries start only within a step, but may outlast it. Most of their time passes at the target, which must
-        not use up the job's share.
+        Deliveries start only within a step, but may outlast it, so a slow target cannot hold a step. A sender whose
+        delivery ends within a later step continues in that one.
         """
         until = self._clock.monotonic() + EVENTS_RUN_S
         started: set[asyncio.Future[None]] = set()
         has_sent = False
         while (left_s := until - self._clock.monotonic()) > 0:
             idle = EVENTS_CONCURRENCY - len(state.senders)  # those of earlier runs may continue
-            if idle and state.backlog.has_lane_to_send(self._may_send):
+            if (idle or started) and state.backlog.has_lane_to_send(self._may_send):
                 has_sent = True
                 async with self._begin_step():
-                    step_end = self._clock.monotonic() + SEND_STEP_S
-                    new = {self._start_sender(state, step_end) for _ in range(idle)}
-                    await asyncio.wait(new, timeout=SEND_STEP_S)
-                started |= new
+                    state.step_end = self._clock.monotonic() + SEND_STEP_S
+                    while len(state.senders) < EVENTS_CONCURRENCY:
+                        started.add(self._start_sender(state))
+                    await asyncio.wait(state.senders, timeout=SEND_STEP_S)
             elif started:
                 await asyncio.wait(started, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
             else:
@@ -285,9 +286,9 @@ class DeliveryJob:
             started = {sender for sender in started if not sender.done()}
         return has_sent or bool(state.senders)
 
-    def _start_sender(self, state: _DeliveryState, until: float) -> asyncio.Future[None]:
+    def _start_sender(self, state: _DeliveryState) -> asyncio.Future[None]:
         async def send_lanes() -> None:
-            while self._clock.monotonic() < until:
+            while self._clock.monotonic() < state.step_end:
                 if (lane := state.backlog.take_lane(self._may_send)) is None:
                     return
                 retry_at: float | None = 0.0  # after an error, at the next poll

@@ -145,7 +145,7 @@ class InventoryJob:
         self._poll_s = min(INVENTORY_INTERVAL_S, day_s / 20)
         self._retry_s = min(INVENTORY_RETRY_S, day_s / 20)
         self._next_run_at = 0.0
-        self._changes = BucketChangeFeed(objects.buckets, cluster.membership)
+        self._changes = BucketChangeFeed(objects.buckets, cluster)
         self._checked_day = -1
         self._queue: dict[str, None] = {}  # the documents of reports that may need work, in turn
         self._deferred: dict[str, tuple[float, str]] = {}  # (retry time, reason)

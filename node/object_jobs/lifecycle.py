@@ -178,7 +178,7 @@ class LifecycleJob:
         self._poll_s = min(LIFECYCLE_INTERVAL_S, day_s / 20)
         self._retry_s = day_s / 24
         self._next_run_at = self._retries_at = 0.0
-        self._changes = BucketChangeFeed(objects.buckets, self._cluster.membership)
+        self._changes = BucketChangeFeed(objects.buckets, self._cluster)
         self._progress = LifecycleProgress()
         self._stored: bytes | None = None  # the document as it was last read or written
         self._buckets_with_rules: list[str] | None = None  # for the running daily scan
@@ -274,11 +274,11 @@ class LifecycleJob:
             self._buckets_with_rules = None
             progress.day, progress.daily = self._get_today(), LifecycleScan()
             progress.changed, progress.changes_known_s = set(), now_s
-        elif changed is None or changed:
-            if changed is None:
-                changed = await self._find_changed_buckets(progress.changes_known_s)
-            progress.changed |= changed
+        elif changed is None:
+            progress.changed |= await self._find_changed_buckets(progress.changes_known_s)
             progress.changes_known_s = now_s
+        else:
+            progress.changed |= changed  # a notice does not prove that no earlier one was lost
         if (
             not progress.daily
             and not progress.rescan

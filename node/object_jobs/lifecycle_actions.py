@@ -7,9 +7,10 @@ quorum. Drives that are offline get the deletes by repair, and the tombstones st
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import TypeVar
 
 import msgspec
 
@@ -44,6 +45,8 @@ from node.quorum.erasure_sets import Cluster
 
 LIFECYCLE_DEADLINE_S = 30.0  # per delete or page
 TRANSITION_CONCURRENCY = 2  # per range
+
+T = TypeVar("T")
 
 
 class PreviousVersion(msgspec.Struct, array_like=True, frozen=True):
@@ -145,7 +148,6 @@ class LifecycleActions:
             request = result.rest
             if request is None:
                 break
-            # The rules are read for each page, so that a deleted rule stops deleting.
             bucket = request.keys.bucket
             found = bucket and await read_rules(self._objects, bucket, request.generation)
             if not found:
@@ -159,6 +161,25 @@ class LifecycleActions:
                 break
         return encode(result)
 
+    async def _run_actions(
+        self,
+        info: BucketInfo,
+        items: Sequence[T],
+        act: Callable[[T], Awaitable[None]],
+        concurrency: int,
+    ) -> bool:
+        """Returns False if the job was paused or the bucket's settings changed, so that the page must be repeated."""
+
+        async def act_if_unchanged(item: T) -> bool:
+            found = await read_rules(self._objects, info.name)  # the step may have waited for long
+            if found is None or found[0].settings != info.settings:
+                return False
+            await act(item)
+            return True
+
+        done = await self._job.run_all(items, act_if_unchanged, concurrency=concurrency)
+        return sum(done) == len(items)
+
     # ---- versions ----
     async def _apply_rules(
         self,
@@ -167,16 +188,16 @@ class LifecycleActions:
         request: LifecycleRequest,
         result: LifecycleResult,
     ) -> LifecycleRequest | None:
-        """Handles one page and returns the rest of the range. After a pause, that includes the page."""
+        """Handles one page and returns the rest of the range, which includes the page if it was interrupted."""
         due: list[_Expiration] = []
         transitions: list[tuple[ListedVersion, str]] = []
         previous = request.previous
         async with self._job.step():
-            versions, rest = await self._list_page(info, rules, request.keys)
+            versions, rest, has_all_versions = await self._list_page(info, rules, request.keys)
             for version, following in zip(versions, (*versions[1:], None), strict=False):
                 found = self._find_due_expiration(rules, version, previous)
                 if found is not None and found.what == "marker":
-                    if following is not None:
+                    if following is not None and has_all_versions:
                         is_alone = following.key != version.key
                     else:
                         is_alone = await self._is_only_version(info.name, version)
@@ -193,10 +214,11 @@ class LifecycleActions:
                 )
         batches = [due[at : at + EXPIRATION_BATCH] for at in range(0, len(due), EXPIRATION_BATCH)]
         expire = partial(self._expire_batch, info.name, result)
-        done = await self._job.run_all(batches, expire, concurrency=1)
         move = partial(self._transition_version, info.name, result)
-        done += await self._job.run_all(transitions, move, concurrency=TRANSITION_CONCURRENCY)
-        if len(done) < len(batches) + len(transitions):
+        if not (
+            await self._run_actions(info, batches, expire, 1)
+            and await self._run_actions(info, transitions, move, TRANSITION_CONCURRENCY)
+        ):
             return request
         result.listed += len(versions)
         if rest is None:
@@ -205,15 +227,18 @@ class LifecycleActions:
 
     async def _list_page(
         self, info: BucketInfo, rules: tuple[LifecycleRule, ...], keys: BucketRange
-    ) -> tuple[Sequence[ListedVersion], BucketRange | None]:
-        """Lists noncurrent versions only if a rule acts on them, or a due delete marker must be its key's last."""
+    ) -> tuple[Sequence[ListedVersion], BucketRange | None, bool]:
+        """Returns a page, the rest of the range, and whether the page includes noncurrent versions.
+
+        It does only if a rule acts on them, or a due delete marker must be its key's last.
+        """
         if VERSIONING not in info.settings or not any(
             rule.acts_on_noncurrent_versions and keys.overlaps_prefix(rule.prefix) for rule in rules
         ):
             versions, rest = await list_range_page(self._objects, keys, noncurrent=False)
             if not any(self._is_due_marker(rules, version) for version in versions):
-                return versions, rest
-        return await list_range_page(self._objects, keys, noncurrent=True)
+                return versions, rest, False
+        return *await list_range_page(self._objects, keys, noncurrent=True), True
 
     async def _is_only_version(self, bucket: str, version: ListedVersion) -> bool:
         page = await self._objects.version_lister.list_page(
@@ -379,7 +404,7 @@ class LifecycleActions:
                 deadline=self._new_deadline(),
             )
         due = [upload for upload in page.uploads if is_due(upload)]
-        if len(await self._job.run_all(due, abort, concurrency=LIFECYCLE_CONCURRENCY)) < len(due):
+        if not await self._run_actions(info, due, abort, LIFECYCLE_CONCURRENCY):
             return request
         if page.next_key is not None:
             rest = BucketRange(info.name, prefixes[0], page.next_key, page.next_upload_id or "")

@@ -8,9 +8,13 @@ import json
 from collections.abc import Awaitable
 from itertools import cycle
 
+import msgspec
+import pytest
+
 from node.buckets.event_outbox import EVENTS, REPLICATION, EventOutbox
 from node.errors import Unavailable
 from node.jobs.controls import JobSettings
+from node.limits import EVENTS_CONCURRENCY
 from node.model.notifications import NOTIFICATION, NotificationEvent
 from node.protocol import drive_ops
 from node.protocol.record import SYSTEM_BUCKET
@@ -120,6 +124,29 @@ def test_counting_a_bucket_s_backlog_again_reads_only_changed_documents() -> Non
         assert await count() == (500, 1)
 
     simulate_with(WebhookCluster, scenario, drives=1)
+
+
+@pytest.mark.parametrize("load", [0.0, 1.0])
+def test_replication_keeps_every_sender_busy_at_any_client_load(load: float) -> None:
+    count, delivery_s = 800, 0.035
+
+    async def scenario(world: replication.ReplicatingCluster) -> None:
+        await queue_events(world, count, REPLICATION)
+        engine, times, spread = world.node(1).engine, [], cycle((0.4, 1.3, 0.7, 1.6, 1.0))
+
+        async def deliver(_event: NotificationEvent) -> None:
+            await asyncio.sleep(delivery_s * next(spread))
+            times.append(world.clock.monotonic())
+
+        engine.replication._sender.deliver = deliver  # noqa: SLF001
+        engine.scheduler.main_process_state = msgspec.structs.replace(
+            engine.scheduler.build_state(), load=load
+        )
+        await world.run_delivery(2)
+        assert len(times) == count
+        assert times[-1] - times[0] <= 1.1 * count * delivery_s / EVENTS_CONCURRENCY
+
+    simulate_with(replication.ReplicatingCluster, scenario, drives=1)
 
 
 def test_paused_replication_sends_nothing_and_reports_its_backlog() -> None:

@@ -428,7 +428,7 @@ def test_resync_searches_on_all_nodes_and_waits_for_the_queue(
             await replication.put(world, key)
         await replication.rules(world, to="there")
         await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
-        started = await watch_ranges(world, "replication")
+        started = await watch_ranges(world, "resync")
         leader = world.node(1).engine
         leader.replication.status.waiting["elsewhere"] = 4
         await world.spawn(world.node(1).process, leader.resync.run_once())
@@ -440,3 +440,68 @@ def test_resync_searches_on_all_nodes_and_waits_for_the_queue(
         assert {number for number, _ in started} == {1, 2, 3, 4}
 
     simulate_with(replication.ReplicatingCluster, scenario, drives=1)
+
+
+# ---- changes during a scan ----
+def test_a_lost_change_notice_delays_a_rule_by_at_most_an_hour(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("node.buckets.change_feed.RECHECK_INTERVAL_S", 50.0)
+
+    async def scenario(world: InProcessCluster) -> None:
+        await bucket(world, rule(NEVER))
+        await world.put("k", b"1")
+        await midnight(world)
+        await midnight(world)
+        assert await work(world, 1) == 0
+        buckets = world.node(1).objects.buckets
+        with monkeypatch.context() as lossy:
+            lossy.setattr(buckets, "change_listeners", [])
+            await set_rules(world, rule(EXPIRE), at=3)
+        await asyncio.sleep(20)
+        for listener in buckets.change_listeners:  # a later notice must not hide the lost one
+            listener("other")
+        assert await work(world, 1) == 0
+        await asyncio.sleep(30)
+        assert await work(world, 1) == 1
+
+    run(scenario)
+
+
+def test_a_removed_rule_deletes_nothing_from_a_page_that_was_already_listed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await bucket(world, rule(EXPIRE))
+        await world.put("k", b"1")
+        await midnight(world)
+        await midnight(world)
+
+        async def list_then_change_rules(*args, **options):
+            page = await bucket_ranges.list_range_page(*args, **options)
+            await set_rules(world, rule(NEVER), at=3)
+            return page
+
+        monkeypatch.setattr(lifecycle_actions, "list_range_page", list_then_change_rules)
+        assert await work(world, 1) == 0 and await world.keys() == ["k"]
+
+    run(scenario)
+
+
+def test_a_marker_that_becomes_due_during_its_page_still_hides_older_versions(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await bucket(world, rule(EXPIRE), versioning="Enabled")
+        for key in ("a", "b"):
+            await put(world, key, b"1")
+            await delete(world, key)
+        # Midnight passes after the page's two markers were checked for the choice of a listing.
+        answers = iter([False, False])
+        monkeypatch.setattr(
+            lifecycle_actions.LifecycleActions, "_is_due_marker", lambda *_: next(answers, True)
+        )
+        await work(world, 1)
+        assert await world.keys() == [] and len(await versions(world)) == 4
+
+    run(scenario)

@@ -83,7 +83,7 @@ def build_replication_jobs(
     scheduler: JobScheduler,
 ) -> tuple[DeliveryJob, ResyncJob]:
     log, scans = get_logger("holdfast.replication"), objects.resync_scans
-    cluster, metrics, job = path.cluster, node.metrics.replication, scheduler.job("replication")
+    cluster, metrics = path.cluster, node.metrics.replication
     delivery = DeliveryJob(
         cluster,
         path.documents,
@@ -92,6 +92,7 @@ def build_replication_jobs(
         replicator,
         metrics,
         log,
-        job,
+        scheduler.job("replication"),
     )
+    job = scheduler.job("resync")
     return delivery, ResyncJob(cluster, objects, scans, path.lister, delivery, job, log)
