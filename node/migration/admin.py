@@ -92,7 +92,7 @@ class MigrationAdmin:
         names: list[str] = []
         token = ""
         while True:
-            # AWS and Holdfast refuse a request without paging parameters if there are more buckets than a page.
+            # AWS refuses a request without paging parameters if there are more buckets than a page.
             query: tuple[tuple[str, str], ...] = (("max-buckets", str(MAX_BUCKETS_LISTED)),)
             query += (("continuation-token", token),) if token else ()
             response = await source.bucket.send_request("GET", "", query, max_bytes=16 * MIB)

@@ -51,7 +51,8 @@ def test_each_account_lists_its_own_buckets_within_the_limits(
         assert list_names(root, Prefix=prefix) == []
 
     monkeypatch.setattr(limits, "MAX_BUCKETS_LISTED", 3)
-    assert error_of(root.list_buckets) == ("InvalidRequest", 400)
+    assert "ContinuationToken" in root.list_buckets() and list_names(root) == list(owners)
+    assert list_names(root, BucketRegion="eu-west-1") == []
     assert list_names(red) == ["a-1", "a-3", "b-2"]
     assert list_names(root, BucketRegion="us-east-1") == list(owners)
 

@@ -7,7 +7,6 @@ from typing import TypeVar
 
 from iam.errors import AuthError
 from node import limits
-from node.errors import CodedError
 from node.model.buckets import BucketInfo, BucketPage, BucketSummary
 from node.protocol.bucket_labels import DEFAULT_ACCOUNT, EVERY, make_owner_label
 from node.s3.messages import codec
@@ -17,6 +16,7 @@ from node.xml_writer import elements, render_rows
 
 _PAGING_PARAMETERS = ("max-buckets", "continuation-token", "prefix", "bucket-region")
 _READ_BUCKETS = 100  # read and authorized between yields to the event loop
+_NO_BUCKETS: BucketPage[BucketSummary] = BucketPage((), None)
 
 T = TypeVar("T")
 
@@ -30,6 +30,7 @@ async def list_buckets(request: Request) -> Reply:
     token = query.get("continuation-token")
     after = codec.parse_continuation_token(token) if token else ""
     is_paginated = any(name in query for name in _PAGING_PARAMETERS)
+    # A client that does not paginate would take a short page for the whole list.
     until = compute_page_time_limit(request) if is_paginated else float("inf")
     page: BucketPage[BucketSummary] | BucketPage[BucketInfo]
     if refusal is None:
@@ -39,14 +40,7 @@ async def list_buckets(request: Request) -> Reply:
         if not page.buckets and page.next_after is None and not prefix and not after:
             raise refusal
     if query.get("bucket-region") not in (None, "", region):
-        page = BucketPage[BucketSummary]((), None)
-    if page.next_after is not None and not is_paginated:
-        # As at AWS. A client that does not paginate would take the first page for the whole list.
-        raise CodedError(
-            "InvalidRequest",
-            f"There are more than {limit:,} buckets, so ListBuckets must be paginated. Specify "
-            "max-buckets or a prefix.",
-        )
+        page = _NO_BUCKETS
     buckets = render_rows(
         "<Bucket><Name>%s</Name><CreationDate>%s</CreationDate><BucketRegion>%s</BucketRegion></Bucket>",
         [bucket.name for bucket in page.buckets],
