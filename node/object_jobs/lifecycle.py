@@ -315,6 +315,10 @@ class LifecycleJob:
         def record_result(bucket: str, result: LifecycleResult) -> None:
             tracked.add(result.listed)
             self._count_result(bucket, result)
+            # The status names only one bucket, so each bucket's first failure is logged unless it is known.
+            is_first = result.failure and result.failure == scan.failures.get(bucket)
+            if is_first and result.failure != progress.failed.get(bucket):
+                self._log.warning("lifecycle rule failed", reason=result.failure)
 
         if buckets:
             actions.require_write_quorums(self._cluster)
