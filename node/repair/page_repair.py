@@ -7,6 +7,7 @@ highest of every source (tests/model/commit_model.py, operation "page"). All oth
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
@@ -27,6 +28,7 @@ from node.quorum.slot_requests import run_ops_on_slots
 PAGE_KEYS = 256
 PAGE_READ_TIMEOUT_S = 10.0  # for all attempts; after this, the keys are repaired without pages
 
+_DECODED_KEYS = 64  # between yields to the event loop, in which client requests wait
 _OBJECT = int(RecordKind.OBJECT)  # enum lookups are slow
 _BELOW_FLOOR = int(RepairOutcome.BELOW_FLOOR)
 
@@ -88,7 +90,7 @@ class PageRepairer:
         )
         versions = _select_plain_versions(view, list(pages.values()), result)
         shard_slots = list(pages)[: view.geometry.k]
-        versions = _reconstruct_shards(view, versions, shard_slots, list(targets))
+        versions = await _reconstruct_shards(view, versions, shard_slots, list(targets))
         if versions:
             await self._store_versions(view, versions, targets, adopted is not None, result)
         return result
@@ -226,7 +228,7 @@ def _align_shards(page: RepairPage, keys: tuple[bytes, ...]) -> Sequence[drive_o
     return [by_key.get(key, b"") for key in keys]
 
 
-def _reconstruct_shards(
+async def _reconstruct_shards(
     view: SetView, versions: Sequence[_PlainVersion], sources: Sequence[int], targets: Sequence[int]
 ) -> list[_PlainVersion]:
     """Returns the versions that need no shards, and those whose shards for `targets` were reconstructed."""
@@ -241,7 +243,9 @@ def _reconstruct_shards(
     for (k, rotation), some in alike.items():
         present = [view.shard_at(slot, rotation) for slot in sources[:k]]
         wanted = {slot: view.shard_at(slot, rotation) for slot in targets}
-        ready += _reconstruct_together(some, present, wanted, view.n)
+        for at in range(0, len(some), _DECODED_KEYS):
+            await asyncio.sleep(0)
+            ready += _reconstruct_together(some[at : at + _DECODED_KEYS], present, wanted, view.n)
     return ready
 
 
