@@ -45,6 +45,7 @@ BUCKET = "bucket"
 CALM_S = 240.0
 XML = "{http://s3.amazonaws.com/doc/2006-03-01/}"
 # The timeouts of node.guard.policy (for bodies, limits.TRANSFER_BASE_S), plus some slack.
+# A request that starts while the cluster is slow also gets the extension that its node granted it then.
 BOUND_S = {
     "get": 16.0,
     "head": 16.0,
@@ -165,7 +166,7 @@ class Workload:
         response = await world.client.request(node, method, f"/{BUCKET}{path}", **options)  # type: ignore[arg-type]
         took_s = world.now - began
         well = ran and proc is not None and proc.running and world.faults["freeze"] == frozen
-        if well and took_s > BOUND_S[kind]:
+        if well and took_s > BOUND_S[kind] + world.find_deadline_extension_s(node, path, began):
             world.add_anomaly(f"{kind} {path} at {box.name} took {took_s:.1f} s")
         if response.status == 500:
             world.add_anomaly(

@@ -42,6 +42,7 @@ from node.drives.monitored_drive import DriveState
 from node.guard.breaker import BreakerState
 from node.limits import MIB
 from node.runtime.shutdown import ShutdownSignal
+from node.s3.pipeline import S3Pipeline
 from tests.fakes.virtual_time import SeededRng
 from tests.sim.client import Client
 from tests.sim.drive import SimDrive, SimDriveProcess, SimDrives, patch_storage_engine
@@ -187,6 +188,9 @@ class SimulatedCluster:
         self.log: deque[str] = deque(maxlen=MAX_LOG_LINES)
         self.faults: Counter[str] = Counter()
         self.anomalies: list[str] = []
+        self.deadline_extensions: list[
+            tuple[str, str, float, float]
+        ] = []  # node, key, arrival, seconds
         self.unlink_after_s = 60.0
         self.final_trace = ""
         self.virtual_s = 0.0
@@ -205,6 +209,16 @@ class SimulatedCluster:
     def true_wall_s(self) -> float:
         """Returns the correct wall clock time."""
         return NOW_S + self.now
+
+    def find_deadline_extension_s(self, number: int, path: str, since: float) -> float:
+        """Returns what saturation added to the deadline of the first request for a key that arrived after `since`."""
+        wanted = self.boxes[number].name, path.removeprefix("/")
+        found = (
+            s
+            for *place, at, s in self.deadline_extensions
+            if at >= since and tuple(place) == wanted
+        )
+        return next(found, 0.0)
 
     def add_anomaly(self, what: str) -> None:
         self.anomalies.append(what)
@@ -493,6 +507,22 @@ def _cheap(console: bool) -> Iterator[None]:
 
 
 @contextlib.contextmanager
+def _record_deadline_extensions(world: SimulatedCluster) -> Iterator[None]:
+    set_deadline = S3Pipeline._set_deadline  # noqa: SLF001
+
+    def record(pipeline: Any, request: Any, operation: Any, size: int, began: float) -> float:
+        backpressure = pipeline._guard.backpressure  # noqa: SLF001
+        if backpressure.latest.streams_s:
+            seconds = world.now - began + backpressure.extend_for_progress(0.0)
+            name = pipeline._services.store.cluster.me  # noqa: SLF001
+            world.deadline_extensions.append((name, request.key, began, seconds))
+        return set_deadline(pipeline, request, operation, size, began)
+
+    with mock.patch.object(S3Pipeline, "_set_deadline", record):
+        yield
+
+
+@contextlib.contextmanager
 def _logged(world: SimulatedCluster) -> Iterator[None]:
     """Redirects the nodes' log events to the run's log. Errors become anomalies."""
 
@@ -541,7 +571,12 @@ def simulate(
     async def main() -> str:
         world = SimulatedCluster(seed, nodes=nodes, drives=drives, sites=sites, workers=workers)
         made.append(world)
-        with patch_storage_engine(world.room), _logged(world), _cheap(console):
+        with (
+            patch_storage_engine(world.room),
+            _logged(world),
+            _cheap(console),
+            _record_deadline_extensions(world),
+        ):
             try:
                 await scenario(world)
                 trace = world.trace
