@@ -217,7 +217,7 @@ CASES = [
     Case(
         name="tombstones",
         counts="tombstones",
-        sizes=Sizes(small=20_000, default=50_000, full=1_000_000),
+        sizes=Sizes(small=20_000, default=20_000, full=1_000_000),
         measure=measure_collection,
         figures=[
             Figure("deleted", "per s"),

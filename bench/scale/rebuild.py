@@ -31,7 +31,7 @@ READ_KEYS = 1000  # the objects that clients read
 LIGHT_GETS_PER_S = 4
 SATURATING_CONNECTIONS = 32
 WARM_UP_S = 1.0
-BASELINE_S = 3.0
+BASELINE_S = 8.0
 LOADED_WINDOW_S = 10.0  # a rebuild that takes longer beside clients is rated by its progress
 
 
@@ -172,7 +172,7 @@ CASES = [
     Case(
         name="small-objects",
         counts="objects",
-        sizes=Sizes(small=200, default=4000, full=50_000),
+        sizes=Sizes(small=200, default=10_000, full=50_000),
         measure=measure_conditions,
         figures=[
             Figure("idle rate", "objects/s", min_ratio=0.5),

@@ -29,8 +29,8 @@ class JobSpec:
 
 
 _SPECS = (
-    JobSpec("rebuild", Priority.HIGH, 30, "keys", "Fills replacement drives."),
-    JobSpec("repair", Priority.HIGH, 30, "keys", "Restores writes that drives missed."),
+    JobSpec("rebuild", Priority.HIGH, 35, "keys", "Fills replacement drives."),
+    JobSpec("repair", Priority.HIGH, 35, "keys", "Restores writes that drives missed."),
     JobSpec("tombstones", Priority.NORMAL, 30, "keys", "Removes the records of deleted keys."),
     # Clients' writes create this work, so with a lower share it falls behind while they are busy.
     JobSpec("replication", Priority.NORMAL, 100, "objects", "Copies objects to remote targets."),
