@@ -334,7 +334,10 @@ def test_a_local_volume_moves_only_after_it_was_deleted(release):
 
     claims = [f"pvc/disk{number}-holdfast-local-2" for number in (1, 2)]
     volumes = [f"{release.namespace}-holdfast-local-2-disk{number}" for number in (1, 2)]
-    release.kubectl("delete", *claims, "pod/holdfast-local-2", *(f"pv/{each}" for each in volumes))
+    # The StatefulSet recreates the pod and its claims, and kubectl may wait for the new ones to disappear.
+    doomed = [*claims, "pod/holdfast-local-2", *(f"pv/{each}" for each in volumes)]
+    release.kubectl("delete", "--wait=false", *doomed)
+    until("the deletion of the volumes", lambda: not set(volumes) & set(release.get("pv")))
     release.helm("upgrade", moved)
     assert "m9" in str(release.get("pv")[volumes[0]]["spec"]["nodeAffinity"])
 
