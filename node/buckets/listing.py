@@ -40,6 +40,7 @@ _FEW = 100  # smaller pages are requested from all drives, saving a round trip
 _MAX_REFILLS = 4  # per round
 
 Slots = Mapping[int, Collection[int]]  # by set index
+_SetEntry = tuple[SetView, drive_ops.ListingEntry]  # an entry, and the set that listed it
 
 
 class KeyLister:
@@ -142,7 +143,8 @@ class KeyLister:
         )
         listings = await self._scan_sets(views, scan, only, timer)
         page_end = find_earliest_end(listings)
-        found: dict[Name, tuple[SetView, drive_ops.ListingEntry]] = {}
+        found: dict[Name, _SetEntry] = {}
+        outranked: dict[Name, list[_SetEntry]] = {}
         proven: set[bytes] = set()
         for view, one in zip(views, listings, strict=True):
             if not view.is_rebalancing:  # else a key may be deleted in its new set
@@ -151,9 +153,12 @@ class KeyLister:
             for name, entry in one.newest.items():
                 if all_in_reach or page_end is None or page_end.covers_entry(*name):
                     known = found.get(name)
-                    if known is None or _rank_among_sets(view, entry) > _rank_among_sets(*known):
+                    if known is None:
                         found[name] = (view, entry)
-        live, early_end = await self._select_live_entries(found, proven, scan, timer)
+                    else:
+                        lower, found[name] = sorted(((view, entry), known), key=_rank_among_sets)
+                        outranked.setdefault(name, []).append(lower)
+        live, early_end = await self._select_live_entries(found, outranked, proven, scan, timer)
         page_end = early_end or page_end
         if delimiter:
             live = list({entry.key: entry for entry in live if entry.key != after}.values())
@@ -165,7 +170,8 @@ class KeyLister:
 
     async def _select_live_entries(
         self,
-        found: Mapping[Name, tuple[SetView, drive_ops.ListingEntry]],
+        found: Mapping[Name, _SetEntry],
+        outranked: Mapping[Name, Sequence[_SetEntry]],
         proven: Collection[bytes],
         scan: drive_ops.Scan,
         timer: PageTimer,
@@ -181,7 +187,7 @@ class KeyLister:
                     return live, PageEnd(*names[position - 1])
                 if entry.kind != GROUP:
                     entry = await self._resolve_in_doubt_entry(
-                        view, scan.bucket, entry, timer.deadline
+                        view, scan.bucket, entry, outranked.get(name, ()), timer.deadline
                     )
                 else:  # one drive's entry is not enough: it may have missed the deletes
                     keys, cursor = await self.list_entries(
@@ -224,11 +230,21 @@ class KeyLister:
                 yield entry
 
     async def _resolve_in_doubt_entry(
-        self, view: SetView, bucket: str, entry: drive_ops.ListingEntry, deadline: float
+        self,
+        view: SetView,
+        bucket: str,
+        entry: drive_ops.ListingEntry,
+        outranked: Sequence[_SetEntry],
+        deadline: float,
     ) -> drive_ops.ListingEntry:
-        """Returns the entry of the current version of a key whose newest write is in doubt."""
-        key = bucket.encode() + b"\0" + entry.key
-        former = view.previous_set_for_key(bucket, entry.key.decode())
+        """Returns the entry of the current version of a key whose newest write is in doubt.
+
+        `outranked` has the key's entries in other sets. They show the previous set of a key that is moving. Its name
+        does not: versions, uploads and parts are placed by their object's key, which a part's name does not contain.
+        """
+        key, former = bucket.encode() + b"\0" + entry.key, None
+        if outranked and view.is_rebalancing:
+            former, _ = max(outranked, key=_rank_among_sets)
         found = await self._lookup.find_in_current_or_previous_set(
             view, key, former, deadline=deadline
         )
@@ -294,8 +310,9 @@ class KeyLister:
             await self._extend_listings(views, listings, disputed, scan, only, deadline)
 
 
-def _rank_among_sets(view: SetView, entry: drive_ops.ListingEntry) -> tuple[bool, bytes]:
+def _rank_among_sets(listed: _SetEntry) -> tuple[bool, bytes]:
     """Ranks the entries of one key in different sets. A tombstone from an earlier placement hides nothing elsewhere."""
+    view, entry = listed
     is_deleted = entry.kind == RecordKind.TOMBSTONE
     is_outdated = is_deleted and entry.epoch < ep.min_epoch_after_relocation(view.revision)
     return not is_outdated, entry.epoch

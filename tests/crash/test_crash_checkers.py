@@ -198,7 +198,7 @@ def test_detects_listing_of_an_in_doubt_version(monkeypatch: pytest.MonkeyPatch)
     scenario, point = SCENARIOS["put-inline"], moment("COMMIT to node3", Victim.COORDINATOR)
     crash_once(scenario, point)
 
-    async def believe(self: KeyLister, view: Any, bucket: str, entry: Any, deadline: float) -> Any:
+    async def believe(self: KeyLister, view: Any, bucket: str, entry: Any, *_: Any) -> Any:
         return entry if entry.kind == RecordKind.OBJECT else None
 
     monkeypatch.setattr(KeyLister, "_resolve_in_doubt_entry", believe)

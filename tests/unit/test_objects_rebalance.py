@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 
 import pytest
 
+from erasure.placement import pool_index_for_key
 from node.errors import NoSuchKey, PlacementChanged, PreconditionFailed, Unavailable, Undecided
 from node.limits import MIB, MOVE_GRACE_S
 from node.model.buckets import BucketUsage
 from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObjectMetadata
 from node.object_jobs import key_mover, rebalance
-from node.protocol import epoch
+from node.objects.upload_records import part_record_name, upload_record_name
+from node.objects.versions import noncurrent_record_name
+from node.protocol import drive_ops, epoch
 from node.protocol import record as records
 from node.protocol.record import RecordKind
 from node.quorum.group_commit import tombstone_factory
+from node.quorum.slot_requests import run_ops_on_slots
 from node.shards.upload_bodies import BytesBody
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
@@ -478,5 +483,78 @@ def test_previous_copy_is_kept_while_the_new_one_is_corrupt(size: int, overwritt
         assert live_keys(world, 0) == {"k"}
         problems = [node.engine.rebalancer.status.problem for node in world.up()]
         assert any("bucket/k: 0 new shards" in text for text in problems)
+
+    simulate(scenario, **TWO_POOLS)
+
+
+async def leave_copies_in_doubt(world: InProcessCluster, key: str, names: Sequence[bytes]) -> None:
+    """Commits each name on only the last drive of the key's new set, so that the write cannot be completed."""
+    node = world.node(1)
+    view = node.engine.cluster.set_for_key("bucket", key)
+    base = epoch.min_epoch_after_relocation(view.revision)
+    late = epoch.make_epoch(epoch.epoch_number(base) + 1, bytes(epoch.ATTEMPT_BYTES))
+    record = records.encode(
+        records.Record(
+            epoch=late,
+            base=base,
+            kind=RecordKind.OBJECT,
+            mtime_ns=1,
+            size=1,
+            k=2,
+            n=view.n,
+            inline=True,
+            bucket_generation=1 << 61,
+        )
+    )
+    ops = {view.n - 1: [drive_ops.Commit(name, record, b"shard") for name in names]}
+    sending = run_ops_on_slots(node.engine.cluster, view, ops, deadline=world.clock.monotonic() + 5)
+    (votes,) = (await world.spawn(node.process, sending)).values()
+    assert all(vote.accepted for vote in votes)
+
+
+@pytest.mark.parametrize("kind", ["key", "version", "upload", "part"])
+def test_interrupted_relocation_hides_nothing_from_listings(kind: str) -> None:
+    """Versions, uploads and parts are placed by their object's key, not by their own names."""
+
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await versioned(world)
+        key = next(
+            f"k{n}"
+            for n in range(100)
+            if pool_index_for_key(
+                world.topology(world.names[0]).cluster_id, "bucket", f"k{n}", (1, 1)
+            )
+        )
+        ids = [await put(world, key, b"%d" % n) for n in range(7)]
+        new = NewObjectMetadata()
+        uploads = [
+            (
+                await world.on(1, lambda o, d: o.create_upload("bucket", key, new, deadline=d))
+            ).upload_id
+            for _ in range(6)
+        ]
+        upload, numbers = ("bucket", key, uploads[0]), list(range(1, 7))
+        for number in numbers:
+            await world.on(
+                2, lambda o, d, n=number: o.upload_part(*upload, n, BytesBody(b"x"), deadline=d)
+            )
+        world.set_weights(1, 1)
+        names = {
+            "key": [key],
+            "version": [noncurrent_record_name("bucket", key, one) for one in ids[:-1]],
+            "upload": [upload_record_name("bucket", key, one) for one in uploads],
+            "part": [part_record_name(uploads[0], number) for number in numbers],
+        }[kind]
+        bucket = "bucket" if kind == "key" else records.SYSTEM_BUCKET
+        await leave_copies_in_doubt(
+            world, key, [records.catalog_key(bucket, name) for name in names]
+        )
+        # Node 4 reads its own drives first, so its listings meet those copies.
+        assert [one.version_id for one in await versions(world)] == ids[::-1]
+        page = await world.on(4, lambda o, d: o.list_uploads("bucket", deadline=d))
+        assert sorted(one.upload_id for one in page.uploads) == sorted(uploads)
+        parts = await world.on(4, lambda o, d: o.list_parts(*upload, deadline=d))
+        assert [one.number for one in parts.parts] == numbers
 
     simulate(scenario, **TWO_POOLS)
