@@ -24,6 +24,7 @@ class BatchDeleteEntry:
     delete_singly: Callable[[], Awaitable[Record | None]]
     system: Mapping[str, str] = field(default_factory=dict)  # for the marker or tombstone
     bypass_governance: bool = False
+    may_promote: bool = True  # whether an older version may become current
 
 
 Group = Mapping[int, BatchDeleteEntry]  # keyed by position in the response

@@ -208,7 +208,7 @@ class VersionBatchDeleter:
         replacements = {
             number: (versions[number].found, noncurrent_record_name(info.name, key, sort_key))
             for number, key in current.items()
-            if (sort_key := behind.get(key))
+            if (sort_key := behind.get(key)) and group[number].may_promote
         }
         gone |= await self._promote_noncurrent(view, info, replacements, deadline)
         for number, outcome in gone.items():

@@ -276,11 +276,13 @@ class VersionStore:
         version_id: str,
         check: DeleteCheck,
         *,
+        may_promote: bool = True,
         deadline: float,
     ) -> Record | None:
         """Permanently deletes a version and returns it, or None if it does not exist.
 
-        Each of its records is deleted only if it is still the one that `check` accepted.
+        Each of its records is deleted only if it is still the one that `check` accepted. Without `may_promote`,
+        raises PreconditionFailed if an older version would become current.
         """
         looked_again = False
         async with self._lock_key(placed, deadline):
@@ -307,7 +309,7 @@ class VersionStore:
                             placed, kept.key, deadline, build_unchanged_condition(kept.record)
                         )
                     if current:
-                        await self._promote_noncurrent(placed, info, version, deadline)
+                        await self._promote_noncurrent(placed, info, version, may_promote, deadline)
                 except ConcurrentWrite:
                     continue
                 return version
@@ -327,7 +329,12 @@ class VersionStore:
             held.release()
 
     async def _promote_noncurrent(
-        self, placed: KeyLocation, info: BucketInfo, existing: Record, deadline: float
+        self,
+        placed: KeyLocation,
+        info: BucketInfo,
+        existing: Record,
+        may_promote: bool,
+        deadline: float,
     ) -> None:
         """Replaces `existing` with the newest noncurrent version or a tombstone. Raises ConcurrentWrite."""
         name = (placed.bucket, placed.key)
@@ -343,6 +350,8 @@ class VersionStore:
                 deadline=deadline,
             )
             return
+        if not may_promote:
+            raise PreconditionFailed()
         assert older.record is not None
         claim = {**older.record.system, CLAIMED: ""}
         unchanged = build_unchanged_condition(older.record)

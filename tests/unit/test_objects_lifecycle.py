@@ -11,9 +11,11 @@ from node.errors import NoSuchKey, Undecided
 from node.model.lifecycle_rules import action_due_ns, parse_stored_rules
 from node.model.object_lock_rules import OBJECT_LOCK
 from node.model.objects import NewObjectMetadata, Subresource
+from node.model.replication import ReplicaOrigin, replica_origin_to_metadata
+from node.objects.store import ObjectStore
 from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, simulate_with
-from tests.unit.test_objects_versions import delete, put, versions
+from tests.unit.test_objects_versions import delete, put, versioned, versions
 
 DAY_S = 100.0
 
@@ -175,6 +177,47 @@ def test_object_overwritten_after_listing_does_not_expire() -> None:
 
         run(scenario)
     assert stayed == 8
+
+
+@pytest.mark.parametrize("versioning", ["Enabled", "Suspended"])
+def test_marker_that_covers_a_version_after_listing_does_not_expire(
+    versioning: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A late replica is stored below a marker, and a null marker is replaced by another with the same id."""
+
+    async def scenario(world: InProcessCluster) -> None:
+        expired = "<ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>"
+        await bucket(world, rule(f"<Expiration>{expired}</Expiration>"), versioning=versioning)
+        marker = await delete(world, "k")
+        await delete(world, "lone")
+        expire_batch, covered = ObjectStore.expire_batch, []
+
+        async def store_version_below_marker() -> str:
+            if versioning == "Suspended":
+                await versioned(world, "Enabled")
+                version = await put(world, "k", b"old")
+                await versioned(world, "Suspended")
+                await delete(world, "k")
+                return version
+            origin = ReplicaOrigin("f" * 48, 1)
+            new = NewObjectMetadata(system=replica_origin_to_metadata(origin))
+            await world.on(2, lambda o, d: o.put("bucket", "k", BytesBody(b"old"), new, deadline=d))
+            return origin.version_id
+
+        async def expire_late(objects: ObjectStore, *arguments, deadline: float):
+            if not covered:
+                covered.append(await store_version_below_marker())
+            return await expire_batch(objects, *arguments, deadline=deadline)
+
+        monkeypatch.setattr(ObjectStore, "expire_batch", expire_late)
+        await midnight(world)
+        assert await work(world) == 1
+        assert [one.version_id for one in await versions(world)] == [marker, *covered]
+        with pytest.raises(NoSuchKey):
+            await world.get("k")
+        assert [node.engine.lifecycle.status.problem for node in world.up()] == [""] * 4
+
+    run(scenario)
 
 
 def test_expiration_continues_while_a_node_is_offline(

@@ -103,14 +103,20 @@ class DeleteOperations(StoreOperations):
         version: str,
         is_still_due: Callable[[Record, bool], bool],
         *,
+        may_promote: bool = True,
         deadline: float,
     ) -> bool:
-        """Deletes a version if `is_still_due(record, is_current)` is true. Otherwise raises PreconditionFailed."""
+        """Deletes a version if `is_still_due(record, is_current)` is true. Otherwise raises PreconditionFailed.
+
+        Without `may_promote`, it also raises that if an older version would become current.
+        """
         info = await self.buckets.get(bucket, deadline=deadline)
         view = self.cluster.set_for_key(bucket, key)
         if version:
             placed = KeyLocation(view, bucket, key)
-            gone = await self._delete_version(placed, info, version, False, deadline, is_still_due)
+            gone = await self._delete_version(
+                placed, info, version, False, deadline, is_still_due, may_promote=may_promote
+            )
             return gone is not None
         now_ns = int(self.cluster.clock.now() * 1e9)
 
@@ -159,7 +165,10 @@ class DeleteOperations(StoreOperations):
     async def expire_batch(
         self, bucket: str, expiries: Sequence[ExpiringVersion], *, deadline: float
     ) -> list[HoldfastError | None]:
-        """Expires each version. Returns None or the error for each."""
+        """Expires each version. Returns None or the error for each.
+
+        No older version becomes current, even one that was stored below a delete marker after it was listed.
+        """
         info = await self.buckets.get(bucket, deadline=deadline)
 
         def removal(one: ExpiringVersion) -> BatchDeleteEntry:
@@ -169,7 +178,12 @@ class DeleteOperations(StoreOperations):
 
             async def alone() -> Record | None:
                 if not await self.expire_version(
-                    bucket, one.key, one.version, one.is_still_due, deadline=deadline
+                    bucket,
+                    one.key,
+                    one.version,
+                    one.is_still_due,
+                    may_promote=False,
+                    deadline=deadline,
                 ):
                     raise PreconditionFailed()
                 return None
@@ -180,6 +194,7 @@ class DeleteOperations(StoreOperations):
                 check=check,
                 delete_singly=alone,
                 system=LOCAL_ONLY,
+                may_promote=False,
             )
 
         outcomes = await self.batch_deleter.delete_all(
@@ -195,6 +210,8 @@ class DeleteOperations(StoreOperations):
         bypass: bool,
         deadline: float,
         is_still_due: Callable[[Record, bool], bool] = lambda record, current: True,
+        *,
+        may_promote: bool = True,
     ) -> Record | None:
         lock = self.object_lock
 
@@ -208,7 +225,9 @@ class DeleteOperations(StoreOperations):
         gone = await retry_if_bucket_stale(
             self.buckets,
             info,
-            lambda known: self.versions.delete(placed, known, version, check, deadline=deadline),
+            lambda known: self.versions.delete(
+                placed, known, version, check, may_promote=may_promote, deadline=deadline
+            ),
             deadline=deadline,
         )
         if gone is not None and OBJECT_LOCK in info.settings:
