@@ -27,7 +27,7 @@ from node.buckets.bucket_documents import StoredBucket, compute_labels, encode_s
 from node.drives.format_file import decode_format
 from node.limits import DRIVE_EMBEDDED_SHARD_BYTES, STRIPE_DATA_BYTES
 from node.model.versions import next_version_id
-from node.objects.versions import noncurrent_record_name
+from node.objects.version_names import noncurrent_record_name
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.bucket_labels import DOCUMENT_PREFIX, encode_annotations

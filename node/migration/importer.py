@@ -35,7 +35,7 @@ from node.objects.store import ObjectStore
 from node.objects.use_cases.deleting import DeleteOperations
 from node.objects.use_cases.multipart_uploads import MultipartOperations
 from node.objects.use_cases.writing import WriteOperations
-from node.objects.versions import KeyLocation
+from node.objects.version_names import KeyLocation
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Record, RecordKind

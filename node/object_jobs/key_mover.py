@@ -25,7 +25,7 @@ from node.model.versions import (
     sort_key_of,
 )
 from node.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX, parse_upload_record_name
-from node.objects.versions import noncurrent_record_name, parse_noncurrent_record_name
+from node.objects.version_names import noncurrent_record_name, parse_noncurrent_record_name
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import MOVED_GENERATION, Record, RecordKind

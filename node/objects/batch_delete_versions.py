@@ -30,13 +30,12 @@ from node.model.versions import (
 )
 from node.objects.batch_delete_entry import BatchDeleteEntry, Group, is_record_safe_to_overwrite
 from node.objects.object_lock import object_lock_document_name
-from node.objects.versions import (
-    CLAIMED,
+from node.objects.version_names import (
     is_null_version_sort_key,
-    next_version_record_factory,
     noncurrent_record_name,
     parse_noncurrent_record_name,
 )
+from node.objects.versions import CLAIMED, next_version_record_factory
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Record, RecordKind

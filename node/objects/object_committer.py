@@ -9,7 +9,8 @@ from node.errors import NoSuchBucket
 from node.model.buckets import BucketInfo
 from node.model.conditions import Condition
 from node.model.versions import VERSIONING
-from node.objects.versions import KeyLocation, VersionStore
+from node.objects.version_names import KeyLocation
+from node.objects.versions import VersionStore
 from node.protocol.record import Record
 from node.quorum.coordinator import RecordFactory, WriteCoordinator
 from node.quorum.erasure_sets import SetView

@@ -21,7 +21,8 @@ from node.model.encryption import METHOD
 from node.model.objects import ByteRange, ObjectReader
 from node.model.versions import client_visible_id
 from node.objects.cold_reader import ColdDataSource, ColdObjectReader
-from node.objects.versions import KeyLocation, VersionStore
+from node.objects.version_finder import VersionFinder
+from node.objects.version_names import KeyLocation
 from node.observe.metrics.integrity import IntegrityMetrics
 from node.protocol import drive_ops
 from node.protocol.record import Record, RecordKind, catalog_key
@@ -40,7 +41,7 @@ class VersionReader:
         cluster: Cluster,
         lookup: QuorumLookup,
         buckets: BucketRegistry,
-        versions: VersionStore,
+        finder: VersionFinder,
         encrypter: DataKeyManager,
         sources: ShardStreamFactory,
         cold_data: ColdDataSource,
@@ -50,7 +51,7 @@ class VersionReader:
         self._clock = cluster.clock
         self._lookup = lookup
         self._buckets = buckets
-        self._versions = versions
+        self._finder = finder
         self._encrypter = encrypter
         self._sources = sources
         self._cold_data = cold_data
@@ -83,7 +84,7 @@ class VersionReader:
     async def _find_version(
         self, placed: KeyLocation, version: str, inline: bool, deadline: float
     ) -> LookupResult:
-        found = await self._versions.find(placed, version, inline=inline, deadline=deadline)
+        found = await self._finder.find(placed, version, inline=inline, deadline=deadline)
         if found is None or found.record is None:
             await self._buckets.get(placed.bucket, deadline=deadline)  # raises NoSuchBucket
             raise NoSuchVersion(key=placed.key, VersionId=version)

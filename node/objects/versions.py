@@ -1,6 +1,4 @@
-"""Object versioning: stores, finds and deletes the current and noncurrent versions of a key.
-
-    version/<bucket>/<key> NUL <sort key>      a noncurrent version; the newest sorts first
+"""Object versioning: stores and deletes the current and noncurrent versions of a key.
 
 A key has one register, so its current version is linearizable. A write first saves the current version as a
 noncurrent record for the same data. It then commits on the condition that the current version is unchanged, and
@@ -19,9 +17,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
 
-from node.buckets.listing import KeyLister, decode_entry_record
 from node.errors import LockContended, PreconditionFailed
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
@@ -35,12 +31,8 @@ from node.model.replication import (
 )
 from node.model.versions import (
     ENABLED,
-    NULL,
     NULL_SORT_KEY,
-    NULL_SUFFIX,
-    VERSION_PREFIX,
     VERSIONING,
-    is_foreign_version_id,
     is_object_or_delete_marker,
     matches_version_id,
     next_version_id,
@@ -48,22 +40,19 @@ from node.model.versions import (
     version_id_or_null,
 )
 from node.objects.metadata_committer import MetadataCommitter, Shards
-from node.objects.migrated_version_ids import MigratedVersionIndex
+from node.objects.version_finder import VersionFinder
+from node.objects.version_names import KeyLocation, noncurrent_record_name
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Record, RecordKind
 from node.quorum.coordinator import RecordFactory, WriteCoordinator
-from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
 from node.quorum.lookup import LookupResult, QuorumLookup
 from node.repair.relocate import KeyRelocator
 
 CLAIMED = "claimed"  # annotates a noncurrent version that is being promoted
 # Takes (version, is_current) and raises ClientError if the version must not be deleted.
 DeleteCheck = Callable[[Record, bool], Awaitable[None]]
-
-
-def is_null_version_sort_key(sort_key: str) -> bool:
-    return sort_key.endswith(NULL_SUFFIX)
 
 
 def next_version_record_factory(
@@ -95,55 +84,25 @@ def next_version_record_factory(
     return make_version
 
 
-def noncurrent_record_name(bucket: str, key: str, sort_key: str) -> str:
-    return f"{VERSION_PREFIX}{bucket}/{key}\0{sort_key}"
-
-
-def parse_noncurrent_record_name(name: str) -> tuple[str, str, str]:
-    """Splits the name of a noncurrent version into (bucket, key, sort key)."""
-    path, _, sort_key = name.removeprefix(VERSION_PREFIX).rpartition("\0")
-    bucket, _, key = path.partition("/")
-    return bucket, key, sort_key
-
-
-@dataclass(frozen=True, slots=True)
-class KeyLocation:
-    """A bucket and key, with the erasure set that stores them."""
-
-    view: SetView
-    bucket: str
-    key: str
-
-    @property
-    def catalog_key(self) -> bytes:
-        return records.catalog_key(self.bucket, self.key)
-
-    @property
-    def previous_erasure_set(self) -> SetView | None:
-        return self.view.previous_set_for_key(self.bucket, self.key)
-
-
 class VersionStore:
-    """Writes, deletes and finds versions in buckets whose versioning is enabled or suspended."""
+    """Writes and deletes versions in buckets whose versioning is enabled or suspended."""
 
     def __init__(
         self,
         cluster: Cluster,
         lookup: QuorumLookup,
         writer: WriteCoordinator,
-        lister: KeyLister,
+        finder: VersionFinder,
         shared_data: MetadataCommitter,
         relocator: KeyRelocator,
     ) -> None:
         self._clock = cluster.clock
         self._lookup = lookup
         self._writer = writer
-        self._lister = lister
+        self._finder = finder
         self._metadata_committer = shared_data
         self._relocator = relocator
-        self._source_ids = MigratedVersionIndex(lister)
 
-    # ---- writing --------------------------------------------------------------------------------
     async def write_new_version(
         self,
         placed: KeyLocation,
@@ -161,7 +120,7 @@ class VersionStore:
         enabled = info.settings.get(VERSIONING) == ENABLED or replica is not None
         async with self._lock_key(placed, deadline):
             if replica is not None:
-                known = await self.find(
+                known = await self._finder.find(
                     placed, replica.version_id_or_null, inline=False, deadline=deadline
                 )
                 if known is not None and known.record is not None:
@@ -212,7 +171,7 @@ class VersionStore:
     ) -> Record:
         written = await self._writer.write(
             placed.view,
-            records.split_catalog_key(_noncurrent_catalog_key(placed, replica.version_id)),
+            records.split_catalog_key(placed.noncurrent_catalog_key(replica.version_id)),
             lambda epoch, base: records.replace(make_version(epoch, base), bucket_generation=0),
             shards=shards,
             staged=staged,
@@ -293,7 +252,7 @@ class VersionStore:
                 )
                 # A migrated version's own id saves a search through all versions for the id that it had at its source.
                 own_id = version_id_or_null(existing) if current and existing else version_id
-                kept = await self._find_noncurrent(placed, own_id, deadline=deadline)
+                kept = await self._finder.find_noncurrent(placed, own_id, deadline=deadline)
                 version = existing if current else kept.record if kept is not None else None
                 if version is None and looked_again:
                     return None
@@ -368,6 +327,17 @@ class VersionStore:
         )
         with suppress(ConcurrentWrite):  # a newer write has made it noncurrent again
             await self._delete_record(placed, older.key, deadline, build_unchanged_condition(kept))
+
+    async def _find_newest_noncurrent(
+        self, placed: KeyLocation, deadline: float
+    ) -> LookupResult | None:
+        async for name in self._finder.list_noncurrent_names(placed, deadline=deadline, page=1):
+            found = await self._find_and_move_to_current_set(
+                placed, deadline, (SYSTEM_BUCKET, name)
+            )
+            if is_object_or_delete_marker(found.record):
+                return found
+        return None
 
     async def cancel_promotion_to_current(
         self, placed: KeyLocation, kept: Record, *, deadline: float
@@ -448,7 +418,7 @@ class VersionStore:
     ) -> None:
         """Saves the current version as a noncurrent record. Idempotent."""
         assert found.record is not None
-        key = _noncurrent_catalog_key(placed, sort_key_of(found.record))
+        key = placed.noncurrent_catalog_key(sort_key_of(found.record))
         await self._clone_record(placed, found, key, None, deadline)
 
     async def _delete_record(
@@ -467,88 +437,6 @@ class VersionStore:
 
     async def _delete_null_version(self, placed: KeyLocation, deadline: float) -> None:
         """Deletes the noncurrent null version, which a new null version replaces."""
-        key = await self._find_null_version_key(placed, deadline)
+        key = await self._finder.find_null_version_key(placed, deadline)
         if key is not None:
             await self._delete_record(placed, key, deadline)
-
-    # ---- reading --------------------------------------------------------------------------------
-    async def find(
-        self, placed: KeyLocation, version_id: str, *, inline: bool, deadline: float
-    ) -> LookupResult | None:
-        """Returns the current or noncurrent version with this id, or None."""
-        for _pass in range(2):
-            view, former = placed.view, placed.previous_erasure_set
-            found = await self._lookup.find_in_current_or_previous_set(
-                view, placed.catalog_key, former, inline=inline, deadline=deadline
-            )
-            existing = found.record
-            if is_object_or_delete_marker(existing) and matches_version_id(existing, version_id):
-                return found
-            kept = await self._find_noncurrent(placed, version_id, inline=inline, deadline=deadline)
-            if kept is not None:
-                return kept
-        return None  # two passes rule out a move between current and noncurrent
-
-    async def _find_noncurrent(
-        self, placed: KeyLocation, version_id: str, *, inline: bool = False, deadline: float
-    ) -> LookupResult | None:
-        if is_foreign_version_id(version_id):
-            return await self._find_by_migration_source_id(placed, version_id, inline, deadline)
-        key: bytes | None = _noncurrent_catalog_key(placed, version_id)
-        if version_id == NULL:
-            key = await self._find_null_version_key(placed, deadline)
-        if key is None:
-            return None
-        found = await self._lookup.find_in_current_or_previous_set(
-            placed.view, key, placed.previous_erasure_set, inline=inline, deadline=deadline
-        )
-        return found if is_object_or_delete_marker(found.record) else None
-
-    async def _find_by_migration_source_id(
-        self, placed: KeyLocation, source_id: str, inline: bool, deadline: float
-    ) -> LookupResult | None:
-        async def at(sort_key: str | None) -> LookupResult | None:
-            found = sort_key and await self._find_noncurrent(
-                placed, sort_key, inline=inline, deadline=deadline
-            )
-            if found and found.record and matches_version_id(found.record, source_id):
-                return found
-            return None
-
-        prefix = noncurrent_record_name(placed.bucket, placed.key, "")
-        return await at(self._source_ids.get_cached_sort_key(prefix, source_id)) or await at(
-            await self._source_ids.find_sort_key(prefix, source_id, deadline=deadline)
-        )
-
-    async def _find_null_version_key(self, placed: KeyLocation, deadline: float) -> bytes | None:
-        async for name, _record in self._list_noncurrent(placed, deadline=deadline):
-            if name.endswith(NULL_SUFFIX):
-                return records.catalog_key(SYSTEM_BUCKET, name)
-        return None
-
-    async def _find_newest_noncurrent(
-        self, placed: KeyLocation, deadline: float
-    ) -> LookupResult | None:
-        async for name, _record in self._list_noncurrent(placed, deadline=deadline, page=1):
-            found = await self._find_and_move_to_current_set(
-                placed, deadline, (SYSTEM_BUCKET, name)
-            )
-            if is_object_or_delete_marker(found.record):
-                return found
-        return None
-
-    async def _list_noncurrent(
-        self, placed: KeyLocation, *, deadline: float, page: int = 1000
-    ) -> AsyncIterator[tuple[str, Record]]:
-        """Yields (name, record) for each noncurrent version of a key, newest first."""
-        prefix = noncurrent_record_name(placed.bucket, placed.key, "")
-        async for entry in self._lister.scan_system_bucket(
-            prefix, lambda: deadline, limit=page, with_records=True, markers=True
-        ):
-            yield entry.key.decode(), decode_entry_record(entry)
-
-
-def _noncurrent_catalog_key(placed: KeyLocation, sort_key: str) -> bytes:
-    return records.catalog_key(
-        SYSTEM_BUCKET, noncurrent_record_name(placed.bucket, placed.key, sort_key)
-    )

@@ -15,7 +15,7 @@ from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObjectMetadata
 from node.object_jobs import key_mover, rebalance
 from node.objects.upload_records import part_record_name, upload_record_name
-from node.objects.versions import noncurrent_record_name
+from node.objects.version_names import noncurrent_record_name
 from node.protocol import drive_ops, epoch
 from node.protocol import record as records
 from node.protocol.record import RecordKind

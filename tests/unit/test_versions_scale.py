@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from node.model.versions import next_version_id
-from node.objects.versions import noncurrent_record_name
+from node.objects.version_names import noncurrent_record_name
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import SYSTEM_BUCKET, RecordKind

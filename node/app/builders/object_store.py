@@ -27,6 +27,7 @@ from node.objects.store import ObjectStore
 from node.objects.upload_records import UploadRecords
 from node.objects.use_cases.replication import ReplicationQueue
 from node.objects.use_cases.writing import WriteOperations
+from node.objects.version_finder import VersionFinder
 from node.objects.version_reader import VersionReader
 from node.objects.versions import VersionStore
 from node.observe.log import get_logger
@@ -72,14 +73,15 @@ def build_object_store(
     multipart = MultipartUploader(
         cluster, lookup, writer, body_writer, uploads, node.rng, repairer, relocator, encrypter
     )
-    versions = VersionStore(cluster, lookup, writer, lister, shared_data, relocator)
+    version_finder = VersionFinder(lookup, lister)
+    versions = VersionStore(cluster, lookup, writer, version_finder, shared_data, relocator)
     version_deleter = VersionBatchDeleter(cluster, lookup, lister, buckets, path.group_committer)
     removals = BatchDeleter(cluster, lookup, writer, path.group_committer, version_deleter)
     reader = VersionReader(
         cluster,
         lookup,
         buckets,
-        versions,
+        version_finder,
         encrypter,
         path.sources,
         ColdRangeReader(endpoints),
@@ -113,6 +115,7 @@ def build_object_store(
         encrypter=encrypter,
         reader=reader,
         versions=versions,
+        version_finder=version_finder,
         commits=commits,
         metadata_committer=shared_data,
         batch_deleter=removals,

@@ -21,7 +21,8 @@ from node.limits import SYNC_BUDGET_S
 from node.model import cold_storage
 from node.model.objects import ObjectReader
 from node.objects.use_cases.metadata import MetadataOperations
-from node.objects.versions import KeyLocation
+from node.objects.version_finder import VersionFinder
+from node.objects.version_names import KeyLocation
 from node.protocol import record as records
 from node.protocol.record import Part, Record
 from node.quorum.erasure_sets import SetView
@@ -35,12 +36,13 @@ class ColdStorageOperations(MetadataOperations):
     """Cold storage operations on one version. `version` is a version id or "null"."""
 
     body_writer: BodyWriter
+    version_finder: VersionFinder
 
     async def _find_version(
         self, bucket: str, key: str, version: str, deadline: float
     ) -> LookupResult:
         placed = KeyLocation(self.cluster.set_for_key(bucket, key), bucket, key)
-        found = await self.versions.find(placed, version, inline=True, deadline=deadline)
+        found = await self.version_finder.find(placed, version, inline=True, deadline=deadline)
         if found is None or found.record is None:
             raise NoSuchVersion(key=key, VersionId=version)
         return found

@@ -19,7 +19,8 @@ from node.objects.batch_delete_entry import BatchDeleteEntry
 from node.objects.object_committer import ObjectCommitter
 from node.objects.object_lock import ObjectLockManager
 from node.objects.use_cases.base import StoreOperations
-from node.objects.versions import KeyLocation, VersionStore
+from node.objects.version_names import KeyLocation
+from node.objects.versions import VersionStore
 from node.protocol import record as records
 from node.protocol.record import Record, RecordKind
 from node.quorum.erasure_sets import Cluster

@@ -20,7 +20,8 @@ from node.model.notifications import (
 )
 from node.model.replication import REPLICATION, ResyncProgress
 from node.objects.use_cases.metadata import MetadataOperations
-from node.objects.versions import KeyLocation
+from node.objects.version_finder import VersionFinder
+from node.objects.version_names import KeyLocation
 from node.protocol.record import Record
 from node.quorum.lookup import LookupResult
 
@@ -31,6 +32,7 @@ class EventOperations(MetadataOperations):
 
     outbox: EventOutbox  # for notifications
     resync_scans: ResyncScanStore
+    version_finder: VersionFinder
 
     async def publish_event(
         self,
@@ -106,7 +108,7 @@ class EventOperations(MetadataOperations):
 
         async def find() -> LookupResult:
             placed = KeyLocation(self.cluster.set_for_key(bucket, key), bucket, key)
-            found = await self.versions.find(placed, version, inline=True, deadline=deadline)
+            found = await self.version_finder.find(placed, version, inline=True, deadline=deadline)
             if found is None:
                 raise NoSuchVersion(key=key, VersionId=version)
             return found

@@ -19,7 +19,8 @@ from node.objects.metadata_committer import MetadataCommitter, Shards
 from node.objects.object_lock import ObjectLockManager
 from node.objects.use_cases.base import StoreOperations
 from node.objects.use_cases.replication import ReplicationQueue
-from node.objects.versions import KeyLocation, VersionStore, parse_noncurrent_record_name
+from node.objects.version_names import KeyLocation, parse_noncurrent_record_name
+from node.objects.versions import VersionStore
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.quorum.coordinator import WriteCoordinator

@@ -9,8 +9,9 @@ from node.model.conditions import check_read_preconditions
 from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, ObjectReader
 from node.model.versions import is_object_or_delete_marker
 from node.objects.use_cases.base import StoreOperations
+from node.objects.version_finder import VersionFinder
+from node.objects.version_names import KeyLocation
 from node.objects.version_reader import resolve_range
-from node.objects.versions import KeyLocation, VersionStore
 from node.protocol.record import Record
 from node.quorum.erasure_sets import Cluster
 from node.quorum.lookup import QuorumLookup
@@ -20,7 +21,7 @@ from node.quorum.lookup import QuorumLookup
 class ReadOperations(StoreOperations):
     cluster: Cluster
     lookup: QuorumLookup
-    versions: VersionStore
+    version_finder: VersionFinder
 
     async def head(
         self,
@@ -69,6 +70,6 @@ class ReadOperations(StoreOperations):
             )
             record = located.record if is_object_or_delete_marker(located.record) else None
         else:
-            found = await self.versions.find(placed, version, inline=False, deadline=deadline)
+            found = await self.version_finder.find(placed, version, inline=False, deadline=deadline)
             record = None if found is None else found.record
         return None if record is None else with_pre_transition_parts(record)
