@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import rocksdict
 
-from node.limits import COMPACTION_NICE, KIB
+from node.limits import COMPACTION_NICE, KIB, MIB
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError
 
@@ -42,6 +42,23 @@ def test_a_read_of_a_large_catalog_fetches_a_few_blocks(
             assert (engine.get(wanted(number)) is None) == (wanted is not row)
         assert (bytes_read() - before) / len(numbers) < 64 * KIB
     engine.close()
+
+
+def test_a_read_costs_the_same_with_ten_times_as_many_files(tmp_path: Path) -> None:
+    """Reading from a file that is not open would fetch its footer, properties, index and filter again."""
+    costs = []
+    for files in (20, 200):
+        engine = RocksDatabase(str(tmp_path / f"catalog{files}"), cache_bytes=64 * MIB)
+        for number in range(files):
+            engine.write({row(number): b"value"}, {})
+            engine.row_files.compact(row(number), row(number))
+        assert len(engine.row_files.list_tables()) == files
+        for _ in range(2):  # the first round fills the caches
+            before = bytes_read()
+            assert all(engine.get(row(number)) for number in range(files))
+        costs.append((bytes_read() - before) // files)
+        engine.close()
+    assert max(costs) < 16  # only the counter itself is read
 
 
 def test_compaction_runs_at_low_priority(tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import resource
 from collections.abc import Callable, Iterator, Mapping
 from operator import itemgetter
 from pathlib import Path
@@ -21,7 +22,8 @@ from node.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog.compaction_plan import BlobFile, CatalogSizes, TableFile
 from node.storage_engine.errors import DriveError
 
-DRIVE_CATALOG_FILES = 128  # files the catalog keeps open
+# Opening a table file reads its whole index and filter, so all files of a 256 GiB catalog stay open.
+MAX_OPEN_FILES = 4096
 SHARDS = "shards"
 DEFAULT_SIZES = CatalogSizes()
 
@@ -341,6 +343,12 @@ def _classify_open_error(error: DriveError) -> DriveError:
     return DriveError(DriveFault.CORRUPT, detail)
 
 
+def _compute_open_file_budget() -> int:
+    """Returns how many files the catalog keeps open. Segments and connections need the rest of the limit."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return MAX_OPEN_FILES if limit == resource.RLIM_INFINITY else min(MAX_OPEN_FILES, limit // 4)
+
+
 def _memtable_bytes(sizes: CatalogSizes, *, blobs: bool) -> int:
     """Returns the size of one memtable. A column family has at most three."""
     return sizes.memtable_bytes * (2 if blobs else 1)
@@ -371,7 +379,9 @@ def rocksdb_options(
     options.set_level_zero_file_num_compaction_trigger(sizes.new_files)
     options.set_level_zero_slowdown_writes_trigger(4 * sizes.new_files)
     options.set_level_zero_stop_writes_trigger(6 * sizes.new_files)
-    options.set_max_open_files(DRIVE_CATALOG_FILES)
+    options.set_max_open_files(_compute_open_file_budget())
+    # With the default of 64 shards, a few busy files in one shard would evict each other on every read.
+    options.set_table_cache_num_shard_bits(0)
     options.set_keep_log_file_num(2)
     options.set_max_log_file_size(limits.MIB)
     options.set_level_compaction_dynamic_level_bytes(True)
