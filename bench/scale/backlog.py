@@ -1,10 +1,12 @@
 """Measures start-up, the wait for an offline node, and repair, with a long repair queue on four single-drive nodes.
 
-The objects are empty, so that the queue's own cost is as large a part as it can be.
+The objects are empty, so that the queue's own cost is as large a part as it can be. Their keys arrived in
+random order, so that a long queue gains nothing from the catalog's cache.
 """
 
 from __future__ import annotations
 
+import random
 import time
 
 from bench.scale.cluster import ScaleCluster, start_cluster
@@ -25,8 +27,11 @@ def measure_queue(entries: int) -> dict[str, float]:
         cluster.create_bucket(BUCKET)
         _set_paused(cluster, True)
         cluster.stop()
+        keys = list(generate_keys(entries))
+        random.Random(entries).shuffle(keys)
         with CatalogFiller(cluster.folder) as filler:
-            filler.add_objects(BUCKET, generate_keys(entries), missed=(MISSED_SLOT,))
+            filler.add_objects(BUCKET, keys, missed=(MISSED_SLOT,))
+            filler.compact()
         start_s = cluster.start()
         with cluster.frozen(MISSED_NODE):
             time.sleep(OFFLINE_AFTER_S)

@@ -14,6 +14,7 @@ import random
 import time
 import zlib
 from collections.abc import Collection, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -231,6 +232,12 @@ class CatalogFiller:
                         records.catalog_key(name, ""), records.NOTHING, (1, 0, 1)
                     )
 
+    def compact(self) -> None:
+        """Merges the files of keys that were added in random order, as a running drive would have done."""
+        with ThreadPoolExecutor() as pool:
+            files = (drive.catalog.engine.row_files for drive in self._drives)
+            list(pool.map(lambda each: each.compact(None, None), files))
+
     # ---- records ----
     def _next_epoch(self) -> bytes:
         return ep.make_epoch(self._epoch_number, self._attempts.next_id())
@@ -296,11 +303,12 @@ class CatalogFiller:
     ) -> None:
         """Stores writes that share one usage counter: objects of `size` bytes, or tombstones if it is None."""
         remaining, batch_keys = iter(writes), BATCH_KEYS // (1 + (size or 0) // 1024)
-        while batch := sorted(itertools.islice(remaining, batch_keys)):
+        while batch := list(itertools.islice(remaining, batch_keys)):
             by_set: dict[int, list[_Write]] = {}
             for write in batch:
                 by_set.setdefault(write.set_index, []).append(write)
-            for set_index, some in by_set.items():
+            for set_index, arrivals in by_set.items():
+                some = sorted(arrivals)
                 drives = [
                     d for d in self._drives if d.set_index == set_index and d.slot not in missed
                 ]
@@ -308,7 +316,7 @@ class CatalogFiller:
                 if size is None:
                     self._index_tombstones(some, drives, mtime_ns / 1e9)
                 if missed and queued:
-                    self._queue_repairs(some, drives, mtime_ns / 1e9, tuple(sorted(missed)))
+                    self._queue_repairs(arrivals, drives, mtime_ns / 1e9, tuple(sorted(missed)))
 
     def _store_registers(
         self, writes: list[_Write], drives: list[_Drive], size: int | None
@@ -347,7 +355,7 @@ class CatalogFiller:
                 yield row, row_format.encode(row, indexed)
 
         def encode_entries(first: int) -> Rows:
-            for position, write in enumerate(writes, first):
+            for position, write in sorted(enumerate(writes, first), key=lambda each: each[1].key):
                 row = row_format.QUEUE + write.key
                 entry = row_format.IndexedQueueRow(write.epoch, since_s, missed, position)
                 yield row, row_format.encode(row, entry)

@@ -13,6 +13,7 @@ its group can be repaired. The groups with the fewest spare shards come first.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from operator import attrgetter
 
 import msgspec
 
@@ -29,6 +30,9 @@ from node.repair.queue_groups import DriveCursors, QueueGroup
 from node.repair.work_assignment import TAKEOVER_DELAY_S, Slots
 
 MIN_PAGE_ENTRIES = 32  # a short queue is divided among the nodes, because its objects may be large
+# A long queue is repaired in windows that are sorted by key, so that a page's keys share the catalog's cached blocks.
+WINDOW_ENTRIES = 64 * PAGE_KEYS
+WINDOW_READ_ENTRIES = 1024  # for each drive operation, which client requests wait for
 COUNT_RUN_S = 5.0  # of each run, while a drive has not counted its backlog
 
 
@@ -241,6 +245,10 @@ class RepairQueue:
                 drive.retried = state.retry_end = 0  # retries start over in the next pass
             if entries:
                 return _Page(group, entries, is_retry=True, read_s=self._clock.monotonic() - began)
+        while drive.has_untried and drive.reported.count > WINDOW_ENTRIES:
+            group.unstarted.extend(await self._read_window(state))
+            if group.unstarted:
+                return _Page(group, group.unstarted.popleft(), is_retry=False)
         while drive.has_untried:
             entries, drive.tried = await self._list_entries(state, drive.tried, drive.reported.tail)
             if entries:
@@ -248,11 +256,25 @@ class RepairQueue:
         group.finish_reading(drive, self._clock.monotonic())
         return None
 
+    async def _read_window(self, state: _GroupPass) -> list[tuple[drive_ops.RepairEntry, ...]]:
+        """Returns the next untried entries as pages in key order."""
+        position, found = state.drive.tried, list[drive_ops.RepairEntry]()
+        end = min(
+            state.drive.reported.tail, max(position, state.drive.reported.head) + WINDOW_ENTRIES
+        )
+        while position < end:
+            entries, position = await self._list_entries(state, position, end, WINDOW_READ_ENTRIES)
+            found += entries
+        state.drive.tried = end
+        found.sort(key=attrgetter("key"))
+        return [tuple(found[at : at + PAGE_KEYS]) for at in range(0, len(found), PAGE_KEYS)]
+
     async def _list_entries(
-        self, state: _GroupPass, start: int, end: int
+        self, state: _GroupPass, start: int, end: int, limit: int | None = None
     ) -> tuple[tuple[drive_ops.RepairEntry, ...], int]:
-        share = -(-state.drive.reported.count // len(state.group.view.members))
-        limit = min(max(share, MIN_PAGE_ENTRIES), PAGE_KEYS)
+        if limit is None:
+            share = -(-state.drive.reported.count // len(state.group.view.members))
+            limit = min(max(share, MIN_PAGE_ENTRIES), PAGE_KEYS)
         page = await self._drives.request_decoded_reply(
             state.drive.drive_id,
             drive_ops.ListRepairs(state.group.missed, start, end, limit),
