@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import statistics
 import time
 
 from bench.scale.cluster import start_cluster
@@ -81,10 +82,12 @@ def measure_page_over_sets(sets: int) -> dict[str, float]:
         await world.bucket()
         write_keys(world, generate_keys(LISTED_KEYS))
         pages = LISTED_KEYS / 1000
-        began = time.process_time()
-        for _ in range(REPEATS):
+        times_s = []
+        for _ in range(3 * REPEATS):
+            began = time.process_time()
             await list_all_pages(world)
-        figures["CPU"] = (time.process_time() - began) / REPEATS / pages * 1000
+            times_s.append(time.process_time() - began)
+        figures["CPU"] = statistics.median(times_s) / pages * 1000
         with count_work(world) as work:
             await list_all_pages(world)
         figures["rows read"] = work.rows / pages
