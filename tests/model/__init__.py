@@ -1,1 +1,1 @@
-"""Explicit-state models of the commit protocol, key relocation and the rollback check, and their tests."""
+"""Explicit-state models of the commit protocol, key relocation, the rollback check, rebuild and the repair queue."""
