@@ -2,7 +2,8 @@
 
     a missed write           Its key is counted before its entry is removed (node.repair.queue_pages), so it needs no
                              scan. Every other write is on all drives, which synced it before they acknowledged it.
-    a rebuild                It has written every key of its erasure set, so that set is scanned.
+    a rebuild                It has written every key of its erasure set, so that set is scanned. The scan is due
+                             until the leader has stored that it ended, so it survives a power-off or a new leader.
     relaxed durability       A drive that returns may have lost writes that it acknowledged, so its set is scanned.
     a degraded result        Its degraded keys are counted again, or its set is scanned if they are not all known.
 
@@ -53,7 +54,6 @@ class RepairCompletionCheck:
         # No node can tell the leader of an outage of its own, so its start counts as one.
         is_relaxed = cluster.topology.durability == "relaxed"
         self._sets_to_scan = {view.index for view in cluster.views if is_relaxed}
-        self._replacements = {view.index: view.number for view in cluster.views}
         self._repaired = 0
         self._not_before = 0.0
         self._scanned_s = 0.0  # spent on the running scan, without its outages and pauses
@@ -80,15 +80,10 @@ class RepairCompletionCheck:
         cluster, status = self._cluster, self._repairs.status
         complete = []
         for view in cluster.views:
-            is_rebuilding = bool(cluster.rebuilding_slots(view))
-            is_online = len(cluster.online_slots(view)) == view.n
-            is_replaced = self._replacements.get(view.index, view.number) != view.number
-            self._replacements[view.index] = view.number
-            may_lose_writes = not is_online and cluster.topology.durability == "relaxed"
-            if is_rebuilding or is_replaced or may_lose_writes:
-                self._sets_to_scan.add(view.index)
-            if is_online and not is_rebuilding:
+            if self._scanner.is_set_complete(view):
                 complete.append(view)
+            elif cluster.rebuilding_slots(view) or cluster.topology.durability == "relaxed":
+                self._sets_to_scan.add(view.index)
         is_whole = len(complete) == len(cluster.views) and not self._sets_to_scan
         if status.queue or status.repaired != self._repaired or not is_whole or self._rebuilding():
             self._has_changed = True
@@ -110,7 +105,8 @@ class RepairCompletionCheck:
 
     def _request_full_scan(self, complete: Sequence[SetView]) -> None:
         is_whole = len(complete) == len(self._cluster.views) and not self._rebuilding()
-        if self._has_changed and is_whole and self._cluster.is_leader():
+        is_due = self._has_changed or any(map(self._scanner.has_unverified_replacement, complete))
+        if is_due and is_whole and self._cluster.is_leader():
             self._has_changed = False
             self._sets_to_scan.clear()
             self._scanner.request_scan()
@@ -120,7 +116,8 @@ class RepairCompletionCheck:
         rechecked: list[SetRedundancy] = []
         for view in complete:
             result = self._scanner.results.get(view.index)
-            if is_leader and view.index in self._sets_to_scan:
+            is_unverified = self._scanner.has_unverified_replacement(view)
+            if is_leader and (is_unverified or view.index in self._sets_to_scan):
                 self._scanner.request_scan([view.index])
             elif result is not None and not result.is_healthy:
                 if result.lists_all_problems:

@@ -2,7 +2,7 @@
 
 A background scan is the job "scan": this node divides each set into ranges, which any node scans
 (node.repair.scan_ranges). The cursor and the counts up to it are stored on this node's drives, so the scan resumes
-after an error or a power-off.
+after an error or a power-off. So are the drive replacements that finished scans have verified.
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ class ScanProgress(msgspec.Struct):
     expected: int  # upper bound on the keys
     keys: int = 0  # including those of finished ranges after the cursor
     began: float = 0.0  # monotonic
+    replacements: dict[int, int] = {}  # SetView.number of the sets that were complete at its start
 
 
 class _Checkpoint(msgspec.Struct, frozen=True):
@@ -47,6 +48,7 @@ class _Checkpoint(msgspec.Struct, frozen=True):
     number: int
     scan: ScanProgress | None = None
     elapsed_s: float = 0.0
+    verified_replacements: dict[int, int] = {}
 
 
 _decode_checkpoint = msgspec.msgpack.Decoder(
@@ -67,6 +69,7 @@ class RedundancyScanner:
         self._wanted: set[int] = set()
         self._checkpoint_number: int | None = None  # until the drives have been read
         self._finished_ranges: list[RangeCounts] = []  # after the cursor
+        self._verified_replacements: dict[int, int] = {}  # SetView.number by index
         self.progress: ScanProgress | None = None
         self.results: dict[int, SetRedundancy] = {}  # the latest of each set that was scanned
         self._last_full: tuple[float, float] | None = None  # when it began and finished
@@ -82,6 +85,15 @@ class RedundancyScanner:
     @property
     def is_running(self) -> bool:
         return bool(self._wanted) or self.progress is not None
+
+    def is_set_complete(self, view: SetView) -> bool:
+        """Returns whether all drives of the set are online and rebuilt."""
+        cluster = self._cluster
+        return len(cluster.online_slots(view)) == view.n and not cluster.rebuilding_slots(view)
+
+    def has_unverified_replacement(self, view: SetView) -> bool:
+        """Returns whether this node has yet to scan the set after the rebuild of its last replaced drive."""
+        return view.number != self._verified_replacements.get(view.index, 0)
 
     def estimate_key_count(self, sets: Collection[int]) -> int:
         """Returns an upper bound on the keys of `sets`. Those without a local drive count as the largest with one."""
@@ -151,6 +163,9 @@ class RedundancyScanner:
         self._add_finished_ranges(None)
         in_use = {view.index for view in self._cluster.views}
         scan.report.sets = [each for each in scan.report.sets if each.index in in_use]
+        for each in scan.report.sets:
+            if each.all_drives_responded and each.index in scan.replacements:
+                self._verified_replacements[each.index] = scan.replacements[each.index]
         self._drop_covered_request(scan)
         self._publish_report(scan.report, is_full=scan.is_full)
         self.progress = None
@@ -174,6 +189,7 @@ class RedundancyScanner:
                 is_full=len(views) == len(self._cluster.views),
                 expected=self.estimate_key_count(self._wanted),
                 began=self._clock.monotonic(),
+                replacements={v.index: v.number for v in views if self.is_set_complete(v)},
             )
         self._wanted.clear()
         await self._save_checkpoint()
@@ -231,11 +247,12 @@ class RedundancyScanner:
     async def _save_checkpoint(self) -> None:
         """Stores the scan without its lists of degraded keys, whose repair is already queued."""
         self._checkpoint_number = number = (self._checkpoint_number or 0) + 1
-        checkpoint = _Checkpoint(number)
+        stored, elapsed_s = None, 0.0
         if (scan := self.progress) is not None:
             sets = [replace(each, degraded=[]) for each in scan.report.sets]
             stored = msgspec.structs.replace(scan, report=replace(scan.report, sets=sets))
-            checkpoint = _Checkpoint(number, stored, self._clock.monotonic() - scan.began)
+            elapsed_s = self._clock.monotonic() - scan.began
+        checkpoint = _Checkpoint(number, stored, elapsed_s, self._verified_replacements)
         op = drive_ops.ScanCheckpoint(msgspec.msgpack.encode(checkpoint))
         await ask_local_drives(self._cluster, self._drives, op)
 
@@ -255,6 +272,7 @@ class RedundancyScanner:
             return
         newest = max(found, key=lambda checkpoint: checkpoint.number)
         self._checkpoint_number = newest.number
+        self._verified_replacements = newest.verified_replacements
         if newest.scan is not None:
             self.progress = newest.scan
             self.progress.began = self._clock.monotonic() - newest.elapsed_s

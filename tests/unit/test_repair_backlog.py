@@ -369,20 +369,99 @@ def test_rebuild_is_followed_by_a_scan_of_its_set_only() -> None:
         await world.bucket()
         await put_missing(world, [f"k{number}" for number in range(8)])
         await repair_and_check(world, 1)
-        world.power_off(4)
-        await world.detect_failures()
-        fresh = await world.replace(4, 0)
-        engine = world.node(4).engine
-        rebuilt = engine.cluster.set_for_drive(fresh.drive_id).index
-        assert len(engine.cluster.views) > 1
-        await at(world, 4, engine.rebuilder.run_once())
-        await asyncio.sleep(4)
-        await share_ranges(world)
+        rebuilt = await rebuild_drive(world)
+        assert len(world.node(4).engine.cluster.views) > 1
         assert await repair_and_check(world, 4) is None, "no claim about the other sets"
         results = world.node(1).engine.redundancy_scanner.results
         assert list(results) == [rebuilt] and results[rebuilt].is_healthy
 
     simulate(scenario, drives=8)
+
+
+async def rebuild_drive(world: InProcessCluster) -> int:
+    """Replaces and rebuilds a drive of node 4, and returns the index of its set."""
+    world.power_off(4)
+    await world.detect_failures()
+    fresh = await world.replace(4, 0)
+    engine = world.node(4).engine
+    await at(world, 4, engine.rebuilder.run_once())
+    await asyncio.sleep(4)
+    await share_ranges(world)
+    return engine.cluster.set_for_drive(fresh.drive_id).index
+
+
+async def restart_leader(world: InProcessCluster) -> None:
+    world.power_off(1)
+    await world.power_on(1)
+    await asyncio.sleep(4)
+
+
+@pytest.mark.parametrize("small_keys", [0, completion_check.SMALL_CLUSTER_KEYS])
+@pytest.mark.parametrize("is_scanning", [False, True])
+def test_rebuild_is_scanned_once_whenever_the_leader_loses_power(
+    monkeypatch: pytest.MonkeyPatch, small_keys: int, is_scanning: bool
+) -> None:
+    monkeypatch.setattr(completion_check, "SMALL_CLUSTER_KEYS", small_keys)
+    monkeypatch.setattr(redundancy_scan, "RANGE_KEYS", 4)
+
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await put_missing(world, [f"k{number:02}" for number in range(40)])
+        rebuilt = await rebuild_drive(world)
+        if is_scanning:
+            engine = world.node(1).engine
+            await at(world, 1, engine.completion_check.run_once(world.clock.monotonic() + 0.008))
+            assert engine.redundancy_scanner.is_running
+            await asyncio.sleep(1)
+        await restart_leader(world)
+        await repair_and_check(world, 1)
+        assert world.node(1).engine.redundancy_scanner.results[rebuilt].is_healthy
+        work = DriveWork(world)
+        await repair_and_check(world, 5)
+        await restart_leader(world)
+        await repair_and_check(world, 2)
+        assert not work.ops["ListEntries"]
+
+    simulate(scenario)
+
+
+@pytest.mark.usefixtures("large_cluster")
+def test_next_leader_scans_a_rebuilt_set(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await put_missing(world, ["k"])
+        rebuilt = await rebuild_drive(world)
+        engine = world.node(2).engine
+        await at(world, 2, engine.completion_check.run_once(world.clock.monotonic() + 30))
+        assert not engine.redundancy_scanner.results
+        # In a cluster with several pools, the first node may leave without affecting this set.
+        monkeypatch.setattr(type(engine.cluster), "is_leader", lambda each: each is engine.cluster)
+        await repair_and_check(world, 1)
+        assert engine.redundancy_scanner.results[rebuilt].is_healthy
+
+    simulate(scenario)
+
+
+@pytest.mark.usefixtures("large_cluster")
+def test_scan_that_began_during_a_rebuild_does_not_verify_it() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await put_missing(world, ["k"])
+        world.power_off(4)
+        await world.detect_failures()
+        await world.replace(4, 0)
+        await share_ranges(world)
+        scanner = world.node(1).engine.redundancy_scanner
+        scanner.request_scan()
+        assert await at(world, 1, scanner.run_once(world.clock.monotonic() + 30))
+        await at(world, 4, world.node(4).engine.rebuilder.run_once())
+        await asyncio.sleep(4)
+        await share_ranges(world)
+        await restart_leader(world)
+        await repair_and_check(world, 4)
+        assert world.node(1).engine.redundancy_scanner.results[0].is_healthy
+
+    simulate(scenario)
 
 
 @pytest.mark.usefixtures("large_cluster")
