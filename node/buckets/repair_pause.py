@@ -21,12 +21,11 @@ _decoder = msgspec.json.Decoder(_StoredPauseState)
 
 
 class RepairPauseFlag:
-    """This node's copy of the cluster-wide setting that pauses repair. `known` is set after the first read."""
+    """This node's copy of the cluster-wide setting that pauses repair."""
 
     def __init__(self, documents: DocumentStore) -> None:
         self._documents = documents
         self.paused = False
-        self.known = False
 
     async def refresh(self, *, deadline: float) -> None:
         """Reads the switch. On Unavailable, the last known value stays in effect."""
@@ -40,4 +39,4 @@ class RepairPauseFlag:
         self.set_cached_value(paused)
 
     def set_cached_value(self, paused: bool) -> None:
-        self.paused, self.known = paused, True
+        self.paused = paused

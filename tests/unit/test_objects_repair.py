@@ -351,7 +351,7 @@ def test_pause_is_persistent_and_does_not_stop_the_resolver() -> None:
             await world.spawn(
                 node.process, node.engine.pause.refresh(deadline=world.clock.monotonic() + 9)
             )
-            assert node.engine.pause.known and node.engine.pause.paused
+            assert node.engine.pause.paused
             for _ in range(3):
                 await world.spawn(node.process, node.engine.resolver.run_once())
                 await world.spawn(node.process, node.engine.repairs.run_once())
