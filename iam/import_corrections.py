@@ -14,7 +14,7 @@ from .row_map import Steps, run_steps
 def plan_corrections(
     directory: Directory, export: IamExport, *, root: str, now_s: float
 ) -> ImportPlan:
-    """Returns the replacements as `deeds`. `conflicts` and `differences` name what the operator has to review."""
+    """Returns the replacements as `steps`. `conflicts` and `differences` name what the operator has to review."""
     return run_steps(plan_corrections_in_steps(directory, export, root, now_s))
 
 

@@ -114,12 +114,16 @@ class ImportPlan:
     """The outcome that an import would have. `directory` must not be used if there are `conflicts`."""
 
     directory: Directory
-    deeds: tuple[ImportStep, ...]
+    deeds: tuple[ImportStep, ...]  # the released name of `steps`
     lost: tuple[str, ...]  # items that cannot be imported
     conflicts: tuple[str, ...]
     differences: tuple[str, ...] = ()  # what MinIO allows and Holdfast refuses
     surplus: tuple[str, ...] = ()  # permissions that existing users have here but not on the source
     outdated: tuple[OutdatedPolicy, ...] = ()
+
+    @property
+    def steps(self) -> tuple[ImportStep, ...]:
+        return self.deeds
 
 
 def plan_import(

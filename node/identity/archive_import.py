@@ -65,7 +65,7 @@ async def import_archive(
             _raise_if_problems("these items cannot be imported and would be left out", lost)
         await _apply_plan(identities, found, planned)
     differences = (*found.surplus, *found.differences)
-    return ImportResult(steps=found.deeds, lost=lost, conflicts=conflicts, differences=differences)
+    return ImportResult(steps=found.steps, lost=lost, conflicts=conflicts, differences=differences)
 
 
 async def correct_imported_policies(
@@ -81,12 +81,12 @@ async def correct_imported_policies(
     if not dry_run:
         await _apply_plan(identities, found, planned)
     return ImportResult(
-        steps=found.deeds, lost=(), conflicts=found.conflicts, differences=found.differences
+        steps=found.steps, lost=(), conflicts=found.conflicts, differences=found.differences
     )
 
 
 async def _authorize_plan(identities: AuthorizedDirectory, found: ImportPlan) -> ImportPlan:
-    async for step in iter_in_steps(found.deeds):
+    async for step in iter_in_steps(found.steps):
         if not identities.is_allowed(step.action, **step.given):
             raise AuthError(
                 "AccessDenied", f"not authorized to create the {step.said} ({step.action})"
@@ -106,13 +106,13 @@ async def _apply_plan(
         if not is_current and plans < _PLANS_IN_STEPS:
             raise _DirectoryChanged(directory)
         again = plan if is_current else run_steps(planned(directory))
-        if (again.deeds, again.conflicts) != (found.deeds, found.conflicts):
+        if (again.steps, again.conflicts) != (found.steps, found.conflicts):
             raise CodedError(
                 "OperationAborted", "identities were changed during the import; run it again"
             )
         return again.directory
 
-    while found.deeds:
+    while found.steps:
         try:
             await identities.update(modify)
             return

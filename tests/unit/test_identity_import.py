@@ -82,7 +82,7 @@ def test_rustfs_archive_gives_the_same_result() -> None:
     """The archive is from an early RustFS version. Later versions use MinIO's format."""
     theirs, minios = planned(to_rustfs_format(iam_export())), planned()
     assert (theirs.lost, theirs.conflicts) == ((), ())
-    assert [step.said for step in theirs.deeds] == [step.said for step in minios.deeds]
+    assert [step.said for step in theirs.steps] == [step.said for step in minios.steps]
     new, same = theirs.directory, minios.directory
     assert {each.name: json.loads(each.document) for each in new.policies} == {
         each.name: json.loads(each.document) for each in same.policies
@@ -130,11 +130,11 @@ def test_invalid_date_is_reported() -> None:
 def test_repeated_import_adds_only_new_entities() -> None:
     first = planned().directory
     again = planned(directory=first)
-    assert again.deeds == () and again.directory is first
+    assert again.steps == () and again.directory is first
     later = iam_export()
     later["users"]["emil"] = {"secretKey": "emil-secret", "status": "enabled"}
     later["groups"]["press"]["members"].append("emil")
-    steps = planned(later, first).deeds
+    steps = planned(later, first).steps
     assert [step.action for step in steps] == [
         "iam:CreateUser",
         "iam:CreateAccessKey",
@@ -149,7 +149,7 @@ def test_root_keys_need_the_root_user_name() -> None:
     found = planned(archive, root="minioadmin")
     assert found.lost == ()
     assert decided(found.directory, "ROOTKEY", Request("admin:GetCluster", "*")) is Decision.ALLOW
-    assert planned(archive, found.directory, root="minioadmin").deeds == ()
+    assert planned(archive, found.directory, root="minioadmin").steps == ()
     taken = ops.add_user(Directory(), "minioadmin", now_s=1.0)
     assert "not an administrator" in planned(archive, taken, root="minioadmin").conflicts[0]
 
@@ -209,12 +209,12 @@ def test_a_deny_that_is_not_imported_disables_the_users_whom_it_binds(through: s
         and find_credential(found.directory, "CARLAKEY") is None
     )
     assert "the user 'carla', who is disabled here" in "\n".join(found.lost)
-    assert planned(archive, found.directory).deeds == ()
+    assert planned(archive, found.directory).steps == ()
     # A user who was imported before gets nothing that the lost Deny might have limited.
     archive["user_mappings"]["carla"]["policy"] += ",readwrite"
     archive["svcaccts"]["NEWKEY"] = service_account("carla", "NEWKEY")
     later = planned(archive, planned().directory)
-    assert "carla" not in " ".join(step.said for step in later.deeds)
+    assert "carla" not in " ".join(step.said for step in later.steps)
     assert "the user 'carla' is enabled here" in later.surplus[0]
 
 
@@ -245,7 +245,7 @@ def test_the_order_within_a_policy_makes_no_conflict() -> None:
 
     first = planned(archive(1)).directory
     again = planned(archive(-1), first)
-    assert (again.deeds, again.conflicts, again.outdated) == ((), (), ())
+    assert (again.steps, again.conflicts, again.outdated) == ((), (), ())
     assert len(planned(archive(-1, "c/"), first).conflicts) == 2
 
 
@@ -407,7 +407,7 @@ def test_exported_archive_round_trips() -> None:
     same = plan_import(
         ops.change_access_key(whole, spaced), export, root="", root_key="", now_s=9.0
     )
-    assert (same.deeds, same.conflicts) == ((), ())
+    assert (same.steps, same.conflicts) == ((), ())
 
 
 def test_repacked_archive_is_read() -> None:
