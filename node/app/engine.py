@@ -193,7 +193,9 @@ class NodeEngine:
     @property
     def rpc_handlers(self) -> dict[RpcMethod, Handler]:
         storage, has_workers = self.storage, self._node.notify_bucket_change is not None
-        on_bucket = self._on_bucket_change if has_workers else self.buckets.handle_invalidation
+        on_bucket = (
+            self._on_bucket_change if has_workers else self.buckets.cache.handle_invalidation
+        )
         return {
             RpcMethod.PREPARE: storage.handle_prepare,
             RpcMethod.COMMIT: storage.handle_commit,
@@ -323,7 +325,7 @@ class NodeEngine:
 
     async def _on_bucket_change(self, context: CallContext, notice: bytes) -> bytes:
         """Handles a peer's bucket change, and responds only when every worker has dropped its cached copy."""
-        response = self.buckets.handle_invalidation(context, notice)
+        response = self.buckets.cache.handle_invalidation(context, notice)
         assert self._node.notify_bucket_change is not None
         if not await self._node.notify_bucket_change(notice, context.deadline - _RESPONSE_MARGIN_S):
             raise TargetFailed("some workers of this node have not confirmed the change yet")

@@ -162,7 +162,9 @@ class S3Worker(Node):
 
     def _on_bucket_change(self, payload: bytes) -> bytes:
         return (
-            b"" if self.engine is None else self.engine.buckets.handle_invalidation(None, payload)
+            b""
+            if self.engine is None
+            else self.engine.buckets.cache.handle_invalidation(None, payload)
         )
 
     async def _on_range_call(self, payload: bytes) -> bytes:

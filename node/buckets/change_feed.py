@@ -23,7 +23,7 @@ class BucketChangeFeed:
         self._recheck_at = 0.0
         self._changed: set[str] = set()
         self._has_gap = True
-        buckets.change_listeners.append(self._record_change)
+        buckets.cache.change_listeners.append(self._record_change)
         cluster.membership.add_peer_status_listener(self._on_peer_status_change)
 
     def take_changes(self) -> set[str] | None:

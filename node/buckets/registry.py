@@ -1,25 +1,18 @@
-"""Creates, configures, caches and deletes buckets, whose metadata is stored in the internal system bucket.
+"""Creates, configures, lists and deletes buckets, whose metadata is stored in the internal system bucket.
 
 A bucket's generation is the version of its metadata, and every write carries it.
 Deleting a bucket first fences its generation on the drives, so no write is acknowledged into a deleted bucket, and
-a recreated bucket has a higher generation. Caching a bucket for BUCKET_CACHE_S is therefore harmless: the drives
-refuse a write under an old generation, and a reader of a deleted bucket finds no keys. Absence is never cached.
-
-A change or deletion is acknowledged once every online node has invalidated its cache. An unresponsive node is
-awaited until it is declared offline, and a node that sees an offline peer return invalidates all of its buckets.
-Only if two nodes cannot reach each other while clients reach both may one use a stale entry until it expires.
+a recreated bucket has a higher generation. Requests read buckets through node.buckets.bucket_cache.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping
-from typing import TypeVar
+from collections.abc import Awaitable, Callable, Mapping
 from weakref import WeakValueDictionary
 
-import msgspec
-
 from node import limits
+from node.buckets.bucket_cache import BucketCache
 from node.buckets.bucket_documents import (
     StoredBucket,
     compute_labels,
@@ -33,45 +26,27 @@ from node.buckets.bucket_listing import BucketLister
 from node.buckets.emptiness import EmptinessUndecided, Fence
 from node.buckets.listing import KeyLister, Slots
 from node.buckets.system_documents import DocumentConflict, DocumentStore, SystemDocument
-from node.cluster.membership import PeerStatus
 from node.errors import (
     BucketAlreadyExists,
     BucketNotEmpty,
     CodedError,
     DeadlineExceeded,
-    HoldfastError,
     LockContended,
     NoSuchBucket,
     QuorumLost,
 )
-from node.guard.guard import Guard
-from node.guard.policy import ADMIN
-from node.limits import BUCKET_CACHE_ENTRIES, BUCKET_CACHE_S, BUCKET_NOTIFY_TIMEOUT_S, MAX_CALL_S
 from node.model.buckets import BucketInfo, BucketPage
-from node.model.conditions import Condition
 from node.model.names import check_dns_labels
-from node.observe.metrics.identity import IdentityMetrics
 from node.protocol import bucket_labels, drive_ops
-from node.protocol import record as records
 from node.protocol.bucket_labels import DEFAULT_ACCOUNT, DOCUMENT_PREFIX, EVERY
-from node.protocol.record import Record
-from node.quorum.coordinator import RecordFactory, WriteCoordinator
-from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
-from node.quorum.fan_out import FanOut
+from node.quorum.erasure_sets import Cluster
 from node.quorum.slot_requests import run_ops_on_slots
-from node.rpc.methods import RpcMethod
 
-BUCKET_NOTIFY_RETRY_S = 0.1
-T = TypeVar("T")
-RENEWALS = 2  # refreshes of a stale bucket per write
 _RELABEL_PAGE = 32  # buckets that are rewritten concurrently
-
-_OLD = float("-inf")
-_notices = msgspec.msgpack.Decoder(tuple[str, int])
 
 
 class BucketRegistry:
-    """Stores the metadata of buckets and caches it on this node."""
+    """Stores the metadata of buckets, and keeps the caches of all nodes current."""
 
     def __init__(
         self,
@@ -79,9 +54,7 @@ class BucketRegistry:
         documents: DocumentStore,
         keys: KeyLister,
         region: str,
-        guard: Guard,
-        observer: IdentityMetrics,
-        notify_workers: Callable[[bytes, float], Awaitable[object]] | None,
+        cache: BucketCache,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -89,38 +62,9 @@ class BucketRegistry:
         self.lister = BucketLister(cluster, documents, keys)
         self._limit = BucketLimit(self.lister, cluster.clock)
         self._region = region
-        self._guard = guard
-        self._observer = observer
-        self._cache: dict[str, tuple[float, BucketInfo]] = {}
-        self._reading: dict[str, asyncio.Future[BucketInfo]] = {}
-        self._outdated: dict[str, int] = {}  # buckets that changed while being read
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        # Notifies this node's other processes by a deadline. None if there are none.
-        self.notify_workers = notify_workers
-        self.change_listeners: list[Callable[[str], None]] = []  # called with a bucket's name
-        cluster.membership.add_peer_status_listener(self._on_peer_status_change)
-
-    async def get(
-        self, name: str, *, fresh: bool = False, generation: int = 0, deadline: float
-    ) -> BucketInfo:
-        """Returns a bucket. Raises NoSuchBucket only after a quorum read. A cached `generation` does not expire."""
-        if name == SYSTEM_BUCKET:
-            return BucketInfo(name=name, created_s=0.0, generation=0, owner="")
-        known = self._cache.get(name)
-        if known is not None and not fresh:
-            until, info = known
-            if self._clock.monotonic() < until or info.generation == generation:
-                return info
-        # Concurrent cache misses share one read, and each waits until its own deadline.
-        reading = self._reading.get(name)
-        if reading is None:
-            reading = self._cluster.spawn_task(self._load_bucket(name))
-            self._reading[name] = reading
-            reading.add_done_callback(lambda _: self._reading.pop(name, None))
-        await asyncio.wait([reading], timeout=max(0.0, deadline - self._clock.monotonic()))
-        if not reading.done():
-            raise DeadlineExceeded("timed out reading the bucket configuration")
-        return reading.result()
+        self.cache = cache
+        self.get = cache.get  # every request calls it, so it has no wrapper
 
     async def list_page(
         self,
@@ -144,7 +88,7 @@ class BucketRegistry:
         found = {
             each.name: info
             for each in page.buckets
-            if (info := self.get_cached_even_if_stale(each.name))
+            if (info := self.cache.get_cached_even_if_stale(each.name))
             and (info.generation, info.created_s) == (each.generation, each.created_s)
         }
         unknown = [each.name for each in page.buckets if each.name not in found]
@@ -152,96 +96,6 @@ class BucketRegistry:
             if not setting or setting in info.settings:  # it may have changed since it was listed
                 found[info.name] = info
         return BucketPage(tuple(found[name] for name in sorted(found)), page.next_after)
-
-    async def _load_bucket(self, name: str) -> BucketInfo:
-        """Reads a bucket document under the "config_read" policy. A timeout is 503, never "not found"."""
-        policy = ADMIN["config_read"]
-        began = self._clock.monotonic()
-
-        async def attempt(until: float) -> SystemDocument | None:
-            return await self._documents.read(DOCUMENT_PREFIX + name, deadline=until)
-
-        try:
-            document = await self._guard.run_with_retries(
-                "config", "config_read", policy, None, attempt, deadline=began + MAX_CALL_S
-            )
-        except DeadlineExceeded:
-            self._observer.count_config_timeout("config")
-            raise
-        finally:
-            self._observer.record_config_read("config", self._clock.monotonic() - began)
-        if document is None:
-            self.evict(name)
-            raise NoSuchBucket(bucket=name)
-        return self._add_to_cache(decode_bucket(document))
-
-    def _add_to_cache(self, info: BucketInfo) -> BucketInfo:
-        known = self._cache.get(info.name)
-        if known is not None and known[1].generation > info.generation:
-            return known[1]  # a read that started before a change may finish after it
-        if known is None and len(self._cache) >= BUCKET_CACHE_ENTRIES:
-            self._cache.pop(next(iter(self._cache)))
-        is_old = info.generation < self._outdated.pop(info.name, 0)
-        until = _OLD if is_old else self._clock.monotonic() + BUCKET_CACHE_S
-        self._cache[info.name] = until, info
-        return info
-
-    async def _invalidate_peer_caches(self, name: str, generation: int, deadline: float) -> None:
-        """Returns once every online node has invalidated older generations of the bucket.
-
-        Does not wait for an unresponsive node: it is offline, or receives the notice before its next request.
-        """
-        for listener in self.change_listeners:
-            listener(name)
-        notice = msgspec.msgpack.encode((name, generation))
-        timeout_s = BUCKET_NOTIFY_TIMEOUT_S + self._cluster.membership.timeout_extension_s
-        until = min(deadline, self._clock.monotonic() + timeout_s)
-        if self.notify_workers is not None:
-            await self.notify_workers(notice, until)
-        alive = self._cluster.membership.online_peers
-        left = set(alive())
-        while left and self._clock.monotonic() < until:
-            notices: FanOut[str, bytes] = FanOut()
-            for peer in left:
-                call = self._cluster.peers.call(peer, RpcMethod.BUCKET, notice, deadline=until)
-                notices.add(peer, call)
-            await notices.wait_for_responsive_nodes(self._cluster.is_unresponsive)
-            left = {peer for peer in notices.errors if not self._cluster.is_unresponsive(peer)}
-            left &= set(alive())
-            if left:
-                await self._clock.sleep(BUCKET_NOTIFY_RETRY_S)
-
-    def _on_peer_status_change(self, _peer: str, old: PeerStatus, _new: PeerStatus) -> None:
-        """Invalidates the cache when a peer returns, because notices may have been missed in the meantime."""
-        if old is PeerStatus.DEAD:
-            self._cache = {name: (_OLD, info) for name, (_, info) in self._cache.items()}
-
-    def handle_invalidation(self, _context: object, notice: bytes) -> bytes:
-        """Handles RpcMethod.BUCKET by invalidating the cached bucket, which is read again on demand."""
-        try:
-            name, generation = _notices.decode(notice)
-        except msgspec.DecodeError as error:
-            raise HoldfastError(f"invalid bucket change notice: {error}") from error
-        known = self._cache.get(name)
-        if known is not None and known[1].generation < generation:
-            self._cache[name] = _OLD, known[1]
-        if name in self._reading:
-            self._outdated[name] = generation
-        for listener in self.change_listeners:
-            listener(name)
-        return b""
-
-    def get_cached_even_if_stale(self, name: str) -> BucketInfo | None:
-        known = self._cache.get(name)
-        return None if known is None else known[1]
-
-    def get_cached_unless_invalidated(self, name: str) -> BucketInfo | None:
-        until, info = self._cache.get(name, (_OLD, None))
-        return None if until == _OLD else info
-
-    def evict(self, name: str) -> None:
-        self._cache.pop(name, None)
-        self._outdated.pop(name, None)
 
     async def create(
         self, name: str, owner: str, settings: Mapping[str, str], *, deadline: float
@@ -259,7 +113,7 @@ class BucketRegistry:
             document = await self._write_bucket(stored, None, deadline)
         except DocumentConflict as error:
             raise BucketAlreadyExists(bucket=name) from error
-        return self._add_to_cache(decode_bucket(document))
+        return self.cache.add_bucket(decode_bucket(document))
 
     async def _write_bucket(
         self,
@@ -380,8 +234,8 @@ class BucketRegistry:
                 )
             except DocumentConflict:
                 continue
-            info = self._add_to_cache(decode_bucket(written))
-            await self._invalidate_peer_caches(name, info.generation, deadline)
+            info = self.cache.add_bucket(decode_bucket(written))
+            await self.cache.invalidate_peer_caches(name, info.generation, deadline)
             if at_once:
                 await self._fence_bucket_writes(name, document.version, deadline)
             return info
@@ -401,7 +255,7 @@ class BucketRegistry:
         if not await is_empty(None):
             raise BucketNotEmpty(bucket=name)
         fenced = await self._fence_bucket_writes(name, document.version, deadline)
-        self.evict(name)
+        self.cache.evict(name)
         try:
             empty = await is_empty(Fence(document.version, fenced))
         except EmptinessUndecided:
@@ -423,8 +277,8 @@ class BucketRegistry:
                 "OperationAborted",
                 "A conflicting operation is in progress against this bucket. Try again.",
             ) from error
-        self.evict(name)
-        await self._invalidate_peer_caches(name, document.version + 1, deadline)
+        self.cache.evict(name)
+        await self.cache.invalidate_peer_caches(name, document.version + 1, deadline)
         return document.version
 
     async def lift_deletion_fence(
@@ -436,14 +290,14 @@ class BucketRegistry:
         """
         document = await self._documents.read(DOCUMENT_PREFIX + name, deadline=deadline)
         if document is None:
-            self.evict(name)
+            self.cache.evict(name)
             raise NoSuchBucket(bucket=name)
         if document.version != generation:
-            return self._add_to_cache(decode_bucket(document))
+            return self.cache.add_bucket(decode_bucket(document))
         try:
             await self._bump_bucket_generation(document, deadline)
         except DocumentConflict:
-            self.evict(name)  # another write was faster, or the bucket was deleted
+            self.cache.evict(name)  # another write was faster, or the bucket was deleted
         return await self.get(name, deadline=deadline)
 
     async def reload_stale_bucket(self, info: BucketInfo, *, deadline: float) -> BucketInfo:
@@ -456,7 +310,7 @@ class BucketRegistry:
     async def _bump_bucket_generation(self, document: SystemDocument, deadline: float) -> None:
         """Rewrites the same document, which gives the bucket a generation above the fence."""
         written = await self._write_bucket(decode_stored_bucket(document.data), document, deadline)
-        self._add_to_cache(decode_bucket(written))
+        self.cache.add_bucket(decode_bucket(written))
 
     async def _fence_bucket_writes(self, name: str, generation: int, deadline: float) -> Slots:
         """Fences a generation on enough drives of every set that it cannot reach a quorum. Returns those slots."""
@@ -479,62 +333,3 @@ class BucketRegistry:
                 )
             fenced[view.index] = done
         return fenced
-
-
-async def retry_if_bucket_stale(
-    buckets: BucketRegistry,
-    info: BucketInfo,
-    attempt: Callable[[BucketInfo], Awaitable[T]],
-    *,
-    deadline: float,
-) -> T:
-    """Runs `attempt` with a cached bucket, refreshing it and retrying if the drives refuse its generation."""
-    for _ in range(RENEWALS):
-        try:
-            return await attempt(info)
-        except NoSuchBucket:
-            info = await buckets.reload_stale_bucket(info, deadline=deadline)
-    return await attempt(info)
-
-
-async def write_retrying_stale_bucket(
-    writer: WriteCoordinator,
-    buckets: BucketRegistry,
-    view: SetView,
-    info: BucketInfo,
-    key: str,
-    make_record: RecordFactory,
-    *,
-    shards: Mapping[int, bytes] | None = None,
-    staged: Collection[int] | None = None,
-    condition: Condition | None = None,
-    skip_absent: bool = False,
-    former: SetView | None = None,
-    deadline: float,
-) -> Record | None:
-    """Runs `WriteCoordinator.write` under a bucket generation that may be stale (see `retry_if_bucket_stale`)."""
-
-    async def attempt(known: BucketInfo) -> Record | None:
-        return await writer.write(
-            view,
-            (known.name, key),
-            with_bucket_generation(known, make_record),
-            shards=shards,
-            staged=staged,
-            condition=condition,
-            skip_absent=skip_absent,
-            former=former,
-            deadline=deadline,
-        )
-
-    return await retry_if_bucket_stale(buckets, info, attempt, deadline=deadline)
-
-
-def with_bucket_generation(info: BucketInfo, make_record: RecordFactory) -> RecordFactory:
-    def made(epoch: bytes, base: bytes) -> Record:
-        record = make_record(epoch, base)
-        if record.bucket_generation == info.generation:
-            return record
-        return records.replace(record, bucket_generation=info.generation)
-
-    return made

@@ -76,7 +76,7 @@ class ReadThroughStore(ObjectStore):
         self._listing = MergedListing(local, job_store, importer, fetcher)
 
     async def _is_migrating(self, bucket: str, deadline: float) -> bool:
-        info = self.buckets.get_cached_unless_invalidated(bucket)
+        info = self.buckets.cache.get_cached_unless_invalidated(bucket)
         if info is None:
             try:
                 info = await self.buckets.get(bucket, deadline=deadline)

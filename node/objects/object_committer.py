@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from node.buckets.registry import RENEWALS, BucketRegistry, with_bucket_generation
+from node.buckets.registry import BucketRegistry
+from node.buckets.stale_bucket_retry import RENEWALS, with_bucket_generation
 from node.errors import NoSuchBucket
 from node.model.buckets import BucketInfo
 from node.model.conditions import Condition

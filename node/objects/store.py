@@ -51,6 +51,6 @@ class ObjectStore(
 
     def log_access(self, bucket: str, line: Callable[[BucketInfo], str]) -> None:
         """Records a finished request. Calls `line` only if the bucket has access logging enabled."""
-        info = self.buckets.get_cached_even_if_stale(bucket)
+        info = self.buckets.cache.get_cached_even_if_stale(bucket)
         if info is not None and info.settings:
             self.access_log.record_request(info, line)

@@ -12,7 +12,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from node.buckets.registry import BucketRegistry, write_retrying_stale_bucket
+from node.buckets.registry import BucketRegistry
+from node.buckets.stale_bucket_retry import write_retrying_stale_bucket
 from node.buckets.system_documents import DocumentConflict
 from node.config.feature_levels import SCALE
 from node.errors import HoldfastError, PlacementChanged, QuorumLost

@@ -11,7 +11,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from erasure.geometry import Geometry
-from node.buckets.registry import BucketRegistry, write_retrying_stale_bucket
+from node.buckets.registry import BucketRegistry
+from node.buckets.stale_bucket_retry import write_retrying_stale_bucket
 from node.errors import HoldfastError, NoSuchBucket, TargetFailed
 from node.limits import SYNC_BUDGET_S
 from node.model.conditions import RelocationTargetOccupied, never_written_condition

@@ -456,10 +456,10 @@ def test_a_lost_change_notice_delays_a_rule_by_at_most_an_hour(
         assert await work(world, 1) == 0
         buckets = world.node(1).objects.buckets
         with monkeypatch.context() as lossy:
-            lossy.setattr(buckets, "change_listeners", [])
+            lossy.setattr(buckets.cache, "change_listeners", [])
             await set_rules(world, rule(EXPIRE), at=3)
         await asyncio.sleep(20)
-        for listener in buckets.change_listeners:  # a later notice must not hide the lost one
+        for listener in buckets.cache.change_listeners:  # a later notice must not hide the lost one
             listener("other")
         assert await work(world, 1) == 0
         await asyncio.sleep(30)

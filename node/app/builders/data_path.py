@@ -11,6 +11,7 @@ from locks.messages import Owner
 from locks.policy import LockPolicy
 from node.app.node_components import NodeComponents
 from node.app.workers.lock_owners import LOCK_SERVICE_OWNERS, first_lock_owner_id
+from node.buckets.bucket_cache import BucketCache
 from node.buckets.listing import KeyLister
 from node.buckets.registry import BucketRegistry
 from node.buckets.system_documents import DocumentStore
@@ -113,9 +114,8 @@ def build_data_path(node: NodeComponents, cluster: Cluster, lock_service: LockSe
     documents = DocumentStore(cluster, lookup, writer, node.rng)
     region, notify = node.settings.region, node.notify_bucket_change
     lister = KeyLister(cluster, lookup)
-    buckets = BucketRegistry(
-        cluster, documents, lister, region, node.guard, node.metrics.identity, notify
-    )
+    bucket_cache = BucketCache(cluster, documents, node.guard, node.metrics.identity, notify)
+    buckets = BucketRegistry(cluster, documents, lister, region, bucket_cache)
     return DataPath(
         cluster=cluster,
         lookup=lookup,

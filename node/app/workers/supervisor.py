@@ -407,7 +407,7 @@ class WorkerSupervisor:
     async def _on_bucket_change(self, notice: bytes) -> bytes:
         """Passes a worker's bucket change to this node's processes. The worker notifies the peers."""
         engine = self._require_engine()
-        engine.buckets.handle_invalidation(None, notice)
+        engine.buckets.cache.handle_invalidation(None, notice)
         timeout_s = _NOTIFY_TIMEOUT_S + self._node.membership.timeout_extension_s
         await self.notify_bucket_change(notice, self._clock.monotonic() + timeout_s)
         return b""

@@ -6,7 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from node.buckets.registry import BucketRegistry, retry_if_bucket_stale
+from node.buckets.registry import BucketRegistry
+from node.buckets.stale_bucket_retry import retry_if_bucket_stale
 from node.errors import HoldfastError, PreconditionFailed
 from node.model.buckets import NO_SETTINGS, BucketInfo
 from node.model.conditions import build_write_condition, check_write_preconditions

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
 
-from node.buckets.registry import BucketRegistry, write_retrying_stale_bucket
+from node.buckets.registry import BucketRegistry
+from node.buckets.stale_bucket_retry import write_retrying_stale_bucket
 from node.errors import LockContended
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
