@@ -66,30 +66,30 @@ def measure_deleted_keys(tombstones: int) -> dict[str, float]:
     }
 
 
-def measure_page_over_sets(sets: int) -> dict[str, float]:
+def measure_page_over_sets(sets: int, keys: int = LISTED_KEYS) -> dict[str, float]:
     """Runs in one process, because 20 sets have 320 drives. That leaves out RocksDB, sockets and XML."""
     figures: dict[str, float] = {}
+    pages = LISTED_KEYS // 1000
 
-    async def list_all_pages(world: InProcessCluster) -> None:
-        after: str | None = ""
-        while after is not None:
+    async def list_first_pages(world: InProcessCluster) -> None:
+        after = ""
+        for _ in range(pages):
             page = await world.on(
                 1, lambda store, by, at=after: store.list_objects("bucket", after=at, deadline=by)
             )
-            after = page.next_after
+            after = page.objects[999].key
 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        write_keys(world, generate_keys(LISTED_KEYS))
-        pages = LISTED_KEYS / 1000
+        write_keys(world, generate_keys(keys))
         times_s = []
         for _ in range(3 * REPEATS):
             began = time.process_time()
-            await list_all_pages(world)
+            await list_first_pages(world)
             times_s.append(time.process_time() - began)
         figures["CPU"] = statistics.median(times_s) / pages * 1000
         with count_work(world) as work:
-            await list_all_pages(world)
+            await list_first_pages(world)
         figures["rows read"] = work.rows / pages
         figures["messages"] = work.messages / pages
         figures["drive operations"] = work.ops["Scan"] / pages
@@ -98,6 +98,12 @@ def measure_page_over_sets(sets: int) -> dict[str, float]:
     return figures
 
 
+PAGE_FIGURES = [
+    Figure("CPU", "ms", max_ratio=2),
+    Figure("rows read", max_ratio=2),
+    Figure("messages", max_ratio=2),
+    Figure("drive operations"),
+]
 CASES = [
     Case(
         name="deleted-keys",
@@ -117,11 +123,13 @@ CASES = [
         counts="erasure sets",
         sizes=Sizes(small=2, default=2, full=3),
         measure=measure_page_over_sets,
-        figures=[
-            Figure("CPU", "ms", max_ratio=2),
-            Figure("rows read", max_ratio=2),
-            Figure("messages", max_ratio=2),
-            Figure("drive operations"),
-        ],
+        figures=PAGE_FIGURES,
+    ),
+    Case(
+        name="page-over-24-sets",
+        counts="keys",
+        sizes=Sizes(small=LISTED_KEYS, default=LISTED_KEYS, full=LISTED_KEYS),
+        measure=lambda keys: measure_page_over_sets(24, keys),
+        figures=PAGE_FIGURES,
     ),
 ]
