@@ -4,11 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
+from node.drives.dispatcher import LATE_REPLY
+from node.guard.calls import BLAME_SHARE
+from node.guard.policy import PEER_METHODS
 from node.protocol import drive_ops
 from node.quorum.erasure_sets import Cluster, SetView, unpack_replies
 from node.quorum.fan_out import FanOut
 
 SkipNode = Callable[[str], bool] | None
+
+_LAGGED = drive_ops.decode_reply(LATE_REPLY)
+_MAX_REPEATS = 4  # a node leaves out at most half of the operations each time
+# Short enough that waiting for a hung drive does not count against its node's circuit breaker.
+_REPEAT_TIMEOUT_S = 0.95 * BLAME_SHARE * PEER_METHODS["DRIVE_OPS"].attempt_s
 
 
 async def run_ops_on_slots(
@@ -53,6 +61,38 @@ async def run_ops_on_slots(
     return {
         slot: answers for slot, answers in found.items() if len(answers) == len(ops_by_slot[slot])
     }
+
+
+async def run_ops_awaiting_slow_drives(
+    cluster: Cluster,
+    view: SetView,
+    ops_by_slot: Mapping[int, Sequence[drive_ops.DriveOp]],
+    *,
+    deadline: float,
+) -> dict[int, list[drive_ops.Reply]]:
+    """Like `run_ops_on_slots`, for background work that needs every drive. Each operation must be safe to repeat.
+
+    A node does not wait for a drive that lags behind its other drives. This sends the operations that were left out
+    again without the others, so a drive that is always slower delays the work instead of blocking it.
+    """
+    found = await run_ops_on_slots(cluster, view, ops_by_slot, deadline=deadline)
+    for _ in range(_MAX_REPEATS):
+        lagging = {
+            slot: [at for at, reply in enumerate(replies) if reply == _LAGGED]
+            for slot, replies in found.items()
+            if _LAGGED in replies
+        }
+        if not lagging:
+            break
+        wanted = {slot: [ops_by_slot[slot][at] for at in each] for slot, each in lagging.items()}
+        until = min(deadline, cluster.clock.monotonic() + _REPEAT_TIMEOUT_S)
+        repeated = await run_ops_on_slots(cluster, view, wanted, deadline=until)
+        if not repeated:
+            break
+        for slot, replies in repeated.items():
+            for at, reply in zip(lagging[slot], replies, strict=True):
+                found[slot][at] = reply
+    return found
 
 
 def _encode_ops_cached(

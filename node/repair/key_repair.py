@@ -27,7 +27,7 @@ from node.protocol.record import Record, RecordKind
 from node.protocol.register import RepairOutcome
 from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.lookup import LookupResult, QuorumLookup
-from node.quorum.slot_requests import SkipNode, run_ops_on_slots
+from node.quorum.slot_requests import SkipNode, run_ops_awaiting_slow_drives, run_ops_on_slots
 from node.repair.page_repair import PAGE_KEYS, PageRepairer, rebuild_quorum_size
 from node.repair.shard_file_rebuilder import ShardFileRebuilder
 from node.runtime.arena import Arena
@@ -137,7 +137,9 @@ class KeyRepairer:
             if not bare or not intact <= version.responses.keys():
                 raise
             plan = self._plan_repair_ops(version, missed, adopted, bare=True)
-        answers = await self.run_one_op_per_slot(view, plan, deadline)
+        ops = {slot: (op,) for slot, op in plan.items()}
+        replies = await run_ops_awaiting_slow_drives(self._cluster, view, ops, deadline=deadline)
+        answers = {slot: reply for slot, (reply,) in replies.items()}
         return self._build_result(version, missed, plan, answers)
 
     async def repair_all(
@@ -249,7 +251,9 @@ class KeyRepairer:
             for slot, op in plan.items():
                 wanted.setdefault(slot, []).append(op)
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        responses = await run_ops_on_slots(self._cluster, view, wanted, deadline=deadline)
+        responses = await run_ops_awaiting_slow_drives(
+            self._cluster, view, wanted, deadline=deadline
+        )
         answers = {slot: iter(replies) for slot, replies in responses.items()}
         done: dict[bytes, RepairResult] = {}
         for version, plan in plans:

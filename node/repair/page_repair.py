@@ -23,7 +23,7 @@ from node.protocol.drive_ops import DriveFault, RepairPage
 from node.protocol.record import RecordKind
 from node.protocol.register import RepairOutcome
 from node.quorum.erasure_sets import Cluster, SetView
-from node.quorum.slot_requests import run_ops_on_slots
+from node.quorum.slot_requests import run_ops_awaiting_slow_drives, run_ops_on_slots
 
 PAGE_KEYS = 256
 PAGE_READ_TIMEOUT_S = 10.0  # for all attempts; after this, the keys are repaired without pages
@@ -164,7 +164,9 @@ class PageRepairer:
             for slot in targets
         }
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        responses = await run_ops_on_slots(self._cluster, view, wanted, deadline=deadline)
+        responses = await run_ops_awaiting_slow_drives(
+            self._cluster, view, wanted, deadline=deadline
+        )
         silent = frozenset(targets).difference(responses)
         refusals = dict.fromkeys((version.key for version in versions), silent)
         unresolved = (

@@ -20,7 +20,7 @@ from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import RecordKind
 from node.quorum.erasure_sets import Cluster, SetView
-from node.quorum.slot_requests import run_ops_on_slots
+from node.quorum.slot_requests import run_ops_awaiting_slow_drives
 from node.repair.page_repair import rebuild_quorum_size
 
 
@@ -36,7 +36,7 @@ async def resolve_from_surviving_drives(
     survivors = frozenset(range(view.n)) - cluster.rebuilding_slots(view)
     reads = [drive_ops.Read(key) for key in keys]
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
-    answers = await run_ops_on_slots(
+    answers = await run_ops_awaiting_slow_drives(
         cluster, view, dict.fromkeys(survivors, reads), deadline=deadline
     )
     if answers.keys() != survivors:
@@ -62,7 +62,7 @@ async def resolve_from_surviving_drives(
             if is_committed:
                 break  # the notification drops the older versions
     if wanted:
-        await run_ops_on_slots(cluster, view, wanted, deadline=deadline)
+        await run_ops_awaiting_slow_drives(cluster, view, wanted, deadline=deadline)
     return dropped
 
 

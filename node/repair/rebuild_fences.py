@@ -10,7 +10,7 @@ from node.limits import REPAIR_DEADLINE_S
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.quorum.erasure_sets import Cluster, SetView
-from node.quorum.slot_requests import run_ops_on_slots
+from node.quorum.slot_requests import run_ops_awaiting_slow_drives
 from node.repair.page_repair import rebuild_quorum_size
 
 FENCE_PAGE = 500
@@ -24,7 +24,7 @@ async def adopt_view(
         raise QuorumLost("an online node does not know of the drive replacement yet")
     ops = dict.fromkeys(range(view.n), (drive_ops.AdoptView(view.number, after, limit),))
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
-    responses = await run_ops_on_slots(cluster, view, ops, deadline=deadline)
+    responses = await run_ops_awaiting_slow_drives(cluster, view, ops, deadline=deadline)
     adopted = {s: r for s, (r,) in responses.items() if isinstance(r, drive_ops.FenceState)}
     check_rebuild_quorum(cluster, view, adopted.keys(), targets)
     return adopted
@@ -81,7 +81,7 @@ async def _store_fences(
     cluster: Cluster, view: SetView, targets: Collection[int], fences: list[drive_ops.BucketFence]
 ) -> None:
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
-    responses = await run_ops_on_slots(
+    responses = await run_ops_awaiting_slow_drives(
         cluster, view, dict.fromkeys(targets, fences), deadline=deadline
     )
     if any(responses.get(slot) != [drive_ops.Done()] * len(fences) for slot in targets):

@@ -11,6 +11,7 @@ from node.jobs.job import Job
 from node.limits import REPAIR_DEADLINE_S
 from node.protocol import drive_ops
 from node.quorum.erasure_sets import Cluster, SetView
+from node.quorum.slot_requests import run_ops_awaiting_slow_drives
 from node.repair.key_repair import KeyRepairer, RepairResult, RepairTask
 from node.repair.page_repair import PAGE_KEYS, PageResult
 from node.repair.rebuild_fences import check_rebuild_quorum
@@ -113,10 +114,11 @@ class RangeRebuilder:
 
     async def _list_keys(self, view: SetView, request: RangeRequest, after: bytes) -> PageResult:
         """Lists a page with an operation that every release has, and repairs nothing. Raises QuorumLost."""
-        ops = dict.fromkeys(request.adopted, drive_ops.ListEntries(after, PAGE_KEYS, epochs=True))
+        op = drive_ops.ListEntries(after, PAGE_KEYS, epochs=True)
+        ops = dict.fromkeys(request.adopted, (op,))
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        replies = await self._repairer.run_one_op_per_slot(view, ops, deadline)
-        pages = {s: page for s, page in replies.items() if isinstance(page, drive_ops.CatalogPage)}
+        replies = await run_ops_awaiting_slow_drives(self._cluster, view, ops, deadline=deadline)
+        pages = {s: p for s, (p,) in replies.items() if isinstance(p, drive_ops.CatalogPage)}
         check_rebuild_quorum(self._cluster, view, pages.keys(), request.targets)
         last_key = min((p.entries[-1].key for p in pages.values() if p.more), default=None)
         if last_key is not None and request.end and last_key >= request.end:

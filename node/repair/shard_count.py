@@ -19,7 +19,7 @@ from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
 from node.protocol.record import Record, RecordKind
 from node.quorum.erasure_sets import Cluster, SetView
-from node.quorum.slot_requests import run_ops_on_slots
+from node.quorum.slot_requests import run_ops_awaiting_slow_drives, run_ops_on_slots
 
 SCAN_PAGE_TIMEOUT_S = 5.0  # per page and drive
 SHARD_CHECK_BATCH = 8  # shard files of one drive per message
@@ -175,7 +175,7 @@ class ShardCounter:
             for slot, waiting in files.items():
                 batch[slot] = waiting[:SHARD_CHECK_BATCH]
                 files[slot] = waiting[SHARD_CHECK_BATCH:]
-            answers = await run_ops_on_slots(
+            answers = await run_ops_awaiting_slow_drives(
                 self._cluster,
                 view,
                 {slot: [check for _, check in checks] for slot, checks in batch.items() if checks},
@@ -195,7 +195,7 @@ class ShardCounter:
         reads = [drive_ops.Read(suspect.key) for suspect in suspects]
         ops = dict.fromkeys(range(view.n), reads)
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        answers = await run_ops_on_slots(self._cluster, view, ops, deadline=deadline)
+        answers = await run_ops_awaiting_slow_drives(self._cluster, view, ops, deadline=deadline)
         found: list[CountedKey] = []
         files: dict[int, list[tuple[bytes, drive_ops.ShardCheck]]] = {}
         for at, suspect in enumerate(suspects):

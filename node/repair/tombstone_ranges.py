@@ -13,7 +13,7 @@ from node.jobs.job import Job
 from node.protocol import drive_ops
 from node.protocol.drive_ops import TombstoneState
 from node.quorum.erasure_sets import Cluster, SetView
-from node.quorum.slot_requests import run_ops_on_slots
+from node.quorum.slot_requests import run_ops_awaiting_slow_drives
 
 COLLECT_PAGE = 500  # tombstones per drive operation
 COLLECT_DEADLINE_S = 10.0  # per round of drive operations
@@ -86,7 +86,7 @@ class TombstoneRangeHandler:
         """Returns each slot's replies. Each operation has its own messages, because keys can be long."""
         rounds = await asyncio.gather(
             *(
-                run_ops_on_slots(
+                run_ops_awaiting_slow_drives(
                     self._cluster,
                     view,
                     dict.fromkeys(range(view.n), (op,)),

@@ -10,7 +10,7 @@ from node.protocol import drive_ops
 from node.protocol.record import Part
 from node.quorum.erasure_sets import Cluster
 from node.quorum.lookup import LookupResult
-from node.quorum.slot_requests import run_ops_on_slots
+from node.quorum.slot_requests import run_ops_awaiting_slow_drives
 
 
 async def verify_shards(cluster: Cluster, found: LookupResult, bucket: str) -> None:
@@ -48,7 +48,7 @@ async def _verify_part(
     layout = StripeLayout(part.size, record.k, part.stripe_bytes)
     check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
-    answers = await run_ops_on_slots(
+    answers = await run_ops_awaiting_slow_drives(
         cluster, view, dict.fromkeys(found.holders, (check,)), deadline=deadline
     )
     intact = {slot for slot, (reply,) in answers.items() if isinstance(reply, drive_ops.ByteCount)}
