@@ -172,7 +172,7 @@ CASES = [
     Case(
         name="small-objects",
         counts="objects",
-        sizes=Sizes(small=200, default=10_000, full=50_000),
+        sizes=Sizes(small=200, default=30_000, full=100_000),
         measure=measure_conditions,
         figures=[
             Figure("idle rate", "objects/s", min_ratio=0.5),
