@@ -153,8 +153,8 @@ class QuorumPageFetcher:
                 in_flight += self._query_member_drives(queue.pop(0))
             left = self._seconds_to_deadline()
             if not fan_out.pending and not queue:
-                if not times_again or left <= 0:
-                    break
+                if not times_again or not self.pages or left <= 0:
+                    break  # without any page, no drive was left out for lagging
                 times_again -= 1
                 queue += self._cluster.members_by_preference(self._view)
             if not fan_out.pending:

@@ -235,6 +235,15 @@ def test_sampled_requests_end_in_time_when_a_call_hangs() -> None:
     assert violations(run(lambda stage: run_cases(stage, seed=1))) == []
 
 
+def test_abort_stops_listing_its_parts_when_every_scan_hangs() -> None:
+    async def play(stage: IdleCluster) -> list[Verdict]:
+        requests = s3_requests(stage.upload_id, stage.etag)
+        ask = next(each for each in requests if each.name == "AbortMultipartUpload")
+        return [await run_in_fork(stage.play(Case(ask, 204, Hang(call=Call("drive", "Scan")))))]
+
+    assert violations(run(play)) == []
+
+
 def test_download_fails_in_time_when_every_shard_read_hangs() -> None:
     async def play(stage: IdleCluster) -> list[Verdict]:
         requests = s3_requests(stage.upload_id, stage.etag)
