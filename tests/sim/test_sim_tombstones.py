@@ -12,7 +12,7 @@ pytestmark = pytest.mark.system
 
 GRACE_S = DRIVE_RECALL_S + 1  # the shortest that outlasts every commit in flight
 PLAN = Plan(
-    storm_s=90.0,
+    storm_s=120.0,
     clients=3,
     keys=60,
     pace_s=0.6,
