@@ -74,7 +74,12 @@ def test_upgrade_expand_drain_and_remove_under_load(world: DevCluster, tmp_path:
     second = LedgerClient(world, tmp_path / "second", *new)
     second.start("--failover")
     world.command("pool", "drain", "1", "--force")  # all drives are on one disk
-    world.until(lambda: not pools(world, 4)["change"], "the old nodes to be empty", 300)
+
+    def is_drained() -> bool:
+        found = pools(world, 4)  # this node may not have learned of the drain yet
+        return found["pools"][0]["state"] == "empty" and not found["change"]
+
+    world.until(is_drained, "the old nodes to be empty", 300)
     for node in old[1:]:
         world.stop(node)
     world.command("pool", "remove", "1", node=4)
