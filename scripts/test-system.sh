@@ -21,7 +21,7 @@ setsid bash -c '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec nice -n 19 
 background=$!
 
 echo "== clusters under faults, one test at a time"
-"${run[@]}" -m "exclusive and not full" tests/cluster || failed=$?
+"${run[@]}" -m "exclusive and not full" tests/cluster tests/interop || failed=$?
 
 # These mostly wait for leases and repair, so more workers than cores pay off.
 echo "== other clusters"
@@ -29,7 +29,8 @@ echo "== other clusters"
   tests/cluster || failed=$?
 
 echo "== real servers, clients, browser and drive processes"
-"${run[@]}" -n 3 --dist loadfile --no-loadscope-reorder -o timeout=600 \
+"${run[@]}" -m "system and not exclusive and not full" \
+  -n 3 --dist loadfile --no-loadscope-reorder -o timeout=600 \
   tests/interop tests/browser tests/compat tests/contract || failed=$?
 
 echo "== simulation, crash points and properties"

@@ -43,6 +43,7 @@ def node(servers):
     return Holdfast(servers)
 
 
+@pytest.mark.exclusive  # other tests would saturate the disk, which rightly raises DrivesSaturated
 def test_a_healthy_single_node_raises_no_alert(node):
     with Servers() as servers:
         prometheus = Prometheus(servers, {compose_job(): [f"127.0.0.1:{node.port}"]})
