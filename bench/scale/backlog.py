@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import random
 import time
+from typing import NamedTuple
 
+from bench import procfs
 from bench.scale.cluster import ScaleCluster, start_cluster
 from bench.scale.filler import CatalogFiller, generate_keys
 from bench.scale.frame import Case, Figure, Sizes
@@ -16,10 +18,18 @@ from bench.scale.frame import Case, Figure, Sizes
 BUCKET = "bench"
 MISSED_SLOT, MISSED_NODE = 3, 4
 OFFLINE_AFTER_S = 4.0
+ONLINE_AFTER_S = 5.0
 IDLE_S = 6.0
-DRAIN_S = 8.0  # a longer drain is rated by its progress
+IDLE_CORES = 0.5
+DRAIN_S = 30.0  # a longer drain is rated by its progress
 TIMEOUT_S = 60.0
 POLL_S = 0.05
+
+
+class _Sample(NamedTuple):
+    at_s: float
+    cpu_s: float
+    repaired: int
 
 
 def measure_queue(entries: int) -> dict[str, float]:
@@ -40,16 +50,15 @@ def measure_queue(entries: int) -> dict[str, float]:
                 time.sleep(IDLE_S)
             if (queued := cluster.call_admin("GET", "/admin/v1/heal")["queue"]) < entries:
                 raise RuntimeError(f"only {queued} of {entries} entries are queued")
-        first = _wait_for_repairs(cluster, 1, TIMEOUT_S)
-        with cluster.measure() as drain:
-            repaired = _wait_for_repairs(cluster, entries, DRAIN_S) - first
-        if repaired <= 0:
-            raise RuntimeError(f"repair stopped after {first} entries, or was too quick to measure")
+            _set_paused(cluster, True)
+        time.sleep(ONLINE_AFTER_S)
+        _set_paused(cluster, False)
+        first, last = _watch_drain(cluster, entries)
     return {
         "start": start_s,
         "CPU while the node is offline": 100 * idle.cpu_s / idle.elapsed_s,
-        "repair rate": repaired / drain.elapsed_s,
-        "CPU per repair": 1000 * drain.cpu_s / repaired,
+        "repair rate": last.repaired / (last.at_s - first.at_s),
+        "CPU per repair": 1000 * (last.cpu_s - first.cpu_s) / last.repaired,
     }
 
 
@@ -57,14 +66,28 @@ def _set_paused(cluster: ScaleCluster, paused: bool) -> None:
     cluster.call_admin("POST", "/admin/v1/heal", {"paused": paused})
 
 
-def _wait_for_repairs(cluster: ScaleCluster, count: int, timeout_s: float) -> int:
-    """Returns the number of repairs once it has reached `count`, or after the timeout. Node 1 coordinates them."""
-    until = time.monotonic() + timeout_s
-    while True:
-        repaired: int = cluster.call_admin("GET", "/admin/v1/heal")["repaired"]
-        if repaired >= count or time.monotonic() >= until:
-            return repaired
+def _watch_drain(cluster: ScaleCluster, entries: int) -> tuple[_Sample, _Sample]:
+    """Returns the last sample of the idle cluster, and the one at the end of the drain or of DRAIN_S.
+
+    Starting at the first finished page would omit the work on all running pages, which is much of a short queue.
+    """
+    pids = cluster.pids()
+
+    def take_sample() -> _Sample:
+        repaired = cluster.call_admin("GET", "/admin/v1/heal")["repaired"]  # node 1 coordinates
+        return _Sample(time.monotonic(), sum(procfs.read_cpu_seconds(pids).values()), repaired)
+
+    first = last = take_sample()
+    until = first.at_s + TIMEOUT_S
+    while last.repaired < entries and last.at_s - first.at_s < DRAIN_S and last.at_s < until:
         time.sleep(POLL_S)
+        previous, last = last, take_sample()
+        is_idle = last.cpu_s - previous.cpu_s < IDLE_CORES * (last.at_s - previous.at_s)
+        if is_idle and not last.repaired:
+            first = last
+    if not last.repaired:
+        raise RuntimeError(f"nothing was repaired in {TIMEOUT_S:g} s")
+    return first, last
 
 
 CASES = [
