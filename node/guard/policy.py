@@ -110,6 +110,7 @@ DRIVE_OPERATIONS: dict[str, CallPolicy] = {
     "MarkAllRepaired": CallPolicy(attempt_s=3.0, max_running=1024),
     "ReadBacklog": CallPolicy(attempt_s=3.0, max_running=1024),
     "ListRepairs": CallPolicy(attempt_s=3.0, max_running=1024),
+    "SweepRepairs": CallPolicy(attempt_s=3.0, max_running=1024),
     "ReadEntries": CallPolicy(attempt_s=3.0, max_running=1024),
     "ScanCheckpoint": CallPolicy(attempt_s=3.0, max_running=64),
     "Enqueue": CallPolicy(attempt_s=3.0, max_running=_DQ),

@@ -322,6 +322,16 @@ class ListRepairs(msgspec.Struct, array_like=True, frozen=True, tag=56):
     limit: int
 
 
+class SweepRepairs(msgspec.Struct, array_like=True, frozen=True, tag=62):
+    """A ListRepairs in key order, from `from_key` on, which may miss entries. Returns RepairSweepPage."""
+
+    missed: tuple[int, ...]
+    start: int
+    end: int
+    limit: int
+    from_key: bytes
+
+
 class ReadEntries(msgspec.Struct, array_like=True, frozen=True, tag=58):
     """A ListEntries for the given keys. Returns CatalogPage, without the keys that the drive does not have."""
 
@@ -571,7 +581,7 @@ DriveOp = (
     | IdentityLogList | IdentityLogRead | IdentityLogWrite | IdentityLogDelete
     | FormatWrite | FinishRebuild | IdentityRead | IdentityWrite | RetireContents | ReadUsage
     | Recount | StoreWatermarks | Batch | AcceptRollback | CommitCopy | EnableSegments
-    | MarkAllRepaired | ReadBacklog | ListRepairs | ReadEntries | ScanCheckpoint
+    | MarkAllRepaired | ReadBacklog | ListRepairs | SweepRepairs | ReadEntries | ScanCheckpoint
     | ReadRepairPage | LoadRebuildCheckpoint | SaveRebuildCheckpoint
 )  # fmt: skip
 
@@ -728,6 +738,13 @@ class RepairEntryPage(msgspec.Struct, array_like=True, frozen=True, tag=136):
 
     entries: tuple[RepairEntry, ...]
     next_position: int
+
+
+class RepairSweepPage(msgspec.Struct, array_like=True, frozen=True, tag=137):
+    """A page of a sweep, which may be empty. `next_key` is None once the sweep has ended."""
+
+    entries: tuple[RepairEntry, ...]
+    next_key: bytes | None
 
 
 class ByteCount(msgspec.Struct, array_like=True, frozen=True, tag=108):
@@ -903,7 +920,7 @@ Reply = (
     | ByteCount | DriveHealthReport | FileNames | FileContents | FenceState | TombstoneStates | TombstonePage
     | KeyChecksum
     | ScrubPage | ShardScanProgress | DigestMatch | BucketUsages | RecountProgress | RollbackStatus | BatchReply
-    | BacklogSummary | RepairEntryPage
+    | BacklogSummary | RepairEntryPage | RepairSweepPage
     | RepairPage | RebuildCheckpoint
 )  # fmt: skip
 

@@ -13,7 +13,6 @@ its group can be repaired. The groups with the fewest spare shards come first.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from operator import attrgetter
 
 import msgspec
 
@@ -26,13 +25,13 @@ from node.protocol import drive_ops
 from node.quorum.erasure_sets import Cluster, SetView
 from node.repair import queue_pages, work_assignment
 from node.repair.page_repair import PAGE_KEYS
-from node.repair.queue_groups import DriveCursors, QueueGroup
+from node.repair.queue_groups import DriveCursors, QueueGroup, Sweep
 from node.repair.work_assignment import TAKEOVER_DELAY_S, Slots
 
 MIN_PAGE_ENTRIES = 32  # a short queue is divided among the nodes, because its objects may be large
-# A long queue is repaired in windows that are sorted by key, so that a page's keys share the catalog's cached blocks.
-WINDOW_ENTRIES = 64 * PAGE_KEYS
-WINDOW_READ_ENTRIES = 1024  # for each drive operation, which client requests wait for
+# A long group is repaired in key order, because a catalog lookup in order of arrival is a random read.
+MIN_SWEEP_ENTRIES = 4 * PAGE_KEYS
+MIN_SWEEP_SHARE = 1 / 8  # of the drive's entries, all of which the sweep reads
 COUNT_RUN_S = 5.0  # of each run, while a drive has not counted its backlog
 
 
@@ -245,43 +244,44 @@ class RepairQueue:
                 drive.retried = state.retry_end = 0  # retries start over in the next pass
             if entries:
                 return _Page(group, entries, is_retry=True, read_s=self._clock.monotonic() - began)
-        while drive.has_untried and drive.reported.count > WINDOW_ENTRIES:
-            group.unstarted.extend(await self._read_window(state))
-            if group.unstarted:
-                return _Page(group, group.unstarted.popleft(), is_retry=False)
         while drive.has_untried:
+            if sweep := drive.sweep or self._plan_sweep(drive):
+                # Even an empty page is returned, so that a pause or a more urgent group can interrupt the sweep.
+                return _Page(group, await self._continue_sweep(state, sweep), is_retry=False)
             entries, drive.tried = await self._list_entries(state, drive.tried, drive.reported.tail)
             if entries:
                 return _Page(group, entries, is_retry=False)
         group.finish_reading(drive, self._clock.monotonic())
         return None
 
-    async def _read_window(self, state: _GroupPass) -> list[tuple[drive_ops.RepairEntry, ...]]:
-        """Returns the next untried entries as pages in key order."""
-        position, found = state.drive.tried, list[drive_ops.RepairEntry]()
-        end = min(
-            state.drive.reported.tail, max(position, state.drive.reported.head) + WINDOW_ENTRIES
+    def _plan_sweep(self, drive: DriveCursors) -> Sweep | None:
+        is_long = drive.count_untried() > max(
+            MIN_SWEEP_ENTRIES, MIN_SWEEP_SHARE * self.status.queue
         )
-        while position < end:
-            entries, position = await self._list_entries(state, position, end, WINDOW_READ_ENTRIES)
-            found += entries
-        state.drive.tried = end
-        found.sort(key=attrgetter("key"))
-        return [tuple(found[at : at + PAGE_KEYS]) for at in range(0, len(found), PAGE_KEYS)]
+        return Sweep(drive.reported.tail) if is_long else None
+
+    async def _continue_sweep(
+        self, state: _GroupPass, sweep: Sweep
+    ) -> tuple[drive_ops.RepairEntry, ...]:
+        op = drive_ops.SweepRepairs(
+            state.group.missed, state.drive.tried, sweep.end, _size_page(state), sweep.next_key
+        )
+        page = await self._ask_drive(state, op)
+        assert isinstance(page, drive_ops.RepairSweepPage)
+        state.drive.advance_sweep(sweep, page.next_key)
+        return page.entries
 
     async def _list_entries(
-        self, state: _GroupPass, start: int, end: int, limit: int | None = None
+        self, state: _GroupPass, start: int, end: int
     ) -> tuple[tuple[drive_ops.RepairEntry, ...], int]:
-        if limit is None:
-            share = -(-state.drive.reported.count // len(state.group.view.members))
-            limit = min(max(share, MIN_PAGE_ENTRIES), PAGE_KEYS)
-        page = await self._drives.request_decoded_reply(
-            state.drive.drive_id,
-            drive_ops.ListRepairs(state.group.missed, start, end, limit),
-            deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
-        )
+        op = drive_ops.ListRepairs(state.group.missed, start, end, _size_page(state))
+        page = await self._ask_drive(state, op)
         assert isinstance(page, drive_ops.RepairEntryPage)
         return page.entries, page.next_position
+
+    async def _ask_drive(self, state: _GroupPass, op: drive_ops.DriveOp) -> drive_ops.Reply:
+        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+        return await self._drives.request_decoded_reply(state.drive.drive_id, op, deadline=deadline)
 
     # ---- the source of ranges (node.jobs.ranges.RangeSource) ----
     async def plan_range(self, cursor: _Page) -> tuple[bytes, _Page | None]:
@@ -315,6 +315,11 @@ class RepairQueue:
 
     async def save_cursor(self, cursor: _Page) -> None:
         """Stores nothing: the queue itself is the progress, because repaired entries are removed."""
+
+
+def _size_page(state: _GroupPass) -> int:
+    share = -(-state.drive.reported.count // len(state.group.view.members))
+    return min(max(share, MIN_PAGE_ENTRIES), PAGE_KEYS)
 
 
 def _describe_set(view: SetView) -> str:

@@ -2,6 +2,7 @@
 
 New entries arrive at the end of a drive's group, and the first cursor passes each of them once. Entries that are still
 there behind it have failed. A second cursor retries them, for at most a tenth of the time while they keep failing.
+The first cursor passes a long stretch by a sweep in key order, and leaves what the sweep misses to the second.
 The cursors need not be stored, because repaired entries are removed.
 """
 
@@ -10,12 +11,20 @@ from __future__ import annotations
 import math
 from collections import deque
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from node.protocol import drive_ops
 from node.quorum.erasure_sets import SetView
 
 MIN_RETRY_WAIT_S, MAX_RETRY_WAIT_S = 1.0, 30.0  # grows with the time that a group has been failing
 FAILURE_WAIT_FACTOR = 9.0  # times the duration of a page that failed
+
+
+class Sweep(NamedTuple):
+    """A read in key order of the entries from the first cursor up to the position `end`."""
+
+    end: int
+    next_key: bytes = b""
 
 
 @dataclass(slots=True)
@@ -27,6 +36,7 @@ class DriveCursors:
     tried: int = 0
     retried: int = 0
     finished_at: float = -math.inf  # when its last turn ended (monotonic)
+    sweep: Sweep | None = None
 
     @property
     def has_untried(self) -> bool:
@@ -35,6 +45,16 @@ class DriveCursors:
     @property
     def has_failed(self) -> bool:
         return self.reported.head < self.tried
+
+    def count_untried(self) -> int:
+        """Returns the most entries that can be ahead of the first cursor."""
+        return min(self.reported.count, self.reported.tail - self.tried)
+
+    def advance_sweep(self, sweep: Sweep, next_key: bytes | None) -> None:
+        """Moves a sweep to `next_key`, or ends it if that is None."""
+        self.sweep = None if next_key is None else Sweep(sweep.end, next_key)
+        if next_key is None:
+            self.tried = min(sweep.end, self.reported.tail)
 
 
 @dataclass(slots=True, eq=False)
@@ -99,7 +119,7 @@ class QueueGroup:
         """Ends a drive's turn. The other drives have the same entries, so theirs count as tried too."""
         drive.finished_at = now
         for other in self.drives.values():
-            other.tried = other.reported.tail
+            other.tried, other.sweep = other.reported.tail, None
 
     def compute_urgency(self, now: float) -> tuple[bool, int, float]:
         """Returns the sort key. Without the demotion, lost objects would delay those that can still be saved."""

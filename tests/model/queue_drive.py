@@ -12,6 +12,7 @@ from node.protocol import drive_ops
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.backlog import Backlog
 from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.repair_sweep import sweep_repairs
 
 Rows = tuple[tuple[bytes, bytes], ...]
 Slots = tuple[int, ...]
@@ -39,7 +40,7 @@ class _QueueCatalog:
     def delete(self, row: bytes) -> None:
         self.rows.pop(row, None)
 
-    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, start: bytes, end: bytes, **_: int) -> Iterator[tuple[bytes, bytes]]:
         return (item for item in sorted(self.rows.items()) if start <= item[0] < end)
 
     def write_pending_batch(self) -> None:
@@ -75,6 +76,11 @@ def list_repairs(
     op = drive_ops.ListRepairs(missed, start, end, limit)
     page, _ = _QueueCatalog(rows).backlog.list_repairs(op)
     return tuple((entry.key[0], entry.epoch[0]) for entry in page.entries), page.next_position
+
+
+def sweep(rows: Rows, op: drive_ops.SweepRepairs) -> tuple[tuple[Entry, ...], bytes | None]:
+    page, _ = sweep_repairs(_QueueCatalog(rows), op)
+    return tuple((entry.key[0], entry.epoch[0]) for entry in page.entries), page.next_key
 
 
 def list_queued(rows: Rows) -> frozenset[tuple[int, int, int]]:

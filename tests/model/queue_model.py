@@ -5,9 +5,9 @@
 The drives run the product's own queue (tests.model.queue_drive), and the coordinator keeps its cursors in the product's
 QueueGroup. The order of its reads and the steps of a page are restated here. Slots 0 and 1 accept every write and hold
 the queue, and slots 2 and 3 may miss writes. Commit notifications arrive late and in any order. A read returns one
-entry or a window of all, which is sorted by key and divided into pages. Pages run in any order, twice, or stop at any
-step, and they outlive their pass and their coordinator. A target may acknowledge a shard that it did not store.
-Backoff only delays steps, so time is left out.
+or two entries, in order of arrival or by a sweep in key order, which may end early. Pages run in any order, twice, or
+stop at any step, and they outlive their pass and their coordinator. A target may acknowledge a shard that it did not
+store. Backoff only delays steps, so time is left out.
 
 Invariants:
 - If a slot is missing a key's newest version, each drive that holds the queue has an entry for that version and slot,
@@ -24,8 +24,8 @@ from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import NamedTuple
 
-from node.protocol.drive_ops import RepairGroup
-from node.repair.queue_groups import DriveCursors, QueueGroup
+from node.protocol.drive_ops import RepairGroup, SweepRepairs
+from node.repair.queue_groups import DriveCursors, QueueGroup, Sweep
 from tests.model import queue_drive
 from tests.model.queue_drive import Entry, Rows, Slots
 
@@ -53,18 +53,22 @@ class Scenario(NamedTuple):
     pages: int = 1  # that run at once
     has_drive_power_offs: bool = False
     has_outage: bool = False
+    has_sweeps: bool = False
 
 
 SCENARIOS = {
     "overwrite": Scenario(((0, (2,)), (0, (2,))), pages=2),
     "other slots": Scenario(((0, (2,)), (0, (3,))), has_drive_power_offs=True),
-    "windows": Scenario(((1, (2,)), (0, (2,))), pages=2),
+    "two keys": Scenario(((1, (2,)), (0, (2,))), pages=2),
+    "sweep": Scenario(((1, (2,)), (0, (2,))), has_sweeps=True),
     "two drives": Scenario(((0, (2,)),), drives=2, has_drive_power_offs=True),
     "outage": Scenario(((0, (2, 3)),), has_outage=True),
 }
 LARGE_SCENARIOS = {
-    "power-off in a window": Scenario(((1, (2,)), (0, (2,))), has_drive_power_offs=True),
-    "overwrite in a window": Scenario(((1, (2,)), (0, (2,)), (1, (2,)))),
+    "power-off in a sweep": Scenario(
+        ((1, (2,)), (0, (2,))), has_drive_power_offs=True, has_sweeps=True
+    ),
+    "overwrite in a sweep": Scenario(((1, (2,)), (0, (2,)), (1, (2,))), has_sweeps=True),
     "overwrite on two drives": Scenario(((0, (2,)), (0, (2,))), drives=2),
 }
 
@@ -85,6 +89,7 @@ class Cursors(NamedTuple):
     tried: int
     retried: int
     had_last_turn: bool
+    sweep: Sweep | None
 
 
 class Group(NamedTuple):
@@ -134,7 +139,7 @@ def _replace_item(items: tuple, at: int, *new: object) -> tuple:
 
 def _load_group(group: Group) -> QueueGroup:
     drives = {
-        each.drive: DriveCursors(*each[:4], finished_at=float(each.had_last_turn))
+        each.drive: DriveCursors(*each[:4], finished_at=float(each.had_last_turn), sweep=each.sweep)
         for each in group.cursors
     }
     return QueueGroup(VIEW, group.missed, drives)
@@ -143,7 +148,7 @@ def _load_group(group: Group) -> QueueGroup:
 def _save_cursors(loaded: QueueGroup) -> tuple[Cursors, ...]:
     first = min(each.finished_at for each in loaded.drives.values())
     return tuple(
-        Cursors(at, each.reported, each.tried, each.retried, each.finished_at > first)
+        Cursors(at, each.reported, each.tried, each.retried, each.finished_at > first, each.sweep)
         for at, each in sorted(loaded.drives.items())
     )
 
@@ -156,7 +161,7 @@ class Model:
         self.dequeue = functools.cache(queue_drive.dequeue)
         self.list_queued = functools.cache(queue_drive.list_queued)
         self.start_pass = functools.cache(self._start_pass)
-        self.read_window = functools.cache(self._read_window)
+        self.read_page = functools.cache(self._read_page)
 
     def start(self) -> State:
         drive = Drive(synced=Contents() if self.scenario.has_drive_power_offs else None)
@@ -219,7 +224,7 @@ class Model:
             if group.unstarted and group.targets:
                 yield from self._list_page_starts(state, at)
             elif group.drive is not None:
-                for label, after in self.read_window(rows[group.drive], group):
+                for label, after in self.read_page(rows[group.drive], group):
                     yield label, state._replace(groups=_replace_item(state.groups, at, after)), True
 
     def _start_pass(
@@ -249,10 +254,12 @@ class Model:
             )
         return tuple(changed for changed, _ in summaries), tuple(following)
 
-    def _read_window(self, rows: Rows, group: Group) -> list[tuple[str, Group]]:
+    def _read_page(self, rows: Rows, group: Group) -> list[tuple[str, Group]]:
         """Returns each way in which the coordinator may continue to read the group."""
         steps = []
-        for limit, page_size in ((1, 1), (2, 1), (2, 2)):
+        # A limit of 0 stands for a sweep that gives up at a run of deleted rows.
+        sweeps = [(0, True), (1, True), (2, True)] * self.scenario.has_sweeps
+        for limit, starts_sweep in [(1, False), (2, False), *sweeps]:
             loaded = _load_group(group)
             drive, after, entries = loaded.drives[group.drive], group, ()
             if drive.retried < group.retry_end:
@@ -261,6 +268,11 @@ class Model:
                 )
                 if drive.retried >= group.retry_end:
                     drive.retried, after = 0, group._replace(retry_end=0)
+            elif drive.has_untried and (drive.sweep or starts_sweep):
+                sweep = drive.sweep or Sweep(drive.reported.tail)
+                op = SweepRepairs(group.missed, drive.tried, sweep.end, limit, sweep.next_key)
+                entries, next_key = queue_drive.sweep(rows, op) if limit else ((), None)
+                drive.advance_sweep(sweep, next_key)
             elif drive.has_untried:
                 entries, drive.tried = queue_drive.list_repairs(
                     rows, group.missed, drive.tried, drive.reported.tail, limit
@@ -268,11 +280,10 @@ class Model:
             else:
                 loaded.finish_reading(drive, 2.0)
                 after = group._replace(drive=None, retry_end=0)
-            window = tuple(sorted(entries))
-            pages = tuple(window[at : at + page_size] for at in range(0, len(window), page_size))
-            after = after._replace(cursors=_save_cursors(loaded), unstarted=pages)
+            page = tuple(sorted(entries))
+            after = after._replace(cursors=_save_cursors(loaded), unstarted=(page,) if page else ())
             if all(after != other for _, other in steps):
-                steps.append((f"the coordinator reads {pages} in group {group.missed}", after))
+                steps.append((f"the coordinator reads {page} in group {group.missed}", after))
         return steps
 
     def _list_page_starts(self, state: State, at: int) -> Iterator[Step]:

@@ -27,8 +27,8 @@ class CountingEngine(MemoryEngine):
         self.rows_read += 1
         return super().get(row)
 
-    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        for item in super().scan(start, end):
+    def scan(self, start: bytes, end: bytes, **limits: int) -> Iterator[tuple[bytes, bytes]]:
+        for item in super().scan(start, end, **limits):
             self.rows_read += 1
             yield item
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import random
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
@@ -25,7 +24,14 @@ from tests.unit.test_objects_repair import at, lose_row, repair_and_check
 EPOCH = ep.make_epoch(1, bytes(ep.ATTEMPT_BYTES))
 NODE_4 = (12, 13, 14, 15)
 DATA = make_data(100)
-NEW_OPS = {"ReadBacklog", "ListRepairs", "ReadEntries", "MarkAllRepaired", "ScanCheckpoint"}
+NEW_OPS = {
+    "ReadBacklog",
+    "ListRepairs",
+    "SweepRepairs",
+    "ReadEntries",
+    "MarkAllRepaired",
+    "ScanCheckpoint",
+}
 
 
 class DriveWork:
@@ -112,10 +118,12 @@ def test_entries_of_an_offline_node_cost_nothing_and_hide_no_others() -> None:
     assert costs[0] == costs[1]
 
 
+@pytest.mark.parametrize("min_sweep_entries", [40, 5000])
 def test_first_pages_cost_the_same_with_ten_times_the_queue(
-    monkeypatch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch, min_sweep_entries: int
 ) -> None:
     monkeypatch.setattr(queue, "PAGE_KEYS", 10)
+    monkeypatch.setattr(queue, "MIN_SWEEP_ENTRIES", min_sweep_entries)
     costs = []
 
     async def scenario(world: InProcessCluster, backlog: int) -> None:
@@ -129,33 +137,6 @@ def test_first_pages_cost_the_same_with_ten_times_the_queue(
     for backlog in (200, 2000):
         simulate(lambda world, backlog=backlog: scenario(world, backlog))
     assert costs[0] == costs[1] and 0 < costs[0][0] < 200
-
-
-def test_long_queue_is_repaired_in_sorted_windows(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in {"PAGE_KEYS": 10, "WINDOW_ENTRIES": 40, "WINDOW_READ_ENTRIES": 15}.items():
-        monkeypatch.setattr(queue, name, value)
-    keys = [f"k{number:03}" for number in range(130)]
-    random.Random(1).shuffle(keys)
-    pages = []
-
-    def note_page(op: drive_ops.DriveOp) -> None:
-        if isinstance(op, drive_ops.MarkAllRepaired):
-            pages.append([key.decode().partition("\0")[2] for key, _ in op.versions])
-
-    async def scenario(world: InProcessCluster) -> None:
-        await world.bucket()
-        await put_missing(world, keys, 15)
-        world.disk(0).seen = note_page
-        repairs = world.node(1).engine.repairs
-        # The first run ends within a window, whose remaining pages the next run must repair.
-        await at(world, 1, repairs.run_once(world.clock.monotonic() + 0.01))
-        assert 0 < repairs.status.repaired < 40
-        await run_repair(world, 1)
-        assert not any(world.pending()) and all(holds(world, 15, key) for key in keys)
-
-    simulate(scenario)
-    first_window = sorted(keys[:40])
-    assert sorted(pages[:4]) == [first_window[at : at + 10] for at in range(0, 40, 10)]
 
 
 def test_all_nodes_repair_pages_and_each_entry_is_read_once() -> None:

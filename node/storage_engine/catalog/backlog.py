@@ -225,7 +225,7 @@ class Backlog:
             return
         self.changed.add(group.missed)
 
-    def list_repairs(self, op: drive_ops.ListRepairs) -> tuple[drive_ops.Reply, bool]:
+    def list_repairs(self, op: drive_ops.ListRepairs) -> tuple[drive_ops.RepairEntryPage, bool]:
         self._catalog.write_pending_batch()
         group = self._groups.get(op.missed)
         if group is None:

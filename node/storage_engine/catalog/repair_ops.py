@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import bisect
+import functools
 from collections.abc import Callable
 
 from node.protocol import drive_ops
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.repair_sweep import sweep_repairs
 from node.storage_engine.catalog.scans import MAX_PAGE
 
 OpResult = tuple[drive_ops.Reply, bool]
@@ -25,6 +27,7 @@ class RepairOps:
             drive_ops.ListPending: self.list_in_doubt_and_repairs,
             drive_ops.ReadBacklog: self._catalog.backlog.read_summary,
             drive_ops.ListRepairs: self._catalog.backlog.list_repairs,
+            drive_ops.SweepRepairs: functools.partial(sweep_repairs, self._catalog),
             drive_ops.ScanCheckpoint: self.exchange_scan_checkpoint,
         }
 
