@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import statistics
 import threading
 import time
 from collections.abc import Sequence
@@ -20,6 +21,7 @@ BUCKET = "bench"
 PAGE = 100
 PAGE_REPEATS = 50
 SINGLE_DELETES = 100
+SINGLE_DELETE_ROUNDS = 5  # a single round can cost twice as much as the next
 DELETING_CLIENTS = 4
 TIMEOUT_S = 3600.0
 
@@ -60,22 +62,31 @@ def measure_page(
     return 1000 * cost.cpu_s / repeats
 
 
+def measure_single_deletes(cluster: ScaleCluster, key: str, ids: Sequence[str]) -> float:
+    """Returns the CPU time of a DeleteObject in ms."""
+    with cluster.connect() as s3, cluster.measure() as cost:
+        for version in ids:
+            s3.request_expecting_status(
+                "DELETE", f"/{BUCKET}/{key}", [("versionId", version)], ok=204
+            )
+    return 1000 * cost.cpu_s / len(ids)
+
+
 def measure_deletes(cluster: ScaleCluster, order: str, ids: list[str]) -> dict[str, float]:
     """Deletes most versions of the key `order` in the order of `ids`, in bulk and then singly."""
-    bulk, singles = ids[: -PAGE - SINGLE_DELETES], ids[-PAGE - SINGLE_DELETES : -PAGE]
-    with cluster.connect() as s3:
-        with cluster.measure() as bulk_cost:
-            delete_objects(s3, [(order, version) for version in bulk])
-        with cluster.measure() as single_cost:
-            for version in singles:
-                query = [("versionId", version)]
-                s3.request_expecting_status("DELETE", f"/{BUCKET}/{order}", query, ok=204)
+    bulk = ids[: -PAGE - SINGLE_DELETE_ROUNDS * SINGLE_DELETES]
+    with cluster.connect() as s3, cluster.measure() as bulk_cost:
+        delete_objects(s3, [(order, version) for version in bulk])
+    single_ms = [
+        measure_single_deletes(cluster, order, ids[at : at + SINGLE_DELETES])
+        for at in range(len(bulk), len(ids) - PAGE, SINGLE_DELETES)
+    ]
     # A drive steps over a run of tombstones once, so the first page that meets them costs more than later ones.
     first_page_ms = measure_page(cluster, order, "", sorted(ids[-PAGE:]), repeats=1)
     return {
         f"first page after the {order} are deleted": first_page_ms,
         f"DeleteObjects, {order} first": 1000 * bulk_cost.cpu_s / len(bulk),
-        f"DeleteObject, {order} first": 1000 * single_cost.cpu_s / len(singles),
+        f"DeleteObject, {order} first": statistics.median(single_ms),
         f"later page after the {order} are deleted": measure_page(
             cluster, order, "", sorted(ids[-PAGE:])
         ),
@@ -202,7 +213,7 @@ CASES = [
     Case(
         name="versions",
         counts="versions",
-        sizes=Sizes(small=400, default=10_000, full=100_000),
+        sizes=Sizes(small=1000, default=10_000, full=100_000),
         measure=measure_versions,
         figures=[
             Figure(name, "ms of CPU", max_ratio=2)

@@ -1,9 +1,9 @@
 """Compares the CPU time of rebuilding one drive of large objects with that of a real MinIO healing the same data.
 
 Both run four nodes with four drives at 8+8, and lose a drive in turns. The first round includes what a process pays
-once, such as the first use of its buffers, so the target applies to the later ones. The figures count rebuilt bytes,
-which are an eighth of the objects' size. Each of Holdfast's rebuilt shard files must equal the lost one. MinIO needs
-root, for its network namespace.
+once, such as the first use of its buffers, so the target applies to the median of the later ones. The figures count
+rebuilt bytes, which are an eighth of the objects' size. Each of Holdfast's rebuilt shard files must equal the lost one.
+MinIO needs root, for its network namespace.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from chaos.lab.linux_helpers import wait_until
 BUCKET = "bench"
 OBJECT_MIB = 16
 DATA_SHARDS = 8
-ROUNDS = 2
+ROUNDS = 6  # one round of either system can cost half as much again as the next
 MINIO_TIMEOUT_S = 120.0
 POLL_S = 0.005
 

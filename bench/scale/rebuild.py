@@ -1,8 +1,9 @@
 """Measures the rebuild of 4 KiB objects on four nodes with four drives.
 
 One cluster has a drive replaced while it is idle, beside four GETs a second, and under saturating GETs; then all
-drives of a node are replaced. A rebuild is timed from its first write, which omits the reads for its first pages and
-so flatters sizes below about 20,000 objects. To measure only some conditions, at one size:
+drives of a node are replaced. The conditions are repeated in turns, and each figure is the median of the rounds.
+A rebuild is timed from its first write, which omits the reads for its first pages and so flatters sizes below about
+20,000 objects. To measure only some conditions, at one size:
 
     python -m bench.scale.rebuild --objects 20000 idle saturated
 """
@@ -12,6 +13,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import itertools
+import statistics
 import threading
 import time
 from collections.abc import Iterator, Sequence
@@ -30,6 +32,7 @@ CONDITIONS = ("idle", "light", "saturated", "node")
 READ_KEYS = 1000  # the objects that clients read
 LIGHT_GETS_PER_S = 4
 SATURATING_CONNECTIONS = 32
+ROUNDS = 3
 WARM_UP_S = 1.0
 BASELINE_S = 8.0
 LOADED_WINDOW_S = 10.0  # a rebuild that takes longer beside clients is rated by its progress
@@ -143,18 +146,29 @@ def measure_saturated(cluster: ScaleCluster, objects: int) -> dict[str, float]:
     }
 
 
-def measure_conditions(objects: int, conditions: Sequence[str] = CONDITIONS) -> dict[str, float]:
+def measure_round(
+    cluster: ScaleCluster, objects: int, conditions: Sequence[str]
+) -> dict[str, float]:
     found: dict[str, float] = {}
+    if "idle" in conditions:
+        found["idle rate"], found["CPU per object"], _ = measure_idle(cluster, objects, 1)
+    if "light" in conditions:
+        found["light rate"] = measure_light(cluster, objects)
+    if "saturated" in conditions:
+        found |= measure_saturated(cluster, objects)
+    for condition in ("light", "saturated"):
+        if "idle" in conditions and condition in conditions:
+            found[f"{condition} / idle"] = found[f"{condition} rate"] / found["idle rate"]
+    return found
+
+
+def measure_conditions(objects: int, conditions: Sequence[str] = CONDITIONS) -> dict[str, float]:
     with start_cluster() as cluster:
         cluster.create_bucket(BUCKET)
         with cluster.fill() as filler:
             filler.add_objects(BUCKET, map(name_key, range(objects)), size=OBJECT_BYTES)
-        if "idle" in conditions:
-            found["idle rate"], found["CPU per object"], _ = measure_idle(cluster, objects, 1)
-        if "light" in conditions:
-            found["light rate"] = measure_light(cluster, objects)
-        if "saturated" in conditions:
-            found |= measure_saturated(cluster, objects)
+        rounds = [measure_round(cluster, objects, conditions) for _ in range(ROUNDS)]
+        found = {name: statistics.median(each[name] for each in rounds) for name in rounds[0]}
         if "node" in conditions:
             found["node rate"], found["node CPU per object"], shares = measure_idle(
                 cluster, objects, DRIVES
@@ -162,9 +176,6 @@ def measure_conditions(objects: int, conditions: Sequence[str] = CONDITIONS) -> 
             found |= {f"CPU share of node {n}": share for n, share in enumerate(shares, 1)}
             del shares[NODE - 1]  # it also has to store everything
             found["busiest survivor"] = max(shares) / sum(shares)
-    for condition in ("light", "saturated"):
-        if "idle" in conditions and condition in conditions:
-            found[f"{condition} / idle"] = found[f"{condition} rate"] / found["idle rate"]
     return found
 
 
