@@ -90,21 +90,24 @@ class Drive:
     def idle(self, seconds: int = 30) -> None:
         for _ in range(0, seconds, 3):
             self.now += 3
+            self.wait_for_compactions()
             self.reclaimer.run_once()
+        self.wait_for_compactions()
         assert not self.errors
 
     def wait_for_compactions(self) -> None:
-        """Lets RocksDB's own compactions catch up, as they do at the rate of a drive process."""
-        sizes, deadline = choose_sizes_for_full_drive(self.space), time.monotonic() + 60
-        while True:
-            tables = self.engine.row_files.list_tables()
-            lowest = max((table.level for table in tables), default=0)
-            top = min((table.level for table in tables if 0 < table.level < lowest), default=0)
-            waiting_bytes = sum(table.size_bytes for table in tables if table.level <= top)
-            if waiting_bytes <= 2 * sizes.base_level_bytes:
-                return
+        """Lets RocksDB's own jobs finish. They run in real time, and hold their data twice while they run."""
+        families, deadline = (self.engine.row_files, self.engine.shard_files), time.monotonic() + 60
+        while any(files.has_background_work() for files in families):
             assert time.monotonic() < deadline
-            time.sleep(0.005)
+            time.sleep(0.002)
+
+    def flush(self) -> None:
+        """Empties the write-ahead log."""
+        for files in (self.engine.row_files, self.engine.shard_files):
+            files.flush()
+        self.wait_for_compactions()
+        self.space.refresh()
 
     def settle(self) -> None:
         """Moves everything to the lowest level, so that the next measurement sees only the reclaimer's work."""
@@ -260,22 +263,36 @@ def test_full_drive_frees_a_tenth_within_its_reserve(small_drive: Drive, shard_b
     drive = small_drive
     (drive.path / "other").write_bytes(bytes(70 * MIB))  # keeps the test short
     for _ in range(3):  # the log and running compactions cause early refusals
-        drive.engine.row_files.flush()
-        drive.engine.shard_files.flush()
-        drive.space.refresh()
+        drive.flush()
         with pytest.raises(DriveError) as refused:
             while True:
                 drive.put(256 * KIB // shard_bytes, shard_bytes)
-                drive.wait_for_compactions()
                 drive.idle(3)
     assert refused.value.fault is DriveFault.NO_SPACE and drive.space.is_full
     assert len(drive.shards) * shard_bytes > 2 * drive.space.reserve_bytes
+    drive.wait_for_compactions()
     deleted_bytes = drive.delete(drive.sample(0.1))
     drive.idle(9)
     assert drive.space.refresh()[1] - drive.space.reserve_bytes >= 0.8 * deleted_bytes
     assert not drive.space.is_full
-    drive.put(MIB // shard_bytes, shard_bytes)
+    # On a drive this small, the log and one compaction can take more than was freed, and cause a refusal.
+    for _ in range(16):
+        drive.put(64 * KIB // shard_bytes, shard_bytes)
+        drive.flush()
     drive.check_shards()
+
+
+def test_compaction_that_fails_below_the_first_level_is_reported(small_drive: Drive) -> None:
+    """Otherwise the reclaimer would forget the garbage, and a full drive would stay full."""
+    drive = small_drive
+    drive.put(5000, EMBEDDED)
+    drive.settle()
+    drive.delete(drive.sample(0.01))
+    drive.flush()
+    # The deletes leave level 0, but their merge with the lowest level does not fit.
+    (drive.path / "other").write_bytes(bytes(drive.space.refresh()[1] - 700 * KIB))
+    with pytest.raises(DriveError, match="did not finish"):
+        drive.engine.row_files.compact(row_format.REGISTER, row_format.REGISTER + b"\xff")
 
 
 async def test_drive_that_is_nine_tenths_full_converts_to_segments(small_path: Path) -> None:
@@ -317,7 +334,7 @@ def test_compaction_lets_other_threads_run_and_can_be_stopped(
     drive.delete(drive.sample(0.3))
     compact, began, ended = drive.engine.row_files.compact, threading.Event(), threading.Event()
 
-    def compact_until_cancelled(first: bytes, last: bytes) -> None:
+    def compact_until_cancelled(first: bytes, last: bytes, *, exclusive: bool) -> None:
         try:
             for _ in range(200):
                 compact(None, None)

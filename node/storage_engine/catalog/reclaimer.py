@@ -35,6 +35,8 @@ QUIET_AFTER_S = 10.0
 RETRY_AFTER_S = 30.0  # after a compaction failed
 _PLANNING_SHARE = 0.02  # of the time; planning holds the GIL and takes longer on a larger catalog
 _DELETE_BATCH_ROWS = 1000
+# Level 0 grows during an exclusive compaction. In a larger catalog, it could grow until writes stall.
+_EXCLUSIVE_MAX_BYTES = 2048 * MIB
 
 
 def choose_sizes_for_full_drive(space: FreeSpace) -> CatalogSizes:
@@ -180,8 +182,7 @@ class CatalogReclaimer:
         # Rows that are sampled from here on may be too late for this compaction, and must stay.
         first, last = (row_format.GARBAGE + row[1:] for row in (chosen.first, chosen.last))
         covered = iter([row for row, _ in self._engine.scan(first, last + b"\0")])
-        self._flush()
-        self._rows.compact(chosen.first, chosen.last)
+        self._compact_range(chosen, free_bytes)
         while batch := dict.fromkeys(islice(covered, _DELETE_BATCH_ROWS)):
             self._engine.write(batch, {})
         self._row_garbage_offset -= chosen.garbage_bytes
@@ -195,10 +196,16 @@ class CatalogReclaimer:
             [(index, 0)], self._rows.list_tables(), cost_ratio, free_bytes
         ):
             return False
-        self._flush()
-        self._rows.compact(index.first, index.last)
+        self._compact_range(index, free_bytes)
         self._compacted_index_bytes = deleted_bytes
         return True
+
+    def _compact_range(self, rows: GarbageRange, free_bytes: int) -> None:
+        """Runs alone if one of RocksDB's own compactions would not fit beside it."""
+        is_tight = free_bytes < 3 * self._sizes.compaction_bytes
+        self._flush()
+        exclusive = is_tight and self._rows.size_bytes() <= _EXCLUSIVE_MAX_BYTES
+        self._rows.compact(rows.first, rows.last, exclusive=exclusive)
 
     def _choose_row_range(
         self,

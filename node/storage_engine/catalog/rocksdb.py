@@ -220,6 +220,11 @@ class ColumnFamilyFiles:
         with self._use("property") as family:
             return family.property_value("rocksdb.sstables") or ""
 
+    def has_background_work(self) -> bool:
+        """Returns whether a flush or a compaction is running, or a compaction is due."""
+        jobs = ("num-running-flushes", "compaction-pending", "num-running-compactions")
+        return any(map(self._read_number, jobs))
+
     def size_bytes(self) -> int:
         """Returns the size of all files. The memtables stand for their part of the write-ahead log."""
         files = self._read_number("live-sst-files-size") + self._read_number("live-blob-file-size")
@@ -260,11 +265,14 @@ class ColumnFamilyFiles:
         with self._use("flush") as family:
             family.flush(True)
 
-    def compact(self, first: bytes | None, last: bytes | None) -> None:
-        """Merges the rows from `first` to `last` (inclusive) into the lowest level. None rewrites all tables."""
+    def compact(self, first: bytes | None, last: bytes | None, *, exclusive: bool = False) -> None:
+        """Merges the rows from `first` to `last` (inclusive) into the lowest level. None rewrites all tables.
+
+        If it is `exclusive`, RocksDB's own compactions wait.
+        """
         options = rocksdict.CompactOptions()
-        options.set_exclusive_manual_compaction(False)
-        before = self.list_tables()
+        options.set_exclusive_manual_compaction(exclusive)
+        before, errors_before = self.list_tables(), self._read_number("background-errors")
         if first is None or last is None:
             # `force_optimized` would end at the first step that has only new files.
             options.set_bottommost_level_compaction(rocksdict.BottommostLevelCompaction.force())
@@ -273,8 +281,10 @@ class ColumnFamilyFiles:
             before = [t for t in before if t.level != lowest and t.overlaps(first, last)]
         with self._use("compaction") as family:
             family.compact_range(first, last, options)
-        # rocksdict discards the status, so the files are the only evidence.
-        if {(t.name, t.level) for t in before} & {(t.name, t.level) for t in self.list_tables()}:
+        # rocksdict discards the status. A failure below the first level leaves none of the original files, and shows
+        # only in the error count, which RocksDB keeps in the default column family.
+        left = {(t.name, t.level) for t in before} & {(t.name, t.level) for t in self.list_tables()}
+        if left or self._read_number("background-errors") > errors_before:
             raise DriveError(DriveFault.IO, "catalog compaction: RocksDB did not finish it")
 
     def rewrite_oldest_blob_files(self, count: int, total: int) -> None:
