@@ -83,6 +83,7 @@ class ShardWriteHeader(msgspec.Struct, array_like=True, frozen=True):
     k: int
     stripe_bytes: int
     rows: tuple[tuple[bytes, bytes], ...]
+    bulk: bool = False  # a hint to use large writes, which older nodes ignore
 
 
 class ShardReadHeader(msgspec.Struct, array_like=True, frozen=True):

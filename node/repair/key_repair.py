@@ -121,7 +121,27 @@ class KeyRepairer:
         Undecided.
         """
         version = await self.find_current_version(view, key, deadline=deadline)
-        self._notify_drives_of_outcome(version)
+        # The notification queues the key on every holder, so it would repeat a repair that is about to succeed.
+        notify_later = _has_shard_files(version.record) and _is_only_version(version)
+        if not notify_later:
+            self._notify_drives_of_outcome(version)
+        result: RepairResult | None = None
+        try:
+            result = await self._copy_version(version, missed, adopted, bare, deadline)
+            return result
+        finally:
+            if notify_later and (result is None or not _is_fully_committed(version, result)):
+                self._notify_drives_of_outcome(version)
+
+    async def _copy_version(
+        self,
+        version: LookupResult,
+        missed: Collection[int],
+        adopted: Collection[int] | None,
+        bare: bool,
+        deadline: float,
+    ) -> RepairResult:
+        view = version.view
         try:
             plan = self._plan_repair_ops(version, missed, adopted)
             if _has_shard_files(version.record):
@@ -467,9 +487,13 @@ def _is_fully_committed(version: LookupResult, result: RepairResult) -> bool:
     """Returns whether no notification is needed, because every drive has only this version, marked committed."""
     if version.record is None or version.dead:
         return not version.dead
+    return len(version.holders | result.repaired) == version.view.n and _is_only_version(version)
+
+
+def _is_only_version(version: LookupResult) -> bool:
+    """Returns whether the holders have nothing to learn: each has only this version, marked committed."""
     entries = [version.responses[slot].entries for slot in version.holders]
-    there = version.holders | result.repaired
-    return len(there) == version.view.n and all(len(e) == 1 and e[0].decided for e in entries)
+    return not version.dead and all(len(e) == 1 and e[0].decided for e in entries)
 
 
 def _highest_epoch_on_other_drives(

@@ -115,6 +115,7 @@ class ShardFileRebuilder:
             rows,
             needed=1,
             deadline=self._clock.monotonic() + TRANSFER_LIMIT_S,
+            bulk=step is not None,
         )
 
         async def rebuild_piece(piece: range) -> None:

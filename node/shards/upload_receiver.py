@@ -65,6 +65,7 @@ class ShardReceiver:
         self._data_id = header.data_id
         self._layout = StripeLayout(header.size, header.k, header.stripe_bytes)
         self._rows = header.rows
+        self._bulk = header.bulk
         self.faults = {row: _SKIPPED for row, (drive, _) in enumerate(header.rows) if not drive}
         # Each node drops lagging drives on its own. A quarter each leaves a quorum even if a node is dropped too.
         self._max_late = max(1, len(header.rows) // 4)
@@ -135,6 +136,8 @@ class ShardReceiver:
         if self._stripe >= self._layout.stripes:
             raise TargetFailed("shard upload exceeded its declared size")
         count = stripes_per_batch(self._layout)
+        if self._bulk:  # the rows share the size of one large write
+            count = max(count, stripes_per_batch(self._layout, bulk=True) // len(self._rows))
         batch = _StripeBatch.from_layout(self._layout, self._stripe, count)
         slab = None
         if len(batch.stripes) > 1:

@@ -168,6 +168,39 @@ class PeerSink(ShardSink):
             self._upload.abort()
 
 
+class BulkPeerSink(PeerSink):
+    """Joins stripes into full messages, because a few shards of one stripe cost less to copy than to send."""
+
+    def __init__(
+        self,
+        node: str,
+        rows: tuple[ShardAssignment, ...],
+        begin: Callable[[], Awaitable[ShardUpload]],
+    ) -> None:
+        super().__init__(node, rows, begin)
+        self._unsent = bytearray()
+
+    async def write(self, stripe: Stripe) -> None:
+        begin, end = stripe.byte_range_of_shards(self.rows)
+        if len(self._unsent) + end - begin > PEER_FRAME_BYTES:
+            await self._flush()
+        if 2 * (end - begin) > PEER_FRAME_BYTES:
+            await self._flush()
+            await super().write(stripe)
+        else:
+            self._unsent += stripe.slab.view[begin:end]
+
+    async def finish(self) -> Sequence[bytes]:
+        await self._flush()
+        return await super().finish()
+
+    async def _flush(self) -> None:
+        assert self._upload is not None
+        unsent, self._unsent = self._unsent, bytearray()
+        if unsent:
+            await self._upload.send(memoryview(unsent))
+
+
 class ShardWriters:
     """Writes one part's stripes to the sinks of all nodes."""
 
@@ -183,11 +216,14 @@ class ShardWriters:
         *,
         needed: int,
         deadline: float,
+        bulk: bool = False,
     ) -> None:
         """`needed` is the number of drives that must end up with a durable shard.
 
-        Fewer raise QuorumLost, unless the missing shards can be rebuilt from the written ones.
+        Fewer raise QuorumLost, unless the missing shards can be rebuilt from the written ones. `bulk` means that no
+        client is waiting, so messages and writes are larger.
         """
+        self._bulk = bulk
         self._cluster = cluster
         self._clock = cluster.clock
         self._needed = needed
@@ -207,14 +243,14 @@ class ShardWriters:
             if node in reachable:
                 by_node.setdefault(node, []).append(row)
         for node, mine in by_node.items():
-            header = _build_upload_header(view, layout, data_id, mine)
+            header = _build_upload_header(view, layout, data_id, mine, bulk)
             if node == cluster.me:
                 receiver = ShardReceiver(header, dispatcher, arena, cluster.clock)
                 self.sinks.append(LocalSink(node, tuple(mine), receiver))
             else:
                 asked = messages.encode(header)
                 begin = partial(cluster.peers.open_upload, node, asked, deadline=deadline)
-                self.sinks.append(PeerSink(node, tuple(mine), begin))
+                self.sinks.append((BulkPeerSink if bulk else PeerSink)(node, tuple(mine), begin))
         self._check_quorum()
 
     def _live_sinks(self) -> list[ShardSink]:
@@ -268,7 +304,7 @@ class ShardWriters:
                 began = self._clock.monotonic()
                 await sink.write(sink.queue[0])
                 # Under saturation a write is either buffered or waits for a whole queue, whatever the node's speed.
-                if not self._cluster.backpressure.latest.streams_s:
+                if not self._bulk and not self._cluster.backpressure.latest.streams_s:
                     seconds = self._clock.monotonic() - began
                     latencies.record_latency(RequestKind.STORE, sink.node, seconds)
                 sink.queue.popleft().release()
@@ -406,12 +442,12 @@ class ShardWriters:
 
 
 def _build_upload_header(
-    view: SetView, layout: StripeLayout, data_id: bytes, rows: Iterable[ShardAssignment]
+    view: SetView, layout: StripeLayout, data_id: bytes, rows: Iterable[ShardAssignment], bulk: bool
 ) -> messages.ShardWriteHeader:
     files = []
     for row in rows:
         header = ShardHeader.from_layout(layout, data_id=data_id, shard=row.shard, n=view.n)
         files.append((view.drive_of[row.slot], header.encode()))
     return messages.ShardWriteHeader(
-        data_id, layout.size_bytes, layout.k, layout.stripe_data_bytes, tuple(files)
+        data_id, layout.size_bytes, layout.k, layout.stripe_data_bytes, tuple(files), bulk
     )

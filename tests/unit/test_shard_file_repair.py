@@ -9,13 +9,14 @@ from collections.abc import AsyncIterator
 import msgspec
 import pytest
 
+from node.errors import DataCorrupt, QuorumLost
 from node.jobs.step import Step, get_current_step
-from node.limits import MIB, REPAIR_DEADLINE_S
+from node.limits import MIB, PEER_FRAME_BYTES, REPAIR_DEADLINE_S
 from node.protocol import drive_ops
 from node.quorum import messages
 from node.repair import shard_file_rebuilder
 from node.repair.key_repair import RepairResult
-from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
+from tests.fakes.in_process_cluster import FakeUpload, InProcessCluster, make_data, simulate
 from tests.unit.test_objects_faults import corrupt_file, no_buffer_is_held
 
 SIZE = 14 * MIB + 77  # 15 stripes
@@ -35,10 +36,15 @@ class RecordedRepair:
         self.reads_by_step: list[int] = []
         self.reads_outside_steps = 0
         self.is_admitted = False
+        self.ops: list[drive_ops.DriveOp] = []
         for disk in world.all_disks():
-            disk.seen = self.count_read
+            disk.seen = self.record_op
 
-    def count_read(self, op: drive_ops.DriveOp) -> None:
+    def count_ops(self, kind: type) -> int:
+        return sum(isinstance(op, kind) for op in self.ops)
+
+    def record_op(self, op: drive_ops.DriveOp) -> None:
+        self.ops.append(op)
         if isinstance(op, drive_ops.ShardRead) and self.is_admitted:
             self.reads_by_step[-1] += 1
         elif isinstance(op, drive_ops.ShardRead):
@@ -92,6 +98,43 @@ def test_each_piece_is_a_step_with_one_read_per_source(slots: list[int]) -> None
         assert read_files(world, slots) == intact
         assert (repair.reads_by_step, repair.reads_outside_steps) == ([8] * PIECES, 0)
         await no_buffer_is_held(world)
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("slot", [1, 15], ids=["local", "remote"])
+def test_repair_needs_one_write_and_queues_nothing(
+    slot: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sent: list[int] = []
+    send = FakeUpload.send
+
+    async def count_and_send(upload: FakeUpload, data: memoryview) -> None:
+        sent.append(len(data))
+        await send(upload, data)
+
+    async def scenario(world: InProcessCluster) -> None:
+        intact = await store_and_damage(world, [slot])
+        monkeypatch.setattr(FakeUpload, "send", count_and_send)
+        repair = RecordedRepair(world)
+        assert (await repair.run([slot])).repaired == {slot}
+        await no_buffer_is_held(world)
+        assert read_files(world, [slot]) == intact
+        assert repair.count_ops(drive_ops.StageWrite) == 1
+        assert repair.count_ops(drive_ops.MarkCommitted) == 0
+        assert len(sent) == (2 if slot == 15 else 0) and all(n <= PEER_FRAME_BYTES for n in sent)
+
+    simulate(scenario)
+
+
+def test_failed_repair_still_notifies_the_holders() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await store_and_damage(world, [*range(8), 15])
+        repair = RecordedRepair(world)
+        with pytest.raises((QuorumLost, DataCorrupt)):
+            await repair.run([15])
+        await no_buffer_is_held(world)
+        assert repair.count_ops(drive_ops.MarkCommitted) == 16
 
     simulate(scenario)
 
@@ -169,3 +212,18 @@ def test_released_nodes_ignore_the_request_for_large_reads() -> None:
     assert msgspec.msgpack.decode(sent, type=ReleasedHeader) == ReleasedHeader(*fields)
     received = messages.decode_shard_read(messages.encode(ReleasedHeader(*fields)))
     assert received == messages.ShardReadHeader(*fields, bulk=False)
+
+
+def test_released_nodes_ignore_the_request_for_large_writes() -> None:
+    class ReleasedHeader(msgspec.Struct, array_like=True):
+        data_id: bytes
+        size: int
+        k: int
+        stripe_bytes: int
+        rows: tuple[tuple[bytes, bytes], ...]
+
+    fields = (b"id", 100, 8, 10, ((b"drive", b"header"),))
+    sent = messages.encode(messages.ShardWriteHeader(*fields, bulk=True))
+    assert msgspec.msgpack.decode(sent, type=ReleasedHeader) == ReleasedHeader(*fields)
+    received = messages.decode_shard_write(messages.encode(ReleasedHeader(*fields)))
+    assert received == messages.ShardWriteHeader(*fields, bulk=False)
