@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
@@ -14,6 +15,7 @@ from chaos.injector import InjectedFault
 
 METRICS_INTERVAL_S = 0.2
 CONSOLE_INTERVAL_S = 0.7
+CONSOLE_LOAD_TIMEOUT_S = 60.0  # a node that has just started loads its console at the first request
 
 
 class FailureTolerance(NamedTuple):
@@ -43,6 +45,10 @@ class ClusterMonitor:
         ]
 
     def start(self) -> None:
+        """Starts polling once the consoles are loaded, which would otherwise slow down the first measured seconds."""
+        for node in self._survivors:
+            with contextlib.suppress(TransportError):  # the polls measure an unresponsive console
+                ClusterProbe(self._world).login(node, CONSOLE_LOAD_TIMEOUT_S)
         for thread in self._threads:
             thread.start()
 

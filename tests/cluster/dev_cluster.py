@@ -18,6 +18,7 @@ from typing import Any, NamedTuple, Self
 from unittest import mock
 
 from node.cli import main
+from node.cli.client import default_console_endpoint
 from node.cli.dev import NODE_COMMAND, Credentials, build_local_nodes, find_busy_ports
 from tests.servers.process import ROOT, Servers, aws_client, request, until
 
@@ -61,6 +62,12 @@ def run_cli(settings: Mapping[str, str], *words: str) -> CommandResult:
         except SystemExit as end:
             code = int(end.code or 0)
     return CommandResult(code, out.getvalue(), err.getvalue())
+
+
+def wait_for_console(url: str, ca: str | None = None) -> None:
+    """Waits for a node to load its console. On a busy machine that takes longer than a command waits for a response."""
+    with contextlib.suppress(OSError):  # the command reports a node that is offline
+        request("GET", f"{url}/static/console.css", ca=ca)
 
 
 class DevCluster:
@@ -200,6 +207,7 @@ class DevCluster:
 
     def run(self, *words: str, node: int = 1) -> CommandResult:
         """Runs `holdfast WORDS` as the root user against a node."""
+        wait_for_console(default_console_endpoint(self.s3_url(node)), self.ca)
         endpoint = {"HOLDFAST_ENDPOINT": self.s3_url(node)}
         return run_cli({**self.members[node - 1].environment, **self.settings, **endpoint}, *words)
 

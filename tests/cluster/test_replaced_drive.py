@@ -25,7 +25,7 @@ def world() -> Iterator[DevCluster]:
 
 def drive_state(world: DevCluster) -> tuple[str, str]:
     """Returns the state and id of the wiped drive, as node 1 reports them."""
-    status = json.loads(world.run("status", "--json").stdout)
+    status = json.loads(world.command("status", "--json"))
     node = status["nodes"][VICTIM - 1]
     drive = node["drives"][DISK - 1]
     return drive["state"], drive["drive_id"]

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from tests.cluster.dev_cluster import run_cli
+from tests.cluster.dev_cluster import run_cli, wait_for_console
 from tests.servers.process import Servers, aws_client, free_port, request, stop
 
 USER, PASSWORD = "holdfast-root", "holdfast-root-secret"
@@ -73,6 +73,7 @@ class Holdfast:
             "HOLDFAST_ROOT_PASSWORD": PASSWORD,
             "COLUMNS": "200",
         }
+        wait_for_console(self.console)
         with contextlib.chdir(self.servers.dir):
             done = run_cli(settings, *map(str, words))
         assert code in (None, done.returncode), f"{words}\n{done.stdout}{done.stderr}"
