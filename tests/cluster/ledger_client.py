@@ -30,7 +30,7 @@ class LedgerClient:
         def written() -> float:
             return sum(
                 value
-                for node in self.nodes
+                for node in set(self.nodes)
                 for labels, value in parse_metric_samples(
                     self.world.metrics(node), "holdfast_requests_total"
                 )

@@ -33,6 +33,7 @@ seconds = 3
 """
 
 
+@pytest.mark.exclusive  # the scenario lasts six seconds, however few requests a busy machine completes in them
 def test_run_ends_with_a_result_a_report_and_an_exit_code(tmp_path: Path) -> None:
     """No request fails and nothing is lost, so the only reported problem is the scenario's impossible limit."""
     (tmp_path / "unfair.toml").write_text(SCENARIO + "failed = 0\nrequests = 1")
@@ -48,7 +49,7 @@ def test_run_ends_with_a_result_a_report_and_an_exit_code(tmp_path: Path) -> Non
     assert HEADER in done.stdout and len(seconds) >= 5
     assert "<svg" in (tmp_path / "out" / "report.html").read_text()
     (found,) = json.loads((tmp_path / "out" / "results.json").read_text())["results"]
-    assert found["figures"]["requests"] > 20 and found["figures"]["lost"] == 0
+    assert found["figures"]["requests"] > 20 and found["figures"]["lost"] == 0, done.stdout
     assert found["failures"] == []
     (problem,) = found["problems"]
     assert problem.startswith("requests: ")

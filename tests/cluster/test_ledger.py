@@ -19,6 +19,7 @@ from .faulty_s3 import FaultyS3Server
 
 ROOT = Path(__file__).parents[2]
 KEYS = Credentials(access_key="tester", secret_key="a secret of tests")
+RATE = 150
 
 
 def client(module: str, *argv: str) -> subprocess.Popen[str]:
@@ -32,21 +33,33 @@ def client(module: str, *argv: str) -> subprocess.Popen[str]:
     )
 
 
-def run_ledger(store: FaultyS3Server, action: str, journal: Path, *argv: str) -> dict[str, Any]:
+def start_ledger(
+    store: FaultyS3Server, action: str, journal: Path, *argv: str
+) -> subprocess.Popen[str]:
     common = ["--endpoints", store.endpoint, "--journal", str(journal), "--conns", "3"]
-    with client("ledger", action, *common, "--large", "100000", "--slots", "4", *argv) as process:
-        assert process.stdout is not None
-        out = process.stdout.read()  # closing its standard input would stop it
-    return json.loads(out)
+    return client("ledger", action, *common, "--large", "100000", "--slots", "4", *argv)
+
+
+def write(store: FaultyS3Server, journal: Path) -> dict[str, Any]:
+    """Runs the ledger for a number of writes instead of a time, so that a busy machine tests as much as an idle one."""
+    with start_ledger(store, "write", journal, "--seconds", "100", "--rate", str(RATE)) as process:
+        wait_for("100 writes", lambda: store.writes >= 100, 60, 0.01)
+        return json.loads(process.communicate("stop\n", timeout=30)[0])
+
+
+def verify(store: FaultyS3Server, journal: Path) -> dict[str, Any]:
+    with start_ledger(store, "verify", journal) as process:
+        return json.loads(process.communicate(timeout=60)[0])
 
 
 def test_correct_server_passes(store: FaultyS3Server, tmp_path: Path) -> None:
     journal = tmp_path / "journal"
-    figures = run_ledger(store, "write", journal, "--seconds", "1", "--rate", "150")
+    figures = write(store, journal)
     assert figures["failed"] == 0 and figures["wrong"] == []
-    assert 20 < sum(figures["ok"].values()) <= 170  # rate-limited
+    allowed = RATE * (figures["end"] - figures["begin"]) + 3  # each connection starts with one
+    assert 100 <= sum(figures["ok"].values()) <= allowed
     assert set(figures["ok"]) >= {"put", "get"}
-    back = run_ledger(store, "verify", journal)
+    back = verify(store, journal)
     assert back == {"keys": figures["keys"], "wrong": [], "failed": 0, "failures": []}
 
 
@@ -56,8 +69,8 @@ def test_dropped_and_corrupted_writes_are_detected(
 ) -> None:
     store.mode = mode
     journal = tmp_path / "journal"
-    figures = run_ledger(store, "write", journal, "--seconds", "1", "--rate", "200")
-    back = run_ledger(store, "verify", journal)
+    figures = write(store, journal)
+    back = verify(store, journal)
     assert figures["failed"] == 0
     assert figures["wrong"] or back["wrong"]
 
@@ -68,20 +81,20 @@ def test_a_refused_write_may_or_may_not_have_happened(
 ) -> None:
     store.mode = mode
     journal = tmp_path / "journal"
-    figures = run_ledger(store, "write", journal, "--seconds", "1", "--rate", "200")
+    figures = write(store, journal)
     assert figures["failed"] > 3 and "503" in figures["failures"][0]["why"]
     assert figures["wrong"] == []
-    assert run_ledger(store, "verify", journal)["wrong"] == []
+    assert verify(store, journal)["wrong"] == []
 
 
 def test_an_acknowledged_write_that_is_lost_later_is_found(
     store: FaultyS3Server, tmp_path: Path
 ) -> None:
     journal = tmp_path / "journal"
-    run_ledger(store, "write", journal, "--seconds", "0.5", "--rate", "200")
+    write(store, journal)
     path = sorted(store.objects)[0]
     del store.objects[path]
-    wrong = run_ledger(store, "verify", journal)["wrong"]
+    wrong = verify(store, journal)["wrong"]
     assert len(wrong) == 1 and wrong[0].startswith(path.removeprefix("/ledger/"))
 
 

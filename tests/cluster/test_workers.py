@@ -11,7 +11,6 @@ import random
 import signal
 import socket
 import threading
-import time
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -117,14 +116,14 @@ def test_metrics_trace_and_audit_cover_all_workers(node: DevCluster, audit: Path
 def test_killed_workers_lose_nothing_and_are_replaced(node: DevCluster, tmp_path: Path) -> None:
     node.client(1).create_bucket(Bucket="ledger")
     ledger = LedgerClient(node, tmp_path / "journal", 1, 1)  # a failed request is retried once
-    ledger.start("--failover", "--rate", "60", "--conns", "12", "--seconds", "60")
+    ledger.start("--failover", "--rate", "60", "--conns", "12")
     chance, ended = random.Random(17), counted(node, "holdfast_workers_ended_total")
 
     def has_ended(count: float) -> bool:
         return counted(node, "holdfast_workers_ended_total") >= count
 
     for number in range(1, 5):
-        time.sleep(chance.uniform(0.3, 1.0))
+        ledger.wait_for_writes(chance.randrange(10, 30))
         os.kill(chance.choice(worker_pids(node)), signal.SIGKILL)
         node.until(partial(has_ended, ended + number), "the metric", 20)
         node.until(partial(all_workers_run, node), "another worker", 20)

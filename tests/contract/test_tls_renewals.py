@@ -10,7 +10,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -73,6 +73,31 @@ def listener(tmp_path: Path) -> Iterator[subprocess.Popen[str]]:
         process.kill()
 
 
+def reaches_renewals(output: Iterable[str], count: int) -> bool:
+    """Waits until the listener has reported `count` renewals. Returns False if it exits before that."""
+    return any(int(line.split()[1]) >= count for line in output)
+
+
+async def echo_beside_aborted_handshakes(port: int, certificates: CertificateStore) -> int:
+    """Opens one connection after another for KNOCKING_S, and returns how many the listener served."""
+    until = time.monotonic() + KNOCKING_S
+    knockers = [threading.Thread(target=knock, args=(port, until)) for _ in range(KNOCKERS)]
+    for each in knockers:
+        each.start()
+    served = 0
+    try:
+        while time.monotonic() < until:
+            connection = GrpcTransport(certificates).dial(f"127.0.0.1:{port}", "fast")
+            stream = connection.open("frames")
+            await stream.send(b"hello")
+            assert await stream.receive() == b"hello"
+            connection.close()
+            served += 1
+    finally:
+        await asyncio.to_thread(lambda: [each.join() for each in knockers])
+    return served
+
+
 async def test_renewal_during_handshakes_does_not_crash_the_process(
     tmp_path: Path, listener: subprocess.Popen[str]
 ) -> None:
@@ -85,24 +110,11 @@ async def test_renewal_during_handshakes_does_not_crash_the_process(
             ca=str(tmp_path / "test-authority.pem"),
         )
     )
-    until = time.monotonic() + KNOCKING_S
-    knockers = [threading.Thread(target=knock, args=(port, until)) for _ in range(KNOCKERS)]
-    for each in knockers:
-        each.start()
+    renewed = asyncio.create_task(asyncio.to_thread(reaches_renewals, listener.stdout, 11))
     served = 0
-    try:
-        while time.monotonic() < until:
-            connection = GrpcTransport(mine).dial(f"127.0.0.1:{port}", "fast")
-            stream = connection.open("frames")
-            await stream.send(b"hello")
-            assert await stream.receive() == b"hello"
-            connection.close()
-            served += 1
-    finally:
-        await asyncio.to_thread(lambda: [each.join() for each in knockers])
-    assert listener.poll() is None and served > 10
-    listener.kill()
-    assert int(listener.stdout.read().split()[-1]) > 10  # renewals
+    while served <= 10 or not renewed.done():  # a busy machine needs more than one round
+        served += await echo_beside_aborted_handshakes(port, mine)
+    assert await renewed and listener.poll() is None
 
 
 async def test_grpc_is_given_certificates_once_for_each_renewal(
