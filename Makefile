@@ -47,7 +47,7 @@ test-system: setup test-setup rules ## Run the laboratory, browser, real clients
 
 .PHONY: test-full
 test-full: setup test-setup lint rules ## Run every test, including the long runs
-	$(BIN)/pytest $(PYTEST_ARGS)
+	$(BIN)/pytest --hypothesis-profile=explore $(PYTEST_ARGS)
 
 .PHONY: test-setup
 test-setup:

@@ -4,10 +4,13 @@ import gc
 from pathlib import Path
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
-# A busy machine must not fail a property test.
-settings.register_profile("holdfast", settings(), deadline=None)
+# A busy machine must not fail a property test, so neither profile has a time limit. The default profile repeats the
+# same examples in every run. `make test-full` selects "explore", which draws new ones.
+UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("holdfast", UNTIMED, derandomize=True, database=None)
+settings.register_profile("explore", UNTIMED, derandomize=False)
 settings.load_profile("holdfast")
 
 ROOT = Path(__file__).parent

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.protocol import drive_ops
@@ -28,7 +28,7 @@ _name = st.binary(min_size=1, max_size=3).map(lambda tail: b"r" + tail)
 _batch = st.dictionaries(_name, st.none() | st.binary(max_size=4), max_size=5)
 
 
-@settings(max_examples=25, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=25, deadline=None)
 @given(batches=st.lists(st.tuples(_batch, _batch), max_size=8), starts=st.lists(_name, max_size=4))
 def test_memory_engine_matches_rocksdb(
     batches: list[tuple[dict[bytes, bytes | None], dict[bytes, bytes | None]]], starts: list[bytes]

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from hypothesis import HealthCheck, example, given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from node.protocol import drive_ops
@@ -219,9 +219,7 @@ def count_tombstones(one: Drive) -> int:
 
 
 batches = st.lists(st.lists(messages(), min_size=1, max_size=5), min_size=1, max_size=14)
-QUIET = settings(
-    max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow], database=None
-)
+QUIET = settings(max_examples=60, deadline=None, database=None)
 
 
 def step(one: Drive, oracle: Oracle, op: drive_ops.DriveOp) -> None:
