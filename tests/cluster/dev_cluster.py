@@ -13,6 +13,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Mapping
+from http.client import HTTPException
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 from unittest import mock
@@ -66,7 +67,7 @@ def run_cli(settings: Mapping[str, str], *words: str) -> CommandResult:
 
 def wait_for_console(url: str, ca: str | None = None) -> None:
     """Waits for a node to load its console. On a busy machine that takes longer than a command waits for a response."""
-    with contextlib.suppress(OSError):  # the command reports a node that is offline
+    with contextlib.suppress(OSError, HTTPException):  # the command reports an offline node
         request("GET", f"{url}/static/console.css", ca=ca)
 
 
