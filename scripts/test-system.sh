@@ -14,9 +14,9 @@ trap 'kill $(jobs -p) 2>/dev/null; rm -f "$log"' EXIT
 failed=0
 
 # Linux divides CPU time among sessions first, so the low priority must also apply to a session of its own.
-# The timeout is longer because a test that gets little CPU time is not hanging.
+# The other tests can leave these without CPU time for many minutes, and the timeout must not mistake that for a hang.
 setsid bash -c '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec nice -n 19 "$@"' - \
-  "${run[@]}" -n 2 --dist worksteal -p no:cacheprovider -o timeout=900 \
+  "${run[@]}" -n 2 --dist worksteal -p no:cacheprovider -o timeout=1800 \
   tests/sim tests/crash tests/property >"$log" 2>&1 &
 background=$!
 

@@ -30,6 +30,14 @@ def pytest_collection_modifyitems(items):
             raise pytest.UsageError(f"{item.nodeid} would run in no make target; see {__file__}")
 
 
+def pytest_itemcollected(item):
+    """Makes the run's timeout a minimum. A `timeout` marker would otherwise shorten that of a low-priority run."""
+    minimum_s = float(item.config.getini("timeout"))
+    marker = item.get_closest_marker("timeout")
+    if marker and marker.args[0] < minimum_s:
+        item.add_marker(pytest.mark.timeout(minimum_s), append=False)
+
+
 def pytest_collection_finish():
     """Keeps the garbage collector from rescanning the imported modules and collected tests."""
     gc.collect()

@@ -11,7 +11,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def run_with_hash_seed(hash_seed: str, code: str) -> str:
-    """Returns the output of `code`."""
+    """Returns the output of `code`. The test's timeout also ends the subprocess."""
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(ROOT)}
     done = subprocess.run(
         [sys.executable, "-c", code],
@@ -20,6 +20,5 @@ def run_with_hash_seed(hash_seed: str, code: str) -> str:
         capture_output=True,
         text=True,
         check=True,
-        timeout=500,
     )
     return done.stdout.strip()
