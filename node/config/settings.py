@@ -75,6 +75,8 @@ class Settings:
     parity: int | None = None  # None: as stored in the cluster, or the default of its geometry
     durability: Durability | None = None  # None: as stored in the cluster, or strict
     region: str = "us-east-1"
+    any_region: bool = True  # no region is configured, so signatures for any region are accepted
+    minio_compatible: bool = False  # behave like MinIO where it differs from AWS
     domain: str | None = None
     website_domain: str | None = None
     s3_url: str | None = None
@@ -193,6 +195,8 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         parity=parsed["parity"],
         durability=parsed["durability"],
         region=parsed["region"],
+        any_region=resolved.values["region"].origin == "default",
+        minio_compatible=parsed["compatibility"] == "minio",
         domain=parsed["domain"],
         website_domain=parsed["website_domain"],
         s3_url=parsed["s3_url"],

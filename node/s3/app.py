@@ -163,6 +163,8 @@ def create_app(
         clock=clock,
         rng=rng,
         region=settings.region,
+        any_region=settings.any_region,
+        minio_compatible=settings.minio_compatible,
         website_domain=website_domain,
         webhooks=frozenset(settings.webhooks),
         replication_targets=frozenset(settings.replication_targets),

@@ -70,6 +70,8 @@ class S3Services:
     clock: Clock
     rng: Rng
     region: str
+    any_region: bool = True
+    minio_compatible: bool = False
     website_domain: str
     webhooks: frozenset[str]
     replication_targets: frozenset[str]
