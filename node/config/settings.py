@@ -81,6 +81,7 @@ class Settings:
     website_domain: str | None = None
     s3_url: str | None = None
     webhooks: Mapping[str, Secret] = field(default_factory=dict)  # URL by name
+    webhook_tokens: Mapping[str, Secret] = field(default_factory=dict)  # by webhook name
     replication_targets: Mapping[str, RemoteTargetConfig] = field(default_factory=dict)  # by name
     replication_targets_file: str | None = None  # read again for renewed credentials
     storage_classes: Mapping[str, str] = field(default_factory=dict)  # TARGET/BUCKET by name
