@@ -105,6 +105,8 @@ class FakeHealth:
 class FakeSettings:
     node: str = "node1:9002"
     region: str = "us-east-1"
+    any_region: bool = True
+    minio_compatible: bool = False
     domain: str | None = None
     website_domain: str | None = None
     webhooks: Mapping[str, object] = field(default_factory=dict)
