@@ -54,6 +54,7 @@ _HEADERS: tuple[tuple[bytes, bytes], ...] = (
 _ARCHIVES = (
     "/admin/v1/identities/import",
     "/admin/v1/identities/correct",
+    "/admin/v1/identities/copy",
     "/admin/v1/buckets/import",
 )
 # S3 operations whose duration grows with the object size.

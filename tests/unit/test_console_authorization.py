@@ -23,6 +23,8 @@ ALL = "arn:aws:s3:::"
 
 # Routes for every logged-in user, which reveal only that user's own resources.
 FOR_ALL = {("GET", "/"), ("GET", "/buckets"), ("GET", "/api/buckets"), ("POST", "/api/logout")}
+# Routes that no policy can grant. tests/unit/test_directory_copy.py covers them.
+FOR_ROOT = {"POST /admin/v1/identities/export", "POST /admin/v1/identities/copy"}
 # Routes that need no login.
 OPEN = {("GET", "/login"), ("GET", "/static/{name:path}"), ("POST", "/api/login")}
 NAMES = {
@@ -361,7 +363,7 @@ async def test_each_route_authorizes_its_own_action(
     found = {f"{method} {path}": (method, path) for method, path in routes(console.app)}
     assert ACTIONS.keys() <= found.keys()
     silent = {f"{method} {path}" for method, path in OPEN} | {"POST /api/logout"}
-    for name in (*ACTIONS, *sorted(found.keys() - ACTIONS.keys() - silent)):
+    for name in (*ACTIONS, *sorted(found.keys() - ACTIONS.keys() - silent - FOR_ROOT)):
         decisions.clear()
         answer = await client.request(**request_for(*found[name]))
         assert answer.status_code < 500 and answer.status_code != 403, (name, answer.text)
