@@ -6,7 +6,7 @@ import asyncio
 import signal
 import sys
 import traceback
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 import uvloop
@@ -25,12 +25,18 @@ from node.runtime.drive_client import DriveProcess
 from node.runtime.shutdown import ShutdownSignal, exit_process, wait_for_drive_processes_exit
 from node.runtime.system_resources import freeze_gc, raise_open_file_limit, tune_malloc
 
+# Runs beside a node from the moment that its ports are open, and is cancelled when the node stops.
+StartupTask = Callable[[Node], Awaitable[None]]
+
 
 async def run_until_shutdown(
-    settings: Settings, shutdown: ShutdownSignal, fork_server: ForkServer | None = None
+    settings: Settings,
+    shutdown: ShutdownSignal,
+    fork_server: ForkServer | None = None,
+    after_start: StartupTask | None = None,
 ) -> int:
     """Runs a node until SIGTERM, SIGINT or an operator stops it. Returns the exit code."""
-    configure(settings.log_level, node=settings.node)
+    configure(settings.log_level, node=settings.node, log_format=settings.log_format)
     log = get_logger("holdfast.node")
     few_files = describe_low_open_file_limit(
         raise_open_file_limit(), settings.workers, len(settings.local_drive_paths)
@@ -43,9 +49,8 @@ async def run_until_shutdown(
     environment = None if fork_server is None else partial(_build_worker_launcher, fork_server)
     while True:
         try:
-            await _run_node(
-                Node(settings, above=above, ending=shutdown, environment=environment), shutdown
-            )
+            node = Node(settings, above=above, ending=shutdown, environment=environment)
+            await _run_node(node, shutdown, after_start)
             return 0
         except StaleIncarnationError as error:
             log.warning("restarting with a later incarnation", reason=str(error))
@@ -69,19 +74,22 @@ def _build_worker_launcher(
     )
 
 
-async def _run_node(node: Node, shutdown: ShutdownSignal) -> None:
+async def _run_node(node: Node, shutdown: ShutdownSignal, after_start: StartupTask | None) -> None:
     """Runs one incarnation of the node until shutdown is requested, or raises its fatal error."""
     failed = asyncio.ensure_future(node.wait_for_failure())
     asked = asyncio.ensure_future(shutdown.wait())
+    tasks: list[asyncio.Future[None]] = [failed, asked]
     try:
         await node.start()
         freeze_gc()
+        if after_start is not None:
+            tasks.append(asyncio.ensure_future(after_start(node)))
         await asyncio.wait({failed, asked}, return_when=asyncio.FIRST_COMPLETED)
         if failed.done():
             failed.result()
     finally:
-        failed.cancel()
-        asked.cancel()
+        for task in tasks:
+            task.cancel()
         await node.stop()
 
 
@@ -92,7 +100,11 @@ def start_fork_server(settings: Settings) -> ForkServer | None:
     )
 
 
-def serve(settings: Settings, fork_server: ForkServer | None = None) -> None:
+def serve(
+    settings: Settings,
+    fork_server: ForkServer | None = None,
+    after_start: StartupTask | None = None,
+) -> None:
     """Implements `holdfast serve`. Exits the process with the node's exit code, or 1 on an exception.
 
     A normal exit would wait for threads, and one that is blocked on a hung mount or DNS server may never finish.
@@ -102,7 +114,7 @@ def serve(settings: Settings, fork_server: ForkServer | None = None) -> None:
     async def run_and_exit() -> None:
         status, shutdown = 1, ShutdownSignal(_exit_on_shutdown_timeout)
         try:
-            status = await run_until_shutdown(settings, shutdown, fork_server)
+            status = await run_until_shutdown(settings, shutdown, fork_server, after_start)
         except Exception:  # the process must exit so that a service manager can restart it
             traceback.print_exc()
         if fork_server is not None:

@@ -33,7 +33,7 @@ def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> No
     tune_malloc()
     raise_open_file_limit()
     sys.setswitchinterval(0.0005)  # as in node.app.process
-    configure(settings.log_level, node=settings.node)
+    configure(settings.log_level, node=settings.node, log_format=settings.log_format)
     start = messages.decode_start(message)
     connection, drive_socket, listener = (socket.socket(fileno=each) for each in descriptors[:3])
     drives = [WorkerDriveClient(path) for path in settings.local_drive_paths]

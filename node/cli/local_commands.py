@@ -1,9 +1,9 @@
-"""Commands that run locally: serve, config, plan, version, healthcheck and export."""
+"""Commands that run locally: config, plan, version, healthcheck and export."""
 
 from __future__ import annotations
 
+import contextlib
 import enum
-import gc
 from importlib.metadata import version as distribution_version
 from pathlib import Path
 from typing import Annotated
@@ -13,16 +13,17 @@ import typer
 from erasure.errors import ErasureError
 from erasure.geometry import Tolerance, compute_tolerance
 from erasure.sites import SiteLoss, compute_site_losses, default_pool_parity
+from node.cli import serve
 from node.cli.admin_requests import add_commands
 from node.cli.client import probe_http_status
 from node.cli.declare import commands
 from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table
-from node.config.options import parse_listen_address
-from node.config.settings import InvalidConfig, build_settings, check_pool_geometry, load_settings
+from node.config.options import build_local_url, parse_listen_address
+from node.config.settings import InvalidConfig, build_settings, check_pool_geometry
 from node.config.sizes import parse_decimal_or_binary_size
 from node.config.sources import get_os_environ, resolve_settings
-from node.config.volumes import format_host_port, node_names, parse_volumes, sites_by_node
+from node.config.volumes import node_names, parse_volumes, sites_by_node
 from node.errors import ConfigError
 from node.limits import MAX_NODE_DRIVES
 
@@ -45,7 +46,7 @@ _FILES = {
 
 
 def register_commands(app: typer.Typer) -> None:
-    app.command("serve")(serve)
+    serve.register_commands(app)
     app.add_typer(_build_config_app(), name="config")
     app.command("plan")(plan_capacity)
     app.command("version")(print_version)
@@ -62,52 +63,6 @@ def _build_config_app() -> typer.Typer:
     app.callback()(show_config)
     add_commands(app, {"apply": commands.apply_config, "export": commands.export_config})
     return app
-
-
-def serve(
-    volumes: Annotated[
-        str | None,
-        typer.Option(help="Drives of all nodes, such as node{1...4}:9002/data/disk{1...4}."),
-    ] = None,
-    node: Annotated[
-        str | None, typer.Option(help="This node's host:port, as listed in the volumes.")
-    ] = None,
-    s3_listen: Annotated[str | None, typer.Option(help="Listen address of the S3 API.")] = None,
-    console_listen: Annotated[
-        str | None, typer.Option(help="Listen address of the console.")
-    ] = None,
-    peer_listen: Annotated[str | None, typer.Option(help="Listen address for other nodes.")] = None,
-    parity: Annotated[str | None, typer.Option(help="Parity shards per stripe.")] = None,
-    durability: Annotated[
-        str | None,
-        typer.Option(
-            help="strict (default) syncs each write to disk. relaxed does not, and is only for benchmarks."
-        ),
-    ] = None,
-    workers: Annotated[
-        str | None, typer.Option(help="Number of processes that serve clients.")
-    ] = None,
-    log_level: Annotated[str | None, typer.Option(help="debug, info, warning, error.")] = None,
-    config: Annotated[str | None, typer.Option(help="Configuration file (TOML).")] = None,
-) -> None:
-    """Run one node. Flags override HOLDFAST_ environment variables, which override the configuration file."""
-    flags = {
-        "volumes": volumes,
-        "node": node,
-        "s3_listen": s3_listen,
-        "console_listen": console_listen,
-        "peer_listen": peer_listen,
-        "parity": parity,
-        "durability": durability,
-        "workers": workers,
-        "log_level": log_level,
-        "config": config,
-    }
-    settings = load_settings(flags)
-    gc.disable()  # start-up creates no garbage; the node enables collection again afterwards
-    from node.app import process  # imported late, so that other commands start quickly
-
-    process.serve(settings, process.start_fork_server(settings))
 
 
 def show_config(
@@ -217,17 +172,24 @@ def healthcheck(
     path: Annotated[str, typer.Option(help="Path to request.")] = "/health/live",
 ) -> None:
     """Check the health of the node on this machine, for use in containers. Exits with code 0 if it is healthy."""
-    resolved = resolve_settings({}, get_os_environ())
-    try:
-        host, port = parse_listen_address(resolved.values["s3_listen"].text or "")
-    except ValueError as error:
-        raise ConfigError(f"HOLDFAST_S3_LISTEN: {error}") from error
-    local = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)
-    scheme = "https" if resolved.values["tls_certificate"].text else "http"
-    endpoint = f"{scheme}://{format_host_port(local, port)}"
+    endpoint = _find_local_endpoint()
     status = probe_http_status(endpoint, path)
     typer.echo(f"{endpoint}{path}: {status or 'no response'}")
     raise typer.Exit(0 if status == 200 else 1)
+
+
+def _find_local_endpoint() -> str:
+    """Returns the S3 URL of the node on this machine. Only the URL file knows about the node's flags."""
+    values = resolve_settings({}, get_os_environ()).values
+    if url_file := values["url_file"].text:
+        with contextlib.suppress(OSError):  # the node has not started, or cannot write the file
+            if url := Path(url_file).read_text():
+                return url
+    try:
+        address = parse_listen_address(values["s3_listen"].text or "")
+    except ValueError as error:
+        raise ConfigError(f"HOLDFAST_S3_LISTEN: {error}") from error
+    return build_local_url(address, tls=values["tls_certificate"].text is not None)
 
 
 def print_bundled_file(

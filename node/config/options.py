@@ -12,7 +12,7 @@ from urllib.parse import unquote
 from node.config.drive_reserve import parse_reserve
 from node.config.feature_levels import NEWEST, OLDEST
 from node.config.sizes import parse_binary_size
-from node.config.volumes import parse_volumes
+from node.config.volumes import format_host_port, parse_volumes
 from node.config.workers import parse_worker_count
 from node.limits import MIB, MIN_MEMORY_BYTES, MIN_PASSWORD_CHARACTERS
 
@@ -21,6 +21,7 @@ MIN_CLUSTER_SECRET_CHARACTERS = 16
 PREFIX = "HOLDFAST_"
 
 Address = tuple[str, int]
+LOOPBACK_BY_WILDCARD = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +78,12 @@ def parse_listen_address(text: str) -> Address:
     if match is None or not 0 < int(match[3]) < 65536:
         raise ValueError(f"{text!r} is not a listen address; use host:port, such as 0.0.0.0:9000")
     return (match[1] or match[2] or "0.0.0.0", int(match[3]))
+
+
+def build_local_url(address: Address, *, tls: bool) -> str:
+    """Returns the URL at which this machine reaches a listen address."""
+    host, port = address
+    return f"{'https' if tls else 'http'}://{format_host_port(LOOPBACK_BY_WILDCARD.get(host, host), port)}"
 
 
 def _parse_memory_limit(text: str) -> int:
@@ -172,6 +179,23 @@ def _parse_webhooks(text: str) -> dict[str, Secret]:
             raise ValueError(f"the webhook {match[1]} is listed twice")
         found[match[1]] = Secret(match[2])
     return found
+
+
+def _parse_webhook_tokens(text: str) -> dict[str, Secret]:
+    found = {}
+    for item in text.split():
+        name, _, encoded = item.partition("=")
+        if not name or not re.fullmatch(r"[ -~]+", unquote(encoded)):
+            raise ValueError(
+                "use NAME=TOKEN for each webhook, separated by spaces; a token has printable ASCII "
+                "characters, with %20 for a space"
+            )
+        found[name] = Secret(unquote(encoded))
+    return found
+
+
+def _parse_cors_origins(text: str) -> tuple[str, ...]:
+    return tuple(filter(None, re.split(r"[\s,]+", text)))
 
 
 def _parse_remote_targets(text: str) -> dict[str, RemoteTargetConfig]:
@@ -323,6 +347,8 @@ OPTIONS: tuple[Option, ...] = (
            help="region that clients must sign requests for; any region is accepted if not set"),
     Option(name="compatibility", parse=_make_choice_parser("aws", "minio"), default="aws",
            help="aws or minio: whose behaviour applies where the two differ"),
+    Option(name="cors_origins", parse=_parse_cors_origins, default="*",
+           help="with minio compatibility: the origins that may use buckets without CORS rules; * is a wildcard"),
     Option(name="domain", parse=_parse_domain, help="domain for virtual-hosted-style bucket addresses"),
     Option(name="website_domain", parse=_parse_domain,
            help="domain for static website hosting, which is disabled if not set"),
@@ -343,6 +369,10 @@ OPTIONS: tuple[Option, ...] = (
            help="on: writes of large objects bypass the page cache on ext4 and XFS"),
     Option(name="log_level", parse=_make_choice_parser("debug", "info", "warning", "error"), default="info",
            help="debug, info, warning or error"),
+    Option(name="log_format", parse=_make_choice_parser("auto", "json", "text"), default="auto",
+           help="json or text; auto is text on a terminal, and json otherwise"),
+    Option(name="url_file", parse=_parse_path,
+           help="file in which a node records its S3 URL, for `holdfast healthcheck`; the image sets it"),
     Option(name="feature_level", parse=_parse_feature_level, default=str(NEWEST),
            help="set to an older version's level to keep a downgrade to that version possible"),
     Option(name="lifecycle_day_s", parse=_parse_lifecycle_day_seconds, default="86400",
@@ -351,6 +381,8 @@ OPTIONS: tuple[Option, ...] = (
            help="off: disables circuit breakers, timeouts and retries; only for measuring their overhead"),
     Option(name="webhooks", parse=_parse_webhooks, secret=True, from_file=True,
            help="destinations for event notifications, such as audit=https://user:password@host/path"),
+    Option(name="webhook_tokens", parse=_parse_webhook_tokens, secret=True, from_file=True,
+           help="bearer tokens of webhooks, such as audit=TOKEN"),
     Option(name="replication_targets", parse=_parse_remote_targets, secret=True, from_file=True,
            help="remote S3 targets for replication, cold storage and migration, such as "
            "backup=https://ACCESSKEY:SECRET@host:port"),

@@ -24,7 +24,14 @@ from node.config.sources import (
     resolve_settings,
 )
 from node.config.tls import TlsFiles
-from node.config.volumes import LOCAL_HOST, Volume, format_host_port, node_names, sites_by_node
+from node.config.volumes import (
+    LOCAL_HOST,
+    Volume,
+    format_host_port,
+    node_names,
+    parse_volume_entries,
+    sites_by_node,
+)
 from node.config.workers import (
     default_memory_limit,
     default_worker_count,
@@ -77,6 +84,7 @@ class Settings:
     region: str = "us-east-1"
     any_region: bool = True  # no region is configured, so signatures for any region are accepted
     minio_compatible: bool = False  # behave like MinIO where it differs from AWS
+    cors_origins: tuple[str, ...] = ("*",)  # for buckets without rules, if `minio_compatible`
     domain: str | None = None
     website_domain: str | None = None
     s3_url: str | None = None
@@ -95,6 +103,8 @@ class Settings:
     feature_level: int = feature_levels.NEWEST
     guarded: bool = True  # False only to measure the guard's overhead
     log_level: str = "info"
+    log_format: str = "auto"
+    url_file: str | None = None
     trusted_proxies: tuple[str, ...] = ()
     vault: str | None = None  # URL of a transit engine
     vault_token_file: str | None = None  # set if `vault` is
@@ -137,7 +147,11 @@ def parse_setting_values(resolved: ResolvedSettings, problems: list[str]) -> dic
         if value.text is None:
             continue
         try:
-            parsed[name] = value.option.parse(value.text)
+            parsed[name] = (
+                parse_volume_entries(value.entries)
+                if value.entries
+                else value.option.parse(value.text)
+            )
         except (ValueError, ConfigError) as error:
             source = (
                 ""
@@ -177,6 +191,8 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         problems.append(
             "HOLDFAST_VAULT_TOKEN_FILE is not set: specify the file that contains the Vault token"
         )
+    for name in sorted((parsed["webhook_tokens"] or {}).keys() - (parsed["webhooks"] or {}).keys()):
+        problems.append(f"HOLDFAST_WEBHOOK_TOKENS: HOLDFAST_WEBHOOKS has no webhook {name}")
     drives = sum(volume.node == node for volume in volumes or ())
     memory_warnings = _resolve_memory_and_workers(drives, resolved, parsed, problems)
     if problems:
@@ -198,10 +214,12 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         region=parsed["region"],
         any_region=resolved.values["region"].origin == "default",
         minio_compatible=parsed["compatibility"] == "minio",
+        cors_origins=parsed["cors_origins"] or (),
         domain=parsed["domain"],
         website_domain=parsed["website_domain"],
         s3_url=parsed["s3_url"],
         webhooks=parsed["webhooks"] or {},
+        webhook_tokens=parsed["webhook_tokens"] or {},
         replication_targets=parsed["replication_targets"] or {},
         replication_targets_file=resolved.values["replication_targets"].path,
         storage_classes=parsed["storage_classes"] or {},
@@ -213,6 +231,8 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         drive_reserve=parsed["drive_reserve"] or DEFAULT_RESERVE,
         direct_io=parsed["direct_io"] != "off",
         log_level=parsed["log_level"],
+        log_format=parsed["log_format"] or "auto",
+        url_file=parsed["url_file"],
         feature_level=parsed["feature_level"],
         guarded=parsed["guard"] != "off",
         trusted_proxies=parsed["trusted_proxies"] or (),
@@ -231,7 +251,8 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
 
 
 _REQUIRED = {
-    "volumes": "list the drives of all nodes, such as node{1...4}:9002/data/disk{1...4}",
+    "volumes": "list the drives of all nodes, such as node{1...4}:9002/data/disk{1...4}, or name a "
+    "folder for a single node, as in `holdfast serve /data`",
     "root_user": "choose the root user's access key; there is no default",
     "root_password": f"choose a secret of {MIN_PASSWORD_CHARACTERS} or more characters, or name its file "
     "in HOLDFAST_ROOT_PASSWORD_FILE; there is no default",
@@ -347,8 +368,10 @@ def _set_default_peer_listen_address(
     if value.text is not None:
         return
     mine = next((volume for volume in volumes or () if volume.node == node), None)
-    if mine is None or mine.host == LOCAL_HOST:
+    if mine is None:
         parsed["peer_listen"], origin = ("0.0.0.0", 9002), "default"
+    elif mine.host == LOCAL_HOST:
+        parsed["peer_listen"], origin = ("127.0.0.1", 0), "default (a single node has no peers)"
     else:
         parsed["peer_listen"], origin = ("0.0.0.0", mine.port), "default (port of this node)"
     text = format_host_port(*parsed["peer_listen"])

@@ -1,5 +1,6 @@
 """Resolves each setting from flags, the environment, the configuration file and defaults, in that precedence.
 
+On a node that is started the MinIO way, MinIO's arguments and variables rank just above the defaults.
 No other module reads the environment. Problems are collected, not raised, and node.config.settings reports them.
 """
 
@@ -8,14 +9,27 @@ from __future__ import annotations
 import difflib
 import os
 import tomllib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from node.config import text_files
-from node.config.options import BY_NAME, OPTIONS, PREFIX, VARIABLES, Option
+from node.config.minio_arguments import (
+    MinioArguments,
+    is_distributed,
+    list_drive_arguments,
+    translate_minio_arguments,
+)
+from node.config.minio_variables import (
+    collect_minio_variables,
+    has_minio_credentials,
+    translate_minio_variables,
+)
+from node.config.options import BY_NAME, OPTIONS, PREFIX, VARIABLES, Option, parse_listen_address
+from node.config.volumes import format_host_port, make_entry_absolute
 
 # The equivalent variables of MinIO and RustFS, which often remain in the environment after a migration.
+# They are not read unless the node is started the MinIO way.
 _FOREIGN_VARIABLES = {
     "MINIO_ROOT_USER": "root_user",
     "MINIO_ACCESS_KEY": "root_user",
@@ -41,7 +55,7 @@ class SettingValue:
     """The effective text of a setting. `origin` is for display, such as "flag --node".
 
     `with_bom` is the value as earlier versions read it, if its file starts with a byte order mark. `path` is the
-    file that the option's _FILE variable names.
+    file that the option's _FILE variable names. `entries` is the volume list as command-line arguments gave it.
     """
 
     option: Option
@@ -49,6 +63,7 @@ class SettingValue:
     origin: str
     with_bom: str | None = None
     path: str | None = None
+    entries: tuple[str, ...] = ()
 
     @property
     def display_value(self) -> str:
@@ -59,11 +74,15 @@ class SettingValue:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ResolvedSettings:
-    """The values of all settings before validation, and the problems found while reading them."""
+    """The values of all settings before validation, and the problems found while reading them.
+
+    `is_minio_start` means `holdfast server`, or root credentials that only MinIO's variables provide.
+    """
 
     values: dict[str, SettingValue]
     problems: tuple[str, ...]
     warnings: tuple[str, ...]
+    is_minio_start: bool = False
 
 
 def get_os_environ() -> Mapping[str, str]:
@@ -71,9 +90,16 @@ def get_os_environ() -> Mapping[str, str]:
 
 
 def resolve_settings(
-    flags: Mapping[str, str | None], environ: Mapping[str, str]
+    flags: Mapping[str, str | None],
+    environ: Mapping[str, str],
+    *,
+    folders: Sequence[str] = (),
+    minio: MinioArguments | None = None,
 ) -> ResolvedSettings:
-    """Returns every option's text and origin. The keys of `flags` are setting names, and "config" for the file."""
+    """Returns every option's text and origin. The keys of `flags` are setting names, and "config" for the file.
+
+    `folders` are the arguments of `holdfast serve`, and `minio` those of `holdfast server`.
+    """
     problems: list[str] = []
     warnings: list[str] = []
     _report_unknown_env_variables(environ, problems, warnings)
@@ -90,8 +116,80 @@ def resolve_settings(
             origin = f"flag --{option.name.replace('_', '-')}"
             value = SettingValue(option=option, text=flag, origin=origin)
         values[option.name] = value if value.text else replace(value, text=None)
-    _report_minio_and_rustfs_variables(environ, values, problems, warnings)
-    return ResolvedSettings(values=values, problems=tuple(problems), warnings=tuple(warnings))
+    if folders:
+        _use_folders(folders, "command line", values)
+    is_minio_start = _apply_minio_start(minio, environ, values, problems, warnings)
+    if not is_minio_start:
+        _report_minio_and_rustfs_variables(environ, values, problems, warnings)
+    if folders or is_minio_start:
+        _place_console_beside_s3(values)
+    return ResolvedSettings(
+        values=values,
+        problems=tuple(problems),
+        warnings=tuple(warnings),
+        is_minio_start=is_minio_start,
+    )
+
+
+def _use_folders(folders: Sequence[str], origin: str, values: dict[str, SettingValue]) -> None:
+    entries = tuple(map(make_entry_absolute, folders))
+    values["volumes"] = SettingValue(
+        option=BY_NAME["volumes"], text=" ".join(entries), origin=origin, entries=entries
+    )
+
+
+def _apply_minio_start(
+    arguments: MinioArguments | None,
+    environ: Mapping[str, str],
+    values: dict[str, SettingValue],
+    problems: list[str],
+    warnings: list[str],
+) -> bool:
+    """Fills in unset settings from MinIO's arguments and variables, if the node is started the MinIO way."""
+    configured = {
+        name: value.text
+        for name, value in values.items()
+        if value.text is not None and value.origin != "default"
+    }
+    if arguments is None and not configured.keys().isdisjoint(("root_user", "root_password")):
+        return False
+    unreadable: list[str] = []
+    variables = collect_minio_variables(environ, unreadable)
+    problems += unreadable
+    if arguments is None and not has_minio_credentials(variables):
+        return False
+    arguments = arguments or MinioArguments()
+    translated = {"compatibility": ("minio", "started the MinIO way")}
+    for translation in (
+        translate_minio_variables(variables, configured),
+        translate_minio_arguments(arguments, variables, configured),
+    ):
+        translated |= translation.values
+        problems += translation.problems
+        warnings += translation.warnings
+    for name, (text, origin) in translated.items():
+        if name not in configured:
+            values[name] = SettingValue(option=BY_NAME[name], text=text, origin=origin)
+        elif name != "compatibility" and configured[name] != text:
+            warnings.append(f"{values[name].origin} overrides {origin}")
+    drives = list_drive_arguments(arguments, variables)
+    if drives and "volumes" in configured:
+        warnings.append(f"{values['volumes'].origin} overrides MinIO's drives")
+    elif drives and not is_distributed(drives):
+        _use_folders(drives, "MinIO's drives", values)
+    return True
+
+
+def _place_console_beside_s3(values: dict[str, SettingValue]) -> None:
+    """Defaults the console to the S3 address, one port higher, where the command line looks for it."""
+    console = values["console_listen"]
+    if console.origin != "default":
+        return
+    try:
+        host, port = parse_listen_address(values["s3_listen"].text or "")
+    except ValueError:
+        return  # node.config.settings reports it
+    values["console_listen"] = replace(console, text=format_host_port(host, port + 1))
 
 
 def _read_env_value(

@@ -15,6 +15,7 @@ assigns drives to slots, so it is part of the cluster's identity. Sites can be a
 from __future__ import annotations
 
 import itertools
+import os
 import posixpath
 import re
 from collections.abc import Iterable, Iterator
@@ -65,9 +66,14 @@ def format_host_port(host: str, port: int) -> str:
 
 def parse_volumes(text: str) -> tuple[Volume, ...]:
     """Returns the volumes of a list, in order. Raises ConfigError with the invalid entry and the remedy."""
+    return parse_volume_entries(text.split())
+
+
+def parse_volume_entries(entries: Iterable[str]) -> tuple[Volume, ...]:
+    """Like `parse_volumes`, for a list that is already split, so that a path may contain spaces."""
     volumes: list[Volume] = []
     pool = 0
-    for entry in text.split():
+    for entry in entries:
         if entry == POOL_MARK:
             _require_nonempty_pool(volumes, pool)
             pool += 1
@@ -91,6 +97,12 @@ def parse_volumes(text: str) -> tuple[Volume, ...]:
     _reject_nodes_in_several_pools(volumes)
     _reject_inconsistent_sites(volumes)
     return tuple(volumes)
+
+
+def make_entry_absolute(argument: str) -> str:
+    """Returns a command-line argument as a list entry: a relative path becomes absolute."""
+    names_host = re.match(r"[^/]*:", argument)
+    return argument if names_host or argument == POOL_MARK else os.path.abspath(argument)
 
 
 def node_names(volumes: Iterable[Volume]) -> tuple[str, ...]:

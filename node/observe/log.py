@@ -1,15 +1,18 @@
 """Structured logging: one JSON object per line, with timestamp, level, logger, event, node and request_id.
 
-Each line is written to the stream in one call. Write errors are ignored, because a full log disk must not stop a
-storage node. The values of keys that name a secret are hidden at any depth.
+A terminal gets the same lines as readable text. Each line is written to the stream in one call. Write errors
+are ignored, because a full log disk must not stop a storage node. The values of keys that name a secret are hidden at
+any depth.
 """
 
 from __future__ import annotations
 
 import contextvars
 import logging
+import re
 import sys
 from collections.abc import Mapping, MutableMapping
+from datetime import datetime
 from typing import Any, Protocol, TextIO, cast
 
 import msgspec
@@ -32,6 +35,7 @@ _SECRET_WORDS = (
     "private_key",
 )  # fmt: skip
 _MAX_DEPTH = 6
+_BARE_WORD = re.compile(r"[\w./:@+-]+")
 
 Event = MutableMapping[str, Any]
 
@@ -62,10 +66,17 @@ def get_logger(name: str) -> Log:
     return cast(Log, structlog.get_logger(name))
 
 
-def configure(level: str = "info", stream: TextIO | None = None, *, node: str = "") -> None:
+def is_text_format(log_format: str, stream: TextIO) -> bool:
+    return log_format == "text" or (log_format == "auto" and stream.isatty())
+
+
+def configure(
+    level: str = "info", stream: TextIO | None = None, *, node: str = "", log_format: str = "json"
+) -> None:
     if level not in LEVELS:
         raise ValueError(f"log level {level!r} must be one of {', '.join(LEVELS)}")
     out = stream if stream is not None else sys.stderr
+    as_text = is_text_format(log_format, out)
 
     def name_source(lines: Any, __: str, event: Event) -> Event:
         event["logger"] = lines.name
@@ -85,7 +96,7 @@ def configure(level: str = "info", stream: TextIO | None = None, *, node: str = 
             _render_json,
         ],
         wrapper_class=structlog.make_filtering_bound_logger(LEVELS[level]),
-        logger_factory=lambda *names: _LogSink(out, *names),
+        logger_factory=lambda *names: _LogSink(out, as_text, *names),
         cache_logger_on_first_use=False,
     )
     _redirect_stdlib_logging(LEVELS[level])
@@ -131,17 +142,37 @@ def _render_json(_: Any, __: str, event: Event) -> str:
     return msgspec.json.encode(ordered).decode()
 
 
+def _convert_to_text(line: str) -> str:
+    """Returns a JSON line as local time, level, event and fields. Control characters are escaped."""
+    event = msgspec.json.decode(line)
+    time = datetime.fromisoformat(event["timestamp"]).astimezone()
+    traceback = event.pop("exception", None)
+    fields = (
+        f"{key}={value if isinstance(value, str) and _BARE_WORD.fullmatch(value) else repr(value)}"
+        for key, value in event.items()
+        if key not in _FIRST_KEYS or key == "request_id"
+    )
+    head = " ".join([f"{time:%H:%M:%S} {event['level']:<7} {event['event']}", *fields])
+    rest = (f"    {text}" for text in traceback.split("\n")) if isinstance(traceback, str) else ()
+    return "\n".join(map(_escape_control_characters, (head, *rest)))
+
+
+def _escape_control_characters(text: str) -> str:
+    return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+
+
 class _LogSink:
     """The structlog sink, which writes each line to the stream and to `recent`."""
 
-    def __init__(self, stream: TextIO, name: str = "holdfast") -> None:
+    def __init__(self, stream: TextIO, as_text: bool, name: str = "holdfast") -> None:
         self._stream = stream
+        self._as_text = as_text
         self.name = name
 
     def msg(self, message: str) -> None:
         recent.add(message.encode(errors="replace"))
         try:
-            self._stream.write(message + "\n")
+            self._stream.write((_convert_to_text(message) if self._as_text else message) + "\n")
             self._stream.flush()
         except (OSError, ValueError):
             pass  # there is nowhere to report this

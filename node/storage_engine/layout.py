@@ -37,8 +37,13 @@ CATALOG, SHARDS, SEGMENTS, QUARANTINE = "catalog", "shards", "segments", "quaran
 RETIRED = "retired"
 # Equals node.drives.format_file.VERSION, which drive processes do not import.
 FORMAT_VERSION = 3
-_OWN_FILES = frozenset({FORMAT_TEMPORARY, CHECK_NAME, RETIRED})
-_OWN_DIRECTORIES = frozenset({CATALOG, SHARDS, SEGMENTS, QUARANTINE})
+# The generated secrets of a single node (node.app.launch.stored_secrets).
+SECRETS_NAME = "holdfast.env"
+_OWN_FILES = frozenset({FORMAT_TEMPORARY, CHECK_NAME, RETIRED, SECRETS_NAME, f"{SECRETS_NAME}.new"})
+_FILE_NAMES = frozenset({FORMAT_NAME, IDENTITY_NAME})  # a folder of this name would be in the way
+OWN_NAMES = _OWN_FILES | _FILE_NAMES | {CATALOG, SHARDS, SEGMENTS, QUARANTINE, IDENTITY_LOG}
+# File systems, version control and file managers leave these in an otherwise empty folder.
+_HARMLESS_NAMES = frozenset({"lost+found", ".gitkeep", ".gitignore", ".keep", ".DS_Store"})
 _CHECK_BYTES = 4096
 
 
@@ -165,16 +170,33 @@ def read_format(path: str) -> bytes:
             with open(os.path.join(path, FORMAT_NAME), "rb") as file:
                 return file.read()
         except FileNotFoundError:
-            for name in os.listdir(path):
-                if name in _OWN_FILES or name == "lost+found":
-                    continue
-                if name in _OWN_DIRECTORIES and not os.listdir(os.path.join(path, name)):
-                    continue
-                # A catalog or shards without format.json came from another cluster and must not be reused.
+            if name := find_foreign_entry(path):
                 raise DriveError(DriveFault.FOREIGN, f"found {name} but no {FORMAT_NAME}") from None
             return b""
     except OSError as error:
         raise from_os_error(error, "reading the directory", writing=False) from error
+
+
+def find_foreign_entry(path: str) -> str | None:
+    """Returns a name that shows that an unformatted drive holds data, or None. Raises OSError.
+
+    A catalog or shards without format.json came from another cluster and must not be reused.
+    """
+    for name in sorted(os.listdir(path)):
+        if name in _OWN_FILES or name in _HARMLESS_NAMES:
+            continue
+        is_marker = name.startswith(".")  # such as .minio.sys, even if it is empty
+        if is_marker or name in _FILE_NAMES or not is_empty_folder(os.path.join(path, name)):
+            return name
+    return None
+
+
+def is_empty_folder(path: str) -> bool:
+    """Returns whether the path is an empty directory. A mount point is not: it is more likely a drive itself."""
+    if os.path.islink(path) or not os.path.isdir(path) or os.path.ismount(path):
+        return False
+    with os.scandir(path) as entries:
+        return next(entries, None) is None
 
 
 def write_format(path: str, data: bytes) -> None:

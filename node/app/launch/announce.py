@@ -1,0 +1,97 @@
+"""Finishes a node's start: records its URL, waits until it is ready, and tells the operator how to use it."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import sys
+from collections.abc import Sequence
+from importlib.metadata import version
+from pathlib import Path
+
+from iam.entities import ROOT
+from node.app.launch.banner import describe_tolerance, format_banner
+from node.app.launch.folders import list_bucket_folders
+from node.app.launch.prepare import Launch
+from node.app.storage_node import Node
+from node.config.options import build_local_url
+from node.errors import BucketAlreadyExists, HoldfastError
+from node.observe.log import is_text_format
+
+_FIRST_POLL_S, _LONGEST_POLL_S = 0.01, 1.0
+_CREATE_BUCKET_S = 20.0
+
+
+async def announce(launch: Launch, node: Node) -> None:
+    """Runs beside the node, which cancels it at shutdown. A failure here must not stop the node."""
+    settings = node.settings
+    s3_url = build_local_url(settings.s3_listen, tls=settings.tls is not None)
+    if settings.url_file:
+        try:
+            await node.cpu.run(Path(settings.url_file).write_text, s3_url)
+        except OSError as error:
+            node.log.warning("URL file cannot be written", reason=str(error))
+    if len(settings.node_names) > 1:
+        return
+    await _wait_until_ready(node)
+    if launch.is_minio_start:
+        await _create_buckets_from_folders(node)
+    parity = node.require_engine().topology.parity
+    is_one_device = await node.cpu.run(_is_one_device, settings.local_drive_paths)
+    if is_text_format(settings.log_format, sys.stderr):
+        _print(format_banner(launch, version("holdfast"), parity, is_one_device=is_one_device))
+        return
+    node.log.info(
+        "node ready",
+        s3=s3_url,
+        console=build_local_url(settings.console_listen, tls=settings.tls is not None),
+        tolerates=describe_tolerance(settings, parity, is_one_device=is_one_device),
+        compatibility="minio" if settings.minio_compatible else "aws",
+    )
+    if launch.is_first_start and launch.credentials_file:
+        # This bypasses the logger, whose lines `holdfast logs` and support bundles repeat.
+        line = {
+            "level": "warning",
+            "event": "root credentials generated; they are not shown again",
+            "root_user": settings.root_user,
+            "root_password": settings.root_password.value,
+            "file": launch.credentials_file,
+        }
+        _print(json.dumps(line) + "\n")
+
+
+async def _wait_until_ready(node: Node) -> None:
+    """Waits without a limit, as the node does for its drives. The node logs what it is waiting for."""
+    started = node.clock.monotonic()
+    while not node.health.check_write_ready()[0]:
+        waited = node.clock.monotonic() - started
+        await node.clock.sleep(min(max(_FIRST_POLL_S, waited / 50), _LONGEST_POLL_S))
+
+
+async def _create_buckets_from_folders(node: Node) -> None:
+    """Replaces each empty folder in a drive with a bucket. Compose files for MinIO create buckets with mkdir."""
+    store = node.require_engine().objects
+    for path in node.settings.local_drive_paths:
+        try:
+            for name in await node.cpu.run(list_bucket_folders, path):
+                deadline = node.clock.monotonic() + _CREATE_BUCKET_S
+                with contextlib.suppress(BucketAlreadyExists):
+                    await store.create_bucket(name, ROOT.owner, deadline=deadline)
+                    node.log.info("bucket created from an empty folder", bucket=name)
+                await node.cpu.run(os.rmdir, os.path.join(path, name))
+        except (OSError, HoldfastError) as error:
+            node.log.warning("folders were not turned into buckets", drive=path, reason=str(error))
+
+
+def _is_one_device(paths: Sequence[str]) -> bool:
+    try:
+        return len({os.stat(path).st_dev for path in paths}) == 1
+    except OSError:
+        return False
+
+
+def _print(text: str) -> None:
+    with contextlib.suppress(OSError, ValueError):  # as in node.observe.log
+        sys.stderr.write(text)
+        sys.stderr.flush()

@@ -1,0 +1,83 @@
+"""Composes the text that a single node prints on a terminal when it is ready."""
+
+from __future__ import annotations
+
+import shlex
+
+from erasure.geometry import compute_tolerance
+from node.app.launch.prepare import Launch
+from node.config.options import LOOPBACK_BY_WILDCARD, Address, build_local_url
+from node.config.settings import Settings
+
+
+def format_banner(launch: Launch, version: str, parity: int, *, is_one_device: bool) -> str:
+    settings = launch.settings
+    s3 = build_local_url(settings.s3_listen, tls=settings.tls is not None)
+    console = build_local_url(settings.console_listen, tls=settings.tls is not None)
+    rows = [
+        ("S3", s3 + _describe_reach(settings.s3_listen)),
+        ("Console", console + _describe_reach(settings.console_listen)),
+        ("Tolerates", describe_tolerance(settings, parity, is_one_device=is_one_device)),
+        *_describe_credentials(launch),
+    ]
+    if settings.minio_compatible:
+        rows.append(("Behaviour", "MinIO's, where it differs from AWS (HOLDFAST_COMPATIBILITY)"))
+    example = [
+        *_list_credential_exports(launch),
+        f"export AWS_ENDPOINT_URL={s3} AWS_DEFAULT_REGION={settings.region}",
+        "aws s3 mb s3://demo && echo hello | aws s3 cp - s3://demo/hello.txt",
+    ]
+    lines = [
+        f"Holdfast {version} is ready. Ctrl-C stops it.",
+        "",
+        *(f"  {name:<10} {text}" for name, text in rows),
+        "",
+        *(f"  {line}" for line in example),
+    ]
+    return "\n" + "\n".join(lines) + "\n\n"
+
+
+def describe_tolerance(settings: Settings, parity: int, *, is_one_device: bool) -> str:
+    drives = len(settings.local_drive_paths)
+    if drives == 1:
+        return "power loss, but no drive failure: one drive has no redundancy"
+    if is_one_device:
+        return f"power loss, but no drive failure: the {drives} folders are on one file system"
+    tolerance = compute_tolerance(1, drives, parity)
+    return (
+        f"power loss, and the failure of {tolerance.max_offline_drives_for_reads} of {drives} drives "
+        f"for reads and {tolerance.max_offline_drives_for_writes} for writes"
+    )
+
+
+def _describe_reach(address: Address) -> str:
+    return " (and this machine's other addresses)" if address[0] in LOOPBACK_BY_WILDCARD else ""
+
+
+def _shows_password(launch: Launch) -> bool:
+    return launch.is_first_start and bool(launch.credentials_file)
+
+
+def _describe_credentials(launch: Launch) -> list[tuple[str, str]]:
+    settings, file = launch.settings, launch.credentials_file
+    if _shows_password(launch):
+        password = f"{settings.root_password.value} (shown once; stored in {file})"
+    else:
+        password = f"in {file}" if file else "as configured"
+    return [("User", settings.root_user), ("Password", password)]
+
+
+def _list_credential_exports(launch: Launch) -> list[str]:
+    settings, lines = launch.settings, []
+    if _shows_password(launch):
+        password = settings.root_password.value
+    elif launch.credentials_file:
+        lines.append(f". {shlex.quote(launch.credentials_file)}")
+        password = "$HOLDFAST_ROOT_PASSWORD"
+    else:
+        lines.append("read -rs AWS_SECRET_ACCESS_KEY  # type the password")
+        return [*lines, f"export AWS_ACCESS_KEY_ID={settings.root_user} AWS_SECRET_ACCESS_KEY"]
+    return [
+        *lines,
+        f"export AWS_ACCESS_KEY_ID={settings.root_user} AWS_SECRET_ACCESS_KEY={password}",
+    ]

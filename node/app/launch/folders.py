@@ -1,0 +1,165 @@
+"""Checks and creates the folders that are named on the command line, before anything is written to them."""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from node.drives.format_file import MAX_FORMAT_BYTES, FormatError, decode_format
+from node.errors import ConfigError
+from node.model.names import is_valid_bucket_name
+from node.storage_engine import layout
+
+INSPECTION_TIMEOUT_S = 5.0
+_OTHER_SERVERS = {".minio.sys": "MinIO", ".rustfs.sys": "RustFS"}
+_SEARCHED_ENTRIES = 64  # subfolders in which to look for those markers
+_IMAGE_FOLDERS = frozenset(f"disk{number}" for number in range(1, 5))  # mount points in the image
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Folder:
+    """A folder that is to be a drive. `problem` gives the cause and the remedy if it cannot be one."""
+
+    path: str
+    is_formatted: bool = False
+    problem: str = ""
+
+
+def check_folders(paths: Sequence[str]) -> tuple[Folder, ...]:
+    """Inspects the folders without changing them. Raises ConfigError if the node cannot start on them.
+
+    A new node needs every folder. An existing one starts with any usable drive and reports the others as offline.
+    """
+    folders = _inspect_concurrently(paths)
+    problems = [folder.problem for folder in folders if folder.problem]
+    if problems and not any(each.is_formatted and not each.problem for each in folders):
+        raise ConfigError("\n".join(dict.fromkeys(problems)))
+    return folders
+
+
+def create_missing_folders(folders: Sequence[Folder]) -> None:
+    """Creates the folders of a new node. An existing node's missing folder is a drive that is not mounted."""
+    if any(folder.is_formatted for folder in folders):
+        return
+    for folder in folders:
+        path = Path(folder.path)
+        try:
+            for missing in reversed([each for each in (path, *path.parents) if not each.exists()]):
+                missing.mkdir(exist_ok=True)
+                layout.sync_directory(str(missing.parent))
+        except OSError as error:
+            raise ConfigError(f"{path} cannot be created: {error.strerror}") from error
+
+
+def list_bucket_folders(path: str) -> list[str]:
+    """Returns the empty folders in a drive that MinIO would serve as buckets, as after `mkdir /data/photos`."""
+    return [
+        name
+        for name in sorted(os.listdir(path))
+        if name not in layout.OWN_NAMES | _IMAGE_FOLDERS
+        and is_valid_bucket_name(name)
+        and layout.is_empty_folder(os.path.join(path, name))
+    ]
+
+
+def _inspect_concurrently(paths: Sequence[str]) -> tuple[Folder, ...]:
+    """Uses a thread for each folder, because a hung mount blocks its caller for ever."""
+    found = {
+        path: Folder(path=path, problem=f"{path} does not respond: check its drive and its mount")
+        for path in paths
+    }
+
+    def inspect(path: str) -> None:
+        found[path] = _inspect(path)
+
+    threads = [threading.Thread(target=inspect, args=(path,), daemon=True) for path in paths]
+    deadline = time.monotonic() + INSPECTION_TIMEOUT_S
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join(max(0.0, deadline - time.monotonic()))
+    return tuple(found.values())
+
+
+def _inspect(path: str) -> Folder:
+    try:
+        if not os.path.lexists(path):
+            parent = next(each for each in Path(path).parents if os.path.lexists(each))
+            return Folder(
+                path=path, problem=_describe_other_server(parent) or _check_access(parent)
+            )
+        if not os.path.isdir(path):
+            return Folder(path=path, problem=f"{path} is not a folder: name a new or empty folder")
+        if _is_drive(Path(path)):
+            return Folder(path=path, is_formatted=True, problem=_check_access(Path(path)))
+        return Folder(
+            path=path, problem=_describe_contents(Path(path)) or _check_access(Path(path))
+        )
+    except OSError as error:
+        return Folder(
+            path=path, problem=f"{path} cannot be read ({error.strerror}): {_ACCESS_REMEDY}"
+        )
+
+
+def _is_drive(path: Path) -> bool:
+    """Returns whether Holdfast formatted the folder. A damaged drive counts, so that the node reports its remedy."""
+    if layout.is_rebuild_interrupted(str(path)):
+        return True
+    if not (path / layout.FORMAT_NAME).is_file():
+        return False
+    if (path / layout.CATALOG).is_dir():
+        return True
+    with (path / layout.FORMAT_NAME).open("rb") as file:
+        try:
+            decode_format(file.read(MAX_FORMAT_BYTES + 1))
+        except FormatError:
+            return False
+    return True
+
+
+def _describe_contents(path: Path) -> str:
+    name = layout.find_foreign_entry(str(path))
+    if name is None:
+        return ""
+    for folder in (path, *(path / each for each in sorted(os.listdir(path))[:_SEARCHED_ENTRIES])):
+        if other := _describe_other_server(folder):
+            return other
+    if os.path.ismount(path / name) or os.path.isfile(path / name / layout.FORMAT_NAME):
+        return (
+            f"{path / name} is a drive of its own: name the drives instead of {path}, as in "
+            f"{path}/disk{{1...4}}"
+        )
+    return f"{path} holds other data ({name!r}) and was left untouched: name a new or empty folder"
+
+
+def _describe_other_server(path: Path) -> str:
+    for marker, server in _OTHER_SERVERS.items():
+        if os.path.isdir(path / marker):
+            return (
+                f"{path} holds {server}'s data and was left untouched. Holdfast cannot read {server}'s "
+                f"format: keep {server} running on it, start Holdfast on an empty folder or volume, and copy "
+                "the buckets with `holdfast migrate` (docs/MIGRATION.md)"
+            )
+    return ""
+
+
+_ACCESS_REMEDY = (
+    "change its owner with chown, or name another folder. In a container, the image with the "
+    "tag suffix -compat runs as root, as MinIO's does"
+)
+
+
+def _check_access(folder: Path) -> str:
+    if not folder.is_dir():
+        return f"{folder} is not a folder: name a new or empty folder"
+    if os.statvfs(folder).f_flag & os.ST_RDONLY:
+        return (
+            f"{folder} is on a read-only file system: mount it read-write, or name another folder"
+        )
+    if not os.access(folder, os.W_OK | os.X_OK):
+        return f"{folder} is not writable by user {os.getuid()}: {_ACCESS_REMEDY}"
+    return ""

@@ -1,0 +1,130 @@
+"""`holdfast serve`, and `holdfast server`, which takes MinIO's command line."""
+
+from __future__ import annotations
+
+import gc
+from dataclasses import replace
+from functools import partial
+from typing import Annotated
+
+import typer
+
+from node.config.minio_arguments import MinioArguments
+from node.config.sources import ResolvedSettings, get_os_environ, resolve_settings
+from node.errors import ConfigError
+
+
+def register_commands(app: typer.Typer) -> None:
+    app.command("serve")(serve)
+    app.command("server")(serve_like_minio)
+    # MinIO's image also accepts the command `minio server`.
+    minio = typer.Typer(no_args_is_help=True, help="Accept MinIO's command line.")
+    minio.command("server")(serve_like_minio)
+    app.add_typer(minio, name="minio", hidden=True)
+
+
+def serve(
+    folders: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="[FOLDER]...",
+            show_default=False,
+            help="Drives of a single node, such as /data or /data/disk{1...4}. Missing folders are "
+            "created, and so are credentials if none are set.",
+        ),
+    ] = None,
+    volumes: Annotated[
+        str | None,
+        typer.Option(help="Drives of all nodes, such as node{1...4}:9002/data/disk{1...4}."),
+    ] = None,
+    node: Annotated[
+        str | None, typer.Option(help="This node's host:port, as listed in the volumes.")
+    ] = None,
+    s3_listen: Annotated[str | None, typer.Option(help="Listen address of the S3 API.")] = None,
+    console_listen: Annotated[
+        str | None, typer.Option(help="Listen address of the console.")
+    ] = None,
+    peer_listen: Annotated[str | None, typer.Option(help="Listen address for other nodes.")] = None,
+    parity: Annotated[str | None, typer.Option(help="Parity shards per stripe.")] = None,
+    durability: Annotated[
+        str | None,
+        typer.Option(
+            help="strict (default) syncs each write to disk. relaxed does not, and is only for benchmarks."
+        ),
+    ] = None,
+    workers: Annotated[
+        str | None, typer.Option(help="Number of processes that serve clients.")
+    ] = None,
+    log_level: Annotated[str | None, typer.Option(help="debug, info, warning, error.")] = None,
+    config: Annotated[str | None, typer.Option(help="Configuration file (TOML).")] = None,
+) -> None:
+    """Run one node. Flags override HOLDFAST_ environment variables, which override the configuration file."""
+    flags = {
+        "volumes": volumes,
+        "node": node,
+        "s3_listen": s3_listen,
+        "console_listen": console_listen,
+        "peer_listen": peer_listen,
+        "parity": parity,
+        "durability": durability,
+        "workers": workers,
+        "log_level": log_level,
+        "config": config,
+    }
+    if folders and volumes:
+        raise ConfigError("the drives are named twice: give folders or --volumes, not both")
+    _run_node(resolve_settings(flags, get_os_environ(), folders=folders or ()))
+
+
+def serve_like_minio(
+    drives: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="[DRIVE]...",
+            show_default=False,
+            help="Folders, such as /data, or the URLs of a cluster, such as http://node{1...4}/data{1...2}.",
+        ),
+    ] = None,
+    address: Annotated[
+        str | None, typer.Option(help="Listen address of the S3 API, such as :9000.")
+    ] = None,
+    console_address: Annotated[
+        str | None, typer.Option(help="Listen address of the console, such as :9001.")
+    ] = None,
+    certs_dir: Annotated[
+        str | None,
+        typer.Option("--certs-dir", "-S", help="Folder with public.crt and private.key."),
+    ] = None,
+    quiet: Annotated[bool, typer.Option("--quiet", help="Log only warnings and errors.")] = False,
+    json: Annotated[bool, typer.Option("--json", help="Log JSON, even on a terminal.")] = False,
+    anonymous: Annotated[bool, typer.Option("--anonymous", hidden=True)] = False,
+    config_dir: Annotated[str | None, typer.Option("--config-dir", "-C", hidden=True)] = None,
+) -> None:
+    """Run one node with MinIO's command line, MINIO_ variables and behaviour."""
+    if config_dir and not certs_dir:
+        certs_dir = f"{config_dir}/certs"
+    arguments = MinioArguments(
+        drives=tuple(drives or ()),
+        address=address,
+        console_address=console_address,
+        certs_dir=certs_dir,
+    )
+    flags = {"log_level": "warning" if quiet else None, "log_format": "json" if json else None}
+    resolved = resolve_settings(flags, get_os_environ(), minio=arguments)
+    if anonymous:
+        warning = "--anonymous has no effect: logs hide secrets, but not bucket and object names"
+        resolved = replace(resolved, warnings=(*resolved.warnings, warning))
+    _run_node(resolved)
+
+
+def _run_node(resolved: ResolvedSettings) -> None:
+    gc.disable()  # start-up creates no garbage; the node enables collection again afterwards
+    # These are imported late, so that errors appear and other commands start quickly.
+    from node.app.launch.prepare import prepare_launch
+
+    launch = prepare_launch(resolved)
+    from node.app import process
+    from node.app.launch.announce import announce
+
+    settings = launch.settings
+    process.serve(settings, process.start_fork_server(settings), partial(announce, launch))
