@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds dist/holdfast_VERSION_ARCHITECTURE.deb and, if rpmbuild is installed, the .rpm. They use the system's Python, so
-# build them on the target distribution. Each contains the pinned dependencies, the systemd unit and an SBOM.
+# build them on the target distribution. Each contains the pinned dependencies, the systemd unit, shell
+# completions and an SBOM.
 #
 #   scripts/packages.sh [FOLDER]      # default: dist
 set -euo pipefail
@@ -38,6 +39,12 @@ mkdir -p "$home/share"
 install -Dm 644 deploy/packages/holdfast.service "$root/usr/lib/systemd/system/holdfast.service"
 install -Dm 600 deploy/packages/holdfast.env "$root/etc/holdfast/holdfast.env"
 install -Dm 644 /dev/stdin "$root/usr/lib/sysctl.d/60-holdfast.conf" <<<'net.ipv4.tcp_retries2 = 5'
+install_completion() { # SHELL FILE
+  "$home/bin/python" -B -P -m node.cli completion "$1" | install -Dm 644 /dev/stdin "$root/usr/share/$2"
+}
+install_completion bash bash-completion/completions/holdfast
+install_completion fish fish/vendor_completions.d/holdfast.fish
+install_completion zsh zsh/vendor-completions/_holdfast
 mkdir -p "$root/usr/bin"
 ln -s /opt/holdfast/bin/holdfast "$root/usr/bin/holdfast"
 
@@ -64,6 +71,7 @@ fi
 
 if command -v rpmbuild >/dev/null; then
   architecture="$(uname -m)"
+  mv "$root/usr/share/zsh/vendor-completions" "$root/usr/share/zsh/site-functions" # only Debian reads the former
   {
     cat <<END
 Name: holdfast
@@ -87,6 +95,9 @@ END
 /usr/bin/holdfast
 /usr/lib/systemd/system/holdfast.service
 /usr/lib/sysctl.d/60-holdfast.conf
+/usr/share/bash-completion/completions/holdfast
+/usr/share/fish/vendor_completions.d/holdfast.fish
+/usr/share/zsh/site-functions/_holdfast
 %config(noreplace) /etc/holdfast/holdfast.env
 END
   } >"$work/holdfast.spec"

@@ -36,11 +36,16 @@ unavailable() { # REASON
 servers=var/tools/servers
 packages=tests/servers/conda-packages.txt
 if ! cmp -s "$packages" "$servers/installed-for"; then
-  echo "test-setup: installing MinIO, mc, SeaweedFS, Garage, Vault, Kubernetes and Helm from conda-forge"
-  rm -rf "$servers"
+  echo "test-setup: installing MinIO, mc, SeaweedFS, Garage, Vault, Kubernetes, Helm, linters and shells from conda-forge"
+  # A complete installation is updated in place, because running tests may be using its programs.
+  action=install
+  if ! [ -f "$servers/installed-for" ]; then
+    action=create
+    rm -rf "$servers"
+  fi
   if ! command -v micromamba >/dev/null; then
     unavailable "micromamba is missing, so these servers cannot be installed"
-  elif timeout 1200 micromamba create --yes --quiet --prefix "$PWD/$servers" --override-channels -c conda-forge \
+  elif timeout 1200 micromamba "$action" --yes --quiet --prefix "$PWD/$servers" --override-channels -c conda-forge \
     --file "$packages"; then
     cp "$packages" "$servers/installed-for"
   else

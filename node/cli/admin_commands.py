@@ -1,16 +1,25 @@
-"""Registers the administration commands, and implements status, account, user, key, policy, locks and drive."""
+"""Registers the administration commands, and implements status, account, user, policy, locks and drive."""
 
 from __future__ import annotations
 
 import json
-from datetime import UTC, datetime
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
 from iam.actions import policy_text_warnings
-from node.cli import buckets, identities, migrate, nodes, pools, replication, upgrade
+from node.cli import (
+    access_keys,
+    buckets,
+    groups,
+    identities,
+    migrate,
+    nodes,
+    pools,
+    replication,
+    upgrade,
+)
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
@@ -18,6 +27,7 @@ from node.cli.admin_requests import (
     add_commands,
     get_response_list,
     print_json,
+    print_rows,
     quote_path_segment,
 )
 from node.cli.heal import build_heal_app
@@ -26,11 +36,13 @@ from node.cli.logs import show_logs, show_recent_requests
 from node.cli.rewrap import rewrap_objects, show_key_usage
 from node.cli.status_output import print_drives, print_status
 from node.cli.support_bundle import write_support_bundle
-from node.cli.terminal_output import make_plain_console, make_table
+from node.cli.terminal_output import make_plain_console
 from node.config import text_files
 from node.errors import ConfigError
 
 Drive = Annotated[str, typer.Argument(metavar="NODE:PATH", help="Such as node2:9002/data/disk3.")]
+User = Annotated[str, typer.Argument(help="Name of the user.", show_default=False)]
+Group = Annotated[str, typer.Option(help="Name of a group, in place of the user.")]
 
 
 def register_commands(app: typer.Typer) -> None:
@@ -45,8 +57,12 @@ def register_commands(app: typer.Typer) -> None:
     )
     app.add_typer(build_heal_app(), name="heal")
     app.add_typer(build_jobs_app(), name="jobs")
-    groups = (
-        ("bucket", "List buckets, set quotas and import bucket settings.", buckets.COMMANDS),
+    command_groups = (
+        (
+            "bucket",
+            "Create, list and delete buckets, set quotas and import settings.",
+            buckets.COMMANDS,
+        ),
         ("iam", "Import identities from MinIO or RustFS.", identities.COMMANDS),
         ("pool", "Add, drain and remove pools of nodes without downtime.", pools.COMMANDS),
         ("node", "Restart, stop and replace nodes.", nodes.COMMANDS),
@@ -63,13 +79,14 @@ def register_commands(app: typer.Typer) -> None:
         ),
         ("account", "Manage additional accounts, each with its own users and buckets.", _ACCOUNT),
         ("user", "Manage users.", _USER),
-        ("key", "Manage the access keys of users.", _KEY),
-        ("policy", "Manage policies and attach them to users.", _POLICY),
+        ("group", "Manage groups of users.", groups.COMMANDS),
+        ("key", "Manage the access keys of users.", access_keys.COMMANDS),
+        ("policy", "Manage policies and attach them to users and groups.", _POLICY),
         ("encryption", "Manage the master keys for server-side encryption.", _ENCRYPTION),
         ("locks", "List and release locks.", _LOCKS),
         ("drive", "List, accept and rebuild drives.", _DRIVE),
     )
-    for name, text, commands in groups:
+    for name, text, commands in command_groups:
         group = typer.Typer(no_args_is_help=True, help=text, pretty_exceptions_enable=False)
         add_commands(group, commands)
         app.add_typer(group, name=name)
@@ -90,7 +107,7 @@ def _list_accounts(api: AdminApi, as_json: AsJson = False) -> None:
     """List all accounts except the default account."""
     response = api.request("GET", "/accounts")
     columns = ("display_name", "account_id", "access_keys")
-    _print_rows(response if as_json else None, columns, get_response_list(response, "accounts"))
+    print_rows(response if as_json else None, columns, get_response_list(response, "accounts"))
 
 
 def _add_account(api: AdminApi, name: str, as_json: AsJson = False) -> None:
@@ -115,7 +132,7 @@ def _list_users(api: AdminApi, as_json: AsJson = False) -> None:
     """List users with their policies and access keys."""
     rows = api.fetch_all_pages("users")
     columns = ("name", "enabled", "policies", "keys")
-    _print_rows({"users": rows} if as_json else None, columns, rows)
+    print_rows({"users": rows} if as_json else None, columns, rows)
 
 
 def _add_user(api: AdminApi, name: str) -> None:
@@ -130,41 +147,11 @@ def _remove_user(api: AdminApi, name: str) -> None:
     typer.echo(f"removed user {name}")
 
 
-# ---- keys ----------------------------------------------------------------------------------------------
-def _list_access_keys(api: AdminApi, user: str, as_json: AsJson = False) -> None:
-    """List a user's access keys and when each was last used (accurate to 15 minutes)."""
-    response = api.request("GET", f"/users/{quote_path_segment(user)}/keys")
-    rows = []
-    for row in get_response_list(response, "keys"):
-        created, used = _format_time(row.get("created_s")), _format_time(row.get("used_s"))
-        rows.append({**row, "created": created, "last used": used})
-    columns = ("access_key", "enabled", "created", "last used")
-    _print_rows(response if as_json else None, columns, rows)
-
-
-def _create_access_key(api: AdminApi, user: str, as_json: AsJson = False) -> None:
-    """Create an access key for a user. The secret key is shown only once."""
-    response = api.request("POST", f"/users/{quote_path_segment(user)}/keys", {})
-    if as_json:
-        print_json(response)
-        return
-    typer.echo(
-        f"access key  {response.get('access_key')}\nsecret key  {response.get('secret_key')}"
-    )
-
-
-def _remove_access_key(api: AdminApi, user: str, access_key: str) -> None:
-    """Remove an access key of a user."""
-    path = f"/users/{quote_path_segment(user)}/keys/{quote_path_segment(access_key)}"
-    api.request("DELETE", path)
-    typer.echo(f"removed access key {access_key}")
-
-
 # ---- policies ------------------------------------------------------------------------------------------
 def _list_policies(api: AdminApi, as_json: AsJson = False) -> None:
     """List policies."""
     rows = api.fetch_all_pages("policies")
-    _print_rows({"policies": rows} if as_json else None, ("name",), rows)
+    print_rows({"policies": rows} if as_json else None, ("name",), rows)
 
 
 def _put_policy(api: AdminApi, name: str, document: Path) -> None:
@@ -187,25 +174,32 @@ def _remove_policy(api: AdminApi, name: str) -> None:
     typer.echo(f"removed policy {name}")
 
 
-def _attach_policy(api: AdminApi, policy: str, user: str) -> None:
-    """Attach a policy to a user."""
-    path = f"/users/{quote_path_segment(user)}/policies/{quote_path_segment(policy)}"
-    api.request("PUT", path)
-    typer.echo(f"attached policy {policy} to {user}")
+def _attach_policy(api: AdminApi, policy: str, user: User = "", group: Group = "") -> None:
+    """Attach a policy to a user or a group."""
+    api.request("PUT", _attachment_path(policy, user, group))
+    typer.echo(f"attached policy {policy} to {user or f'group {group}'}")
 
 
-def _detach_policy(api: AdminApi, policy: str, user: str) -> None:
-    """Detach a policy from a user."""
-    path = f"/users/{quote_path_segment(user)}/policies/{quote_path_segment(policy)}"
-    api.request("DELETE", path)
-    typer.echo(f"detached policy {policy} from {user}")
+def _detach_policy(api: AdminApi, policy: str, user: User = "", group: Group = "") -> None:
+    """Detach a policy from a user or a group."""
+    api.request("DELETE", _attachment_path(policy, user, group))
+    typer.echo(f"detached policy {policy} from {user or f'group {group}'}")
+
+
+def _attachment_path(policy: str, user: str, group: str) -> str:
+    if bool(user) == bool(group):
+        raise ConfigError("name either a user, or a group with --group")
+    collection = "groups" if group else "users"
+    return (
+        f"/{collection}/{quote_path_segment(user or group)}/policies/{quote_path_segment(policy)}"
+    )
 
 
 # ---- encryption ----------------------------------------------------------------------------------------
 def _list_master_keys(api: AdminApi, as_json: AsJson = False) -> None:
     """List master keys. Key material is never shown."""
     response = api.request("GET", "/master-keys")
-    _print_rows(
+    print_rows(
         response if as_json else None,
         ("name", "versions"),
         get_response_list(response, "master_keys"),
@@ -230,7 +224,7 @@ def _list_locks(api: AdminApi, as_json: AsJson = False) -> None:
     rows = api.fetch_all_pages("locks", "resource")
     rows.sort(key=lambda row: -row["age_s"])
     columns = ("resource", "holder", "age_s", "waiters")
-    _print_rows({"locks": rows} if as_json else None, columns, rows)
+    print_rows({"locks": rows} if as_json else None, columns, rows)
 
 
 def _release_lock(api: AdminApi, resource: str) -> None:
@@ -295,11 +289,6 @@ _ACCOUNT: dict[str, Command] = {
     "remove": _remove_account,
 }
 _USER: dict[str, Command] = {"list": _list_users, "add": _add_user, "remove": _remove_user}
-_KEY: dict[str, Command] = {
-    "list": _list_access_keys,
-    "create": _create_access_key,
-    "remove": _remove_access_key,
-}
 _POLICY: dict[str, Command] = {
     "list": _list_policies,
     "put": _put_policy,
@@ -320,30 +309,3 @@ _DRIVE: dict[str, Command] = {
     "accept": _accept_drive,
     "rebuild": _rebuild_drive,
 }
-
-
-# ---- formatting ----
-def _print_rows(as_json: Any, columns: tuple[str, ...], rows: list[dict[str, Any]]) -> None:
-    if as_json is not None:
-        print_json(as_json)
-        return
-    shown = make_table(*columns)
-    for row in rows:
-        shown.add_row(*(_format_cell(row.get(column, "")) for column in columns))
-    make_plain_console().print(shown)
-
-
-def _format_time(seconds: float | None) -> str:
-    if seconds is None:
-        return "never"
-    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M UTC")
-
-
-def _format_cell(value: Any) -> str:
-    if value is None:
-        return "?"  # unknown, or the caller may not see it
-    if isinstance(value, list):
-        return ", ".join(str(item) for item in value)
-    if isinstance(value, bool):
-        return "yes" if value else "no"
-    return f"{value:.1f}" if isinstance(value, float) else str(value)

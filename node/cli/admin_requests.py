@@ -13,6 +13,7 @@ from urllib.parse import quote
 import typer
 
 from node.cli.client import AdminClient, ClientConfig, RequestFailed, load_client_config
+from node.cli.terminal_output import make_plain_console, make_table
 from node.config.sources import get_os_environ
 from node.limits import ADMIN_PAGE
 
@@ -96,3 +97,24 @@ def get_response_list(answer: Any, member: str) -> list[dict[str, Any]]:
 
 def print_json(answer: Any) -> None:
     typer.echo(json.dumps(answer, indent=2))
+
+
+def print_rows(as_json: Any, columns: tuple[str, ...], rows: list[dict[str, Any]]) -> None:
+    """Prints `as_json` if it is given, and otherwise a table of the rows."""
+    if as_json is not None:
+        print_json(as_json)
+        return
+    shown = make_table(*columns)
+    for row in rows:
+        shown.add_row(*(_format_cell(row.get(column, "")) for column in columns))
+    make_plain_console().print(shown)
+
+
+def _format_cell(value: Any) -> str:
+    if value is None:
+        return "?"  # unknown, or the caller may not see it
+    if isinstance(value, list):
+        return ", ".join(str(item) for item in value)
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    return f"{value:.1f}" if isinstance(value, float) else str(value)

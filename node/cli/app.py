@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from node.cli import admin_commands, chaos, dev, local_commands
+from node.cli import admin_commands, chaos, completion, dev, local_commands
 from node.cli.help_examples import add_examples
 
 app = typer.Typer(
@@ -33,4 +33,5 @@ local_commands.register_commands(app)
 app.command("dev")(dev.run_dev_cluster)
 admin_commands.register_commands(app)
 app.add_typer(chaos.app, name="chaos", no_args_is_help=True)
+app.command("completion")(completion.print_completion_script)
 add_examples(app)

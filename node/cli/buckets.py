@@ -1,7 +1,8 @@
-"""`holdfast bucket`: lists bucket usage, sets quotas and imports bucket settings from MinIO."""
+"""`holdfast bucket`: creates and deletes buckets, lists their usage, sets quotas and imports MinIO's settings."""
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -10,10 +11,16 @@ from rich.text import Text
 
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.archive_import import DryRun, Partial, import_archive
+from node.cli.bucket_emptying import empty_bucket
+from node.cli.client import RequestFailed
+from node.cli.declare.bucket_settings import BucketClient
 from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table
 from node.config.sizes import parse_binary_size
 from node.errors import ConfigError
+from node.model.names import is_valid_bucket_name
+
+_MAX_QUOTA = (1 << 63) - 1  # the largest value that the admin API accepts
 
 
 def _list_buckets(api: AdminApi, as_json: AsJson = False) -> None:
@@ -26,6 +33,110 @@ def _list_buckets(api: AdminApi, as_json: AsJson = False) -> None:
     for row in rows:
         shown.add_row(Text(row["name"]), *_format_usage(row), _format_quota(row))
     make_plain_console().print(shown)
+
+
+def _create_bucket(
+    api: AdminApi,
+    bucket: str,
+    versioning: Annotated[
+        bool, typer.Option("--versioning", help="Keep overwritten and deleted objects as versions.")
+    ] = False,
+    object_lock: Annotated[
+        bool,
+        typer.Option(
+            "--object-lock",
+            help="Allow retention periods and legal holds. This enables versioning permanently.",
+        ),
+    ] = False,
+    quota: Annotated[
+        str, typer.Option(help="Size limit, including noncurrent versions, such as 10GiB.")
+    ] = "0",
+    objects: Annotated[int, typer.Option(min=0, help="Maximum number of objects.")] = 0,
+) -> None:
+    """Create a bucket. The command fails and changes nothing if the bucket exists."""
+    _check_bucket_name(bucket)
+    limits = _parse_quota(quota, objects)
+    client = BucketClient(api.load_config())
+    # In us-east-1, CreateBucket succeeds for an existing bucket, whose settings must stay as they are.
+    if client.has_bucket(bucket):
+        raise RequestFailed(f"bucket {bucket} already exists")
+    client.create_bucket(bucket, object_lock=object_lock)
+    typer.echo(f"created bucket {bucket}")
+    try:
+        if versioning and not object_lock:
+            client.put_setting(bucket, "versioning", {"Status": "Enabled"})
+        if versioning or object_lock:
+            typer.echo(f"enabled versioning{' and object lock' if object_lock else ''}")
+        if any(limits.values()):
+            response = api.request("PUT", f"/buckets/{quote_path_segment(bucket)}/quota", limits)
+            typer.echo(f"set the quota to {_format_quota(response)}")
+    except RequestFailed as error:
+        raise RequestFailed(f"bucket {bucket} exists, but a setting is missing: {error}") from error
+
+
+def _delete_bucket(
+    api: AdminApi,
+    bucket: str,
+    force: Annotated[
+        bool,
+        typer.Option("--force", help="First delete all objects and their versions permanently."),
+    ] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+) -> None:
+    """Delete an empty bucket, or with --force a bucket and its contents. Object lock is never bypassed."""
+    _check_bucket_name(bucket)
+    client = BucketClient(api.load_config())
+    if not client.delete_bucket_if_empty(bucket):
+        if not force:
+            raise RequestFailed(
+                f"bucket {bucket} is not empty: it holds objects, noncurrent versions or delete markers. "
+                "To delete them permanently, add --force"
+            )
+        if not yes:
+            _require_confirmation(bucket)
+        _delete_bucket_with_contents(client, bucket)
+    typer.echo(f"deleted bucket {bucket}")
+
+
+def _require_confirmation(bucket: str) -> None:
+    typer.echo(f"This permanently deletes all objects and versions in {bucket}.", err=True)
+    if not sys.stdin.isatty():
+        raise RequestFailed("nothing was deleted; to confirm, add --yes")
+    if typer.prompt("Type the name of the bucket to confirm", err=True) != bucket:
+        raise RequestFailed("nothing was deleted, because the name does not match")
+
+
+def _delete_bucket_with_contents(client: BucketClient, bucket: str) -> None:
+    result = empty_bucket(client, bucket)
+    typer.echo(f"deleted object versions and delete markers: {result.deleted:,}")
+    if result.refused:
+        raise RequestFailed(
+            f"bucket {bucket} remains, because {result.refused:,} of its versions could not be deleted. "
+            f"The first is {result.first_refusal}"
+        )
+    if not client.delete_bucket_if_empty(bucket):
+        raise RequestFailed(
+            f"bucket {bucket} remains, because it received new objects; stop its writers and try again"
+        )
+
+
+def _check_bucket_name(bucket: str) -> None:
+    """Refuses names such as "photos/cat.jpg", whose request would address an object instead of a bucket."""
+    if not is_valid_bucket_name(bucket):
+        raise ConfigError(
+            f"{bucket!r} is not a valid bucket name: use 3 to 63 lowercase letters, digits, dots and "
+            "hyphens, begin and end with a letter or digit, and avoid IP addresses and S3's reserved names"
+        )
+
+
+def _parse_quota(size: str, objects: int) -> dict[str, int]:
+    try:
+        limits = {"size_bytes": parse_binary_size(size), "objects": objects}
+    except ValueError as error:
+        raise ConfigError(str(error)) from error
+    if max(limits.values()) > _MAX_QUOTA:
+        raise ConfigError(f"a quota must be at most {_MAX_QUOTA:,} bytes or objects")
+    return limits
 
 
 def _set_quota(
@@ -42,10 +153,7 @@ def _set_quota(
     ] = 0,
 ) -> None:
     """Set a bucket's quota. Writes that exceed it fail with QuotaExceeded. Existing objects are kept."""
-    try:
-        body = {"size_bytes": parse_binary_size(size), "objects": objects}
-    except ValueError as error:
-        raise ConfigError(str(error)) from error
+    body = _parse_quota(size, objects)
     path = f"/buckets/{quote_path_segment(bucket)}/quota"
     response = api.request("PUT", path, body)
     count, used, _ = _format_usage(response)
@@ -96,6 +204,8 @@ def _format_quota(row: dict[str, Any]) -> str:
 
 COMMANDS: dict[str, Command] = {
     "list": _list_buckets,
+    "create": _create_bucket,
+    "delete": _delete_bucket,
     "quota": _set_quota,
     "import": _import_buckets,
 }

@@ -160,9 +160,10 @@ def send_signed_request(
     query: Sequence[tuple[str, str]] = (),
     data: bytes = b"",
     content_type: str = "application/xml",
+    extra_headers: Mapping[str, str] | None = None,
 ) -> tuple[int, bytes]:
     """Sends a signed request and returns the status and body. Raises RequestFailed if there is no response."""
-    headers = {"host": urlsplit(endpoint).netloc}
+    headers = {"host": urlsplit(endpoint).netloc, **(extra_headers or {})}
     if data:
         headers["content-type"] = content_type
     headers |= sign_headers(

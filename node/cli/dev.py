@@ -8,6 +8,7 @@ import fcntl
 import json
 import os
 import secrets
+import shlex
 import shutil
 import signal
 import socket
@@ -58,8 +59,8 @@ IGNORED = {
     "tls_key": "the nodes speak plain HTTP on 127.0.0.1",
     "tls_ca": "the nodes speak plain HTTP on 127.0.0.1",
 }
-# Settings that `resolve_credentials` handles, or that apply only to commands.
-NOT_FORWARDED = ("root_user", "root_password", "cluster_secret", "endpoint")
+# Settings that `resolve_credentials` handles, or that apply only to commands or to the image.
+NOT_FORWARDED = ("root_user", "root_password", "cluster_secret", "endpoint", "url_file")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -508,17 +509,30 @@ class LocalCluster:
         print("ready", flush=True)
 
 
+def _find_program() -> str:
+    """Returns the command's full path, because `make run` adds .venv to its own PATH but not to the user's."""
+    program = Path(sys.executable).with_name("holdfast")
+    return shlex.quote(str(program)) if program.exists() else "holdfast"
+
+
 def format_ready_message(
     endpoint: str, credentials: Credentials, members: tuple[LocalNode, ...]
 ) -> str:
     region = members[0].environment.get("HOLDFAST_REGION") or "us-east-1"
+    user, password = shlex.quote(credentials.user), shlex.quote(credentials.password)
     return f"""
 access key  {credentials.user}
 secret key  {credentials.password}
 
+With the holdfast command:
+
+  export HOLDFAST_ENDPOINT={endpoint}
+  export HOLDFAST_ROOT_USER={user} HOLDFAST_ROOT_PASSWORD={password}
+  {_find_program()} status
+
 With the AWS CLI:
 
-  export AWS_ACCESS_KEY_ID={credentials.user} AWS_SECRET_ACCESS_KEY={credentials.password}
+  export AWS_ACCESS_KEY_ID={user} AWS_SECRET_ACCESS_KEY={password}
   export AWS_DEFAULT_REGION={region} AWS_ENDPOINT_URL={endpoint}
   aws s3 mb s3://demo
   aws s3 cp README.md s3://demo/
@@ -528,8 +542,8 @@ With boto3:
 
   import boto3
   s3 = boto3.client("s3", endpoint_url="{endpoint}", region_name="{region}",
-                    aws_access_key_id="{credentials.user}",
-                    aws_secret_access_key="{credentials.password}")
+                    aws_access_key_id={json.dumps(credentials.user, ensure_ascii=False)},
+                    aws_secret_access_key={json.dumps(credentials.password, ensure_ascii=False)})
   s3.create_bucket(Bucket="demo")
   s3.put_object(Bucket="demo", Key="hello", Body=b"hello")
   print(s3.get_object(Bucket="demo", Key="hello")["Body"].read())

@@ -7,7 +7,11 @@ from collections.abc import Sequence
 import typer
 
 EXAMPLES: dict[str, tuple[str, ...]] = {
+    "server": ("holdfast server /data --console-address :9001",),
+    "minio server": ("holdfast minio server /data",),
     "serve": (
+        "holdfast serve /data",
+        "holdfast serve '/data/disk{1...4}'",
         "holdfast serve --config /etc/holdfast/holdfast.toml",
         "holdfast serve --volumes 'node{1...4}:9002/data/disk{1...4}' --node node1:9002",
     ),
@@ -22,6 +26,11 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
         "holdfast plan --volumes 'node{1...4}:9002/data/disk{1...4}' --parity 4",
     ),
     "version": ("holdfast version",),
+    "completion": (
+        "holdfast completion bash",
+        "holdfast completion zsh",
+        "holdfast completion fish",
+    ),
     "healthcheck": ("holdfast healthcheck",),
     "export": (
         "holdfast export alerts",
@@ -38,6 +47,16 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "trace": ("holdfast trace --failed --slow", "holdfast trace --node node3:9002 --follow"),
     "support": ("holdfast support", "holdfast support /tmp/report.tar.gz"),
     "bucket list": ("holdfast bucket list", "holdfast bucket list --json"),
+    "bucket create": (
+        "holdfast bucket create photos",
+        "holdfast bucket create photos --versioning --quota 10GiB",
+        "holdfast bucket create invoices --object-lock",
+    ),
+    "bucket delete": (
+        "holdfast bucket delete photos",
+        "holdfast bucket delete photos --force",
+        "holdfast bucket delete photos --force --yes",
+    ),
     "bucket quota": (
         "holdfast bucket quota photos 10GiB",
         "holdfast bucket quota photos 10GiB --objects 100000",
@@ -61,14 +80,29 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "user list": ("holdfast user list",),
     "user add": ("holdfast user add alice",),
     "user remove": ("holdfast user remove alice",),
+    "group list": ("holdfast group list",),
+    "group add": ("holdfast group add developers",),
+    "group remove": ("holdfast group remove developers",),
+    "group members": ("holdfast group members developers",),
+    "group add-member": ("holdfast group add-member developers alice",),
+    "group remove-member": ("holdfast group remove-member developers alice",),
     "key list": ("holdfast key list alice",),
-    "key create": ("holdfast key create alice",),
+    "key create": (
+        "holdfast key create alice",
+        "holdfast key create alice --name backups --expires 90d",
+    ),
     "key remove": ("holdfast key remove alice HFEXAMPLEKEY",),
     "policy list": ("holdfast policy list",),
     "policy put": ("holdfast policy put readers policy.json",),
     "policy remove": ("holdfast policy remove readers",),
-    "policy attach": ("holdfast policy attach readonly alice",),
-    "policy detach": ("holdfast policy detach readonly alice",),
+    "policy attach": (
+        "holdfast policy attach readonly alice",
+        "holdfast policy attach readwrite --group developers",
+    ),
+    "policy detach": (
+        "holdfast policy detach readonly alice",
+        "holdfast policy detach readwrite --group developers",
+    ),
     "heal": ("holdfast heal status", "holdfast heal --scan"),
     "heal status": ("holdfast heal status --json",),
     "heal pause": ("holdfast heal pause",),
@@ -87,21 +121,23 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
         "holdfast migrate start minio photos docs",
         "holdfast migrate start minio photos --into pictures --accept-loss replication",
     ),
+    "migrate adopt": ("holdfast migrate adopt old http://old:9000",),
     "migrate status": ("holdfast migrate status", "holdfast migrate status photos --json"),
     "migrate pause": ("holdfast migrate pause photos",),
     "migrate resume": ("holdfast migrate resume photos",),
-    "migrate switch": ("holdfast migrate switch photos",),
+    "migrate switch": ("holdfast migrate switch photos", "holdfast migrate switch --all"),
     "migrate verify": (
         "holdfast migrate verify photos",
         "holdfast migrate verify photos --content",
         "holdfast migrate verify photos --source minio",
+        "holdfast migrate verify --all",
     ),
     "migrate repair": (
         "holdfast migrate repair photos",
         "holdfast migrate repair photos --prefix 2024/",
     ),
     "migrate back": ("holdfast migrate back photos",),
-    "migrate finish": ("holdfast migrate finish photos",),
+    "migrate finish": ("holdfast migrate finish photos", "holdfast migrate finish --all"),
     "encryption list": ("holdfast encryption list",),
     "encryption create": ("holdfast encryption create invoices",),
     "encryption rotate": ("holdfast encryption rotate holdfast",),
@@ -132,7 +168,7 @@ _ACCESS = "Commands that contact a cluster read HOLDFAST_ENDPOINT, HOLDFAST_ROOT
 
 
 def add_examples(app: typer.Typer) -> None:
-    app.info.epilog = "Run `holdfast dev` to start a local cluster. " + _ACCESS
+    app.info.epilog = f"Run `holdfast serve /data` to start a node, or `holdfast dev` for a local cluster. {_ACCESS}"
     _add_group_examples(app, "")
 
 

@@ -66,6 +66,9 @@ def overlay(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Overlay]:
 CHECKS = """
 holdfast --version
 holdfast export alerts | head -c 100
+bash -ec '. /usr/share/bash-completion/completions/holdfast; complete -p holdfast'
+test -s /usr/share/fish/vendor_completions.d/holdfast.fish
+grep -q "^#compdef holdfast" /usr/share/zsh/*/_holdfast
 grep -q "^holdfast:" /etc/passwd
 test "$(stat -c %a%U /etc/holdfast/holdfast.env)" = 600root
 cat /opt/holdfast/share/sbom.cdx.json

@@ -212,14 +212,15 @@ from types import SimpleNamespace
 from node.app import process
 from node.runtime import shutdown as ending
 
-async def run_node(node, ending):
+async def run_node(node, ending, *_):
     os.kill(os.getpid(), signal.SIGTERM)
     await ending.wait()
     await asyncio.Event().wait()
 
 process._run_node, ending.STOP_S = run_node, 0.1
 process.Node = lambda settings, **_: None
-process.serve(SimpleNamespace(log_level="info", node="n", warnings=(), workers=1, local_drive_paths=()))
+settings = SimpleNamespace(log_level="info", log_format="json", node="n", warnings=(), workers=1, local_drive_paths=())
+process.serve(settings)
 """
     done = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False
@@ -629,8 +630,8 @@ def test_keys_are_listed_with_their_last_use(node: str) -> None:
     Node.answers = {"/admin/v1/users/anna/keys": (200, {"keys": keys})}
     day = ("1970-01-01",)
     first, second = run("key", "list", "anna", "--console", node, **ROOT).stdout.splitlines()[1:]
-    assert first.split() == ["AK1", "yes", *day, "00:00", "UTC", *day, "00:01", "UTC"]
-    assert second.split()[-1] == "never"
+    assert first.split() == ["AK1", "yes", *day, "00:00", "UTC", *day, "00:01", "UTC", "never"]
+    assert second.split()[-2:] == ["never", "never"]  # never used, and never expires
 
 
 def test_a_secret_key_is_shown_once(node: str) -> None:

@@ -64,20 +64,41 @@ class BucketClient:
                 if token
                 else (("max-buckets", str(MAX_BUCKETS_LISTED)),)
             )
-            response = fromstring(self._request("GET", "/", query))
+            response = fromstring(self.request("GET", "/", query))
             found += [str(each.text) for each in response.iterfind("{*}Buckets/{*}Bucket/{*}Name")]
             token = response.findtext("{*}ContinuationToken") or ""
             if not token:
                 return found
 
-    def create_bucket(self, bucket: str) -> None:
-        self._request("PUT", _bucket_path(bucket))
+    def has_bucket(self, bucket: str) -> bool:
+        """Returns whether the bucket exists and the caller may list it."""
+        try:
+            self.request("HEAD", bucket_path(bucket))
+        except RequestFailed as error:
+            if 400 <= error.status < 500:
+                return False
+            raise
+        return True
+
+    def create_bucket(self, bucket: str, *, object_lock: bool = False) -> None:
+        headers = {"x-amz-bucket-object-lock-enabled": "true"} if object_lock else None
+        self.request("PUT", bucket_path(bucket), headers=headers)
+
+    def delete_bucket_if_empty(self, bucket: str) -> bool:
+        """Returns whether the bucket was empty and is therefore deleted."""
+        try:
+            self.request("DELETE", bucket_path(bucket))
+        except RequestFailed as error:
+            if error.status == 409 and "BucketNotEmpty:" in str(error):
+                return False
+            raise
+        return True
 
     def get_setting(self, bucket: str, setting: str) -> Table:
         """Returns a setting as a table, which is empty if the setting is unset or has its default value."""
         address, root = _SUBRESOURCES[setting]
         try:
-            response = self._request("GET", _bucket_path(bucket), ((address, ""),))
+            response = self.request("GET", bucket_path(bucket), ((address, ""),))
         except RequestFailed as error:
             if error.status == 404 and "NoSuchBucket:" not in str(error):
                 return {}
@@ -97,11 +118,21 @@ class BucketClient:
             data = tostring(table_to_xml(root, _DEFAULTS[setting]))
         elif not table and setting not in ("versioning", "notifications", "logging"):
             method, data = "DELETE", b""
-        self._request(method, _bucket_path(bucket), ((address, ""),), data)
+        self.request(method, bucket_path(bucket), ((address, ""),), data)
 
-    def _request(self, method: str, path: str, query: Query = (), data: bytes = b"") -> bytes:
+    def request(
+        self,
+        method: str,
+        path: str,
+        query: Query = (),
+        data: bytes = b"",
+        headers: Mapping[str, str] | None = None,
+    ) -> bytes:
+        """Returns the body of a successful response. Raises RequestFailed with the S3 error."""
         endpoint = self._config.s3
-        status, response = send_signed_request(self._config, endpoint, method, path, query, data)
+        status, response = send_signed_request(
+            self._config, endpoint, method, path, query, data, extra_headers=headers
+        )
         if status < 300:
             return response
         try:
@@ -112,7 +143,7 @@ class BucketClient:
         raise RequestFailed(f"{endpoint} returned {status} {reason}".strip(), status)
 
 
-def _bucket_path(bucket: str) -> str:
+def bucket_path(bucket: str) -> str:
     return f"/{quote_path_segment(bucket)}"
 
 

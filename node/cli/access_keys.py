@@ -1,0 +1,111 @@
+"""`holdfast key`: lists, creates and removes the access keys of users."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime, timedelta
+from typing import Annotated, Any
+
+import typer
+
+from node.cli.admin_requests import (
+    AdminApi,
+    AsJson,
+    Command,
+    get_response_list,
+    print_json,
+    print_rows,
+    quote_path_segment,
+)
+from node.cli.client import RequestFailed
+from node.errors import ConfigError
+
+_UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+
+
+def _list_access_keys(api: AdminApi, user: str, as_json: AsJson = False) -> None:
+    """List a user's access keys, when each expires and when it was last used (accurate to 15 minutes)."""
+    response = api.request("GET", _keys_path(user))
+    rows = [
+        {
+            **row,
+            "created": _format_time(row.get("created_s")),
+            "last used": _format_time(row.get("used_s")),
+            "expires": _format_time(row.get("expires_s"))
+            + (" (expired)" if row.get("expired") else ""),
+        }
+        for row in get_response_list(response, "keys")
+    ]
+    columns = ("access_key", "enabled", "created", "last used", "expires", "name")
+    print_rows(response if as_json else None, columns, rows)
+
+
+def _create_access_key(
+    api: AdminApi,
+    user: str,
+    name: Annotated[str, typer.Option(help="A label that says what the key is for.")] = "",
+    expires: Annotated[
+        str | None,
+        typer.Option(
+            help="When the key stops working: a duration such as 12h or 90d, or a time such as 2030-01-31 or "
+            "2030-01-31T18:00 (UTC unless it has an offset). Default: never."
+        ),
+    ] = None,
+    as_json: AsJson = False,
+) -> None:
+    """Create an access key for a user. The secret key is shown only once."""
+    wanted: dict[str, Any] = {"name": name} if name else {}
+    if expires is not None:
+        wanted["expires_s"] = parse_expiry(expires, datetime.now(UTC))
+    response = api.request("POST", _keys_path(user), wanted)
+    if any(field not in response for field in wanted):
+        # An older node ignores these fields, and a key that should expire must not stay valid.
+        api.request("DELETE", f"{_keys_path(user)}/{quote_path_segment(response['access_key'])}")
+        raise RequestFailed("this node does not support --name and --expires; upgrade it first")
+    if as_json:
+        print_json(response)
+        return
+    typer.echo(f"access key  {response.get('access_key')}")
+    typer.echo(f"secret key  {response.get('secret_key')}")
+    if expires is not None:
+        typer.echo(f"expires     {_format_time(response['expires_s'])}")
+
+
+def _remove_access_key(api: AdminApi, user: str, access_key: str) -> None:
+    """Remove an access key of a user."""
+    api.request("DELETE", f"{_keys_path(user)}/{quote_path_segment(access_key)}")
+    typer.echo(f"removed access key {access_key}")
+
+
+def parse_expiry(text: str, now: datetime) -> int:
+    """Returns the Unix time of a duration from `now` or of an ISO 8601 time. Raises ConfigError."""
+    try:
+        if duration := re.fullmatch(r"(\d+)([smhd])", text):
+            end = now + timedelta(seconds=int(duration[1]) * _UNIT_SECONDS[duration[2]])
+        else:
+            end = datetime.fromisoformat(text)
+    except (ValueError, OverflowError):
+        raise ConfigError(
+            f"--expires {text!r}: expected a duration such as 12h or 90d, or a date such as 2030-01-31"
+        ) from None
+    end = end if end.tzinfo else end.replace(tzinfo=UTC)
+    if end <= now:
+        raise ConfigError(f"--expires {text!r} is not in the future")
+    return int(end.timestamp())
+
+
+def _keys_path(user: str) -> str:
+    return f"/users/{quote_path_segment(user)}/keys"
+
+
+def _format_time(seconds: float | None) -> str:
+    if seconds is None:
+        return "never"
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M UTC")
+
+
+COMMANDS: dict[str, Command] = {
+    "list": _list_access_keys,
+    "create": _create_access_key,
+    "remove": _remove_access_key,
+}

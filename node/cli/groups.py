@@ -1,0 +1,73 @@
+"""`holdfast group`: manages groups and their members. `holdfast policy attach --group` grants them permissions."""
+
+from __future__ import annotations
+
+import typer
+
+from node.cli.admin_requests import (
+    AdminApi,
+    AsJson,
+    Command,
+    print_json,
+    print_rows,
+    quote_path_segment,
+)
+from node.cli.client import RequestFailed
+
+
+def _list_groups(api: AdminApi, as_json: AsJson = False) -> None:
+    """List groups with their policies and members."""
+    rows = api.fetch_all_pages("groups")
+    print_rows({"groups": rows} if as_json else None, ("name", "policies", "members"), rows)
+
+
+def _add_group(api: AdminApi, name: str) -> None:
+    """Create a group. Use `holdfast policy attach --group` to grant permissions to its members."""
+    api.request("POST", "/groups", {"name": name})
+    typer.echo(f"created group {name}")
+
+
+def _remove_group(api: AdminApi, name: str) -> None:
+    """Remove a group that has no members."""
+    api.request("DELETE", f"/groups/{quote_path_segment(name)}")
+    typer.echo(f"removed group {name}")
+
+
+def _list_members(api: AdminApi, group: str, as_json: AsJson = False) -> None:
+    """List the members of a group, one on each line."""
+    found = next((row for row in api.fetch_all_pages("groups") if row["name"] == group), None)
+    if found is None:
+        raise RequestFailed(f"group {group} does not exist")
+    if found["members"] is None:
+        raise RequestFailed(f"listing the members of {group} requires the permission iam:GetGroup")
+    if as_json:
+        print_json({"members": found["members"]})
+        return
+    for member in found["members"]:
+        typer.echo(member)
+
+
+def _add_member(api: AdminApi, group: str, user: str) -> None:
+    """Add a user to a group."""
+    api.request("PUT", _member_path(group, user))
+    typer.echo(f"added {user} to group {group}")
+
+
+def _remove_member(api: AdminApi, group: str, user: str) -> None:
+    """Remove a user from a group."""
+    api.request("DELETE", _member_path(group, user))
+    typer.echo(f"removed {user} from group {group}")
+
+
+def _member_path(group: str, user: str) -> str:
+    return f"/groups/{quote_path_segment(group)}/members/{quote_path_segment(user)}"
+
+
+COMMANDS: dict[str, Command] = {
+    "list": _list_groups,
+    "add": _add_group,
+    "remove": _remove_group,
+    "members": _list_members,
+    "add-member": _add_member,
+    "remove-member": _remove_member,
+}
