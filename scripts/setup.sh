@@ -5,6 +5,7 @@ cd "$(dirname "$0")/.."
 
 python="${PYTHON:-python3}"
 stamp=.venv/.installed-for
+log=var/setup.log
 
 command -v "$python" >/dev/null || {
   echo "setup: $python is missing: install Python 3.11 or newer (Debian: apt-get install python3 python3-venv)" >&2
@@ -36,17 +37,41 @@ if ! [ -x .venv/bin/pip ] || ! .venv/bin/python -c '' 2>/dev/null; then
   "$python" -m venv --clear .venv
 fi
 rm -f "$stamp"
-echo "setup: installing Holdfast and its tools into .venv (a minute or two, once)"
-.venv/bin/pip install --disable-pip-version-check --progress-bar off \
-  --constraint constraints.txt --editable '.[dev]' |
-  grep -vE '^(Requirement already satisfied|  Using cached|  Preparing metadata)' || true
-# The pipe hides pip's exit status, so check the result instead.
-.venv/bin/python -c 'import fastapi, grpc, zfec, pytest, node.cli' || {
-  echo "setup: the installation is incomplete; see pip's messages above" >&2
-  command -v gcc >/dev/null ||
-    echo "setup: zfec has no wheel for ARM64 or Python 3.14 and needs a compiler: apt-get install gcc libc6-dev python3-dev" >&2
-  exit 1
+
+# Reduces pip's output to a line for each stage. A terminal also gets a line that shows the current package.
+show_progress() {
+  local line stage="" next count=0 erase=""
+  [ -t 1 ] && erase=$'\r\e[K'
+  while IFS= read -r line; do
+    case "$line" in
+      Collecting*) next="downloading the dependencies" count=$((count + 1)) ;;
+      "Building wheels"*) next="building packages" ;;
+      "Installing collected packages"*) next="unpacking and compiling packages" ;;
+      *"WARNING: Retrying"*) next="waiting for the package index, which does not respond" ;;
+      *) continue ;;
+    esac
+    [ "$next" = "$stage" ] || echo "${erase}setup: $next"
+    stage="$next"
+    if [ -n "$erase" ] && [[ "$line" =~ ^Collecting\ ([A-Za-z0-9._-]+) ]]; then
+      printf '%s  %d: %s' "$erase" "$count" "${BASH_REMATCH[1]}"
+    fi
+  done
+  printf '%s' "$erase"
 }
+
+mkdir -p var
+echo "setup: installing Holdfast and its tools into .venv (a minute or two, once; the log is $log)"
+if ! .venv/bin/pip install --disable-pip-version-check --progress-bar off \
+  --constraint constraints.txt --editable '.[dev]' 2>&1 | tee "$log" | show_progress; then
+  {
+    echo "setup: pip failed with these messages; the full log is $log"
+    sed -E '/^ *(Collecting|Downloading|Using cached|Requirement already satisfied|$)/d' "$log" | tail -n 25
+    if grep -q zfec "$log" && ! command -v gcc >/dev/null; then
+      echo "setup: zfec has no wheel for ARM64 or Python 3.14 and needs a compiler: apt-get install gcc libc6-dev python3-dev"
+    fi
+  } >&2
+  exit 1
+fi
 compile
 echo "$wanted" >"$stamp"
 echo "setup: done"
