@@ -123,7 +123,7 @@ class NodeEngine:
         self.vault_keys, self.vault_token = build_vault_key_ring(node, cluster, own_keys)
         endpoints = build_remote_targets(node)
         self.objects = objects = build_object_store(
-            node, path, self.vault_keys or own_keys, endpoints
+            node, path, self.vault_keys or own_keys, endpoints, topology.cluster_id
         )
         self.usages = objects.usage_reader
         self.replication_backlog = ReplicationBacklogCounter(path.documents, path.lister)

@@ -85,7 +85,7 @@ class Machine:
     arena: Callable[[int], Arena] = Arena  # takes the size in bytes
     may_be_taken: Callable[[str], bool]  # whether an empty drive may be adopted automatically
     fetch: Callable[..., Awaitable[bytes]] = http_get
-    post: Callable[[str, bytes], Awaitable[int]] = post_json
+    post: Callable[..., Awaitable[int]] = post_json
     request: Callable[..., Awaitable[HttpResponse]] = field(
         default_factory=lambda: HttpClient().send
     )

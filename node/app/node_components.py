@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Protocol
 
 from node.app.machine import ClosableCpuPool, Machine
+from node.buckets.event_listeners import EventListeners
 from node.cluster.bootstrap_rpc import RpcFormatFileClient
 from node.guard.targets import RequestCounts
 from node.quorum.epoch_cache import EpochCache
@@ -25,6 +26,7 @@ class NodeComponents(interfaces.NodeStatusSource, Protocol):
     drives: RpcFormatFileClient
     status_exchange: StatusExchange
     epochs: EpochCache
+    listeners: EventListeners
     number: int  # of this process within the node; 0 is the main process
     # These notify the node's other processes before a deadline. They are None if there are no workers.
     notify_bucket_change: Callable[[bytes, float], Awaitable[object]] | None

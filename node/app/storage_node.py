@@ -24,6 +24,9 @@ from node.app.topology_sync import run_topology_sync_loop
 from node.app.workers.heartbeat_forwarding import ForwardingHeartbeatSender
 from node.app.workers.launcher import WorkerLauncher
 from node.app.workers.supervisor import NO_REVISION, WorkerSupervisor
+from node.buckets import event_feed
+from node.buckets.event_feed import EventFeed, EventFilter
+from node.buckets.event_listeners import EventListeners
 from node.cluster.bootstrap import ClusterBootstrap
 from node.cluster.bootstrap_rpc import ClusterHandshake, RpcFormatFileClient
 from node.cluster.membership import Membership, PeerStatus
@@ -208,6 +211,8 @@ class Node:
             clock=self.clock,
             log=get_logger("holdfast.upgrade"),
         )
+        self.event_feed = EventFeed(self._announce_event_filters)
+        self.listeners = self._build_event_listeners()
         self.status_exchange: StatusExchange = StatusExchange(self)
         self.inbound = PeerServer(
             me=me,
@@ -282,6 +287,20 @@ class Node:
     def _build_audit_log(self) -> AuditSink | None:
         return build_audit_log(self.settings, self.machine.post, self.clock, self.metrics)
 
+    def _build_event_listeners(self) -> EventListeners:
+        feed = self.event_feed
+        return EventListeners(
+            self.peers, self.membership, self.clock, feed.publish, feed.handle_call
+        )
+
+    def _announce_event_filters(self, filters: tuple[EventFilter, ...]) -> Awaitable[bool]:
+        self.listeners.filters = filters
+        if self.supervisor is not None:
+            return self.supervisor.announce_event_filters(event_feed.encode(filters))
+        applied: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+        applied.set_result(True)
+        return applied
+
     def wrap_with_audit(self, app: App) -> App:
         if self.audit is None:
             return app
@@ -332,6 +351,7 @@ class Node:
 
     async def stop(self) -> None:
         """Drains requests and releases locks, within a time limit."""
+        self.listeners.close()
         ending = [server.stop(DRAIN_S) for server in self.servers]
         if self.supervisor is not None:
             ending.append(self.supervisor.stop(DRAIN_S + UNLOCK_FLUSH_S))
@@ -460,6 +480,7 @@ class Node:
             RpcMethod.FORMING: bootstrap,
             RpcMethod.INFO: self.status_exchange.handle_report_request,
             RpcMethod.ADMIN: self.status_exchange.handle_admin_request,
+            RpcMethod.EVENTS: lambda _, payload: self.event_feed.handle_call(payload),
         }
 
     async def _handle_shard_upload(

@@ -31,6 +31,8 @@ from node.app.workers.messages import MessageType
 from node.app.workers.request_relay import RequestRelay
 from node.app.workers.shared_epoch_cache import SharedEpochCache
 from node.app.workers.supervisor import NO_REVISION
+from node.buckets import event_feed
+from node.buckets.event_listeners import EventListeners
 from node.cluster.lock_server import LockServer
 from node.cluster.pools import LEVEL
 from node.cluster.topology import Topology, build_topology
@@ -113,6 +115,7 @@ class S3Worker(Node):
             MessageType.IDENTITY: self._on_identity_change,
             MessageType.BUCKET: self._on_bucket_change,
             MessageType.RANGE: self._on_range_call,
+            MessageType.EVENT_FILTERS: self._on_event_filters,
             MessageType.STOP: self._on_stop,
         }
 
@@ -128,6 +131,9 @@ class S3Worker(Node):
         self.membership.update_peer_statuses()
         self.announced_identities = max(self.announced_identities, update.identity)
         self.audit_full = update.audit_full
+        for name, value in update.capacity.items():
+            self.membership.set_heartbeat_value(name, value)
+        self.trace.detailed_until = update.trace_details_until
         if self.engine is not None:
             self.engine.scheduler.main_process_state = update.jobs
         for set_index, key, epoch, is_object in update.written:
@@ -169,6 +175,10 @@ class S3Worker(Node):
 
     async def _on_range_call(self, payload: bytes) -> bytes:
         return await self.require_engine().scheduler.executor.handle_call(payload)
+
+    def _on_event_filters(self, payload: bytes) -> bytes:
+        self.listeners.filters = event_feed.decode_filters(payload)
+        return b""
 
     def _on_stop(self, _payload: bytes) -> bytes:
         self.stopping.set()
@@ -226,6 +236,7 @@ class S3Worker(Node):
     def _send_activity_report(self) -> None:
         engine, cluster = self.engine, self.bootstrap.cluster
         lines, self._lines_at = recent.read_page(self._lines_at, _always_true, RECENT_LOG_LINES)
+        reported = self._requests_at
         requests, self._requests_at = self.trace.read_page(
             self._requests_at, _always_true, RECENT_REQUESTS
         )
@@ -240,11 +251,22 @@ class S3Worker(Node):
             share=self._metric_sender.build_report(),
             lines=lines,
             requests=requests[-kept:],
+            dropped_requests=self._requests_at - reported - len(requests[-kept:]),
         )
         self.notify_main_process(MessageType.REPORT, messages.encode(report))
 
     def _build_audit_log(self) -> AuditSink | None:
         return None if self.settings.audit is None else ForwardedAuditLog(self)
+
+    def _build_event_listeners(self) -> EventListeners:
+        """Returns listeners that use the main process's feed."""
+        return EventListeners(
+            self.peers,
+            self.membership,
+            self.clock,
+            lambda event: self.notify_main_process(MessageType.EVENT, event_feed.encode(event)),
+            lambda call: self.call_main_process(MessageType.EVENT_FEED, call),
+        )
 
     def _build_s3_app(self) -> S3App:
         """Returns the S3 application with health, metrics, IAM and admin requests relayed to the main process."""

@@ -38,13 +38,18 @@ class EventOutbox:
     """A persistent queue of events on this node, for either notifications or replication."""
 
     def __init__(
-        self, cluster: Cluster, documents: DocumentStore, rng: Rng, prefix: str = EVENTS
+        self,
+        cluster: Cluster,
+        documents: DocumentStore,
+        rng: Rng,
+        prefix: str = EVENTS,
+        max_documents: int | None = None,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._documents = documents
         self._prefix = prefix
-        self._count = max(EVENTS_DOCUMENTS // len(cluster.nodes), EVENTS_TRIES)
+        self._count = max((max_documents or EVENTS_DOCUMENTS) // len(cluster.nodes), EVENTS_TRIES)
         self._number = int.from_bytes(rng.bytes(4), "big") % self._count
         self._held: tuple[NotificationEvent, ...] = ()  # events in the open document
         self._version = 0  # of the open document; 0: none is open

@@ -58,6 +58,7 @@ class KeyLister:
         delimiter: str = "",
         after: str = "",
         limit: int = 1000,
+        with_records: bool = False,
         deadline: float,
     ) -> ObjectListing:
         """Returns up to `limit` keys and common prefixes after `after`, in UTF-8 byte order.
@@ -72,6 +73,7 @@ class KeyLister:
             prefix=prefix.encode(),
             delimiter=delimiter.encode(),
             after=after.encode(),
+            with_records=with_records,
         )
         found: list[drive_ops.ListingEntry] = []
         marker: str | None = after
@@ -87,7 +89,9 @@ class KeyLister:
                 marker = None if scan.cursor is None else _to_marker(scan.cursor, last)
         del found[limit:]
         return ObjectListing(
-            objects=tuple([_to_listed_object(entry) for entry in found if entry.kind != GROUP]),
+            objects=tuple(
+                [_to_listed_object(entry, with_records) for entry in found if entry.kind != GROUP]
+            ),
             common_prefixes=tuple([entry.key.decode() for entry in found if entry.kind == GROUP]),
             next_after=marker,
         )
@@ -357,7 +361,7 @@ def _to_marker(cursor: bytes, last_listed: str) -> str:
     return max(marker[:-2], last_listed) if marker.endswith("\0") else marker
 
 
-def _to_listed_object(entry: drive_ops.ListingEntry) -> ListedObject:
+def _to_listed_object(entry: drive_ops.ListingEntry, with_record: bool) -> ListedObject:
     return ListedObject(
         key=entry.key.decode(),
         size=entry.size,
@@ -366,6 +370,7 @@ def _to_listed_object(entry: drive_ops.ListingEntry) -> ListedObject:
         owner=entry.owner,
         checksums=entry.checksums,
         storage_class=entry.storage_class,
+        record=records.decode(entry.record) if with_record else None,
     )
 
 

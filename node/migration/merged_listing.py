@@ -248,4 +248,5 @@ def _to_listed_object(version: ListedVersion, owner: str) -> ListedObject:
         owner=version.owner or owner,
         checksums=version.record.checksums,
         storage_class=storage_class_of(version.record),
+        record=version.record,
     )

@@ -20,6 +20,7 @@ class ListedObject(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     owner: str
     checksums: dict[str, str]
     storage_class: str = ""  # "" means STANDARD
+    record: Record | None = None  # only if the listing was asked for records
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from functools import lru_cache
 from urllib.parse import quote_plus, unquote_plus
 from xml.etree.ElementTree import Element
@@ -22,6 +21,8 @@ from node.errors import CodedError
 from node.limits import MAX_KEY_BYTES
 from node.model.buckets import BucketInfo
 from node.model.config_xml import child_text, invalid_argument_error
+from node.model.minio_events import SOURCE, MinioEventFormat, encode_webhook_key, format_event_time
+from node.model.minio_events import RequestOrigin as RequestOrigin
 from node.model.versions import client_visible_id
 from node.protocol.record import Record, RecordKind
 
@@ -29,10 +30,10 @@ NOTIFICATION = "notification"  # the bucket's setting
 MAX_RULES = 100
 CREATED = ("Put", "Post", "Copy", "CompleteMultipartUpload")
 REMOVED = ("Delete", "DeleteMarkerCreated")
+ACCESSED = ("Get", "Head")  # MinIO's extension
+_GROUPS = {"ObjectCreated": CREATED, "ObjectRemoved": REMOVED, "ObjectAccessed": ACCESSED}
 KNOWN = frozenset(
-    f"s3:{group}:{name}"
-    for group, names in (("ObjectCreated", CREATED), ("ObjectRemoved", REMOVED))
-    for name in ("*", *names)
+    f"s3:{group}:{name}" for group, names in _GROUPS.items() for name in ("*", *names)
 )
 _NAME = "([A-Za-z0-9_-]{1,80})"
 _QUEUE = re.compile(rf"arn:[a-z-]+:sqs:[a-z0-9-]*:[0-9]*:{_NAME}")
@@ -51,19 +52,21 @@ class NotificationRule:
 
     def matches(self, event: str, key: str) -> bool:
         """Returns whether the rule matches the key and an event such as ObjectCreated:Put."""
-        group = event.partition(":")[0]
-        asked = f"s3:{event}" in self.events or f"s3:{group}:*" in self.events
         return (
-            asked
+            matches_event_name(self.events, event)
             and any(
-                _matches_wildcard(f"{form}*", key)
+                matches_wildcard(f"{form}*", key)
                 for form in _literal_and_url_decoded_forms(self.prefix)
             )
             and any(
-                _matches_wildcard(f"*{form}", key)
+                matches_wildcard(f"*{form}", key)
                 for form in _literal_and_url_decoded_forms(self.suffix)
             )
         )
+
+    @property
+    def reports_reads(self) -> bool:
+        return any(event.startswith("s3:ObjectAccessed:") for event in self.events)
 
     def check_filter_length(self) -> None:
         """Raises InvalidArgument for a filter that no key can match."""
@@ -77,12 +80,17 @@ class NotificationRule:
                 )
 
 
+def matches_event_name(wanted: tuple[str, ...], event: str) -> bool:
+    """Returns whether names such as s3:ObjectCreated:* include an event such as ObjectCreated:Put."""
+    return f"s3:{event}" in wanted or f"s3:{event.partition(':')[0]}:*" in wanted
+
+
 def _literal_and_url_decoded_forms(value: str) -> set[str]:
     """Returns the readings of a filter value: literal, as MinIO takes it, and URL-encoded, as AWS does."""
     return {value, unquote_plus(value)}
 
 
-def _matches_wildcard(pattern: str, key: str) -> bool:
+def matches_wildcard(pattern: str, key: str) -> bool:
     """Returns whether the key matches a pattern with at least one `*`, which stands for any characters."""
     first, *middle, last = pattern.split("*")
     if not key.startswith(first):
@@ -94,16 +102,6 @@ def _matches_wildcard(pattern: str, key: str) -> bool:
             return False
         position += len(piece)
     return key.endswith(last, position)
-
-
-@dataclass(frozen=True, slots=True)
-class RequestOrigin:
-    """The principal, address and ids of the request that caused an event."""
-
-    principal: str
-    address: str = ""
-    request_id: str = ""
-    host_id: str = ""
 
 
 class NotificationEvent(msgspec.Struct, frozen=True, array_like=True):
@@ -122,7 +120,12 @@ class NotificationEvent(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def webhook_body(self) -> bytes:
-        return f'{{"Records":[{self.record}]}}'.encode()
+        """The request body, in the format that the record got when it was queued."""
+        record = msgspec.json.decode(self.record)
+        envelope = {}
+        if record.get("eventSource") == SOURCE:
+            envelope = {"EventName": record["eventName"], "Key": f"{self.bucket}/{self.key}"}
+        return msgspec.json.encode({**envelope, "Records": [record]})
 
 
 @lru_cache(maxsize=256)
@@ -186,25 +189,40 @@ def is_permanent_version_delete(event: str, record: Record) -> bool:
     return event == "ObjectRemoved:Delete" and record.kind != RecordKind.TOMBSTONE
 
 
-def build_events(
-    info: BucketInfo, key: str, event: str, record: Record, origin: RequestOrigin, now_s: float
-) -> Iterator[NotificationEvent]:
-    """Yields one event for each webhook with a matching rule.
+def make_sequencer(event: str, record: Record) -> str:
+    """Returns a value that grows with each write of a key. A deleted version's sorts after that of its creation."""
+    return record.epoch.hex().upper() + ("1" if is_permanent_version_delete(event, record) else "")
 
-    `record` is the record that was written, or the version that was permanently deleted.
+
+def build_events(
+    info: BucketInfo,
+    key: str,
+    event: str,
+    record: Record,
+    origin: RequestOrigin,
+    now_s: float,
+    minio: MinioEventFormat | None = None,
+) -> Iterator[NotificationEvent]:
+    """Yields one event for each webhook with a matching rule, in AWS's format unless `minio` is given.
+
+    `record` is the record that was written or read, or the version that was permanently deleted.
     """
-    order = record.epoch.hex().upper()
-    if is_permanent_version_delete(event, record):
-        order += "1"  # sorts after the event that created this version
+    order = sequencer = make_sequencer(event, record)
+    if event.startswith("ObjectAccessed:"):
+        order += (
+            f"0{origin.request_id}"  # each read is an event, between the creation and the deletion
+        )
     notified: set[str] = set()
     for rule in parse_stored_rules(info.settings[NOTIFICATION]):
         if rule.target in notified or not rule.matches(event, key):
             continue
         notified.add(rule.target)
-        entry = _build_event_record(info, key, event, record, origin, now_s, order, rule.rule_id)
-        yield NotificationEvent(
-            rule.target, info.name, key, order, now_s, msgspec.json.encode(entry).decode()
-        )
+        facts = event, record, origin, now_s, sequencer
+        if minio is None:
+            entry = msgspec.json.encode(_build_event_record(info, key, *facts, rule.rule_id))
+        else:
+            entry = minio.build_record(info.name, encode_webhook_key(key), *facts)
+        yield NotificationEvent(rule.target, info.name, key, order, now_s, entry.decode())
 
 
 def _build_event_record(
@@ -219,16 +237,15 @@ def _build_event_record(
 ) -> dict[str, object]:
     """Returns an event record in AWS's message structure 2.5."""
     about: dict[str, object] = {"key": quote_plus(key, safe="/")}
-    if event.startswith("ObjectCreated:"):
+    if not event.startswith("ObjectRemoved:"):
         about |= {"size": record.size, "eTag": record.etag}
     if record.version_id:
         about["versionId"] = client_visible_id(record)
-    when = datetime.fromtimestamp(now_s, UTC).isoformat(timespec="milliseconds")
     return {
         "eventVersion": "2.5",
         "eventSource": "aws:s3",
         "awsRegion": info.region or "us-east-1",
-        "eventTime": when.replace("+00:00", "Z"),
+        "eventTime": format_event_time(now_s),
         "eventName": event,
         "userIdentity": {"principalId": origin.principal},
         "requestParameters": {"sourceIPAddress": origin.address},

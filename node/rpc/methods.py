@@ -31,6 +31,7 @@ class RpcMethod(enum.IntEnum):
     ADMIN = 11
     BUCKET = 12
     JOB = 13
+    EVENTS = 14
 
 
 LANES: dict[RpcMethod, Lane] = {
@@ -47,6 +48,7 @@ LANES: dict[RpcMethod, Lane] = {
     RpcMethod.ADMIN: Lane.CONTROL,
     RpcMethod.BUCKET: Lane.CONTROL,
     RpcMethod.JOB: Lane.CONTROL,
+    RpcMethod.EVENTS: Lane.CONTROL,
 }
 assert LANES.keys() == set(RpcMethod)
 

@@ -42,19 +42,20 @@ async def http_get(url: str, *, max_bytes: int, headers: Mapping[str, str] | Non
     return bytes(body)
 
 
-async def post_json(url: str, data: bytes) -> int:
+async def post_json(url: str, data: bytes, authorization: str = "") -> int:
     """Posts JSON and returns the status without reading the body. Raises Unavailable if there is no response.
 
     The error omits the URL, which may contain a password.
     """
     import httpx
 
+    headers = {b"Content-Type": b"application/json"}
+    if authorization:
+        headers[b"Authorization"] = authorization.encode()
     try:
         async with (
             httpx.AsyncClient(follow_redirects=False, verify=client_tls_context()) as client,
-            client.stream(
-                "POST", url, content=data, headers={"Content-Type": "application/json"}
-            ) as response,
+            client.stream("POST", url, content=data, headers=headers) as response,
         ):
             return response.status_code
     except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:

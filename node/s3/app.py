@@ -23,7 +23,7 @@ from node.guard.policy import S3_OPERATIONS
 from node.http.asgi import Receive, Scope, Send
 from node.identity.service import IdentityService
 from node.objects.store import ObjectStore
-from node.observe.health import HealthChecks
+from node.observe.health import HealthChecks, minio_quorum_headers
 from node.observe.log import Log
 from node.observe.metrics.requests import RequestMetrics
 from node.observe.ring_buffers import RingBuffer, TracedRequest
@@ -79,6 +79,8 @@ class S3App(FastAPI):
         @self.get("/metrics")
         @self.get("/minio/v2/metrics/cluster")
         @self.get("/minio/v2/metrics/node")
+        @self.get("/minio/v2/metrics/bucket")
+        @self.get("/minio/v2/metrics/resource")
         async def render_metrics() -> Response:
             return Response(metrics.render(), media_type=METRICS_TYPE)
 
@@ -165,6 +167,7 @@ def create_app(
         region=settings.region,
         any_region=settings.any_region,
         minio_compatible=settings.minio_compatible,
+        cors_origins=settings.cors_origins,
         website_domain=website_domain,
         webhooks=frozenset(settings.webhooks),
         replication_targets=frozenset(settings.replication_targets),
@@ -185,7 +188,7 @@ def create_app(
 def _add_health_routes(app: FastAPI, health: HealthChecks) -> None:
     def respond(found: HealthResult, otherwise: int = 503) -> JSONResponse:
         healthy, details = found
-        return JSONResponse(details, status_code=200 if healthy else otherwise)
+        return JSONResponse(details, 200 if healthy else otherwise, minio_quorum_headers(details))
 
     async def live() -> JSONResponse:
         return respond(health.check_live())

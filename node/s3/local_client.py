@@ -29,6 +29,7 @@ from node.s3 import errors
 from node.s3.access_log import format_log_line
 from node.s3.authorization import acl
 from node.s3.handlers import bucket_listing, buckets, objects, self_copy
+from node.s3.handlers.steps.events import publishing_bucket_event
 from node.s3.handlers.steps.object_records import read_object_record
 from node.s3.handlers.steps.run_handler import authorize_operation, run_handler
 from node.s3.messages import header_support
@@ -87,10 +88,12 @@ class LocalS3Client:
         self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
     ) -> BucketInfo:
         request = self._build_request("CreateBucket", scope, caller, bucket, deadline=deadline)
-        create = self.services.store.create_bucket
-        return await self._authorize_and_run(
-            request, lambda _: create(bucket, caller.owner, deadline=deadline)
-        )
+
+        async def create(request: Request) -> BucketInfo:
+            async with publishing_bucket_event(request, "BucketCreated:*"):
+                return await request.store.create_bucket(bucket, caller.owner, deadline=deadline)
+
+        return await self._authorize_and_run(request, create)
 
     async def delete_bucket(
         self, scope: Scope, caller: Caller, bucket: str, *, deadline: float

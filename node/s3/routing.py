@@ -159,6 +159,8 @@ class Router:
             level = ResourceLevel.BUCKET if request.bucket else ResourceLevel.SERVICE
         request.operation = row = self._select_operation(level, request)
         for name, error in invalid.items():
+            if name in row.repeatable:
+                continue
             used = name in row.optional or name in row.required_query_parameters
             if used or name in self._defined or name.lower().startswith("x-amz-"):
                 raise error
@@ -258,7 +260,8 @@ class Router:
             ):
                 raise CodedError(
                     "NotImplemented",
-                    f"The query parameter {name} implies functionality that is not implemented",
+                    FOREIGN_SUBRESOURCES.get(name)
+                    or f"The query parameter {name} implies functionality that is not implemented",
                     ArgumentName=name,
                 )
 

@@ -15,6 +15,7 @@ from node.identity.service import IdentityService
 from node.model.buckets import BucketInfo
 from node.model.objects import ObjectReader
 from node.objects.store import ObjectStore
+from node.protocol.record import Record
 from node.runtime.interfaces import Clock, Rng
 from node.s3.bucket_access_rules import BucketAccessRules
 from node.s3.errors import XML_HEADER
@@ -52,6 +53,18 @@ class Authorizer(Protocol):
         self, request: Request, action: str, bucket: str, key: str | None, version: str | None
     ) -> None: ...
     async def authorize_during_bucket_creation(self, request: Request, action: str) -> None: ...
+    async def authorize_without_bucket(
+        self, request: Request, action: str, bucket: str
+    ) -> None: ...
+    async def may_read_object(
+        self,
+        request: Request,
+        action: str,
+        bucket: str,
+        key: str,
+        version: str,
+        record: Record | None,
+    ) -> bool: ...
     async def require_bucket_owner_account(self, request: Request) -> None: ...
     async def check_expected_owner(self, request: Request, bucket: str, expected: str) -> None: ...
     async def may_list_objects(self, request: Request, info: BucketInfo) -> bool: ...
@@ -72,6 +85,7 @@ class S3Services:
     region: str
     any_region: bool = True
     minio_compatible: bool = False
+    cors_origins: tuple[str, ...] = ("*",)
     website_domain: str
     webhooks: frozenset[str]
     replication_targets: frozenset[str]
@@ -145,18 +159,22 @@ class Request:
         await self.services.authorizer.authorize(self, action, bucket, key, version)
 
 
+Write = Callable[[bytes], Awaitable[None]]
+
+
 @dataclass(slots=True)
 class Reply:
     """A handler's response: a status, headers and either a body or an open object to stream.
 
     The pipeline adds request id, server and date, and Content-Length for `body`; with `reading` the
-    handler gives Content-Length itself.
+    handler gives Content-Length itself. `stream` writes a body without an end (node.s3.response_stream).
     """
 
     status: int = 200
     headers: Headers = field(default_factory=list)
     body: bytes = b""
     reading: ObjectReader | None = None
+    stream: Callable[[Write], Awaitable[None]] | None = None
 
 
 Handler = Callable[[Request], Awaitable[Reply]]
@@ -183,6 +201,7 @@ class Operation:
     query: tuple[str, ...]
     headers: tuple[str, ...] = ()
     optional: frozenset[str]
+    repeatable: frozenset[str] = frozenset()  # parameters that the handler reads from the raw query
     version_action: str = ""
     implemented: bool = True
     note: str = ""

@@ -50,7 +50,14 @@ _ALIASES = {
     "WriteGetObjectResponse",
 }
 # Operations that botocore does not model.
-_NOT_IN_BOTOCORE = {"PostObject", "ListenBucketNotification", "OptionsBucket", "OptionsObject"}
+_NOT_IN_BOTOCORE = {
+    "PostObject",
+    "ListenBucketNotification",
+    "ListenNotification",
+    "OptionsService",
+    "OptionsBucket",
+    "OptionsObject",
+}
 
 ODD_KEYS = [
     "a//b",
@@ -200,7 +207,7 @@ def test_list_buckets_is_paged(s3: Any) -> None:
 
 
 def test_location_constraint_must_match_region() -> None:
-    with serve_s3(S3TestServer(FakeSettings(region="eu-west-1"))) as world:
+    with serve_s3(S3TestServer(FakeSettings(region="eu-west-1", any_region=False))) as world:
         s3 = boto3.client(
             "s3",
             endpoint_url=f"http://127.0.0.1:{world.port}",

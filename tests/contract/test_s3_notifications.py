@@ -8,9 +8,14 @@ from typing import Any
 
 import pytest
 
+from node.buckets import access_events
 from node.buckets.event_outbox import EventOutbox
+from node.config.feature_levels import SCALE
+from node.errors import Shed
 from node.model.notifications import NotificationEvent
+from node.quorum.erasure_sets import Cluster
 from tests.fakes.s3_server import FakeSettings, S3TestServer, error_of, make_s3_client, serve_s3
+from tests.servers.process import until
 
 AT = {"Bucket": "events"}
 QUEUED: list[NotificationEvent] = []  # added to the outbox since the last `configure`
@@ -136,3 +141,42 @@ def test_invalid_configurations_are_rejected(world: S3TestServer) -> None:
     ):
         document = {"QueueConfigurations": [wrong]}
         assert error_of(put, **AT, NotificationConfiguration=document) == response, wrong
+
+
+def test_each_read_has_its_event(world: S3TestServer) -> None:
+    s3 = make_s3_client(world)
+    configure(world, queue("hook", "ObjectAccessed:Get"))
+    s3.put_object(**AT, Key="read", Body=b"1")
+    s3.head_object(**AT, Key="read")
+    for _ in range(2):
+        s3.get_object(**AT, Key="read")["Body"].read()
+    until("both events", lambda: len(QUEUED) >= 2)
+    assert queued() == [("hook", "ObjectAccessed:Get", "read")] * 2
+    assert QUEUED[0].deduplication_key != QUEUED[1].deduplication_key
+    assert json.loads(QUEUED[0].webhook_body).keys() == {"Records"}
+
+
+def test_read_succeeds_if_its_event_cannot_be_stored(
+    world: S3TestServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    s3 = make_s3_client(world)
+    s3.put_object(**AT, Key="read", Body=b"1")
+    configure(world, queue("hook", "ObjectAccessed:*"))
+
+    async def refuse(_outbox: EventOutbox, events: tuple[NotificationEvent, ...]) -> None:
+        QUEUED.extend(events)
+        raise Shed("the outbox is full")
+
+    monkeypatch.setattr(EventOutbox, "add", refuse)
+    monkeypatch.setattr(access_events, "PAUSE_S", 0.0)
+    assert s3.get_object(**AT, Key="read")["Body"].read() == b"1"
+    until("the attempt", lambda: QUEUED)
+
+
+def test_read_events_wait_for_the_upgrade_of_all_nodes(
+    world: S3TestServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Cluster, "supports_feature_level", lambda _, level: level < SCALE)
+    put = make_s3_client(world).put_bucket_notification_configuration
+    document = {"QueueConfigurations": [queue("hook", "ObjectAccessed:*")]}
+    assert error_of(put, **AT, NotificationConfiguration=document) == ("InvalidRequest", 400)

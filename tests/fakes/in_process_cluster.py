@@ -407,7 +407,10 @@ class FakeNode:
             root_password=Secret("password"),
             region="us-east-1",
             lifecycle_day_s=world.day_s,
+            any_region=True,
+            minio_compatible=False,
             webhooks=world.webhooks,
+            webhook_tokens={},
             replication_targets=world.replication_targets,
             replication_targets_file=None,
             storage_classes=world.storage_classes,
@@ -415,7 +418,7 @@ class FakeNode:
             vault_token_file=None,
         )
         self.machine: Any = SimpleNamespace(
-            post=lambda url, data: world.post(name, url, data),
+            post=lambda url, data, _authorization: world.post(name, url, data),
             request=world.request,
             utilization=lambda: 1.0,
         )
@@ -426,6 +429,7 @@ class FakeNode:
             finish_rebalance=world.finish_rebalance, is_format_stored=True
         )
         self.status_exchange: Any = NullMetrics()
+        self.listeners: Any = SimpleNamespace(filters=(), is_wanted=lambda *_: False)
         self.guard = Guard(self.clock, self.rng, self.metrics)
         self.count_requests = self.guard.requests.get_counts
         self.arena = Arena(world.arena_bytes)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from node.app.builders.data_path import DataPath
 from node.app.node_components import NodeComponents
 from node.buckets import event_outbox
+from node.buckets.access_events import AccessEventQueue
 from node.buckets.access_log import AccessLog
 from node.buckets.emptiness import EmptinessChecker
 from node.buckets.encryption import DataKeyManager, KeyRing
@@ -16,6 +17,7 @@ from node.buckets.version_listing import VersionLister
 from node.identity.kms.client import VaultTransitClient
 from node.identity.kms.keys import VaultKeyRing
 from node.identity.kms.token_renewer import TokenRenewer
+from node.model.minio_events import MinioEventFormat
 from node.object_jobs.cold_transfer import ColdRangeReader
 from node.objects.batch_delete import BatchDeleter
 from node.objects.batch_delete_versions import VersionBatchDeleter
@@ -62,7 +64,7 @@ def build_vault_key_ring(
 
 
 def build_object_store(
-    node: NodeComponents, path: DataPath, keys: KeyRing, endpoints: RemoteTargets
+    node: NodeComponents, path: DataPath, keys: KeyRing, endpoints: RemoteTargets, cluster_id: bytes
 ) -> ObjectStore:
     cluster, buckets, lookup, lister = path.cluster, path.buckets, path.lookup, path.lister
     writer, body_writer, relocator = path.writer, path.body_writer, path.relocator
@@ -100,6 +102,10 @@ def build_object_store(
         commits=commits,
     )
     deliver, log = log_writer.put_log_or_inventory_file, get_logger("holdfast.access_log")
+    settings = node.settings
+    minio_format = MinioEventFormat(
+        "" if settings.any_region else settings.region, cluster_id.hex()
+    )
     return ObjectStore(
         cluster=cluster,
         lookup=lookup,
@@ -123,6 +129,10 @@ def build_object_store(
         multipart=multipart,
         uploads=uploads,
         outbox=EventOutbox(cluster, path.documents, node.rng),
+        access_events=AccessEventQueue(cluster, path.documents, node.rng, node.metrics.webhooks),
+        listeners=node.listeners,
+        listener_format=minio_format,
+        webhook_format=minio_format if settings.minio_compatible else None,
         replication=ReplicationQueue(
             cluster, EventOutbox(cluster, path.documents, node.rng, event_outbox.REPLICATION)
         ),

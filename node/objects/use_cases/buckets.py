@@ -106,11 +106,18 @@ class BucketOperations(StoreOperations):
         delimiter: str = "",
         after: str = "",
         limit: int = 1000,
+        with_records: bool = False,
         deadline: float,
     ) -> ObjectListing:
         await self.buckets.get(bucket, deadline=deadline)
         return await self.lister.list_page(
-            bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit, deadline=deadline
+            bucket,
+            prefix=prefix,
+            delimiter=delimiter,
+            after=after,
+            limit=limit,
+            with_records=with_records,
+            deadline=deadline,
         )
 
     async def list_versions(

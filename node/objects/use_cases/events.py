@@ -7,18 +7,24 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
+from node.buckets.access_events import AccessEventQueue
+from node.buckets.event_feed import LiveEvent
+from node.buckets.event_listeners import EventListeners
 from node.buckets.event_outbox import EventOutbox
 from node.buckets.resync_progress import ResyncScanStore
 from node.errors import HoldfastError, NoSuchBucket, NoSuchVersion
 from node.limits import EVENTS_WRITE_S
 from node.model.buckets import BucketInfo
+from node.model.minio_events import MinioEventFormat
 from node.model.notifications import (
     NOTIFICATION,
     RequestOrigin,
     build_events,
     is_permanent_version_delete,
+    make_sequencer,
 )
 from node.model.replication import REPLICATION, ResyncProgress
+from node.model.versions import client_visible_id
 from node.objects.use_cases.metadata import MetadataOperations
 from node.objects.version_finder import VersionFinder
 from node.objects.version_names import KeyLocation
@@ -31,6 +37,10 @@ class EventOperations(MetadataOperations):
     """Queues notifications and replication after a write. node.object_jobs.event_delivery sends them."""
 
     outbox: EventOutbox  # for notifications
+    access_events: AccessEventQueue
+    listeners: EventListeners
+    listener_format: MinioEventFormat
+    webhook_format: MinioEventFormat | None  # None stands for AWS's
     resync_scans: ResyncScanStore
     version_finder: VersionFinder
 
@@ -58,9 +68,35 @@ class EventOperations(MetadataOperations):
                 )
             except NoSuchBucket:
                 return  # the bucket and its notification settings were deleted after the write
+        if self.listeners.filters:
+            self.publish_to_listeners(info, key, event, record, origin)
         if NOTIFICATION in info.settings:
-            events = build_events(info, key, event, record, origin, self.cluster.clock.now())
+            now_s = self.cluster.clock.now()
+            events = build_events(info, key, event, record, origin, now_s, self.webhook_format)
             await self.outbox.add(tuple(events))
+
+    def publish_read(
+        self, info: BucketInfo, key: str, event: str, record: Record, origin: RequestOrigin
+    ) -> None:
+        """Reports a read to listeners and webhooks, without waiting for either."""
+        self.publish_to_listeners(info, key, event, record, origin)
+        if NOTIFICATION in info.settings:
+            now_s = self.cluster.clock.now()
+            events = build_events(info, key, event, record, origin, now_s, self.webhook_format)
+            self.access_events.add(tuple(events))
+
+    def publish_to_listeners(
+        self, info: BucketInfo, key: str, event: str, record: Record | None, origin: RequestOrigin
+    ) -> None:
+        """Passes an event to the listeners that want it. `record` is None for an event of the bucket itself."""
+        if not self.listeners.is_wanted(info.name, key, event):
+            return
+        sequencer = "" if record is None else make_sequencer(event, record)
+        version = client_visible_id(record) if record is not None and record.version_id else ""
+        text = self.listener_format.build_record(
+            info.name, key, event, record, origin, self.cluster.clock.now(), sequencer
+        )
+        self.listeners.publish(LiveEvent(info.name, info.owner, key, version, event, text))
 
     async def publish_events(
         self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: RequestOrigin
@@ -78,6 +114,8 @@ class EventOperations(MetadataOperations):
         )
         try:
             info = await self.buckets.get(bucket, fresh=True, deadline=deadline)
+            for what in written.values() if self.listeners.filters else ():
+                self.publish_to_listeners(info, *what, origin)
             if NOTIFICATION not in info.settings:
                 return {}
         except NoSuchBucket:
@@ -87,7 +125,9 @@ class EventOperations(MetadataOperations):
         now_s = self.cluster.clock.now()
         kept = await asyncio.gather(
             *(
-                self.outbox.add(tuple(build_events(info, *what, origin, now_s)))
+                self.outbox.add(
+                    tuple(build_events(info, *what, origin, now_s, self.webhook_format))
+                )
                 for what in written.values()
             ),
             return_exceptions=True,

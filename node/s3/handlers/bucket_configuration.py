@@ -12,7 +12,7 @@ from xml.etree.ElementTree import Element
 from node import limits
 from node.buckets import access_log
 from node.buckets.access_log import LogDestination, PartitionDateSource
-from node.config.feature_levels import COLD
+from node.config.feature_levels import COLD, SCALE
 from node.errors import CodedError, NoSuchBucket
 from node.model import lifecycle_rules, notifications, replication
 from node.model.encryption import DEFAULT_ENCRYPTION, SseMethod, master_key_name
@@ -21,6 +21,7 @@ from node.model.versions import ENABLED, VERSIONING
 from node.s3 import bucket_access_rules as rules
 from node.s3 import cors
 from node.s3.authorization import authorizer, requester_pays
+from node.s3.handlers.minio_lifecycle import accept_minio_rules
 from node.s3.messages import headers as wire
 from node.s3.messages import xml_schema
 from node.s3.messages.codec import NAMESPACE
@@ -243,7 +244,7 @@ async def put_lifecycle(request: Request) -> Reply:
         message = f"{_MINIMUM} must be one of {', '.join(_MINIMA)}"
         raise CodedError("InvalidArgument", message, ArgumentName=_MINIMUM)
     document = xml_schema.parse_and_validate(request.document, LIFECYCLE.root, LIFECYCLE.grammar)
-    rules = lifecycle_rules.parse_rules(document)
+    rules = await accept_minio_rules(request, document)
     for name in {each.storage_class for rule in rules if rule for each in rule.transitions}:
         if name not in request.services.storage_classes:
             raise CodedError(
@@ -390,6 +391,8 @@ async def put_notification(request: Request) -> Reply:
                 "Unable to validate the following destination configurations: there is no webhook "
                 f"{rule.target} in HOLDFAST_WEBHOOKS",
             )
+        if rule.reports_reads:  # an older node would fail every write to the bucket
+            await request.store.require_feature_level(SCALE, deadline=request.deadline)
     return await NOTIFICATION.put(request)
 
 

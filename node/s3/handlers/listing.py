@@ -13,6 +13,7 @@ from node.errors import CodedError
 from node.model.cold_storage import storage_class
 from node.model.listings import ListedObject, ListedVersion, ObjectListing
 from node.model.versions import client_visible_id
+from node.s3.handlers import listing_metadata
 from node.s3.messages import codec
 from node.s3.response_fields import (
     parse_version_id,
@@ -35,6 +36,7 @@ class ListQuery(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     limit: int
     encoding_type: str | None
     encode: Callable[[str], str]  # applies the encoding type to a key
+    with_metadata: bool = False
 
     def render_prefixes(self, prefixes: tuple[str, ...]) -> list[Xml]:
         template = "<CommonPrefixes><Prefix>%s</Prefix></CommonPrefixes>"
@@ -62,6 +64,14 @@ def parse_list_query(request: Request, limit_name: str = "max-keys") -> ListQuer
     )
 
 
+def _parse_query_with_metadata(request: Request) -> ListQuery:
+    params = parse_list_query(request)
+    if not listing_metadata.is_requested(request):
+        return params
+    limit = min(params.limit, listing_metadata.MAX_KEYS)
+    return msgspec.structs.replace(params, limit=limit, with_metadata=True)
+
+
 async def _fetch_page(request: Request, params: ListQuery, after: str) -> ObjectListing:
     if params.limit == 0:
         await request.store.head_bucket(request.bucket, deadline=request.deadline)
@@ -72,16 +82,20 @@ async def _fetch_page(request: Request, params: ListQuery, after: str) -> Object
         delimiter=params.delimiter,
         after=after,
         limit=params.limit,
+        with_records=params.with_metadata,
         deadline=request.deadline,
     )
 
 
 def _render_object_entries(
-    objects: tuple[ListedObject, ...], params: ListQuery, owner: bool
+    objects: tuple[ListedObject, ...],
+    params: ListQuery,
+    owner: bool,
+    details: list[Xml] | None = None,
 ) -> list[Xml]:
     return render_rows(
         "<Contents><Key>%s</Key><LastModified>%s</LastModified><ETag>&quot;%s&quot;</ETag>%s"
-        "<Size>%s</Size>%s<StorageClass>%s</StorageClass></Contents>",
+        "<Size>%s</Size>%s<StorageClass>%s</StorageClass>%s</Contents>",
         [*map(params.encode, [one.key for one in objects])],
         [codec.format_iso_date(one.mtime_ns) for one in objects],
         [one.etag for one in objects],
@@ -89,6 +103,7 @@ def _render_object_entries(
         [f"{one.size}" for one in objects],
         [render_owner(one.owner) for one in objects] if owner else [""] * len(objects),
         [one.storage_class or "STANDARD" for one in objects],
+        details or [""] * len(objects),
     )
 
 
@@ -117,7 +132,7 @@ async def list_objects(request: Request) -> Reply:
 
 
 async def list_objects_v2(request: Request) -> Reply:
-    params = parse_list_query(request)
+    params = _parse_query_with_metadata(request)
     query = request.query
     start_after = query.get("start-after", "")
     token = query.get("continuation-token")
@@ -138,13 +153,17 @@ async def list_objects_v2(request: Request) -> Reply:
         IsTruncated=next_token is not None,
     )
     fetch_owner = query.get("fetch-owner", "").lower() == "true"
-    contents = _render_object_entries(page.objects, params, owner=fetch_owner)
+    details = None
+    if params.with_metadata:
+        entries = [(one.key, "", one.record) for one in page.objects]
+        details = await listing_metadata.render_details(request, entries)
+    contents = _render_object_entries(page.objects, params, fetch_owner, details)
     prefixes = params.render_prefixes(page.common_prefixes)
     return xml_reply("ListBucketResult", summary, contents, prefixes)
 
 
 async def list_versions(request: Request) -> Reply:
-    params = parse_list_query(request)
+    params = _parse_query_with_metadata(request)
     marker = request.query.get("key-marker", "")
     version_marker = request.query.get("version-id-marker", "")
     if version_marker and not marker:
@@ -175,13 +194,20 @@ async def list_versions(request: Request) -> Reply:
         MaxKeys=params.limit,
         IsTruncated=next_key is not None,
     )
-    versions = _render_versions(page.versions, params, info.owner)
+    details = None
+    if params.with_metadata:
+        entries = [(v.key, v.version_id, v.record) for v in page.versions if not v.is_delete_marker]
+        details = await listing_metadata.render_details(request, entries)
+    versions = _render_versions(page.versions, params, info.owner, details)
     prefixes = params.render_prefixes(page.common_prefixes)
     return xml_reply("ListVersionsResult", summary, versions, prefixes)
 
 
 def _render_versions(
-    listed: tuple[ListedVersion, ...], params: ListQuery, bucket_owner: str
+    listed: tuple[ListedVersion, ...],
+    params: ListQuery,
+    bucket_owner: str,
+    details: list[Xml] | None,
 ) -> list[Xml]:
     def identity(entries: list[ListedVersion]) -> tuple[list[str], ...]:
         return (
@@ -201,13 +227,14 @@ def _render_versions(
     )
     version_rows = render_rows(
         f"<Version>{_VERSION_IDENTITY}<ETag>&quot;%s&quot;</ETag>%s<Size>%s</Size>%s"
-        "<StorageClass>%s</StorageClass></Version>",
+        "<StorageClass>%s</StorageClass>%s</Version>",
         *identity(versions),
         [one.record.etag for one in versions],
         [render_checksum_algorithm_and_type(one.record.checksums) for one in versions],
         [f"{one.record.size}" for one in versions],
         [render_owner(one.owner) for one in versions],
         [storage_class(one.record) for one in versions],
+        details or [""] * len(versions),
     )
     next_marker, next_version = iter(marker_rows), iter(version_rows)
     return [next(next_marker if marker else next_version) for marker in is_marker]

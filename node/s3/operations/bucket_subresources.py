@@ -77,7 +77,7 @@ BUCKET_SUBRESOURCES: tuple[Operation, ...] = (
         "s3:%sBucketNotification",
         bucket_configuration.NOTIFICATION.get,
         bucket_configuration.put_notification,
-        note="destinations are the configured webhooks; events report created and removed objects",
+        note="destinations are the configured webhooks; events report created, removed and accessed objects",
     ),
     define_subresource("GetBucketWebsite", "GET /bucket?website", website.CONFIGURATION.get),
     define_subresource(

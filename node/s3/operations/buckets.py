@@ -7,6 +7,8 @@ from node.s3.operations import condition_keys
 from node.s3.operations.entry_builders import DEFAULT_POLICY, define_operation, define_subresource
 from node.s3.types import BodyKind, Operation
 
+_METADATA_NOTE = "MinIO's `metadata=true` adds [metadata and tags](BUCKETS.md#finding-objects-by-tag-or-metadata)"
+
 BUCKETS: tuple[Operation, ...] = (
     define_operation(
         "ListBuckets",
@@ -48,14 +50,16 @@ BUCKETS: tuple[Operation, ...] = (
         "GET /bucket?list-type=2",
         listing.list_objects_v2,
         "s3:ListBucket",
-        optional="prefix delimiter max-keys encoding-type start-after continuation-token fetch-owner",
+        optional="prefix delimiter max-keys encoding-type start-after continuation-token fetch-owner metadata",
+        note=_METADATA_NOTE,
     ),
     define_operation(
         "ListObjectVersions",
         "GET /bucket?versions",
         listing.list_versions,
         "s3:ListBucketVersions",
-        optional="prefix delimiter max-keys encoding-type key-marker version-id-marker",
+        optional="prefix delimiter max-keys encoding-type key-marker version-id-marker metadata",
+        note=_METADATA_NOTE,
         policy=DEFAULT_POLICY,
     ),
     define_operation(

@@ -13,6 +13,7 @@ from node.s3.operations import unsupported
 from node.s3.operations.bucket_subresources import BUCKET_SUBRESOURCES
 from node.s3.operations.buckets import BUCKETS
 from node.s3.operations.entry_builders import DEFAULT_POLICY, define_operation, define_subresource
+from node.s3.operations.minio_extensions import MINIO_EXTENSIONS
 from node.s3.operations.objects import OBJECTS
 from node.s3.types import BodyKind, Operation, ResourceLevel
 
@@ -28,9 +29,11 @@ def _define_preflight(name: str, path: str, note: str = "") -> Operation:
 IMPLEMENTED: tuple[Operation, ...] = (
     *BUCKETS,
     *BUCKET_SUBRESOURCES,
+    _define_preflight("OptionsService", "/", "only with `HOLDFAST_COMPATIBILITY=minio`"),
     _define_preflight("OptionsBucket", "/bucket", _PREFLIGHT_NOTE),
     _define_preflight("OptionsObject", "/bucket/key", _PREFLIGHT_NOTE),
     *OBJECTS,
+    *MINIO_EXTENSIONS,
 )
 
 

@@ -24,7 +24,6 @@ GetBucketMetricsConfiguration GET metrics id
 ListBucketAnalyticsConfigurations GET analytics
 ListBucketIntelligentTieringConfigurations GET intelligent-tiering
 ListBucketMetricsConfigurations GET metrics
-ListenBucketNotification GET events
 PutBucketAbac PUT abac
 PutBucketAnalyticsConfiguration PUT analytics
 PutBucketDefaultStorageClass PUT default-storage-class
@@ -49,15 +48,16 @@ UpdateObjectEncryption PUT encryption
 
 # Subresources of other servers. A request for one is refused, because an object or a listing would be the wrong
 # response. Nodes recognize another Holdfast behind a proxy by its refusal of `holdfast` (node.remote_s3.client).
-FOREIGN_SUBRESOURCES = frozenset(
-    {
-        "holdfast",
-        "replication-check",
-        "replication-metrics",
-        "replication-reset",
-        "replication-reset-status",
-    }
-)
+# The values are error messages; "" stands for the general one.
+_REPLICATION = "MinIO's replication API is not implemented. Use `holdfast replication %s` instead."
+FOREIGN_SUBRESOURCES = {
+    "holdfast": "",
+    "lambdaArn": "MinIO's Object Lambda (the query parameter lambdaArn) is not implemented.",
+    "replication-check": _REPLICATION % "status",
+    "replication-metrics": _REPLICATION % "status",
+    "replication-reset": _REPLICATION % "resync",
+    "replication-reset-status": _REPLICATION % "status",
+}
 
 # Query parameters of these operations that do not affect routing.
 OPTIONAL_KEYS = frozenset(
@@ -68,8 +68,5 @@ OPTIONAL_KEYS = frozenset(
         "versionId",
         "annotationName",
         "prefix",
-        "suffix",
-        "events",
-        "ping",
     }
 )

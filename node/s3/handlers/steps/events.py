@@ -1,13 +1,16 @@
-"""Queues the event notifications of a request. They are durable before the response is sent."""
+"""Publishes the events of a request. The notifications of a write are durable before the response is sent."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, suppress
 
 from node.errors import HoldfastError
-from node.model.notifications import RequestOrigin
+from node.model.notifications import NOTIFICATION, RequestOrigin
 from node.protocol.record import Record
 from node.s3.types import Request
+
+_HEADER_CHARACTERS = 512  # of the client's headers in an event
 
 
 async def queue_event_notification(request: Request, event: str, record: Record) -> None:
@@ -22,6 +25,31 @@ async def queue_event_notification(request: Request, event: str, record: Record)
     )
 
 
+def publish_read_event(request: Request, event: str, record: Record) -> None:
+    """Publishes an event such as ObjectAccessed:Get, unless the bucket's settings were unavailable."""
+    info, store = request.cached_bucket, request.store
+    if info is not None and (store.listeners.filters or NOTIFICATION in info.settings):
+        store.publish_read(info, request.key, event, record, _request_origin(request))
+
+
+@asynccontextmanager
+async def publishing_bucket_event(request: Request, event: str) -> AsyncIterator[None]:
+    """Tells the listeners if the enclosed code succeeds in creating or removing the bucket."""
+    store = request.store
+    if not store.listeners.is_wanted(request.bucket, "", event):
+        yield
+        return
+    before = after = None
+    with suppress(HoldfastError):
+        before = await store.get_cached_bucket(request.bucket, deadline=request.deadline)
+    yield
+    with suppress(HoldfastError):
+        after = await store.get_cached_bucket(request.bucket, deadline=request.deadline)
+    info = before or after
+    if info is not None and (before is None or after is None):  # else it already existed
+        store.publish_to_listeners(info, "", event, None, _request_origin(request))
+
+
 def _request_origin(request: Request) -> RequestOrigin:
     assert request.caller is not None
     return RequestOrigin(
@@ -29,6 +57,9 @@ def _request_origin(request: Request) -> RequestOrigin:
         address=request.client_ip,
         request_id=request.request_id,
         host_id=request.services.host_id,
+        user_agent=request.headers.get("user-agent", "")[:_HEADER_CHARACTERS],
+        endpoint=f"{request.scheme}://{request.headers.get('host', '')[:_HEADER_CHARACTERS]}",
+        root_user=request.caller.access_key if request.caller.is_root else "",
     )
 
 

@@ -1,0 +1,145 @@
+"""Handler for MinIO's ListenBucketNotification and ListenNotification, which stream events to `mc watch`.
+
+The stream has one JSON document per line. Permissions are checked again while it runs, so that a revoked key or
+policy ends it. It never ends cleanly: clients reconnect silently after a clean end, and would not notice the gap.
+"""
+
+from __future__ import annotations
+
+from copy import copy
+from functools import partial
+from urllib.parse import parse_qs
+
+from iam.errors import AuthError
+from node import limits
+from node.buckets.event_feed import EventFilter, LiveEvent
+from node.buckets.event_listeners import run_until_first_ends
+from node.errors import CodedError, NoSuchBucket
+from node.model import minio_events, notifications
+from node.s3.authorization import disclosure
+from node.s3.authorization.condition_keys import build_condition_keys
+from node.s3.messages import codec
+from node.s3.types import Reply, Request, Write
+
+KEEPALIVE_S = 10  # at most; writing is also how the server notices that a client has left
+_CHECK_S = 15.0  # for checking the permissions again
+_EVENTS = notifications.KNOWN | {"s3:BucketCreated:*", "s3:BucketRemoved:*"}
+_ALL_BUCKETS = "s3:ListenNotification"
+_HEADERS = (
+    (b"Content-Type", b"text/event-stream"),
+    (b"Cache-Control", b"no-cache"),
+    (b"X-Accel-Buffering", b"no"),  # for nginx
+)
+
+
+async def listen(request: Request) -> Reply:
+    wanted = _parse_filter(request)
+    ping = request.query.get("ping")
+    ping_s = codec.parse_integer(ping, "ping", 1, 2**31 - 1) if ping else 0
+    await _authorize(request)
+    if request.bucket:
+        await request.store.head_bucket(request.bucket, deadline=request.deadline)
+    listeners, name = request.store.listeners, request.request_id
+    nodes = await listeners.subscribe(name, wanted, deadline=request.deadline)
+
+    async def stream(write: Write) -> None:
+        await run_until_first_ends(
+            listeners.follow(name, nodes, partial(_send_events, request, write)),
+            _send_keepalives(request, write, ping_s),
+        )
+
+    return Reply(headers=list(_HEADERS), stream=stream)
+
+
+def _parse_filter(request: Request) -> EventFilter:
+    events = parse_qs(request.raw_query.decode("latin-1"), keep_blank_values=True)["events"]
+    for event in events:
+        if event not in _EVENTS:
+            raise CodedError(
+                "InvalidArgument",
+                f"The event '{event[:100]}' is not supported. Holdfast reports created, removed and "
+                "accessed objects, and created and removed buckets.",
+                ArgumentName="events",
+            )
+    prefix, suffix = request.query.get("prefix", ""), request.query.get("suffix", "")
+    if max(len(prefix.encode()), len(suffix.encode())) > limits.MAX_KEY_BYTES:
+        raise CodedError(
+            "InvalidArgument",
+            f"A prefix or suffix cannot be longer than a key: {limits.MAX_KEY_BYTES} bytes",
+        )
+    return EventFilter(request.bucket, tuple(sorted(set(events))), prefix, suffix)
+
+
+async def _authorize(request: Request) -> None:
+    assert request.operation is not None
+    if request.bucket:
+        await request.authorize(request.operation.action, request.bucket)
+    else:
+        await request.services.authorizer.authorize_without_bucket(request, _ALL_BUCKETS, "")
+
+
+async def _authorize_again(original: Request) -> Request:
+    """Returns a copy of the request with the present time, key and policies. Raises AuthError."""
+    request, services = copy(original), original.services
+    assert request.auth is not None and request.caller is not None
+    if request.caller.is_root:
+        return request
+    request.deadline, request.cached_bucket = services.clock.monotonic() + _CHECK_S, None
+    request.common_headers = []  # they have been sent
+    if not request.caller.anonymous:
+        # This fails for a key that was disabled or has expired.
+        await services.identity.get_secret_key(request.auth.auth, deadline=request.deadline)
+    request.context = build_condition_keys(request)
+    try:
+        await _authorize(request)
+    except NoSuchBucket:  # its last events may still be under way
+        assert request.operation is not None
+        action = request.operation.action
+        await services.authorizer.authorize_without_bucket(request, action, request.bucket)
+    return request
+
+
+async def _send_keepalives(request: Request, write: Write, ping_s: int) -> None:
+    while True:
+        await request.services.clock.sleep(min(ping_s or KEEPALIVE_S, KEEPALIVE_S))
+        await _authorize_again(request)
+        await write(b'{"Records":null}\n' if ping_s else b" ")
+
+
+async def _send_events(original: Request, write: Write, events: list[LiveEvent]) -> None:
+    request = await _authorize_again(original)
+    records = [await _select_visible_record(request, event) for event in events]
+    await write(b"".join(b'{"Records":[%b]}\n' % record for record in records if record))
+
+
+async def _select_visible_record(request: Request, event: LiveEvent) -> bytes:
+    """Returns as much of the event as the caller may see, which may be nothing."""
+    assert request.caller is not None
+    if request.caller.is_root:
+        return event.record
+    if not request.bucket and not await _may_see_bucket(request, event):
+        return b""
+    if not event.name.startswith(("ObjectCreated:", "ObjectAccessed:")):
+        return event.record
+    try:
+        if await disclosure.may_read_metadata(request, event.bucket, event.key, event.version):
+            return event.record
+    except NoSuchBucket:
+        pass
+    return minio_events.remove_metadata(event.record)
+
+
+async def _may_see_bucket(request: Request, event: LiveEvent) -> bool:
+    """Limits a listener on all buckets to those of its account for which no policy denies it."""
+    account_of = request.services.identity.get_account_id
+    if account_of(event.owner) != account_of(request.owner):
+        return False
+    try:
+        try:
+            await request.authorize(_ALL_BUCKETS, event.bucket)
+        except NoSuchBucket:
+            authorizer = request.services.authorizer
+            await authorizer.authorize_without_bucket(request, _ALL_BUCKETS, event.bucket)
+    except AuthError:
+        return False
+    return True
