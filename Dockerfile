@@ -23,10 +23,21 @@ RUN pip install 'cyclonedx-bom>=7' \
  && mkdir /opt/holdfast/share \
  && cyclonedx-py environment --output-file /opt/holdfast/share/sbom.cdx.json /opt/holdfast/bin/python
 
-FROM python:3.11-slim
+# `--target compat` runs as root, as MinIO's image does, and so can write to folders that Docker creates for bind mounts.
+FROM python:3.11-slim AS compat
 LABEL org.opencontainers.image.title="Holdfast" org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /opt/holdfast /opt/holdfast
-ENV PATH=/opt/holdfast/bin:$PATH PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1
+# Compose files for MinIO use curl and these names in health checks and commands.
+RUN apt-get update \
+ && apt-get install --yes --no-install-recommends curl \
+ && rm -rf /var/lib/apt/lists/*
+COPY deploy/image /usr/bin
+RUN ln -s minio /usr/bin/docker-entrypoint.sh
+# They also mount certificates at /root/.minio/certs, which every user must be able to find.
+RUN chmod a+rx /root
+# /dev/shm is writable even if the root file system is not.
+ENV PATH=/opt/holdfast/bin:$PATH PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 HOME=/root \
+    HOLDFAST_URL_FILE=/dev/shm/holdfast.url
 # New named volumes inherit the owner of these directories, so the node needs no root. OpenShift runs the
 # image with a random user in group 0, which therefore gets the same rights.
 RUN groupadd --system --gid 1500 holdfast \
@@ -34,11 +45,13 @@ RUN groupadd --system --gid 1500 holdfast \
  && mkdir -p /data/disk1 /data/disk2 /data/disk3 /data/disk4 \
  && chown -R holdfast:0 /data \
  && chmod -R g=u /data
-# A number, because Kubernetes cannot check runAsNonRoot against a name.
-USER 1500
 WORKDIR /data
 EXPOSE 9000 9001 9002
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=30s --timeout=5s --start-period=30s --retries=3 CMD ["holdfast", "healthcheck"]
 ENTRYPOINT ["holdfast"]
 CMD ["serve"]
+
+FROM compat
+# A number, because Kubernetes cannot check runAsNonRoot against a name.
+USER 1500

@@ -156,7 +156,7 @@ def test_credentials_are_made_once(tmp_path: Path) -> None:
 def test_the_image_runs_as_an_ordinary_user() -> None:
     names = [name for name, _ in dockerfile()]
     assert instruction("USER") == "1500"  # Kubernetes cannot verify that a name is not root
-    assert names.index("USER") < names.index("ENTRYPOINT")
+    assert names[-2:] == ["FROM", "USER"], "the default target is the last stage"
 
 
 def test_the_image_is_built_from_files_that_reach_the_engine() -> None:
