@@ -240,7 +240,7 @@ async def test_users_keys_and_policies_from_end_to_end(console: Console) -> None
 
     assert (await ask("POST", "/users", {"name": "ann"})).status_code == 201
     key = (await ask("POST", "/users/ann/keys", {})).json()
-    assert set(key) == {"access_key", "secret_key"}
+    assert set(key) == {"access_key", "secret_key", "name", "expires_s"}
     statement = {"Effect": "Allow", "Action": "s3:ListAllMyBuckets", "Resource": "*"}
     document = {"Version": "2012-10-17", "Statement": [statement]}
     put = await ask("POST", "/policies", {"name": "looks", "document": document})

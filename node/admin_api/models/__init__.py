@@ -55,6 +55,7 @@ from node.admin_api.models.identities import (
     Accounts,
     ConsoleSession,
     CreatedAccount,
+    CreatedUser,
     Group,
     Groups,
     ImportResult,

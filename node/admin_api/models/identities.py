@@ -8,6 +8,8 @@ from pydantic import Field
 
 from node.admin_api.models.base import ApiModel
 
+_END_OF_YEAR_9999_S = 253_402_300_799  # later times cannot be formatted as dates
+
 
 class User(ApiModel):
     """An IAM user. Lists that the caller may not read are None. `canonical_id` identifies the user in ACLs."""
@@ -69,33 +71,59 @@ class Users(ApiModel):
     users: tuple[User, ...]
 
 
-class NewUser(ApiModel):
-    name: str
-
-
 class SetEnabledRequest(ApiModel):
     enabled: bool
 
 
 class NewAccessKey(ApiModel):
-    """Creates an access key. Omitted values are generated."""
+    """Creates an access key. An omitted ID or secret is generated.
+
+    `name` is a label without control characters. `expires_s` is a Unix time in the future, or None for never.
+    """
 
     access_key: str = ""
     secret_key: str = ""
+    name: str = Field(default="", max_length=128, pattern=r"^[^\x00-\x1f\x7f-\x9f]*$")
+    expires_s: float | None = Field(default=None, le=_END_OF_YEAR_9999_S, allow_inf_nan=False)
 
 
 class AccessKeyPair(ApiModel):
+    """A new access key with its secret. `expires_s` is None if the key never expires."""
+
     access_key: str
     secret_key: str
+    name: str = ""
+    expires_s: float | None = None
+
+
+class NewUser(ApiModel):
+    """Creates a user, optionally with managed policies, group memberships and an access key."""
+
+    name: str
+    policies: tuple[str, ...] = Field(default=(), max_length=100)
+    groups: tuple[str, ...] = Field(default=(), max_length=100)
+    key: NewAccessKey | None = None
+
+
+class CreatedUser(User):
+    """A new user. `key` is their access key, if the request asked for one."""
+
+    key: AccessKeyPair | None = None
 
 
 class AccessKeyInfo(ApiModel):
-    """An access key without its secret. `used_s` is its last recorded use, accurate to 15 minutes."""
+    """An access key without its secret. `used_s` is its last recorded use, accurate to 15 minutes.
+
+    `expires_s` is None if the key never expires. An expired key is rejected even if it is `enabled`.
+    """
 
     access_key: str
     enabled: bool
     created_s: float
     used_s: float | None = None
+    name: str = ""
+    expires_s: float | None = None
+    expired: bool = False
 
 
 class AccessKeyList(ApiModel):

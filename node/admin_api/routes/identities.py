@@ -11,18 +11,20 @@ from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Protocol, TypeVar
 
+import msgspec
 from fastapi import APIRouter, Request
 
 from iam import directory as directories
 from iam import policies as policy_changes
 from iam.errors import NoSuchAccessKey, NoSuchUser, PolicyExists
-from iam.model import Directory, Holder, KeyStatus, Policy, canonical_id
+from iam.model import AccessKey, Directory, Holder, KeyStatus, Policy, canonical_id
 from iam.model import User as StoredUser
 from iam.tables import Table
 from node import limits
 from node.admin_api import models
 from node.admin_api.access_control import AccessControl
 from node.admin_api.services import RouteServices, get_request_deadline
+from node.errors import CodedError
 from node.iam_api.local_client import AuthorizedDirectory
 from node.identity import archive_import
 from node.identity.steps import iter_in_steps
@@ -39,7 +41,7 @@ _Row = TypeVar("_Row", bound=_HasName)
 
 
 def add_identity_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
-    _add_user_routes(router, access)
+    _add_user_routes(router, services, access)
     add_policy_attachment_routes(router, access, "user")
     _add_access_key_routes(router, services, access)
     _add_policy_routes(router, access)
@@ -103,7 +105,7 @@ async def describe_page(
 
 
 # ---- users ------------------------------------------------------------------------------------------
-def _add_user_routes(router: APIRouter, access: AccessControl) -> None:
+def _add_user_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
     @router.get("/users")
     async def list_users(request: Request, after: str = "") -> models.Users:
         """Lists users by name. To get the next page, pass the last name as `after`."""
@@ -112,13 +114,44 @@ def _add_user_routes(router: APIRouter, access: AccessControl) -> None:
         return models.Users(users=users)
 
     @router.post("/users", status_code=201)
-    async def create_user(request: Request, new: models.NewUser) -> models.User:
-        """Creates a user with no access keys or policies."""
+    async def create_user(request: Request, new: models.NewUser) -> models.CreatedUser:
+        """Creates a user with their policies, groups and access key atomically. Each part requires its IAM action.
+
+        The key's secret is returned only in this response.
+        """
         allowed = await access.authorize_iam_action(request, "iam:CreateUser", UserName=new.name)
-        made = await allowed.update(
-            lambda directory: directories.add_user(directory, new.name, now_s=allowed.now_s)
-        )
-        return describe_user(allowed, made.user_index[new.name])
+        for policy in new.policies:
+            allowed.require_allowed("iam:AttachUserPolicy", UserName=new.name, PolicyName=policy)
+        for group in new.groups:
+            allowed.require_allowed("iam:AddUserToGroup", GroupName=group, UserName=new.name)
+        key = None
+        if new.key is not None:
+            allowed.require_allowed("iam:CreateAccessKey", UserName=new.name)
+            key = _build_access_key(allowed, new.key)
+
+        def add(directory: Directory) -> Directory:
+            directory = directories.add_user(directory, new.name, now_s=allowed.now_s)
+            for policy in new.policies:
+                directory = policy_changes.attach(directory, policy, user=new.name)
+            for group in new.groups:
+                directory = directories.add_member(directory, group, new.name)
+            if key is not None:
+                directory = directories.add_access_key(directory, new.name, key)
+            return directory
+
+        made = await allowed.update(add)
+        if new.policies or new.groups or key:  # the request's path does not show these grants
+            services.log.info(
+                "user created",
+                name=new.name,
+                policies=new.policies,
+                groups=new.groups,
+                access_key=key.id if key else "",
+            )
+        user = describe_user(allowed, made.user_index[new.name]).model_dump()
+        if user["groups"] is not None:  # `allowed` has the memberships from before the update
+            user["groups"] = made.list_group_names(new.name)
+        return models.CreatedUser(**user, key=None if key is None else _describe_new_key(key))
 
     @router.patch("/users/{name}")
     async def update_user(
@@ -176,9 +209,25 @@ async def describe_access_keys(
                 enabled=key.status is KeyStatus.ACTIVE,
                 created_s=key.created_s,
                 used_s=used_s(key.id),
+                name=key.title,
+                expires_s=key.expires_s or None,
+                expired=0 < key.expires_s <= allowed.now_s,
             )
             for key in user.access_keys
         )
+    )
+
+
+def _build_access_key(allowed: AuthorizedDirectory, wanted: models.NewAccessKey) -> AccessKey:
+    if wanted.expires_s is not None and wanted.expires_s <= allowed.now_s:
+        raise CodedError("InvalidRequest", "The expiry of an access key must be in the future.")
+    key = allowed.new_access_key(wanted.access_key, wanted.secret_key)
+    return msgspec.structs.replace(key, title=wanted.name, expires_s=wanted.expires_s or 0.0)
+
+
+def _describe_new_key(key: AccessKey) -> models.AccessKeyPair:
+    return models.AccessKeyPair(
+        access_key=key.id, secret_key=key.secret, name=key.title, expires_s=key.expires_s or None
     )
 
 
@@ -198,10 +247,9 @@ def _add_access_key_routes(
     ) -> models.AccessKeyPair:
         """Creates an access key. Its secret is returned only in this response."""
         allowed = await access.authorize_iam_action(request, "iam:CreateAccessKey", UserName=name)
-        wanted = new or models.NewAccessKey()
-        key = allowed.new_access_key(wanted.access_key, wanted.secret_key)
+        key = _build_access_key(allowed, new or models.NewAccessKey())
         await allowed.update(lambda directory: directories.add_access_key(directory, name, key))
-        return models.AccessKeyPair(access_key=key.id, secret_key=key.secret)
+        return _describe_new_key(key)
 
     @router.patch("/users/{name}/keys/{access_key}", status_code=204)
     async def update_key(
