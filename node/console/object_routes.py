@@ -16,7 +16,11 @@ from iam.model import owner_display_name
 from node import limits
 from node.admin_api import models
 from node.admin_api.access_control import AccessControl, Requester
-from node.admin_api.routes.buckets import describe_bucket, list_visible_buckets
+from node.admin_api.routes.buckets import (
+    describe_bucket,
+    describe_buckets_with_usage,
+    list_visible_buckets,
+)
 from node.admin_api.services import RouteServices, get_request_deadline
 from node.console.object_transfer import ObjectDownload, require_content_length, transfer_timeout_s
 from node.console.zip_download import ZipDownload, assign_archive_paths, check_objects_readable
@@ -54,10 +58,12 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
         )
 
     @router.get("/buckets/{bucket}")
-    async def get_bucket(request: Request, bucket: str) -> models.Bucket:
-        """Returns the bucket's quota and whether it is public, without its usage."""
+    async def get_bucket(request: Request, bucket: str, usage: bool = False) -> models.Bucket:
+        """Returns the bucket's quota and whether it is public. With `usage`, also its objects and size."""
         requester, deadline = await access.authenticate(request), get_request_deadline(request)
         info = await data.head_bucket(request.scope, requester.caller, bucket, deadline=deadline)
+        if usage:
+            return (await describe_buckets_with_usage(services, [info], deadline))[0]
         return await describe_bucket(services, info, None, deadline)
 
     @router.post("/buckets/{bucket}/check-master-key", status_code=204)

@@ -14,7 +14,9 @@ from fastapi.responses import JSONResponse, Response
 from node.admin_api.access_control import AccessControl
 from node.admin_api.services import RouteServices, get_request_deadline
 
-_HEADERS = frozenset({"content-disposition", "content-language", "cache-control", "expires"})
+_HEADERS = frozenset(
+    {"content-disposition", "content-language", "cache-control", "expires", "if-none-match"}
+)
 # Settings that S3 returns as headers, and resets if the next PUT does not repeat them.
 _RETURNED = ("x-amz-transition-default-minimum-object-size",)
 _SIGNING = frozenset({"x-amz-date", "x-amz-content-sha256", "x-amz-security-token"})

@@ -135,6 +135,17 @@ def new_user(iam: Any, name: str, *statements: dict[str, Any]) -> tuple[str, str
     return key["AccessKeyId"], key["SecretAccessKey"]
 
 
+def new_bucket(s3: Any, name: str, versioning: str = "") -> str:
+    s3.create_bucket(Bucket=name)
+    if versioning:
+        set_versioning(s3, name, versioning)
+    return name
+
+
+def set_versioning(s3: Any, bucket: str, status: str) -> None:
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": status})
+
+
 def check_access(page: Page) -> None:
     """Checks WCAG 2.2 AA with axe, and that the page is no wider than the window."""
     found = (

@@ -216,7 +216,7 @@ def cards(page: Page) -> Iterator[tuple[str, Locator]]:
         tab.click()
         expect(page.get_by_text("Loading…")).to_have_count(0)
         for title in page.locator("#settings h2").all_inner_texts():
-            if title != "Delete bucket":
+            if title not in ("Empty bucket", "Delete bucket"):
                 yield title, page.get_by_role("region", name=title, exact=True)
 
 

@@ -352,6 +352,7 @@ class FakeSettings:
     s3_url: str | None = None
     s3_listen: tuple[str, int] = ("0.0.0.0", 9000)
     region: str = REGION
+    website_domain: str | None = None
 
 
 class ShedCounter:

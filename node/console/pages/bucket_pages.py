@@ -1,4 +1,4 @@
-"""Console pages for the bucket list, the object browser and bucket settings."""
+"""Console pages for the bucket list, the object browser, and each bucket's summary and settings."""
 
 from __future__ import annotations
 
@@ -51,6 +51,33 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         return pages.render(
             request, "objects.html", requester, bucket=bucket, first=first.model_dump_json()
         )
+
+    @router.page_route("/buckets/{bucket}/summary")
+    async def summary(request: Request, bucket: str) -> Response:
+        """Renders the summary. Its script reads each setting with a separately authorized S3 operation."""
+        requester = await access.authenticate(request)
+        deadline = get_request_deadline(request)
+        status = 200
+        try:
+            await services.data.head_bucket(
+                request.scope, requester.caller, bucket, deadline=deadline
+            )
+        except AuthError as error:
+            if error.code != "AccessDenied":
+                raise
+            status = 403  # a user who may not list the whole bucket may still read some settings
+        s3 = services.data.services
+        page = pages.render(
+            request,
+            "summary.html",
+            requester,
+            bucket=bucket,
+            may_limit=access.is_allowed(request, requester, "admin:SetBucketQuota"),
+            website_domain=services.settings.website_domain or "",
+            cors_origins=s3.cors_origins if s3.minio_compatible else (),
+        )
+        page.status_code = status
+        return page
 
     @router.page_route("/buckets/{bucket}/settings")
     async def settings(request: Request, bucket: str) -> Response:

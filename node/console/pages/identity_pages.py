@@ -57,6 +57,18 @@ def _list_policy_names(allowed: AuthorizedDirectory) -> _Choices:
     return _list_choices(allowed, "iam:ListPolicies", allowed.directory.policy_index)
 
 
+def _serialize_new_user_choices(allowed: AuthorizedDirectory) -> str:
+    """Returns the policies and groups that the Create user form offers, as JSON."""
+
+    def describe(action: str, names: Iterable[str]) -> dict[str, object]:
+        found = _list_choices(allowed, action, names)
+        return {"names": found.names, "complete": allowed.is_allowed(action) and not found.has_more}
+
+    policies = describe("iam:ListPolicies", allowed.directory.policy_index)
+    groups = describe("iam:ListGroups", allowed.directory.group_index)
+    return json.dumps({"policies": policies, "groups": groups})
+
+
 def _find_page_start(start: str) -> str:
     """Returns a text that sorts just before `start`, because the page begins with that name."""
     return start[:-1] + chr(ord(start[-1]) - 1) + "\x7f" if start and start[-1] > " " else start
@@ -124,7 +136,8 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         page = await _read_page(
             "users", allowed, describe_user, allowed.directory.user_index, start
         )
-        return pages.render(request, "users.html", requester, **page)
+        choices = _serialize_new_user_choices(allowed)
+        return pages.render(request, "users.html", requester, choices=choices, **page)
 
     @router.page_route("/users/{name}")
     async def user(request: Request, name: str) -> Response:

@@ -119,14 +119,16 @@ class PageRenderer:
     def render(
         self, request: Request, name: str, requester: Requester | None, **values: Any
     ) -> HTMLResponse:
+        s3_url = self.access.get_browser_s3_url(request)
         shown = {
+            "s3_url": s3_url if requester else "",
             "node": self.services.settings.node,
             "requester": requester,
             "csrf": requester.csrf if requester else "",
             "menu": self._build_menu(request, requester) if requester else (),
         }
         html = self._templates.get_template(name).render(shown | values)
-        policy = build_csp_header(self.access.get_browser_s3_url(request))
+        policy = build_csp_header(s3_url)
         return HTMLResponse(html, headers={"content-security-policy": policy})
 
     def _build_menu(

@@ -11,7 +11,7 @@ HOW TO ADD A PAGE
 3. The server renders the initial content. Simple forms and buttons need no script:
      <form data-api="POST /admin/v1/users">                   sends its fields as JSON; {name} in the path is a field
      <button data-api="DELETE /admin/v1/…" data-confirm="…">  confirms first; data-typed="NAME" requires typing NAME
-     data-body='{"json": 1}'   data-then="/next/page"   data-done="Toast text"   data-show="Title of a response dialog"
+     data-body='{"json": 1}'   data-then="/next/page"   data-done="Toast text"   data-key="Title above a new account's key"
      <form data-edits>                                        is not submitted unless it was changed
      <div data-refresh="/cluster/part">                       reloads every two seconds, and shows its age if that fails
      <time datetime="2026-12-22T18:00:00Z">                   is shown in the user's time zone
@@ -19,7 +19,7 @@ HOW TO ADD A PAGE
      dom.js       h("tr", {class: "x"}, "text", element), icon("trash")
      http.js      call("GET", "/api/…") returns JSON or throws an ApiError; it adds the CSRF token and a timeout
      messages.js  showError(error), toast("Saved"), confirmAction({...}), dialog(title, content)
-     format.js    bytes, count, when, duration
+     format.js    bytes, count, plural, when, duration
      live.js      autoRefresh(element, read)
    console.css has the components: table in .scroll, form.stack, form.row, .badge, .tabs, .card, .facts, .panel.
    The content security policy blocks inline scripts and styles.
@@ -27,13 +27,13 @@ HOW TO ADD A PAGE
 import { call } from "./http.js";
 import { replaceFragment } from "./fragments.js";
 import { localise } from "./format.js";
+import { showKey } from "./keys.js";
 import { autoRefresh } from "./live.js";
-import { showError, dialog, clearErrors, confirmAction, toast, unchanged } from "./messages.js";
-import { h } from "./dom.js";
+import { showError, clearErrors, confirmAction, toast, unchanged } from "./messages.js";
 
 // ---- forms and buttons: data-api="METHOD /path/{field}" ---------------------------------------------
 async function send(element, fields) {
-  const { api, confirm, typed, body, show, done, then } = element.dataset;
+  const { api, confirm, typed, body, key, done, then } = element.dataset;
   const [method, template] = api.split(/ (.*)/);
   if (confirm && !(await confirmAction({ text: confirm, typed, action: element.textContent.trim() }))) return;
   const path = template.replace(/\{(\w+)\}/g, (_, name) => {
@@ -44,9 +44,9 @@ async function send(element, fields) {
   const sent = body ? JSON.parse(body) : Object.keys(fields).length ? fields : undefined;
   clearErrors();
   const response = await call(method, path, sent);
-  if (show) {
-    const rows = Object.entries(response).flatMap(([name, value]) => [h("dt", {}, name), h("dd", { class: "mono" }, String(value))]);
-    dialog(show, h("dl", { class: "facts" }, ...rows)).addEventListener("close", () => location.reload());
+  if (key) {
+    await showKey(key, response.display_name, response);
+    location.reload();
   } else if (then) {
     location.assign(then);
   } else {

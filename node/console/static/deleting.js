@@ -3,12 +3,13 @@ import { h } from "./dom.js";
 import { count } from "./format.js";
 import { call, ApiError } from "./http.js";
 import { showError, dialog, confirmAction, toast } from "./messages.js";
+import { describeLoss, predictLoss } from "./permanence.js";
 import { address, all, api, one, s3, x } from "./s3.js";
 import { versionPage, versionsOfKey } from "./versions.js";
 
 const BATCH_SIZE = 1000; // S3's limit of keys per DeleteObjects request
 const MAX_PURGED_VERSIONS = 100_000; // all are listed before the confirmation
-const NOT_IN_XML = /[\u0000-\u0008\u000b\u000c\u000e-\u001f\ufffe\uffff]/;
+export const NOT_IN_XML = /[\u0000-\u0008\u000b\u000c\u000e-\u001f\ufffe\uffff]/;
 
 /** Removes a delete marker, which makes the previous version current again. */
 export const undelete = (bucket, key, version) => call("DELETE", address(`${api(bucket)}/object`, { key, version }));
@@ -18,11 +19,13 @@ export const undelete = (bucket, key, version) => call("DELETE", address(`${api(
 With `purge`, the objects among them that are already deleted lose all their versions. `again` is called after an Undo. */
 export async function remove(bucket, entries, again, { purge = false } = {}) {
   const work = new Job(bucket);
+  let prediction;
   try {
     const live = entries.filter((each) => !each.gone);
     const purged = purge ? await versionsOfDeleted(bucket, entries) : [];
     if (!live.length && !purged.length) throw new ApiError("The selected objects are no longer deleted, or their versions are already gone.");
-    if (!(await confirmDeletion(entries, live, purged))) return false;
+    prediction = await predictLoss(bucket, live.some((each) => each.folder) ? null : live.map((each) => each.key));
+    if (!(await confirmDeletion(entries, live, purged, prediction))) return false;
     // Delete markers go last: if a locked version stops the purge, the object must not reappear.
     await work.delete(purged.filter((each) => !each.gone));
     await work.delete(purged.filter((each) => each.gone));
@@ -46,7 +49,9 @@ export async function remove(bucket, entries, again, { purge = false } = {}) {
     for (const [key, version] of markers) await undelete(bucket, key, version);
     again();
   };
-  toast(`${count(work.done)} deleted`, markers.length > 0 && markers.length <= BATCH_SIZE && { action: "Undo", onclick: () => undo().catch(showError) });
+  // A null delete marker may have replaced the object's content, which removing the marker does not bring back.
+  const restorable = prediction.loss === "none" || markers.every(([, version]) => version !== "null");
+  toast(`${count(work.done)} deleted`, restorable && markers.length > 0 && markers.length <= BATCH_SIZE && { action: "Undo", onclick: () => undo().catch(showError) });
   return true;
 }
 
@@ -70,14 +75,16 @@ async function versionsOfDeleted(bucket, entries) {
   return found;
 }
 
-function confirmDeletion(entries, live, purged) {
+function confirmDeletion(entries, live, purged, prediction) {
   const what = entries.length === 1 ? entries[0].name : `${count(entries.length)} items`;
   if (!purged.length) {
     const folders = live.some((each) => each.folder) ? "Folders are deleted with all their objects. " : "";
-    return confirmAction({ title: `Delete ${what}?`, text: `${folders}The deletion is permanent unless the bucket has versioning enabled.` });
+    const text = `${folders}${describeLoss(prediction, "deleted")}`;
+    if (prediction.loss === "current") return confirmAction({ title: `Permanently delete ${what}?`, text, action: "Delete permanently" });
+    return confirmAction({ title: `Delete ${what}?`, text });
   }
   const objects = new Set(purged.map((each) => each.key)).size;
-  const others = live.length ? " Selected objects that are not deleted yet are deleted in the usual way." : "";
+  const others = live.length ? ` Selected objects that are not deleted yet are deleted as follows. ${describeLoss(prediction, "deleted")}` : "";
   const text = `${count(purged.length)} versions and delete markers of ${count(objects)} deleted ${objects === 1 ? "object" : "objects"} will be permanently deleted. This cannot be undone.${others}`;
   return confirmAction({ title: `Permanently delete ${what}?`, text, typed: "permanently delete", action: "Delete objects" });
 }

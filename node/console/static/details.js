@@ -1,9 +1,11 @@
 // The object details panel: preview, properties, metadata, tags, retention and versions.
+import { copyField } from "./clipboard.js";
 import { remove, undelete } from "./deleting.js";
 import { button, h, icon, tracked } from "./dom.js";
 import { bytes, local, when } from "./format.js";
 import { call, checkCurrent, ApiError, errorOf } from "./http.js";
 import { showError, dialog, clearErrors, confirmAction, toast, unchanged } from "./messages.js";
+import { describeLoss, predictLoss } from "./permanence.js";
 import { address, all, api, ifSet, LONG_MS, one, s3, x } from "./s3.js";
 import { decodeText } from "./text.js";
 import { versionsOfKey } from "./versions.js";
@@ -135,15 +137,9 @@ function share({ bucket, key, name }) {
     event.preventDefault();
     try {
       const { url, expires_s } = await call("POST", `${api(bucket)}/links`, { key, expires_s: Number(lasts.value), save: save.checked });
-      const field = h("input", { readonly: true, value: url, "aria-label": "Presigned URL", onfocus: (e) => e.target.select() });
-      const copy = button("Copy", async () => {
-        field.select();
-        await navigator.clipboard?.writeText(url).catch(() => {}) ?? document.execCommand("copy");
-        toast("Presigned URL copied");
-      }, { symbol: "copy" });
-      result.replaceChildren(h("div", { class: "link" }, field, copy), h("p", { class: "hint" }, `Anyone with this URL can read the object until ${local(expires_s)}, or until your credentials expire or are revoked.`));
+      result.replaceChildren(copyField("Presigned URL", url), h("p", { class: "hint" }, `Anyone with this URL can read the object until ${local(expires_s)}, or until your credentials expire or are revoked.`));
       result.hidden = false;
-      field.focus();
+      result.querySelector("input").focus();
     } catch (error) {
       showError(error);
     }
@@ -204,6 +200,12 @@ function confirmCopyRetention(head) {
   return confirmAction({ title: "Create a locked version?", text, action: "Continue" });
 }
 
+/** The copy has the same content, so it destroys data only if it replaces an older null version. */
+async function confirmMetadataCopy({ bucket, key }) {
+  const prediction = await predictLoss(bucket, [key]);
+  return !["older", "some"].includes(prediction.loss) || confirmAction({ title: "Save the metadata?", text: describeLoss(prediction, "replaced"), action: "Save changes" });
+}
+
 function metadata(object, head) {
   const stored = new Map(Object.entries(head).filter(([name]) => name.startsWith("x-amz-meta-")).map(([name, value]) => [name.slice(11), value]));
   const type = h("input", { value: head["content-type"] ?? "", autocomplete: "off" });
@@ -212,7 +214,7 @@ function metadata(object, head) {
   const save = async () => {
     const wanted = edited.read() ?? stored;
     if (wanted === stored && typedType() === null) return unchanged();
-    if (!(await confirmCopyRetention(head))) return false;
+    if (!(await confirmCopyRetention(head)) || !(await confirmMetadataCopy(object))) return false;
     return rewrite(object, {
       content_type: typedType(),
       metadata: Object.fromEntries([...wanted].filter(([name, value]) => stored.get(name) !== value)),
@@ -314,8 +316,8 @@ function versionRow(object, { version, latest, gone, size, modified }) {
   const moment = local(modified);
   const restored = async () => (gone ? undelete(bucket, key, version) : (await confirmRestore(object, version)) && rewrite(object, { version }));
   const drop = async () => {
-    const text = `The version of ${moment} will be permanently deleted.`;
-    return (await confirmAction({ title: "Delete this version?", text })) && call("DELETE", address(`${api(bucket)}/object`, { key, version }));
+    const text = `The version of ${moment} will be permanently deleted. This cannot be undone.`;
+    return (await confirmAction({ title: "Permanently delete this version?", text, action: "Delete permanently" })) && call("DELETE", address(`${api(bucket)}/object`, { key, version }));
   };
   return h(
     "li", {},

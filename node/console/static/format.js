@@ -10,6 +10,9 @@ export function bytes(size) {
 
 export const count = (number) => number.toLocaleString("en");
 
+/** plural(2, "rule") is "2 rules". */
+export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
+
 /** "12 s", "4 min", "3 h", "12 days" */
 export function duration(seconds) {
   if (seconds < 90) return `${Math.max(0, Math.round(seconds))} s`;

@@ -7,6 +7,7 @@ import { call, ApiError, csrfHeaders } from "./http.js";
 import { showError, dialog, clearErrors, toast } from "./messages.js";
 import { showPublicBadge } from "./public.js";
 import { address, api, LONG_MS } from "./s3.js";
+import { markHeaders, nextOrder, parseOrder, sorted } from "./sorting.js";
 import { chooseFiles, onStored, upload } from "./uploads.js";
 import { versionPage } from "./versions.js";
 
@@ -15,20 +16,24 @@ const page = $("objects");
 const bucket = page.dataset.bucket;
 const ROW_PX = 40; // must match objects.css
 const SPARE_ROWS = 30; // rendered above and below the viewport
+const SORTED_ROWS = 10_000; // S3 lists by name only, so another order first loads this many entries
+const sortButtons = page.querySelectorAll("[data-sort]");
 
-let view = {}; // {prefix, begin, deleted, open}, from the URL
-let entries = []; // {key, name, folder, size, modified, gone, version}
+let view = {}; // {prefix, begin, deleted, sort, open}, from the URL
+let listed = []; // {key, name, folder, size, modified, gone, version}, in S3's order
+let entries = []; // the same, in the chosen order
+let sortLimit = SORTED_ROWS;
 let next = null; // the cursor of the next page; null after the last
 let failure = null; // why the last page could not be read
 let reading = null; // an AbortController while a page is loading
 let chosen = new Map(); // by key
-let lastChosen = -1;
+let lastChosen = null; // the entry where a Shift-click range starts
 
 // ---- URL state -------------------------------------------------------------------------------------------
 function viewFromUrl() {
   const query = new URLSearchParams(location.search);
   const param = (name) => query.get(name) ?? "";
-  return { prefix: param("prefix"), begin: param("begin"), deleted: query.has("deleted"), open: param("open") };
+  return { prefix: param("prefix"), begin: param("begin"), deleted: query.has("deleted"), sort: parseOrder(param("sort")), open: param("open") };
 }
 
 const urlOf = (change) => {
@@ -48,6 +53,9 @@ async function applyUrl(first) {
   if (!same || first) {
     drawHead();
     await reload(first);
+  } else if (before.sort !== view.sort) {
+    drawHead();
+    updateList();
   }
   if (view.open) openDetails(view.open);
   else document.querySelector("dialog.panel")?.close();
@@ -63,6 +71,7 @@ function drawHead() {
   document.title = `${levels.at(-1) || bucket} · Holdfast`;
   $("search").elements.begin.value = view.begin;
   $("deleted").checked = view.deleted;
+  markHeaders(sortButtons, view.sort);
 }
 
 // ---- listing, loaded on demand ------------ ------------------------------------------------------------------
@@ -90,8 +99,8 @@ function fromListing(found) {
 async function reload(first) {
   reading?.abort();
   reading = null;
-  [entries, next, failure, chosen, lastChosen] = [[], null, null, new Map(), -1];
-  if (first && !view.deleted && !view.begin) entries = fromListing(first);
+  [listed, entries, next, failure, chosen, sortLimit] = [[], [], null, null, new Map(), SORTED_ROWS];
+  if (first && !view.deleted && !view.begin) listed = fromListing(first);
   else await loadNextPage(true);
   updateList();
 }
@@ -105,7 +114,7 @@ async function loadNextPage(begins = false) {
   try {
     const found = await fetchPage(mine.signal);
     if (reading !== mine) return;
-    entries.push(...found);
+    listed.push(...found);
   } catch (error) {
     if (reading !== mine) return;
     failure = error;
@@ -152,7 +161,7 @@ function drawRows(force = false) {
   const top = $("rows").getBoundingClientRect().top;
   const first = Math.min(Math.max(0, Math.floor(-top / ROW_PX) - SPARE_ROWS), Math.max(0, entries.length - 1));
   const last = Math.min(entries.length, first + Math.ceil(innerHeight / ROW_PX) + 2 * SPARE_ROWS);
-  if (last >= entries.length - SPARE_ROWS) loadNextPage();
+  if (view.sort ? listed.length < sortLimit : last >= entries.length - SPARE_ROWS) loadNextPage();
   if (!force && Math.abs(first - drawn) < SPARE_ROWS / 2) return;
   drawn = first;
   const focused = document.activeElement?.closest?.("#rows a")?.getAttribute("href");
@@ -164,7 +173,19 @@ function drawRows(force = false) {
   if (focused) [...$("rows").querySelectorAll("a")].find((each) => each.getAttribute("href") === focused)?.focus({ preventScroll: true });
 }
 
+/** Says so while the order covers only a part of the folder. */
+function drawSortNotice() {
+  const loads = listed.length < sortLimit && !failure;
+  $("partly-sorted").hidden = !view.sort || next === null;
+  $("partly-sorted").firstElementChild.textContent = loads
+    ? "Loading the folder to sort it. The order is not final."
+    : `Only the first ${count(listed.length)} entries by name are sorted. This folder has more.`;
+  $("sort-more").hidden = loads || Boolean(failure);
+}
+
 function updateList() {
+  entries = sorted(listed, view.sort);
+  drawSortNotice();
   const some = entries.length > 0;
   $("sum").textContent = some ? `${count(entries.length)}${next === null ? "" : "+"} shown` : "";
   $("rows").closest("table").setAttribute("aria-rowcount", next === null ? entries.length + 1 : -1);
@@ -181,9 +202,10 @@ function updateList() {
 // ---- selection ------- ------------------------------------------------------------------------------------------
 function choose(at, event) {
   const on = event.target.checked;
-  const [from, to] = event.shiftKey && lastChosen >= 0 ? [Math.min(at, lastChosen), Math.max(at, lastChosen)] : [at, at];
+  const anchor = event.shiftKey ? entries.indexOf(lastChosen) : -1;
+  const [from, to] = anchor >= 0 ? [Math.min(at, anchor), Math.max(at, anchor)] : [at, at];
   for (const entry of entries.slice(from, to + 1)) on ? chosen.set(entry.key, entry) : chosen.delete(entry.key);
-  lastChosen = at;
+  lastChosen = entries[at];
   if (from !== to) drawRows(true);
   else event.target.closest("tr").setAttribute("aria-selected", String(on));
   drawChosen();
@@ -323,6 +345,11 @@ $("search").addEventListener("submit", (event) => {
 $("ask-folder").addEventListener("submit", (event) => {
   event.preventDefault();
   navigate({ prefix: event.target.elements.folder.value.replace(/^\/+/, "").replace(/\/?$/, "/"), begin: "", open: "" });
+});
+for (const each of sortButtons) each.addEventListener("click", () => navigate({ sort: nextOrder(view.sort, each.dataset.sort) }, { replace: true }));
+$("sort-more").addEventListener("click", () => {
+  sortLimit = listed.length + SORTED_ROWS;
+  updateList();
 });
 $("retry").addEventListener("click", () => {
   failure = null;

@@ -1,5 +1,6 @@
 // The bucket settings page. Each setting has a form and an XML editor; S3 validates either on save.
 import { button, h, tracked } from "./dom.js";
+import { emptyBucket } from "./emptying.js";
 import { newRule, ruleFields } from "./fields.js";
 import { call, checkCurrent, ApiError } from "./http.js";
 import { showError, clearErrors, confirmAction, toast, unchanged } from "./messages.js";
@@ -11,7 +12,7 @@ import { FORMS, IMPLIED, POLICIES } from "./settings_forms.js";
 const page = document.getElementById("settings");
 const bucket = page.dataset.bucket;
 const VIEWS = {
-  "": ["General", ["versioning", "lock", "encryption", quota, "tags", deleteBucket]],
+  "": ["General", ["versioning", "lock", "encryption", quota, "tags", emptyBucketCard, deleteBucket]],
   access: ["Permissions", [policy, "block", "cors"]],
   lifecycle: ["Lifecycle", ["lifecycle"]],
   copies: ["Notifications and replication", ["events", "replication"]],
@@ -39,6 +40,14 @@ document.getElementById("tabs").addEventListener("click", (event) => {
 addEventListener("popstate", applyUrl);
 
 // ---- cards ---------------------------------------------------------------------------------------------------
+/** Moves to the card that the URL's fragment names. It runs after each card loads, because that shifts the ones below. */
+function showLinkedCard() {
+  const heading = document.getElementById(location.hash.slice(1));
+  if (!heading || !page.contains(heading) || ![document.body, heading].includes(document.activeElement)) return;
+  heading.focus({ preventScroll: true });
+  heading.closest("section").scrollIntoView({ block: "center" });
+}
+
 function card(title, about, load) {
   const id = `s-${title.replace(/\W/g, "")}`;
   const [inside, corner] = [h("div", {}, h("p", { class: "dim" }, "Loading…")), h("span", {})];
@@ -50,8 +59,8 @@ function card(title, about, load) {
       inside.replaceChildren(h("p", { class: "bad" }, `This setting could not be read: ${error.message}`), h("p", { class: "dim" }, error.advice), button("Retry", again, { kind: "quiet small" }));
     }
   };
-  again();
-  return h("section", { class: "card", "aria-labelledby": id }, h("header", {}, h("h2", { id }, title), corner), h("p", { class: "dim" }, about), inside);
+  again().then(showLinkedCard);
+  return h("section", { class: "card", "aria-labelledby": id }, h("header", {}, h("h2", { id, tabindex: -1 }, title), corner), h("p", { class: "dim" }, about), inside);
 }
 
 const saveHandler = (again, work) => async (event) => {
@@ -216,9 +225,14 @@ function quota() {
   });
 }
 
+function emptyBucketCard() {
+  const about = "Permanently deletes all objects, versions, delete markers and incomplete multipart uploads.";
+  return card("Empty bucket", about, async () => button("Empty this bucket", () => emptyBucket(bucket), { kind: "danger", symbol: "trash" }));
+}
+
 function deleteBucket() {
   const go = async () => {
-    const text = "The bucket must be empty. Its settings are also deleted.";
+    const text = "The bucket must be empty. It is permanently deleted with all its settings.";
     if (!(await confirmAction({ title: `Delete the bucket ${bucket}?`, text, typed: bucket, action: "Delete bucket" }))) return;
     try {
       await call("DELETE", api(bucket));

@@ -1,10 +1,14 @@
 /* Uploads files directly to S3 with presigned URLs, or through the console if the browser cannot reach S3.
 
-Large files use multipart uploads. Failed parts are retried automatically, and Retry sends only the missing parts. */
+Large files use multipart uploads. Failed parts are retried automatically, and Retry sends only the missing parts.
+
+Nothing is overwritten without the user's consent. A listing finds existing objects before any data is sent. All other
+files are sent with If-None-Match, which covers objects that appear later and users who may not list. */
 import { button, h } from "./dom.js";
 import { bytes, count, duration } from "./format.js";
 import { call, ApiError, csrfHeaders } from "./http.js";
 import { showError } from "./messages.js";
+import { askToOverwrite, findExisting } from "./overwriting.js";
 import { address, api, one, s3, x } from "./s3.js";
 
 const MIB = 1 << 20;
@@ -13,10 +17,12 @@ const MAX_PARTS = 9000;
 const FILE_CONCURRENCY = 3;
 const PART_CONCURRENCY = 3;
 const TRIES = 4;
+const PENDING = ["checking", "asking", "waiting", "running", "conflict"]; // the states of an unfinished upload
 
 const place = () => document.getElementById("uploads");
 const queue = [];
 const running = new Set();
+const checks = new Set(); // an AbortController for each search for existing objects
 const listeners = [];
 let direct = true; // until S3 proves unreachable
 let reached = false;
@@ -28,6 +34,7 @@ class Cancelled extends Error {}
 /** Sends one PUT. Uses XMLHttpRequest, because fetch does not report upload progress. */
 function send(url, data, headers, onprogress, signal) {
   return new Promise((resolve, reject) => {
+    if (signal.aborted) return reject(new Cancelled());
     const request = new XMLHttpRequest();
     const stop = () => request.abort();
     signal.addEventListener("abort", stop, { once: true });
@@ -59,12 +66,17 @@ function parseError(request) {
 
 class Upload {
   constructor(bucket, key, file) {
-    Object.assign(this, { bucket, key, file, state: "waiting", sent: new Map(), parts: [], uploadId: "", problem: "" });
+    Object.assign(this, { bucket, key, file, state: "checking", replaces: false, sent: new Map(), parts: [], uploadId: "", problem: "" });
     this.begin = 0;
   }
 
   get loaded() {
     return [...this.sent.values()].reduce((sum, each) => sum + each, 0);
+  }
+
+  /** The header that makes the write fail if the object exists. */
+  get #condition() {
+    return this.replaces ? {} : { "If-None-Match": "*" };
   }
 
   async run() {
@@ -76,7 +88,8 @@ class Upload {
       await (this.file.size < LARGE ? this.#sendWithRetries(0, this.file) : this.#inParts());
       this.state = "done";
     } catch (error) {
-      this.state = error instanceof Cancelled ? "cancelled" : "failed";
+      if (error instanceof Cancelled || this.abort.signal.aborted) this.state = "cancelled";
+      else this.state = error.status === 412 && !this.replaces ? "conflict" : "failed";
       this.problem = [error.message, error.advice].filter(Boolean).join(" ");
       for (const [number, sent] of this.sent) if (!this.parts[number] && sent) this.sent.set(number, 0);
     }
@@ -104,7 +117,7 @@ class Upload {
       throw error;
     });
     const parts = this.parts.flatMap((etag, number) => (etag ? [x("Part", x("PartNumber", number), x("ETag", etag))] : []));
-    await s3(bucket, "CompleteMultipartUpload", { key, uploadId: this.uploadId }, x("CompleteMultipartUpload", parts));
+    await s3(bucket, "CompleteMultipartUpload", { key, uploadId: this.uploadId }, x("CompleteMultipartUpload", parts), { headers: this.#condition });
   }
 
   /** Sends a part, or the entire file if `number` is 0. Returns the ETag. */
@@ -129,13 +142,13 @@ class Upload {
       this.sent.set(number, Math.min(loaded, data.size));
       draw();
     };
-    const type = { "Content-Type": this.file.type || "application/octet-stream" };
+    const headers = { "Content-Type": this.file.type || "application/octet-stream", ...(number ? {} : this.#condition) };
     if (direct) {
       const { url } = await call("POST", `${api(bucket)}/links`, { key, method: "PUT", ...part });
       if (new URL(url).href === url) {
         // Otherwise the browser would normalize the URL to a different key.
         try {
-          const response = await send(url, data, number ? {} : type, progress, this.abort.signal);
+          const response = await send(url, data, number ? {} : headers, progress, this.abort.signal);
           reached = true;
           this.sent.set(number, data.size);
           return response.getResponseHeader("ETag");
@@ -145,13 +158,13 @@ class Upload {
         }
       }
     }
-    const response = await send(address(`${api(bucket)}/object`, { key, ...part }), data, { ...csrfHeaders(), ...type }, progress, this.abort.signal);
+    const response = await send(address(`${api(bucket)}/object`, { key, ...part }), data, { ...csrfHeaders(), ...headers }, progress, this.abort.signal);
     this.sent.set(number, data.size);
     return JSON.parse(response.responseText).etag;
   }
 
-  cancel() {
-    this.state = "cancelled";
+  cancel(state = "cancelled") {
+    this.state = state;
     this.abort?.abort();
     if (this.uploadId) s3(this.bucket, "AbortMultipartUpload", { key: this.key, uploadId: this.uploadId }).catch(() => {});
     [this.uploadId, this.parts] = ["", []];
@@ -172,15 +185,39 @@ async function startQueued() {
       startQueued();
     });
   }
+  // Conflicts that S3 reported share one question, after the other files have been sent.
+  const conflicts = running.size ? [] : queue.filter((each) => each.state === "conflict");
+  if (conflicts.length) resolveConflicts(conflicts, []);
   draw(true);
 }
 
-function add(bucket, prefix, files) {
-  for (const [path, file] of files) queue.push(new Upload(bucket, prefix + path, file));
+/** Asks about the `existing` uploads, and then starts, skips or cancels them. Cancelling also cancels the `others`. */
+async function resolveConflicts(existing, others) {
+  for (const each of existing) each.state = "asking";
+  draw(true);
+  const answer = existing.length ? await askToOverwrite(existing[0].bucket, existing.map((each) => each.key), others.length) : "skip";
+  for (const each of existing.filter(({ state }) => state === "asking")) {
+    if (answer === "replace") Object.assign(each, { replaces: true, state: "waiting" });
+    else each.cancel(answer === "skip" ? "skipped" : "cancelled");
+  }
+  for (const each of others.filter(({ state }) => state === "checking")) each.state = answer === "cancel" ? "cancelled" : "waiting";
   startQueued();
 }
 
-addEventListener("beforeunload", (event) => running.size && event.preventDefault());
+async function add(bucket, prefix, files) {
+  if (!files.length) return;
+  const added = files.map(([path, file]) => new Upload(bucket, prefix + path, file));
+  const check = new AbortController();
+  for (const each of added) queue.push(each);
+  checks.add(check);
+  draw(true);
+  const found = await findExisting(bucket, added.map((each) => each.key), check.signal);
+  checks.delete(check);
+  const left = added.filter((each) => each.state === "checking");
+  await resolveConflicts(left.filter((each) => found.has(each.key)), left.filter((each) => !found.has(each.key)));
+}
+
+addEventListener("beforeunload", (event) => queue.some((each) => PENDING.includes(each.state)) && event.preventDefault());
 
 // ---- file selection ------- -----------------------------------------------------------------------------------
 export function chooseFiles(input, bucket, prefix) {
@@ -223,10 +260,11 @@ function draw(now = false) {
   if (!now && performance.now() - drawnAt < 200) return;
   drawnAt = performance.now();
   place().hidden = !queue.length;
-  const left = queue.filter((each) => ["waiting", "running"].includes(each.state));
-  const failed = queue.filter((each) => each.state === "failed").length;
-  const title = left.length ? `${count(left.length)} to upload` : failed ? `${count(failed)} failed` : "Upload complete";
-  const order = { running: 0, failed: 1, waiting: 2, done: 3, cancelled: 4 };
+  const left = queue.filter((each) => PENDING.includes(each.state));
+  const number = (state) => queue.filter((each) => each.state === state).length;
+  const ended = `${number("done") ? "Upload complete" : "Nothing uploaded"}${number("skipped") ? `, ${count(number("skipped"))} skipped` : ""}`;
+  const title = left.length ? `${count(left.length)} to upload` : number("failed") ? `${count(number("failed"))} failed` : ended;
+  const order = { running: 0, failed: 1, asking: 2, conflict: 2, checking: 3, waiting: 3, done: 4, skipped: 5, cancelled: 5 };
   const rows = queue.toSorted((a, b) => order[a.state] - order[b.state]).slice(0, SHOWN).map(row);
   const close = () => {
     queue.length = 0;
@@ -234,6 +272,7 @@ function draw(now = false) {
   };
   const stop = () => {
     for (const each of left) each.cancel();
+    for (const each of checks) each.abort();
     draw(true);
   };
   place().replaceChildren(
@@ -249,6 +288,10 @@ function row(each) {
   const seconds = (performance.now() - each.begin) / 1000;
   const speed = (loaded - each.before) / seconds;
   const message = {
+    checking: () => (checks.size ? "checking for an existing object" : bytes(file.size)),
+    asking: () => "already exists",
+    conflict: () => "already exists",
+    skipped: () => "skipped, because it already exists",
     waiting: () => bytes(file.size),
     running: () => `${bytes(loaded)} of ${bytes(file.size)}${speed > 0 && seconds > 1 ? `, ${bytes(speed)}/s, ${duration((file.size - loaded) / speed)} left` : ""}`,
     done: () => "uploaded",
@@ -272,6 +315,6 @@ function row(each) {
     h("small", {}, message),
     h("span", { class: "bar" },
       state === "failed" && button("Retry", again, { kind: "quiet small", "aria-label": `Retry ${name}` }),
-      ["waiting", "running", "failed"].includes(state) && button(`Cancel ${name}`, cancel, { kind: "bare small", symbol: "close", alone: true })),
+      [...PENDING, "failed"].includes(state) && button(`Cancel ${name}`, cancel, { kind: "bare small", symbol: "close", alone: true })),
   );
 }
