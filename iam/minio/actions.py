@@ -25,7 +25,7 @@ _KEYS = "iam:CreateAccessKey"
 _ATTACH = "iam:AttachUserPolicy iam:DetachUserPolicy iam:AttachGroupPolicy iam:DetachGroupPolicy"
 _WITHOUT_COUNTERPART = """
     BandwidthMonitor Profiling InspectData LicenseInfo ServerUpdate ServiceFreeze ConfigUpdate ListTemporaryAccounts
-    DisableGroup SetBucketTarget GetBucketTarget ReplicationDiff ImportBucketMetadata ExportBucketMetadata SetTier
+    DisableGroup SetBucketTarget GetBucketTarget ReplicationDiff ImportBucketMetadata SetTier
     ListTier ListBatchJobs DescribeBatchJob StartBatchJob CancelBatchJob GenerateBatchJob Rebalance Decommission
     SiteReplicationAdd SiteReplicationDisable SiteReplicationRemove SiteReplicationResync SiteReplicationInfo
     SiteReplicationOperation
@@ -67,7 +67,9 @@ _ADMIN: Mapping[str, str] = {
     "UpdatePolicyAssociation": _ATTACH,
     "SetBucketQuota": "admin:SetBucketQuota",
     "GetBucketQuota": "admin:ListBuckets",
-    **dict.fromkeys(("Prometheus", "ExportIAM", "ImportIAM", "EnableGroup"), ""),
+    **dict.fromkeys(
+        ("Prometheus", "ExportIAM", "ImportIAM", "ExportBucketMetadata", "EnableGroup"), ""
+    ),
     **dict.fromkeys(_WITHOUT_COUNTERPART.split(), ""),
 }
 _KMS: Mapping[str, str] = {
@@ -88,6 +90,9 @@ CALLS: Mapping[str, tuple[str, ...]] = {
         "datausageinfo": "DataUsageInfo",
         "background-heal/status": "Heal",
         "service": "ServiceRestart",
+        "trace": "ServerTrace",
+        "log": "ConsoleLog",
+        "export-bucket-metadata": "ExportBucketMetadata",
         "get-bucket-quota": "GetBucketQuota",
         "set-bucket-quota": "SetBucketQuota",
         "list-users": "ListUsers",

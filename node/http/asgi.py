@@ -30,6 +30,8 @@ TLS = "holdfast.tls"  # the connection's TLS version
 
 STALLED = "holdfast.stalled"  # message type: the client sent nothing for BODY_PROGRESS_TIMEOUT_S
 
+EVENT_STREAM = (b"Content-Type", b"text/event-stream")  # marks a response that has no natural end
+
 # Returns the status, headers and body of the response to an unparsable request.
 ErrorResponder = Callable[[HoldfastError], tuple[int, Headers, bytes]]
 
@@ -45,3 +47,9 @@ def with_receive_timeout(receive: Receive) -> Receive:
             return {"type": STALLED}
 
     return receive_in_time
+
+
+async def wait_for_disconnect(receive: Receive) -> None:
+    """Returns when the client disconnects. The request body must have been read."""
+    while (await receive())["type"] == "http.request":
+        pass

@@ -20,6 +20,7 @@ from iam.foreign_policies import (
 from iam.model import AccessKey, Directory, Holder, KeyStatus, PrincipalKind, User
 from node.iam_api.local_client import AuthorizedDirectory
 from node.identity.steps import iter_in_steps
+from node.minio_admin import root_keys
 from node.minio_admin.policies import from_minio_document, to_minio_document
 from node.minio_admin.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
 
@@ -59,11 +60,16 @@ def _parse_expiration(when: datetime | None) -> float:
     return 0.0 if when is None else max(0.0, when.replace(tzinfo=when.tzinfo or UTC).timestamp())
 
 
-def _get_caller_name(call: MinioAdminRequest) -> str:
+def _resolve_user(call: MinioAdminRequest, name: str) -> str:
+    """Returns the user whose access keys a request means. An empty name means the caller."""
+    if call.caller.is_root and name in ("", call.caller.access_key):
+        return root_keys.HOLDER
+    if name:
+        return name
     if call.caller.principal.kind is not PrincipalKind.USER:
         raise MinioAdminError(
             "NotImplemented",
-            "this API cannot manage access keys of root or of an account; specify a user",
+            "this API cannot manage access keys of a role or of an account; specify a user",
         )
     return call.caller.name
 
@@ -71,7 +77,7 @@ def _get_caller_name(call: MinioAdminRequest) -> str:
 # ---- changes ----------------------------------------------------------------------------------------
 async def add_key(call: MinioAdminRequest) -> Any:
     wanted = call.parse_body(_AddKeyRequest)
-    owner = wanted.target_user or _get_caller_name(call)
+    owner = _resolve_user(call, wanted.target_user)
     allowed = await call.authorize_iam_action("iam:CreateAccessKey", UserName=owner)
     key = msgspec.structs.replace(
         allowed.new_access_key(wanted.access_key, wanted.secret_key),
@@ -80,7 +86,13 @@ async def add_key(call: MinioAdminRequest) -> Any:
         title=wanted.name,
         description=wanted.description or wanted.comment,
     )
-    await allowed.update(lambda directory: ops.add_access_key(directory, owner, key))
+
+    def add(directory: Directory) -> Directory:
+        if call.caller.is_root and owner == root_keys.HOLDER:
+            directory = root_keys.ensure_holder(directory, allowed.now_s)
+        return ops.add_access_key(directory, owner, key)
+
+    await allowed.update(add)
     expiration = format_iso_date(key.expires_s)
     return {"credentials": {"accessKey": key.id, "secretKey": key.secret, "expiration": expiration}}
 
@@ -144,9 +156,13 @@ async def _authorize_key_action(
     return allowed, owner, key
 
 
-def _render_key(owner: User, key: AccessKey) -> dict[str, Any]:
+def _display_name(call: MinioAdminRequest, name: str) -> str:
+    return call.caller.access_key if call.caller.is_root and name == root_keys.HOLDER else name
+
+
+def _render_key(call: MinioAdminRequest, owner: User, key: AccessKey) -> dict[str, Any]:
     return {
-        "parentUser": owner.name,
+        "parentUser": _display_name(call, owner.name),
         "accountStatus": "on" if key.status is KeyStatus.ACTIVE else "off",
         "impliedPolicy": not key.policy,
         "accessKey": key.id,
@@ -156,23 +172,27 @@ def _render_key(owner: User, key: AccessKey) -> dict[str, Any]:
     }
 
 
-def _render_user_keys(user: User) -> list[dict[str, Any]]:
-    return [_render_key(user, key) for key in user.access_keys if key.id != user.name]
+def _render_user_keys(
+    call: MinioAdminRequest, directory: Directory, name: str
+) -> list[dict[str, Any]]:
+    if name == root_keys.HOLDER and name not in directory.user_index:
+        return []
+    user = ops.get_user(directory, name)
+    return [_render_key(call, user, key) for key in user.access_keys if key.id != user.name]
 
 
 async def list_keys(call: MinioAdminRequest) -> Any:
-    name = call.get_parameter("user") or _get_caller_name(call)
+    name = _resolve_user(call, call.get_parameter("user"))
     allowed = await call.authorize_iam_action("iam:ListAccessKeys", UserName=name)
-    user = ops.get_user(allowed.directory, name)
-    return {"accounts": _render_user_keys(user)}
+    return {"accounts": _render_user_keys(call, allowed.directory, name)}
 
 
 async def list_keys_of_users(call: MinioAdminRequest) -> Any:
     """Lists the access keys of several users. Temporary credentials are not stored, so they are never listed."""
     all_users = call.get_parameter("all") == "true"
-    wanted = call.query.get("users", ())
-    if not all_users and not wanted:
-        wanted = (_get_caller_name(call),)
+    wanted = (
+        [] if all_users else [_resolve_user(call, name) for name in call.query.get("users", ("",))]
+    )
     action = "iam:ListUsers" if all_users else "iam:ListAccessKeys"
     allowed = await call.authorize_iam_action(action, {} if all_users else {"UserName": wanted[0]})
     shows = call.get_parameter("listType") in ("", "all", "svcacc-only")
@@ -180,8 +200,8 @@ async def list_keys_of_users(call: MinioAdminRequest) -> Any:
     async for name in iter_in_steps(allowed.directory.user_index if all_users else wanted):
         if not allowed.is_allowed("iam:ListAccessKeys", UserName=name):
             continue
-        user = ops.get_user(allowed.directory, name)
-        found[name] = {"serviceAccounts": _render_user_keys(user) if shows else [], "stsKeys": []}
+        keys = _render_user_keys(call, allowed.directory, name)
+        found[_display_name(call, name)] = {"serviceAccounts": keys if shows else [], "stsKeys": []}
     return found
 
 
@@ -191,7 +211,7 @@ async def get_key(call: MinioAdminRequest) -> Any:
     if not policy and allowed.is_allowed("iam:ListAttachedUserPolicies", UserName=owner.name):
         policy = _merge_user_policies(allowed, owner)
     return {
-        **_render_key(owner, key),
+        **_render_key(call, owner, key),
         # In a list, clients read 1970 as "never". Here they would show it as a date.
         "expiration": format_iso_date(key.expires_s) if key.expires_s else None,
         "AccessKey": key.id,

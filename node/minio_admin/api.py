@@ -9,15 +9,20 @@ from __future__ import annotations
 import hashlib
 import hmac
 import uuid
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from functools import partial
+from typing import Any
 from urllib.parse import parse_qs, unquote
 
 import msgspec
 
+from iam.claim import Authentication
+from iam.errors import AuthError
 from iam.minio.requests import OPERATION
 from iam.sigv4 import AuthKind, PayloadKind, RequestParts, content_sha256_mismatch
-from node.errors import Shed
+from node import limits
+from node.errors import Shed, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
 from node.http.asgi import Receive, Send
@@ -29,13 +34,14 @@ from node.minio_admin import errors
 from node.minio_admin.body_encryption import BodyCipher, DecryptionFailed
 from node.minio_admin.dispatch import PREFIX
 from node.minio_admin.routes import ROUTES
+from node.minio_admin.streams import RecordStream
 from node.minio_admin.types import (
     HandlerDependencies,
-    MinioAdminError,
     MinioAdminRequest,
     Route,
     invalid_argument_error,
 )
+from node.minio_admin.unsupported import unsupported_call_error
 from node.observe import audit
 from node.observe.log import Log, get_logger
 from node.observe.log import request_id as request_ids
@@ -46,6 +52,14 @@ from node.s3.errors import ErrorResponse, retry_after_headers
 _POLICY = ADMIN["query"]
 _SCOPE = SigningScope(services=("s3",), regions=frozenset({""}))
 _UNKNOWN = "Unknown"
+
+
+@dataclass(frozen=True, slots=True)
+class _OpenStream:
+    """A streamed response. It is sent outside the timeout and the concurrency limit of ordinary requests."""
+
+    records: RecordStream[Any]
+    should_continue: Callable[[], Awaitable[bool]]
 
 
 class MinioAdminApi:
@@ -71,12 +85,13 @@ class MinioAdminApi:
         self._clock = clock
         self._rng = rng
         self._log = log if log is not None else get_logger("madmin")
+        self._stream_count = 0
 
     async def __call__(self, scope: Connection, receive: Receive, send: Send) -> None:
         began = self._clock.monotonic()
         request_id = str(uuid.UUID(bytes=self._rng.bytes(16), version=4))
         request_ids.set(request_id)
-        path = scope["raw_path"][len(PREFIX) :].decode("latin-1")
+        path = scope["raw_path"].removeprefix(PREFIX).decode("latin-1")
         route = ROUTES.get((scope["method"], path))
         name, code = _UNKNOWN if route is None else path, ""
         headers = [(b"Server", b"Holdfast"), (b"Cache-Control", b"no-store")]
@@ -86,6 +101,11 @@ class MinioAdminApi:
             status, body = await self._guard.run_with_retries(
                 "madmin", "request", _POLICY, None, attempt, deadline=began + _POLICY.total_s
             )
+            if isinstance(body, _OpenStream) and self._stream_count >= limits.ADMIN_STREAMS:
+                # Clients retry a 429 or 503 for minutes without showing its message.
+                raise invalid_argument_error(
+                    f"this node already sends {limits.ADMIN_STREAMS} traces and logs; end one, or use another node"
+                )
         except Exception as error:  # every failure becomes an error document
             fault = errors.translate_error(error)
             self._record_error(name, error, fault)
@@ -94,6 +114,16 @@ class MinioAdminApi:
             body = errors.encode_error_body(
                 fault, resource=unquote(scope["path"]), request_id=request_id
             )
+        if isinstance(body, _OpenStream):
+            self._metrics.record_request(name, status, self._clock.monotonic() - began)
+            self._stream_count += 1
+            sent_bytes = 0
+            try:
+                sent_bytes = await body.records.send(headers, receive, send, body.should_continue)
+            finally:
+                self._stream_count -= 1
+                audit.record_result(request_id, status, error="", sent_bytes=sent_bytes)
+            return
         if status != 204:
             headers.append((b"Content-Length", str(len(body)).encode()))
         kind = b"application/json" if body[:1] in (b"{", b"[") else b"application/octet-stream"
@@ -113,7 +143,7 @@ class MinioAdminApi:
 
     async def _handle_request(
         self, scope: Connection, receive: Receive, path: str, route: Route | None, until: float
-    ) -> tuple[int, bytes]:
+    ) -> tuple[int, bytes | _OpenStream]:
         parts = RequestParts(
             scope["method"], scope["raw_path"], scope["query_string"], scope["headers"]
         )
@@ -121,10 +151,7 @@ class MinioAdminApi:
         audit.record_caller(found.caller.principal.arn, found.caller.access_key)
         audit.record_action(f"minio:{path}")
         if route is None:
-            raise MinioAdminError(
-                "NotImplemented",
-                f"Holdfast does not implement {scope['method']} {path} of the MinIO admin API",
-            )
+            raise unsupported_call_error(scope["method"], path)
         body = await read_body(receive, route.max_bytes)
         if body is None:
             raise invalid_argument_error("the request body is incomplete")
@@ -160,9 +187,24 @@ class MinioAdminApi:
         result = await route.handler(call)
         if scope["method"] != "GET":
             self._log.info("admin change", action=path, user=found.caller.name)
+        if isinstance(result, RecordStream):
+            return route.status, _OpenStream(result, partial(self._may_stream, call, found.auth))
         if result is None:
             return route.status, b""
         data = result if isinstance(result, bytes) else msgspec.json.encode(result)
         if route.encrypted_response:
             data = await self._sealer.encrypt(secret, data)
         return route.status, data
+
+    async def _may_stream(self, call: MinioAdminRequest, auth: Authentication) -> bool:
+        """Returns False once the node is stopping, or the caller has lost the access key or the permission."""
+        try:
+            for action in call.cluster_permissions:
+                call.require_cluster_permission(action)
+            deadline = self._clock.monotonic() + limits.ADMIN_STREAM_KEEPALIVE_S
+            await self._identity().get_secret_key(auth, deadline=deadline)
+        except AuthError:
+            return False
+        except Unavailable:
+            pass  # logs matter most in an outage; the key is checked again afterwards
+        return not self._services.is_stopping()

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from node.http.asgi import Receive, Scope, Send
 
 PREFIX = b"/minio/admin/v3/"
+_KMS_PREFIX = b"/minio/kms/v1/"  # recognized only to explain that it is not served
 # Admin clients sign with an empty region and S3 clients never do, so a bucket can still be named "minio".
 _SIGNED = b"//s3/aws4_request"
 
@@ -19,7 +20,7 @@ class MinioAdminDispatcher:
 
     @staticmethod
     def is_iam_request(scope: Scope) -> bool:
-        return scope["raw_path"].startswith(PREFIX) and any(
+        return scope["raw_path"].startswith((PREFIX, _KMS_PREFIX)) and any(
             name == b"authorization" and _SIGNED in value for name, value in scope["headers"]
         )
 

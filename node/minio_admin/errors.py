@@ -22,6 +22,7 @@ _DIRECTORY: dict[type[BaseException], str] = {
     iam.NoSuchGroup: "XMinioAdminNoSuchGroup",
     iam.NoSuchPolicy: "XMinioAdminNoSuchPolicy",
     iam.NoSuchAccessKey: "XMinioInvalidIAMCredentials",
+    iam.AccessKeyExists: "XMinioIAMServiceAccountNotAllowed",
     iam.GroupInUse: "XMinioAdminGroupNotEmpty",
     iam.PolicyInUse: "XMinioIAMPolicyInUse",
     iam.MalformedPolicy: "XMinioMalformedIAMPolicy",

@@ -5,7 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from node import limits
-from node.minio_admin import access_keys, cluster, iam_archives, policies, users
+from node.minio_admin import (
+    access_keys,
+    bucket_archives,
+    cluster,
+    iam_archives,
+    logs,
+    policies,
+    trace,
+    users,
+)
 from node.minio_admin.types import Route
 
 ROUTES: Mapping[tuple[str, str], Route] = {
@@ -14,6 +23,9 @@ ROUTES: Mapping[tuple[str, str], Route] = {
     ("GET", "datausageinfo"): Route(cluster.get_data_usage),
     ("POST", "background-heal/status"): Route(cluster.get_heal_status),
     ("POST", "service"): Route(cluster.restart_cluster),
+    ("GET", "trace"): Route(trace.trace_requests),
+    ("GET", "log"): Route(logs.follow_logs),
+    ("GET", "export-bucket-metadata"): Route(bucket_archives.export_archive),
     ("GET", "get-bucket-quota"): Route(cluster.get_bucket_quota),
     ("PUT", "set-bucket-quota"): Route(cluster.put_bucket_quota),
     ("GET", "list-users"): Route(users.list_users, encrypted_response=True),

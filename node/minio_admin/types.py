@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 import msgspec
 
@@ -17,7 +17,9 @@ from node.http.asgi import Scope
 from node.iam_api.local_client import AuthorizedDirectory, LocalIamClient
 from node.identity.callers import Caller
 from node.minio_admin.rolling_restart import RollingRestart
+from node.observe.ring_buffers import RecordPage, TracedRequest
 from node.runtime.interfaces import Clock
+from node.s3.local_client import LocalS3Client
 
 T = TypeVar("T")
 
@@ -30,14 +32,32 @@ def invalid_argument_error(message: str) -> MinioAdminError:
     return MinioAdminError("XMinioAdminInvalidArgument", message)
 
 
+class FollowableClusterView(ClusterView, Protocol):
+    """Adds the calls that streams need. They raise Unavailable if the node does not respond."""
+
+    def list_node_names(self) -> tuple[str, ...]: ...
+
+    async def follow_log(
+        self, node: str, after: int | None, *, deadline: float
+    ) -> RecordPage[bytes]:
+        """Returns the JSON log lines that follow the cursor `after`, or the newest ones if it is None."""
+
+    async def follow_requests(
+        self, node: str, after: int | None, *, deadline: float
+    ) -> RecordPage[TracedRequest]:
+        """Returns S3 requests in the same way, and makes the node record the details of further requests."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HandlerDependencies:
     get_store: Callable[[], BucketAdmin]  # raises Unavailable until the node is ready
     authorizer: LocalIamClient
-    view: ClusterView
+    view: FollowableClusterView
     restarts: RollingRestart
     clock: Clock
     region: str
+    s3: LocalS3Client
+    is_stopping: Callable[[], bool]
 
     @property
     def store(self) -> BucketAdmin:
@@ -54,6 +74,7 @@ class MinioAdminRequest:
     scope: Scope
     services: HandlerDependencies
     deadline: float
+    cluster_permissions: frozenset[str] = frozenset()  # granted so far; a stream checks them again
 
     def __getitem__(self, name: str) -> str:
         value = self.get_parameter(name)
@@ -85,6 +106,7 @@ class MinioAdminRequest:
     def require_cluster_permission(self, action: str) -> None:
         if not self.services.authorizer.is_allowed(self.scope, self.caller, action):
             raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
+        self.cluster_permissions |= {action}
 
 
 Handler = Callable[[MinioAdminRequest], Awaitable[Any]]
@@ -94,7 +116,7 @@ Handler = Callable[[MinioAdminRequest], Awaitable[Any]]
 class Route:
     """One route of the API. `status` is the success status that clients expect.
 
-    The handler returns a value to encode as JSON, raw bytes, or None.
+    The handler returns a value to encode as JSON, raw bytes, a `RecordStream`, or None.
     """
 
     handler: Handler

@@ -205,3 +205,15 @@ def _build_result(
             for health in evaluate_sets(snapshot, without=offline_nodes)
         ],
     }
+
+
+def minio_quorum_headers(details: Mapping[str, Any]) -> dict[str, str]:
+    """Returns the quorums in a health result as the response headers that MinIO's clients read."""
+    sets = details.get("sets", ())
+    return {
+        f"X-Minio-{kind.title()}-Quorum": str(
+            max(each["online"] - each[f"{kind}_tolerance"] for each in sets)
+        )
+        for kind in ("read", "write")
+        if sets
+    }

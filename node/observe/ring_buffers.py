@@ -5,12 +5,26 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from itertools import islice
 from typing import Generic, TypeVar
 
 import msgspec
 
 T = TypeVar("T")
+
+
+class RequestDetails(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The HTTP side of a request, without secrets. It is recorded only while a trace is running."""
+
+    method: str
+    path: str
+    query: str
+    request_headers: tuple[tuple[str, str], ...]
+    response_headers: tuple[tuple[str, str], ...]
+    received_bytes: int  # as declared by Content-Length
+    sent_bytes: int
+    first_byte_s: float
 
 
 class TracedRequest(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -25,11 +39,22 @@ class TracedRequest(msgspec.Struct, array_like=True, frozen=True, gc=False):
     seconds: float
     client: str
     slow: bool
+    details: RequestDetails | None = None
 
     @property
     def failed(self) -> bool:
         """Whether the request was rejected or aborted. A 304 has an error code but is not a failure."""
         return self.status >= 400 or self.status == 0 or (self.status < 300 and bool(self.code))
+
+
+@dataclass(frozen=True, slots=True)
+class RecordPage(Generic[T]):
+    """A page of a node's ring buffer, for a reader who follows it."""
+
+    records: tuple[T, ...]
+    next_after: int
+    overwritten: int = 0  # records between the reader's cursor and this page
+    dropped: int = 0  # records that never reached the buffer, since the node started
 
 
 class RingBuffer(Generic[T]):
@@ -38,10 +63,18 @@ class RingBuffer(Generic[T]):
     def __init__(self, count: int) -> None:
         self._kept: deque[T] = deque(maxlen=count)
         self._added = 0
+        self.dropped = 0  # items that were lost before they could be added
+        self.detailed_until = (
+            0.0  # on the monotonic clock: a reader wants detailed items until then
+        )
 
     def add(self, item: T) -> None:
         self._kept.append(item)
         self._added += 1
+
+    def count_overwritten(self, after: int | None) -> int:
+        """Returns how many of the items that follow the cursor `after` are no longer retained."""
+        return 0 if after is None else max(0, self._added - len(self._kept) - max(after, 0))
 
     def read_page(
         self, after: int | None, matches: Callable[[T], bool], limit: int

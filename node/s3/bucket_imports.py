@@ -30,7 +30,7 @@ from node.s3.types import S3Services
 
 _VERSIONING, _LOCK = "versioning.xml", "object-lock.xml"
 # The file, its setting and its title, in the order in which they depend on each other.
-_SETTINGS = (
+SETTING_FILES = (
     (_VERSIONING, foreign.VERSIONING, "versions"),
     (_LOCK, foreign.OBJECT_LOCK, "object lock"),
     ("public-access-block.xml", foreign.PUBLIC_ACCESS_BLOCK, "public access block"),
@@ -41,8 +41,12 @@ _SETTINGS = (
     ("cors.xml", foreign.CORS, "CORS rules"),
     ("notification.xml", foreign.NOTIFICATIONS, "notifications"),
 )
-_QUOTA, _REPLICATION, _TARGETS = "quota.json", "replication.xml", "bucket-targets.json"
-_KNOWN = frozenset({name for name, *_ in _SETTINGS} | {_QUOTA, _REPLICATION, _TARGETS})
+QUOTA_FILE, _REPLICATION, _TARGETS = "quota.json", "replication.xml", "bucket-targets.json"
+# Holdfast adds this file to each bucket that it exports. AWS_POLICY is true in it for a policy in AWS's dialect.
+HOLDFAST_MARKER, AWS_POLICY = "holdfast.json", "awsPolicy"
+_KNOWN = frozenset(
+    {name for name, *_ in SETTING_FILES} | {QUOTA_FILE, _REPLICATION, _TARGETS, HOLDFAST_MARKER}
+)
 _OF_OBJECTS = "bucket-acl.json"  # RustFS writes one for every bucket, even if no ACL is set
 _LOST_SHOWN = 20  # in the error; a dry run returns all
 
@@ -127,11 +131,19 @@ def _buckets_with_unknown_object_lock(buckets: Mapping[str, Mapping[str, str]]) 
     Some MinIO releases export both as enabled for every bucket, whatever is set. Their archives look like those of
     a server on which every bucket is locked. A default retention or suspended versioning is always genuine.
     """
-    if not all(_LOCK in files for files in buckets.values()):
+    if not all(_LOCK in files and HOLDFAST_MARKER not in files for files in buckets.values()):
         return set()
     plain = {name for name, files in buckets.items() if not _has_xml_element(files[_LOCK], "Rule")}
     is_contradictory = any(_is_versioning_suspended(files) for files in buckets.values())
     return plain if len(plain) > 1 or is_contradictory else set()
+
+
+def _has_aws_policy(files: Mapping[str, str]) -> bool:
+    try:
+        marker = msgspec.json.decode(files.get(HOLDFAST_MARKER, "{}"), type=dict[str, object])
+    except msgspec.DecodeError as error:
+        raise InvalidArchive(f"{HOLDFAST_MARKER} in the archive is not valid: {error}") from None
+    return marker.get(AWS_POLICY) is True
 
 
 def _is_versioning_suspended(files: Mapping[str, str]) -> bool:
@@ -148,7 +160,7 @@ def _has_xml_element(text: str, path: str) -> bool:
 def parse_quota(files: Mapping[str, str]) -> Quota:
     """Returns the bucket's quota. Raises CodedError if it is malformed or unsupported."""
     try:
-        quota = msgspec.json.decode(files.get(_QUOTA, "{}"), type=_MinioQuota)
+        quota = msgspec.json.decode(files.get(QUOTA_FILE, "{}"), type=_MinioQuota)
     except msgspec.DecodeError as error:
         raise CodedError("InvalidArchive", f"the file is not in MinIO's format: {error}") from None
     if quota.rate or quota.requests:
@@ -228,8 +240,8 @@ class BucketImporter:
         return {name: text for name, text in files.items() if name not in (_VERSIONING, _LOCK)}
 
     async def _stage_setting_files(self, bucket: str, files: Mapping[str, str]) -> None:
-        of_minio = _OF_OBJECTS not in files
-        for name, setting, title in _SETTINGS:
+        of_minio = _OF_OBJECTS not in files and not _has_aws_policy(files)
+        for name, setting, title in SETTING_FILES:
             if name not in files:
                 continue
             description = f"{title} of {bucket}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Sequence
 from typing import Any
 
 from node import limits
@@ -21,7 +21,8 @@ class ResponseWriter:
     """Sends one response, adds the common headers, and tracks its status and size."""
 
     __slots__ = (
-        "_common", "_head", "_metrics", "_send", "client", "first_byte_at", "is_late", "sent_bytes", "status",
+        "_common", "_head", "_metrics", "_send", "client", "first_byte_at", "headers", "is_late", "sent_bytes",
+        "status",
     )  # fmt: skip
 
     def __init__(self, send: Send, common: Headers, head: bool, metrics: RequestMetrics) -> None:
@@ -30,6 +31,7 @@ class ResponseWriter:
         self._common = common
         self._head = head
         self.status = 0  # 0 until the response has started
+        self.headers: Sequence[tuple[bytes, bytes]] = ()  # as sent, without the common ones
         self.sent_bytes = 0
         self.first_byte_at = 0.0
         self.client: AdmissionPermit | None = None
@@ -70,6 +72,7 @@ class ResponseWriter:
 
     async def send_headers(self, status: int, headers: Headers) -> None:
         self.status = status
+        self.headers = headers
         await self._send(
             {"type": "http.response.start", "status": status, "headers": [*self._common, *headers]}
         )

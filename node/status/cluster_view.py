@@ -16,6 +16,7 @@ from node.config.feature_levels import OLDEST
 from node.errors import Unavailable
 from node.limits import ADMIN_PAGE, LOCK_ATTEMPT_S
 from node.model.buckets import BucketUsage
+from node.observe.ring_buffers import RecordPage, TracedRequest
 from node.quorum.fan_out import FanOut
 from node.status import alerts as alert_status
 from node.status import job_progress as repair_status
@@ -313,6 +314,23 @@ class ClusterAdminService:
         return await node_logs.fetch_request_trace(
             self._node, self._exchange, node, request, deadline=deadline
         )
+
+    def list_node_names(self) -> tuple[str, ...]:
+        return tuple(self._node.settings.node_names)
+
+    async def follow_log(
+        self, node: str, after: int | None, *, deadline: float
+    ) -> RecordPage[bytes]:
+        request = ReadLogRequest(after)
+        page = await node_logs.fetch_log_page(self._node, self._exchange, node, request, deadline)
+        return RecordPage(page.lines, page.next_after, page.overwritten)
+
+    async def follow_requests(
+        self, node: str, after: int | None, *, deadline: float
+    ) -> RecordPage[TracedRequest]:
+        request = ReadTraceRequest(after, details=True)
+        page = await node_logs.fetch_trace_page(self._node, self._exchange, node, request, deadline)
+        return RecordPage(page.requests, page.next_after, page.overwritten, page.dropped)
 
     async def fetch_support_bundle(self, node: str, *, deadline: float) -> models.SupportBundle:
         return await node_logs.fetch_support_bundle(

@@ -33,11 +33,7 @@ async def fetch_log(
 ) -> models.RecentLogLines:
     """Returns recent log lines of the node `name` (default: this one)."""
     name = name or node.settings.node
-    if name == node.settings.node:
-        page = exchange.read_log(request)
-    else:
-        response = await send_admin_request(node, exchange, name, request, deadline)
-        page = _log_decoder.decode(response)
+    page = await fetch_log_page(node, exchange, name, request, deadline)
     lines = tuple(map(models.LogLine.model_validate_json, page.lines))
     return models.RecentLogLines(node=name, lines=lines, next_after=page.next_after)
 
@@ -52,15 +48,35 @@ async def fetch_request_trace(
 ) -> models.RecentRequests:
     """Returns recent S3 requests of the node `name` (default: this one)."""
     name = name or node.settings.node
-    if name == node.settings.node:
-        page = exchange.read_request_trace(request)
-    else:
-        response = await send_admin_request(node, exchange, name, request, deadline)
-        page = _trace_decoder.decode(response)
+    page = await fetch_trace_page(node, exchange, name, request, deadline)
     requests = tuple(
         models.TracedRequest.model_validate(each, from_attributes=True) for each in page.requests
     )
     return models.RecentRequests(node=name, requests=requests, next_after=page.next_after)
+
+
+async def fetch_log_page(
+    node: NodeStatusSource,
+    exchange: StatusExchange,
+    name: str,
+    request: ReadLogRequest,
+    deadline: float,
+) -> LogPage:
+    if name == node.settings.node:
+        return exchange.read_log(request)
+    return _log_decoder.decode(await send_admin_request(node, exchange, name, request, deadline))
+
+
+async def fetch_trace_page(
+    node: NodeStatusSource,
+    exchange: StatusExchange,
+    name: str,
+    request: ReadTraceRequest,
+    deadline: float,
+) -> TracePage:
+    if name == node.settings.node:
+        return exchange.read_request_trace(request)
+    return _trace_decoder.decode(await send_admin_request(node, exchange, name, request, deadline))
 
 
 async def fetch_support_bundle(

@@ -20,6 +20,8 @@ from node.limits import (
     BOOTSTRAP_TIMEOUT_S,
     STATUS_REPORT_IDLE_INTERVAL_S,
     STATUS_REPORT_INTERVAL_S,
+    TRACE_DETAILS_PAGE,
+    TRACE_DETAILS_S,
 )
 from node.object_jobs.lifecycle import LifecycleStatus
 from node.observe.alerts import Alert
@@ -169,11 +171,15 @@ class ReadLogRequest(msgspec.Struct, array_like=True, frozen=True, tag=3):
 
 
 class ReadTraceRequest(msgspec.Struct, array_like=True, frozen=True, tag=4):
-    """Requests recent S3 requests, optionally only failed or slow ones. Returns `TracePage`."""
+    """Requests recent S3 requests, optionally only failed or slow ones. Returns `TracePage`.
+
+    `details` also makes the node record the details of the requests that follow. Older nodes ignore it.
+    """
 
     after: int | None = None
     failed: bool = False
     slow: bool = False
+    details: bool = False
 
 
 class StartScrubRequest(msgspec.Struct, array_like=True, frozen=True, tag=7):
@@ -193,11 +199,14 @@ class ReloadJobSettingsRequest(msgspec.Struct, array_like=True, frozen=True, tag
 class LogPage(msgspec.Struct, array_like=True, frozen=True):
     lines: tuple[bytes, ...]
     next_after: int
+    overwritten: int = 0
 
 
 class TracePage(msgspec.Struct, array_like=True, frozen=True):
     requests: tuple[TracedRequest, ...]
     next_after: int
+    overwritten: int = 0
+    dropped: int = 0
 
 
 class _LogLevel(msgspec.Struct):
@@ -314,7 +323,7 @@ class StatusExchange:
 
         after = None if admin_request.after is None else admin_request.after - first
         lines, at = recent.read_page(after, wanted, ADMIN_PAGE)
-        return LogPage(lines, first + at)
+        return LogPage(lines, first + at, recent.count_overwritten(after))
 
     def read_request_trace(self, admin_request: ReadTraceRequest) -> TracePage:
         first = self._initial_page_cursor()
@@ -328,8 +337,14 @@ class StatusExchange:
             )
 
         after = None if admin_request.after is None else admin_request.after - first
-        requests, at = self._node.trace.read_page(after, wanted, ADMIN_PAGE)
-        return TracePage(requests, first + at)
+        trace = self._node.trace
+        if admin_request.details:
+            trace.detailed_until = self._node.clock.monotonic() + TRACE_DETAILS_S
+            requests, at = trace.read_page(after, wanted, TRACE_DETAILS_PAGE)
+        else:
+            requests, at = trace.read_page(after, wanted, ADMIN_PAGE)
+            requests = tuple(msgspec.structs.replace(each, details=None) for each in requests)
+        return TracePage(requests, first + at, trace.count_overwritten(after), trace.dropped)
 
     def read_metrics_history(self, admin_request: MetricsHistoryRequest) -> HistoryPage:
         return self._node.history.get_page(coarse=admin_request.coarse)

@@ -41,6 +41,7 @@ class MinioAdminServer(Console):
     def __init__(self) -> None:
         super().__init__()
         self.restarts = FakeRestarts()
+        self.is_stopping = False
         identity = self.identities.identity(1)
         guard = Guard(self.clock, SeededRng())
         authorizer = LocalIamClient(
@@ -56,6 +57,8 @@ class MinioAdminServer(Console):
             restarts=self.restarts,
             clock=self.clock,
             region=REGION,
+            s3=self.s3.local_client,
+            is_stopping=lambda: self.is_stopping,
         )
         rng = SeededRng()
         api = MinioAdminApi(

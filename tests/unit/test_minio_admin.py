@@ -11,12 +11,12 @@ import pytest
 
 from node.admin_api import models
 from node.errors import CodedError, Unavailable
-from node.minio_admin import body_encryption
+from node.minio_admin import body_encryption, root_keys
 from node.minio_admin.body_encryption import DecryptionFailed, decrypt_body, encrypt_body
 from node.minio_admin.rolling_restart import RollingRestart
 from node.minio_admin.routes import ROUTES
 from tests.fakes.console_server import FakeClusterView
-from tests.fakes.minio_admin_server import MinioAdminServer, status_and_code
+from tests.fakes.minio_admin_server import ROOT, MinioAdminServer, status_and_code
 from tests.fakes.minio_archives import allow_policy, iam_archive, iam_export
 from tests.fakes.virtual_time import LoopClock
 
@@ -177,8 +177,33 @@ async def test_service_account_lifecycle() -> None:
     for identifier in ("LESS", "ann"):  # ann's own key is not a service account
         gone = await world.ask("GET", "info-access-key", accessKey=identifier)
         assert status_and_code(gone) == (404, "XMinioInvalidIAMCredentials")
-    none = await world.ask("PUT", "add-service-account", {"name": "x"}, sealed=True)
-    assert status_and_code(none) == (501, "NotImplemented") and "specify a user" in none.text
+
+
+async def test_additional_keys_of_root_belong_to_an_administrator() -> None:
+    world = MinioAdminServer()
+    assert (await world.request_json("GET", "list-service-accounts"))["accounts"] == []
+    made = await world.request_json("PUT", "add-service-account", {}, sealed=True)
+    key = made["credentials"]["accessKey"], made["credentials"]["secretKey"]
+    [listed] = (await world.request_json("GET", "list-service-accounts", user=ROOT[0]))["accounts"]
+    assert (listed["accessKey"], listed["parentUser"]) == (key[0], ROOT[0])
+    users = await world.request_json("GET", "list-users", who=key)
+    assert users[root_keys.HOLDER]["policyName"] == "consoleAdmin"
+
+
+async def test_only_root_creates_the_administrator_for_its_keys() -> None:
+    world = MinioAdminServer()
+    keys = allow_policy("admin:CreateServiceAccount", "admin:CreateUser")
+    await world.ask("PUT", "add-canned-policy", keys, name="keys")
+    await with_ann(world, policy="keys")
+    for target in (ROOT[0], root_keys.HOLDER):
+        body = {"targetUser": target}
+        refused = await world.ask("PUT", "add-service-account", body, sealed=True, who=ANN)
+        assert status_and_code(refused) == (404, "XMinioAdminNoSuchUser")
+    body = {"secretKey": "x" * 9}
+    await world.ask("PUT", "add-user", body, sealed=True, who=ANN, accessKey=root_keys.HOLDER)
+    taken = await world.ask("PUT", "add-service-account", {}, sealed=True)
+    assert status_and_code(taken) == (400, "XMinioAdminInvalidArgument")
+    assert (await world.request_json("GET", "list-users"))[root_keys.HOLDER]["policyName"] == ""
 
 
 # ---- the cluster ---------------------------------------------------------------------------------------
@@ -260,6 +285,9 @@ READS = [
     ("GET", "info-service-account", {"accessKey": "x"}),
     ("GET", "info-access-key", {"accessKey": "x"}),
     ("GET", "export-iam", {}),
+    ("GET", "export-bucket-metadata", {}),
+    ("GET", "trace", {"s3": "true"}),
+    ("GET", "log", {}),
 ]
 
 

@@ -14,6 +14,7 @@ from node.app.workers.fork_server import ForkServer
 from node.app.workers.ipc_channel import Response, SocketChannel
 from node.app.workers.lock_owners import first_lock_owner_id, process_number_of_lock_owner
 from node.app.workers.messages import MessageType
+from node.app.workers.relayed_streams import RelayedStreams
 from node.app.workers.request_relay import RequestRelay, handle_relayed_request
 from node.app.workers.shared_epoch_cache import SharedEpochCache
 from node.config import cgroup_limits, workers
@@ -126,7 +127,8 @@ async def test_relay_preserves_request_and_response() -> None:
         await send({"type": "http.response.body", "body": body})
 
     here, _there = await pair(
-        {}, {MessageType.RELAY: lambda payload: handle_relayed_request(app, payload)}
+        {},
+        {MessageType.RELAY: lambda payload: handle_relayed_request(app, payload, RelayedStreams())},
     )
     given = [
         {"type": "http.request", "body": b"a", "more_body": True},

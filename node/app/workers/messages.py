@@ -20,9 +20,13 @@ class MessageType(enum.IntEnum):
     # sent by workers
     LOCK = 1  # a request or one-way message for the node's lock server
     RELAY = 2  # RelayedRequest; the response is a RelayedResponse
+    RELAY_READ = 12  # the id of a streamed response; the response is its next RelayedResponse
+    RELAY_CLOSE = 13  # the id of a streamed response whose client has disconnected
     REPORT = 3
     WROTE = 4  # Written: epochs of keys
     AUDIT = 10  # a line of the audit log
+    EVENT = 20  # a LiveEvent for the node's event feed
+    EVENT_FEED = 21  # a listener's call to that feed
     # sent by both
     BUCKET = 5  # invalidates a cached bucket
     # sent by the main process
@@ -30,6 +34,7 @@ class MessageType(enum.IntEnum):
     FORMAT = 7
     IDENTITY = 8  # announces a new version of the identities
     STOP = 9
+    EVENT_FILTERS = 22  # the events that the cluster's listeners want
     RANGE = 11  # a RangeCall of a background job
 
 
@@ -56,6 +61,8 @@ class NodeStateUpdate(msgspec.Struct, array_like=True, frozen=True):
     written: EpochUpdates
     audit_full: bool
     jobs: SchedulerState | None
+    trace_details_until: float = 0.0  # on the monotonic clock, which the processes share
+    capacity: dict[str, int] = {}  # the node's heartbeat fields of node.objects.capacity
 
 
 class ClusterFormatUpdate(msgspec.Struct, array_like=True, frozen=True):
@@ -78,6 +85,7 @@ class WorkerReport(msgspec.Struct, array_like=True, frozen=True):
     share: MetricsReport
     lines: tuple[bytes, ...]
     requests: tuple[TracedRequest, ...]
+    dropped_requests: int = 0  # finished since the last report, but beyond the worker's share
 
 
 class RelayedRequest(msgspec.Struct, array_like=True, frozen=True):
@@ -97,11 +105,12 @@ class RelayedRequest(msgspec.Struct, array_like=True, frozen=True):
 
 
 class RelayedResponse(msgspec.Struct, array_like=True, frozen=True):
-    """The main process's HTTP response to a `RelayedRequest`."""
+    """The main process's HTTP response to a `RelayedRequest`. If `stream` is set, more of the body follows."""
 
     status: int
     headers: tuple[tuple[bytes, bytes], ...]
     body: bytes
+    stream: bytes = b""
 
 
 encode = msgspec.msgpack.Encoder().encode

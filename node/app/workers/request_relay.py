@@ -1,4 +1,7 @@
-"""Relays health, metrics, IAM and admin requests from a worker to the main process, each as a single message."""
+"""Relays health, metrics, IAM and admin requests from a worker to the main process.
+
+The request and the response are one message each, unless the response is an event stream.
+"""
 
 from __future__ import annotations
 
@@ -13,9 +16,19 @@ from node.app.workers.messages import (
     decode_response,
     encode,
 )
+from node.app.workers.relayed_streams import RelayedStream, RelayedStreams, send_relayed_stream
 from node.errors import HoldfastError, Shed
 from node.guard.bulkhead import Bulkhead
-from node.http.asgi import STALLED, TLS, Message, Receive, Scope, Send, with_receive_timeout
+from node.http.asgi import (
+    EVENT_STREAM,
+    STALLED,
+    TLS,
+    Message,
+    Receive,
+    Scope,
+    Send,
+    with_receive_timeout,
+)
 from node.limits import FORM_CONCURRENCY, FORMS_WAITING
 
 RELAY_TIMEOUT_S = 60.0
@@ -45,7 +58,7 @@ class RequestRelay:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if not self._max_bytes:
-            await self._forward_request(scope, b"", "", send)
+            await _send_response(await self._forward_request(scope, b"", ""), send)
             return
         try:
             await self._bulkhead.acquire()
@@ -54,11 +67,14 @@ class RequestRelay:
             return
         try:
             body, ending = await _read_body(with_receive_timeout(receive), self._max_bytes)
-            await self._forward_request(scope, body, ending, send)
+            response = await self._forward_request(scope, body, ending)
+            await _send_response(response, send)
         finally:
             self._bulkhead.release()
+        if response.stream:  # the main process limits the number of streams
+            await send_relayed_stream(self._request, response.stream, receive, send)
 
-    async def _forward_request(self, scope: Scope, body: bytes, ending: str, send: Send) -> None:
+    async def _forward_request(self, scope: Scope, body: bytes, ending: str) -> RelayedResponse:
         relayed = RelayedRequest(
             method=scope["method"],
             path=scope["path"],
@@ -74,16 +90,16 @@ class RequestRelay:
         )
         try:
             async with asyncio.timeout(RELAY_TIMEOUT_S):
-                response = decode_response(await self._request(MessageType.RELAY, encode(relayed)))
+                return decode_response(await self._request(MessageType.RELAY, encode(relayed)))
         except (HoldfastError, TimeoutError):
-            response = _REFUSED
-        await _send_response(response, send)
+            return _REFUSED
 
 
 async def _send_response(response: RelayedResponse, send: Send) -> None:
     headers = list(response.headers)
     await send({"type": "http.response.start", "status": response.status, "headers": headers})
-    await send({"type": "http.response.body", "body": response.body, "more_body": False})
+    more = bool(response.stream)
+    await send({"type": "http.response.body", "body": response.body, "more_body": more})
 
 
 async def _read_body(receive: Receive, max_bytes: int) -> tuple[bytes, str]:
@@ -101,7 +117,9 @@ async def _read_body(receive: Receive, max_bytes: int) -> tuple[bytes, str]:
 
 
 async def handle_relayed_request(
-    app: Callable[[Scope, Receive, Send], Awaitable[None]], payload: bytes
+    app: Callable[[Scope, Receive, Send], Awaitable[None]],
+    payload: bytes,
+    streams: RelayedStreams,
 ) -> bytes:
     relayed = decode_relayed(payload)
     scope: Scope = {
@@ -123,7 +141,12 @@ async def handle_relayed_request(
         {"type": "http.request", "body": relayed.body, "more_body": bool(relayed.ending)}
     ]
 
+    stream = RelayedStream()
+    is_streaming: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
     async def receive() -> Message:
+        if is_streaming.done():
+            await stream.closed.wait()
         return given.pop() if given else {"type": relayed.ending or "http.disconnect"}
 
     status, body = 500, bytearray()
@@ -134,8 +157,20 @@ async def handle_relayed_request(
         if message["type"] == "http.response.start":
             status = message["status"]
             headers = tuple((bytes(name), bytes(value)) for name, value in message["headers"])
+            if EVENT_STREAM in headers:
+                is_streaming.set_result(None)
+        elif is_streaming.done():
+            await stream.write(message.get("body", b""), more=message.get("more_body", False))
         else:
             body.extend(message.get("body", b""))
 
-    await app(scope, receive, send)
+    application = asyncio.ensure_future(app(scope, receive, send))
+    try:
+        await asyncio.wait((application, is_streaming), return_when=asyncio.FIRST_COMPLETED)
+    except asyncio.CancelledError:
+        application.cancel()
+        raise
+    if is_streaming.done():
+        return encode(RelayedResponse(status, headers, b"", streams.add(stream, application)))
+    application.result()
     return encode(RelayedResponse(status, headers, bytes(body)))

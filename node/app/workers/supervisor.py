@@ -25,8 +25,10 @@ from node.app.workers.ipc_channel import MessageChannel, Response
 from node.app.workers.launcher import WorkerHandle, WorkerLauncher
 from node.app.workers.lock_owners import process_number_of_lock_owner
 from node.app.workers.messages import MessageType
+from node.app.workers.relayed_streams import RelayedStreams
 from node.app.workers.request_relay import handle_relayed_request
 from node.app.workers.shared_epoch_cache import SharedEpochCache
+from node.buckets.event_feed import EventFeed, decode_event
 from node.buckets.registry import BucketRegistry
 from node.cluster.delay_history import DelayHistory, compute_timeout_extension_s
 from node.drives.format_file import DriveFormat, encode_format
@@ -41,6 +43,7 @@ from node.limits import (
     LOCK_TABLE_ENTRIES,
     WORKER_TIMEOUT_S,
 )
+from node.objects import capacity
 from node.observe.log import get_logger, recent
 from node.observe.worker_metrics import MetricsMerger
 from node.quorum import messages
@@ -72,6 +75,7 @@ class NodeForSupervisor(interfaces.NodeStatusSource, Protocol):
 
     s3: S3App
     audit: AuditSink | None
+    event_feed: EventFeed
 
     def wrap_with_audit(self, app: App) -> App: ...
 
@@ -124,6 +128,7 @@ class WorkerSupervisor:
         self._number = 0
         self._stopping = False
         self._format = b""
+        self._event_filters = b""
         self._heartbeats: list[tuple[str, bytes, float]] = []
         self._newest: dict[str, tuple[str, bytes, float]] = {}  # the last heartbeat of each peer
         self._exited = RequestCounts()  # of workers that have exited
@@ -225,8 +230,12 @@ class WorkerSupervisor:
             (),
             self._is_audit_log_full(),
             self._build_job_state(),
+            self._node.trace.detailed_until,
+            self._read_capacity_fields(),
         )
         line.notify(MessageType.STATE, ipc.encode(update))
+        if self._event_filters:
+            line.notify(MessageType.EVENT_FILTERS, self._event_filters)
         if self._format:
             line.notify(MessageType.FORMAT, self._format)
 
@@ -275,6 +284,9 @@ class WorkerSupervisor:
     def _is_audit_log_full(self) -> bool:
         return self._node.audit is not None and self._node.audit.is_full
 
+    def _read_capacity_fields(self) -> dict[str, int]:
+        return {name: self._node.membership.local_heartbeat_value(name) for name in capacity.FIELDS}
+
     def _build_job_state(self) -> SchedulerState | None:
         engine = self._node.engine
         return None if engine is None else engine.scheduler.build_state()
@@ -295,7 +307,13 @@ class WorkerSupervisor:
             heartbeats, self._heartbeats = tuple(self._heartbeats), []
             version, epochs = self._identity_version(), self.epochs.pop_epoch_updates()
             update = ipc.NodeStateUpdate(
-                heartbeats, version, epochs, self._is_audit_log_full(), self._build_job_state()
+                heartbeats,
+                version,
+                epochs,
+                self._is_audit_log_full(),
+                self._build_job_state(),
+                self._node.trace.detailed_until,
+                self._read_capacity_fields(),
             )
             encoded = ipc.encode(update)
             for line in self._worker_channels():
@@ -340,6 +358,13 @@ class WorkerSupervisor:
             self._call_all_workers(MessageType.IDENTITY, announcement), deadline
         )
 
+    def announce_event_filters(self, filters: bytes) -> asyncio.Future[bool]:
+        """Sends the listeners' filters to the workers. The result says whether all of them confirmed in time."""
+        self._event_filters = filters
+        requests = self._call_all_workers(MessageType.EVENT_FILTERS, filters)
+        deadline = self._clock.monotonic() + _NOTIFY_TIMEOUT_S
+        return asyncio.ensure_future(self._await_confirmations(requests, deadline))
+
     def _call_all_workers(
         self, subject: MessageType, payload: bytes
     ) -> dict[asyncio.Future[bytes], WorkerSlot]:
@@ -366,15 +391,20 @@ class WorkerSupervisor:
     def _build_message_handlers(
         self, slot: WorkerSlot, metric_receiver: MetricsMerger
     ) -> dict[int, Callable[[bytes], Response]]:
+        streams = RelayedStreams()
         return {
             MessageType.LOCK: self._on_lock_request,
             MessageType.RELAY: lambda payload: handle_relayed_request(
-                self._node.wrap_with_audit(self._node.s3), payload
+                self._node.wrap_with_audit(self._node.s3), payload, streams
             ),
+            MessageType.RELAY_READ: streams.read,
+            MessageType.RELAY_CLOSE: streams.close,
             MessageType.REPORT: partial(self._on_worker_report, slot, metric_receiver),
             MessageType.WROTE: self._on_epoch_updates,
             MessageType.BUCKET: self._on_bucket_change,
             MessageType.AUDIT: self._on_audit_record,
+            MessageType.EVENT: self._on_live_event,
+            MessageType.EVENT_FEED: self._node.event_feed.handle_call,
         }
 
     def _require_engine(self) -> EngineForSupervisor:
@@ -397,6 +427,10 @@ class WorkerSupervisor:
     def _on_epoch_updates(self, payload: bytes) -> bytes:
         for set_index, key, epoch, is_object in ipc.decode_written(payload):
             self.epochs.record_commit_notification(set_index, key, epoch, is_object=is_object)
+        return b""
+
+    def _on_live_event(self, payload: bytes) -> bytes:
+        self._node.event_feed.publish(decode_event(payload))
         return b""
 
     def _on_audit_record(self, line: bytes) -> bytes:
@@ -426,6 +460,7 @@ class WorkerSupervisor:
             recent.add(line)
         for request in report.requests:
             self._node.trace.add(request)
+        self._node.trace.dropped += report.dropped_requests
         self._update_worker_count_metric()
         return b""
 
