@@ -15,12 +15,13 @@ from uuid import UUID
 from node.buckets.quota import QuotaEnforcer
 from node.config.feature_levels import SOURCE_NAMES
 from node.errors import CodedError, PreconditionFailed
+from node.migration.job_store import JobStore
 from node.migration.source_versions import SourceVersion, version_id_suffix
 from node.model.buckets import BucketInfo
 from node.model.conditions import Condition, build_write_condition
 from node.model.encryption import CONTEXT, KEY_ID, METHOD, SEALS, WRAPPED
 from node.model.objects import NO_CONDITIONS, Conditions
-from node.model.replication import replica_origin_of, with_replica_origin
+from node.model.replication import ReplicaOrigin, replica_origin_of, with_replica_origin
 from node.model.versions import (
     NULL,
     ORIGIN,
@@ -29,6 +30,7 @@ from node.model.versions import (
     VERSIONING,
     is_foreign_version_id,
     sort_key_of,
+    sort_key_suffix,
 )
 from node.objects.object_committer import ObjectCommitter
 from node.objects.store import ObjectStore
@@ -236,13 +238,31 @@ class _ImportOperations(WriteOperations, MultipartOperations, DeleteOperations):
 class VersionImporter(_ImportOperations):
     """Writes versions from the migration source, keeping their ids and times and ignoring quotas."""
 
-    def __init__(self, local: ObjectStore, commits: ObjectCommitter | None = None) -> None:
+    def __init__(
+        self, local: ObjectStore, job_store: JobStore, commits: ObjectCommitter | None = None
+    ) -> None:
         self._local = local
-        commits = commits or _ImportCommitter(local.buckets, local.writer, local.versions)
+        self._job_store = job_store
+        commits = commits or _ImportCommitter(
+            local.buckets, local.writer, local.versions, self._refuse_if_deleted
+        )
         quotas = _UnlimitedQuotas(local.usage_reader, local.cluster.clock)
         components = local.components_for(_ImportOperations)
         components.update(commits=commits, quotas=quotas)
         super().__init__(**components)
+
+    async def _refuse_if_deleted(
+        self, placed: KeyLocation, replica: ReplicaOrigin, deadline: float
+    ) -> None:
+        """A client may have deleted the version since the copy was planned.
+
+        The client records that before its delete takes the key's lock, which is held here, so no delete is missed.
+        """
+        suffix = sort_key_suffix(replica.version_id)
+        if await self._job_store.has_client_deleted(
+            placed.bucket, placed.key, suffix, deadline=deadline
+        ):
+            raise SupersededByClient()
 
     @property
     def preserves_source_ids(self) -> bool:
@@ -262,7 +282,9 @@ class VersionImporter(_ImportOperations):
         return found
 
     def for_replacing_data_of(self, old: Record) -> VersionImporter:
-        return VersionImporter(self._local, _DataReplacingCommitter(self._local, old))
+        return VersionImporter(
+            self._local, self._job_store, _DataReplacingCommitter(self._local, old)
+        )
 
     async def delete_and_block_recopy(
         self, bucket: str, key: str, *, conditions: Conditions = NO_CONDITIONS, deadline: float

@@ -75,6 +75,12 @@ class JobStore:
         name = f"{_DELETED}{bucket}/{key}\0{suffix}"
         await self._documents.write(name, b"-", expected=None, deadline=deadline)
 
+    async def has_client_deleted(
+        self, bucket: str, key: str, suffix: str, *, deadline: float
+    ) -> bool:
+        name = f"{_DELETED}{bucket}/{key}\0{suffix}"
+        return await self._documents.read(name, deadline=deadline) is not None
+
     async def list_client_deletions(
         self, bucket: str, after: str, until: str, *, deadline: float
     ) -> dict[str, set[str]]:

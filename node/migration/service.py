@@ -40,7 +40,7 @@ class MigrationService:
         self.create_key = create_key
         self.sources = SourceBucketFactory(endpoints)
         self.job_store = JobStore(documents, lister)
-        self.importer = VersionImporter(objects)
+        self.importer = VersionImporter(objects, self.job_store)
         copier = VersionCopier(objects, self.importer, objects.uploads, create_key, clock)
         scanner = KeyScanner(objects, self.job_store, clock)
         fetcher = OnDemandCopier(

@@ -11,7 +11,7 @@ from node.model.buckets import BucketInfo
 from node.model.conditions import Condition
 from node.model.versions import VERSIONING
 from node.objects.version_names import KeyLocation
-from node.objects.versions import VersionStore
+from node.objects.versions import ReplicaCheck, VersionStore
 from node.protocol.record import Record
 from node.quorum.coordinator import RecordFactory, WriteCoordinator
 from node.quorum.erasure_sets import SetView
@@ -21,11 +21,16 @@ class ObjectCommitter:
     """Commits an object's record, which is the last step of every write and delete."""
 
     def __init__(
-        self, buckets: BucketRegistry, writer: WriteCoordinator, versions: VersionStore
+        self,
+        buckets: BucketRegistry,
+        writer: WriteCoordinator,
+        versions: VersionStore,
+        check_replica: ReplicaCheck | None = None,
     ) -> None:
         self._buckets = buckets
         self._writer = writer
         self._versions = versions
+        self._check_replica = check_replica
 
     async def commit(
         self,
@@ -52,6 +57,7 @@ class ObjectCommitter:
                         shards=shards,
                         staged=staged,
                         condition=condition,
+                        check_replica=self._check_replica,
                         deadline=deadline,
                     )
                 former = view.previous_set_for_key(info.name, key) if view.is_rebalancing else None

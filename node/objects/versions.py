@@ -53,6 +53,8 @@ from node.repair.relocate import KeyRelocator
 CLAIMED = "claimed"  # annotates a noncurrent version that is being promoted
 # Takes (version, is_current) and raises ClientError if the version must not be deleted.
 DeleteCheck = Callable[[Record, bool], Awaitable[None]]
+# Takes (key, replica, deadline) while the key is locked, and raises ClientError if the replica must not be stored.
+ReplicaCheck = Callable[[KeyLocation, ReplicaOrigin, float], Awaitable[None]]
 
 
 def next_version_record_factory(
@@ -112,6 +114,7 @@ class VersionStore:
         shards: Mapping[int, bytes] | None = None,
         staged: Collection[int] | None = None,
         condition: Condition | None = None,
+        check_replica: ReplicaCheck | None = None,
         deadline: float,
     ) -> Record:
         """Commits a new current version and keeps the previous one. See `WriteCoordinator.write` for the arguments."""
@@ -125,6 +128,8 @@ class VersionStore:
                 )
                 if known is not None and known.record is not None:
                     return known.record
+                if check_replica is not None:
+                    await check_replica(placed, replica, deadline)
             for _attempt in range(COMMIT_ATTEMPTS):
                 found = await self._find_and_move_to_current_set(placed, deadline)
                 existing = found.record
