@@ -28,6 +28,7 @@ from .model import (
     User,
     canonical_id,
     iam_arn,
+    owner_display_name,
     principal_id,
     unique_owner_name,
 )
@@ -170,11 +171,18 @@ def assign_owner_names_in_steps(old: Directory, new: Directory) -> Steps[Directo
         yield
     editor = RowEditor(new.rows)
     for user in changed:
-        if (user.stable_name, user.created_s) not in existing:
+        # A user who was copied from another cluster already has one, which policies may refer to.
+        if (user.stable_name, user.created_s) not in existing and not _has_unique_owner_name(user):
             editor.put(new.account, msgspec.structs.replace(user, made_as=unique_owner_name(user)))
         yield
     rows = yield from editor.finish_in_steps()
     return new if rows is new.rows else new.with_rows(rows)
+
+
+def _has_unique_owner_name(user: User) -> bool:
+    """A renamed user's owner name was derived from the first name."""
+    first = msgspec.structs.replace(user, name=owner_display_name(user.made_as))
+    return user.made_as == unique_owner_name(first)
 
 
 def refresh_principal_names(directory: Directory, text: str, ids: Ids) -> str:

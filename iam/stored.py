@@ -39,7 +39,10 @@ class _StoredDirectory(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def encode(directory: Directory) -> bytes:
-    document = directory.to_document()
+    return encode_document(directory.to_document())
+
+
+def encode_document(document: DirectoryDocument) -> bytes:
     return msgspec.msgpack.encode({"format": _find_format(document), "directory": document})
 
 

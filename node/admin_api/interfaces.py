@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from iam.entities import AccountRecord
-from iam.model import Account, MasterKey
+from iam.model import Account, Directory, MasterKey
 from iam.sigv4 import RequestParts
 from iam.tables import Table
 from node.admin_api.models import (
@@ -52,6 +52,10 @@ class AccountAndKeyAdmin(Protocol):
     async def delete_account(self, name: str, *, deadline: float) -> None: ...
     async def create_master_key(self, name: str, *, deadline: float) -> MasterKey: ...
     async def rotate_master_key(self, name: str, *, deadline: float) -> MasterKey: ...
+    async def export_identities(self, caller: Caller, *, deadline: float) -> bytes: ...
+    async def copy_identities(
+        self, caller: Caller, export: bytes, *, deadline: float
+    ) -> Directory: ...
 
 
 class AccountsAndMasterKeys(Protocol):

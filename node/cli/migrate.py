@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 from typing import Annotated, Any
 
 import typer
@@ -11,6 +12,13 @@ from rich.markup import escape
 
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.client import RequestFailed
+from node.cli.migrate_adopt import adopt_node
+from node.cli.migrate_start import (
+    AcceptLoss,
+    plan_migration,
+    split_accept_loss_options,
+    start_migration,
+)
 from node.cli.status_output import format_bytes, format_duration
 from node.cli.terminal_output import make_plain_console, make_table
 
@@ -18,22 +26,8 @@ MIGRATION_POLL_S = 2.0
 MIGRATION_STALL_TIMEOUT_S = 120.0  # the command gives up on a task that is blocked for this long
 
 Bucket = Annotated[str, typer.Argument(help="Bucket in this cluster.")]
-Source = Annotated[
-    str, typer.Argument(help="Name of the remote target in HOLDFAST_REPLICATION_TARGETS.")
-]
-Buckets = Annotated[list[str] | None, typer.Argument(help="Source buckets. Default: all.")]
-Into = Annotated[
-    str, typer.Option(help="Name of the destination bucket. Requires a single source bucket.")
-]
-AcceptLoss = Annotated[
-    list[str] | None,
-    typer.Option(
-        "--accept-loss",
-        metavar="NAME",
-        help="Do not fail because the setting NAME is lost or differs between the two sides. `plan` and `verify` "
-        "print the names. May be repeated.",
-    ),
-]
+OneOrAll = Annotated[str, typer.Argument(help="Bucket in this cluster, unless --all is given.")]
+All = Annotated[bool, typer.Option("--all", help="Every bucket that is being migrated.")]
 # Display names of the admin API's migration states.
 _STATES = {"resting": "idle", "waiting": "blocked", "ending": "finishing"}
 _MAX_DETAIL_LINES = 20
@@ -44,101 +38,21 @@ def _migration_url_path(bucket: str, what: str = "") -> str:
     return f"/migrations/{quote_path_segment(bucket)}{what}"
 
 
-# ---- planning and starting ----
-def plan_migration(
-    api: AdminApi, source: Source, buckets: Buckets = None, as_json: AsJson = False
-) -> None:
-    """Show which settings would be migrated and which would be lost, without changing anything.
-
-    Exits with code 1 if a setting would be lost.
-    """
-    plans = [
-        _fetch_plan(api, source, name, "") for name in _select_source_buckets(api, source, buckets)
+def _select_buckets(api: AdminApi, bucket: str, every: bool) -> Iterator[str]:
+    """Yields the named bucket, or each bucket with an unfinished migration after printing its name."""
+    if every == bool(bucket):
+        raise typer.BadParameter("name one bucket, or pass --all")
+    if bucket:
+        yield bucket
+        return
+    rows = [
+        one for one in api.request("GET", "/migrations")["migrations"] if one["state"] != "ending"
     ]
-    if as_json:
-        print_json({"buckets": plans})
-    else:
-        _print_plans(plans)
-    raise typer.Exit(1 if any(one["lost"] for one in plans) else 0)
-
-
-def start_migration(
-    api: AdminApi,
-    source: Source,
-    buckets: Buckets = None,
-    into: Into = "",
-    accept_loss: AcceptLoss = None,
-    accept: Annotated[
-        bool,
-        typer.Option(
-            "--accept",
-            help="Like --accept-loss for every setting that cannot be copied, except versioning, object lock and "
-            "encryption: those must be named with --accept-loss.",
-        ),
-    ] = False,
-) -> None:
-    """Create the buckets in this cluster and start copying. Applications can use them immediately.
-
-    Objects that have not been copied yet are read from the source. All buckets are checked first. Nothing starts
-    if a check fails, or if a setting cannot be copied and neither --accept-loss nor --accept covers that setting.
-    """
-    names = _select_source_buckets(api, source, buckets)
-    if into and len(names) != 1:
-        raise typer.BadParameter("--into requires exactly one bucket")
-    plans = [_fetch_plan(api, source, name, into) for name in names]
-    _print_plans(plans)
-    accepted = _split_accept_loss_options(accept_loss)
-    refused = {
-        loss["name"]: None
-        for one in plans
-        for loss in _list_unmigrated_settings(one)
-        if loss["name"] not in accepted and (loss["critical"] or not accept)
-    }
-    if refused:
-        options = " ".join(f"--accept-loss {name}" if name else "--accept" for name in refused)
-        raise RequestFailed(f"nothing was started. To start without these settings, add: {options}")
-    for name in names:
-        body = {"target": source, "bucket": name, "into": into}
-        consent = {"accept": accept, "accept_losses": accepted}
-        begun = api.request("POST", "/migrations", body | consent)
-        typer.echo(f"{begun['bucket']}: copying from {begun['source']}")
-
-
-def _split_accept_loss_options(options: list[str] | None) -> list[str]:
-    return [name.strip() for option in options or () for name in option.split(",")]
-
-
-def _list_unmigrated_settings(plan: dict[str, Any]) -> list[dict[str, Any]]:
-    """Returns the settings that would be lost. A node of an earlier version reports them without names."""
-    unnamed = [{"name": "", "text": text, "critical": False} for text in plan["lost"]]
-    return plan.get("losses") or unnamed
-
-
-def _select_source_buckets(api: AdminApi, source: str, buckets: list[str] | None) -> list[str]:
-    if buckets:
-        return buckets
-    found = api.request("GET", f"/migrations/sources/{quote_path_segment(source)}")
-    names: list[str] = found["buckets"]
-    if not names:
-        raise RequestFailed(f"{source} lists no buckets for its access key")
-    return names
-
-
-def _fetch_plan(api: AdminApi, source: str, bucket: str, into: str) -> dict[str, Any]:
-    body = {"target": source, "bucket": bucket, "into": into}
-    found: dict[str, Any] = api.request("POST", "/migrations/plan", body)
-    return found
-
-
-def _print_plans(plans: list[dict[str, Any]]) -> None:
-    terminal = make_plain_console()
-    for one in plans:
-        what = "all versions" if one["versioned"] else "objects"
-        settings = f"; settings: {', '.join(one['carried'])}" if one["carried"] else ""
-        terminal.print(f"{one['source']} -> {one['bucket']}: {what}{settings}")
-        for loss in _list_unmigrated_settings(one):
-            option = f" (--accept-loss {loss['name']})" if loss["name"] else ""
-            terminal.print(f"  not carried over: {loss['text']}{option}")
+    if not rows:
+        typer.echo("no bucket is being migrated")
+    for row in rows:
+        typer.echo(f"{row['source']} -> {row['bucket']}")
+        yield row["bucket"]
 
 
 # ---- progress ----
@@ -254,18 +168,21 @@ def resume_migration(api: AdminApi, bucket: Bucket) -> None:
 
 
 # ---- tasks that the command waits for ----
-def run_final_sync(api: AdminApi, bucket: Bucket) -> None:
+def run_final_sync(api: AdminApi, bucket: OneOrAll = "", every: All = False) -> None:
     """Synchronize with the source a final time, after all writes to it have stopped.
 
     Copies new versions and deletes the versions that were deleted at the source.
     """
-    report = _run_migration_task(api, bucket, "switch")
-    raise typer.Exit(1 if report["failed"] else 0)
+    reports = [
+        _run_migration_task(api, name, "switch") for name in _select_buckets(api, bucket, every)
+    ]
+    raise typer.Exit(1 if any(report["failed"] for report in reports) else 0)
 
 
 def verify_migration(
     api: AdminApi,
-    bucket: Bucket,
+    bucket: OneOrAll = "",
+    every: All = False,
     content: Annotated[
         bool, typer.Option("--content", help="Also read and compare the data on both sides.")
     ] = False,
@@ -279,10 +196,13 @@ def verify_migration(
 ) -> None:
     """Compare the settings and every version on both sides. Exit code 1 if there is a difference."""
     target, _, name = source.partition("/")
-    accepted = _split_accept_loss_options(accept_loss)
+    accepted = split_accept_loss_options(accept_loss)
     options = {"accept_losses": accepted, "target": target, "source_bucket": name}
-    report = _run_migration_task(api, bucket, "content" if content else "verify", options)
-    raise typer.Exit(1 if report["different"] or report["failed"] else 0)
+    task = "content" if content else "verify"
+    reports = [
+        _run_migration_task(api, one, task, options) for one in _select_buckets(api, bucket, every)
+    ]
+    raise typer.Exit(1 if any(one["different"] or one["failed"] for one in reports) else 0)
 
 
 def repair_migration(
@@ -304,7 +224,7 @@ def copy_changes_to_source(api: AdminApi, bucket: Bucket, accept_loss: AcceptLos
     Applications can then use the source again. Exits with code 1 if a change could not be applied.
     """
     report = _run_migration_task(
-        api, bucket, "back", {"accept_losses": _split_accept_loss_options(accept_loss)}
+        api, bucket, "back", {"accept_losses": split_accept_loss_options(accept_loss)}
     )
     raise typer.Exit(1 if report["failed"] else 0)
 
@@ -347,19 +267,22 @@ def _run_migration_task(
 # ---- finishing ----
 def finish_migration(
     api: AdminApi,
-    bucket: Bucket,
+    bucket: OneOrAll = "",
+    every: All = False,
     force: Annotated[
         bool, typer.Option("--force", help="Finish even if verification has not passed.")
     ] = False,
 ) -> None:
     """End the migration and stop reading from the source. This cannot be undone."""
-    api.request("POST", _migration_url_path(bucket, "/finish"), {"force": force})
-    typer.echo(f"{bucket}: finishing; the migration's state is removed in the background")
+    for name in _select_buckets(api, bucket, every):
+        api.request("POST", _migration_url_path(name, "/finish"), {"force": force})
+        typer.echo(f"{name}: finishing; the migration's state is removed in the background")
 
 
 COMMANDS: dict[str, Command] = {
     "plan": plan_migration,
     "start": start_migration,
+    "adopt": adopt_node,
     "status": show_status,
     "pause": pause_migration,
     "resume": resume_migration,

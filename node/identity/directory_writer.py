@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from iam import accounts, master_keys, mfa
-from iam.errors import AccessKeyExists
+from iam.errors import AccessKeyExists, AuthError
 from iam.model import AccessKey, Account, Directory, MasterKey
 from iam.secrets import (
     ACCESS_KEY_ID_RANDOM_BYTES,
@@ -16,7 +16,10 @@ from iam.secrets import (
     generate_secret_key,
 )
 from node.errors import HoldfastError
+from node.identity import directory_copy
+from node.identity.callers import Caller
 from node.identity.replica import DirectoryReplica
+from node.identity.steps import run_in_steps
 from node.runtime.interfaces import Clock, Rng
 
 
@@ -67,6 +70,23 @@ class DirectoryWriter:
         )
         return changed.account_index[name]
 
+    async def export_identities(self, caller: Caller, *, deadline: float) -> bytes:
+        """Returns the identities of all accounts with their secrets, for `copy_identities` of another cluster."""
+        _require_root(caller)
+        snapshot = await self._replica.read_fresh_snapshot(deadline=deadline)
+        return directory_copy.export_directory(snapshot.directory)
+
+    async def copy_identities(self, caller: Caller, export: bytes, *, deadline: float) -> Directory:
+        """Stores another cluster's identities in one change. Raises CodedError if this cluster has others."""
+        _require_root(caller)
+        exported = await run_in_steps(directory_copy.read_export(export))
+        return await self._replica.update(
+            lambda here: directory_copy.apply_export(
+                here, exported, self.root_key, lambda: self._rng.bytes(KEY_BYTES)
+            ),
+            deadline=deadline,
+        )
+
     async def set_account_alias(self, account: str, alias: str, *, deadline: float) -> None:
         await self._replica.update(
             lambda directory: accounts.set_alias(directory, account, alias), deadline=deadline
@@ -104,3 +124,9 @@ class DirectoryWriter:
             lambda directory: accounts.modify_account(directory, account, modify), deadline=deadline
         )
         return changed.directories_by_account[account]
+
+
+def _require_root(caller: Caller) -> None:
+    """No policy can grant a copy of all identities, because it reveals or sets the secrets of every account."""
+    if not caller.is_root or caller.principal.session is not None:
+        raise AuthError("AccessDenied", "Access Denied: only root can copy all identities")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import msgspec
 
@@ -30,6 +30,7 @@ from node.http.asgi import Scope
 from node.identity.callers import Caller
 from node.limits import MAX_BUCKETS_LISTED, MIB
 from node.migration import job as jobs
+from node.migration.bucket_owner import find_owner
 from node.migration.bucket_settings import (
     PlannedSettings,
     diff_settings,
@@ -60,6 +61,7 @@ class _MigrationPlan:
     source: SourceBucket
     drafted: PlannedSettings
     of_minio: bool
+    owner: str = ""  # of the bucket here
 
 
 class MigrationAdmin:
@@ -134,10 +136,23 @@ class MigrationAdmin:
         into = options.into or options.bucket
         check_bucket_name(into)
         source_path, names = f"{options.target}/{options.bucket}", (options.bucket, into)
-        await self._check_bucket_name_available(into, source_path, caller, deadline)
+        owner = await self._choose_owner(caller, options, deadline)
+        await self._check_bucket_name_available(into, source_path, owner, deadline)
         plan = await self._inspect_source(scope, caller, options.target, names, deadline)
         await _check_source_access(plan.source)
-        return plan
+        return replace(plan, owner=owner)
+
+    async def _choose_owner(
+        self, caller: Caller, options: models.NewMigration, deadline: float
+    ) -> str:
+        """The caller also gets the buckets of owners who were deleted at the source."""
+        if not options.keep_owner:
+            return caller.owner
+        if not caller.is_root:
+            raise AuthError("AccessDenied", "Access Denied: only root can keep a bucket's owner")
+        source = self._sources.for_target(options.target, options.bucket)
+        directory = await self._services.identity.get_directory(deadline=deadline)
+        return await find_owner(source, directory) or caller.owner
 
     async def _inspect_source(
         self, scope: Scope, caller: Caller, target: str, names: tuple[str, str], deadline: float
@@ -152,14 +167,14 @@ class MigrationAdmin:
         return _MigrationPlan(source, found, of_minio)
 
     async def _check_bucket_name_available(
-        self, into: str, source_path: str, caller: Caller, deadline: float
+        self, into: str, source_path: str, owner: str, deadline: float
     ) -> None:
         """Checks that the bucket name is unused, or was created by an interrupted start of this migration."""
         try:
             info = await self._objects.head_bucket(into, deadline=deadline)
         except NoSuchBucket:
             return
-        if info.settings.get(MIGRATION) != source_path or info.owner != caller.owner:
+        if info.settings.get(MIGRATION) != source_path or info.owner != owner:
             raise _bucket_exists_error(into)
 
     async def start(
@@ -180,16 +195,18 @@ class MigrationAdmin:
             accepted=accepted,
             of_minio=plan.of_minio,
         )
+        if options.paused:
+            job = _with(job, paused=True, wanted=())
         # The job is written first, so a node that finds the bucket also knows to read through to the source.
         job = await self._create_job(job, deadline)
         settings = plan.drafted.settings | {MIGRATION: job.source_path}
         try:
             await self._objects.create_bucket(
-                into, caller.owner, settings=settings, deadline=deadline
+                into, plan.owner, settings=settings, deadline=deadline
             )
         except BucketAlreadyExists:
             try:
-                await self._check_bucket_name_available(into, job.source_path, caller, deadline)
+                await self._check_bucket_name_available(into, job.source_path, plan.owner, deadline)
             except ClientError:
                 with suppress(HoldfastError):  # otherwise the worker deletes it later
                     await self._job_store.delete(into, deadline=deadline)

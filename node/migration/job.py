@@ -169,6 +169,11 @@ class Job(msgspec.Struct, frozen=True):
         return f"{self.target}/{self.source}"
 
     @property
+    def is_on_standby(self) -> bool:
+        """Whether the migration was started paused and never resumed, so clients may still write to the source."""
+        return self.paused and not self.wanted and not self.numbers
+
+    @property
     def is_between_tasks(self) -> bool:
         return self.cursor is None and not self.ranges
 

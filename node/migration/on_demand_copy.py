@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from node.buckets.registry import BucketRegistry
 from node.errors import DeadlineExceeded, NoSuchBucket, PreconditionFailed, Shed, Unavailable
@@ -27,11 +27,15 @@ MIGRATION_FETCHES = 64  # concurrent on-demand copies
 
 @dataclass(frozen=True, slots=True)
 class OnDemandCopyPlan:
-    """The source version to copy for a client. `first` lists other versions that must be copied before it."""
+    """The source version to copy for a client. `first` lists other versions that must be copied before it.
+
+    With `is_standby`, a read must leave no copy, which would hide a later write at the source.
+    """
 
     source: SourceBucket
     version: SourceVersion
     first: tuple[SourceVersion, ...] = ()
+    is_standby: bool = False
 
 
 class OnDemandCopier:
@@ -103,6 +107,8 @@ class OnDemandCopier:
                 return None
             raise
         plan = _plan_on_demand_copy(source, diff, version)
+        if plan is not None and job.is_on_standby:
+            plan = replace(plan, is_standby=True)
         return _include_next_newest_version(source, diff, plan) if deleting else plan
 
     async def copy_and_wait(self, bucket: str, plan: OnDemandCopyPlan, *, deadline: float) -> None:

@@ -3,7 +3,8 @@
 Every request goes to this cluster first, so other buckets and copied objects cost nothing extra. If the key or
 version is missing, it is copied from the source and the request is retried; a large one is streamed from the source
 meanwhile. Clients' writes and deletes are immediate and final: a delete is recorded if the version could be copied
-again. Listings merge both sides until everything is copied (node.migration.merged_listing).
+again. Listings merge both sides until everything is copied (node.migration.merged_listing). While a migration that
+was started paused has not been resumed, reads are served from the source and copy nothing.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from node.buckets.encryption import check_customer_key
 from node.errors import (
     CodedError,
     HoldfastError,
+    IsDeleteMarker,
     LatestIsDeleteMarker,
     NoSuchBucket,
     NoSuchKey,
@@ -31,6 +33,7 @@ from node.migration.job_store import JobStore
 from node.migration.key_diff import local_and_source_id_suffixes
 from node.migration.merged_listing import ListRequest, MergedListing
 from node.migration.on_demand_copy import OnDemandCopier, OnDemandCopyPlan
+from node.migration.source import SourceChanged
 from node.migration.source_metadata import headers_for_copy
 from node.model.buckets import NO_SETTINGS
 from node.model.conditions import check_read_preconditions
@@ -54,6 +57,7 @@ from node.quorum.lookup import LookupResult
 
 # Larger objects are streamed from the source while they are copied.
 STREAM_ABOVE_BYTES = 16 * MIB
+_STANDBY_READ_ATTEMPTS = 5  # each failed one means that a client has changed the key at the source
 T = TypeVar("T")
 StreamFromSource = Callable[[OnDemandCopyPlan], Awaitable[T]]
 
@@ -115,6 +119,14 @@ class ReadThroughStore(ObjectStore):
             is_deleted = isinstance(error, LatestIsDeleteMarker)
         plan = None
         if not is_deleted:
+            plan = await self._fetcher.plan_copy_if_missing(bucket, key, version, deadline=deadline)
+        attempts = 0
+        while stream is not None and plan is not None and plan.is_standby:
+            _raise_if_delete_marker(plan, version)
+            with suppress(SourceChanged):
+                return await stream(plan)
+            if (attempts := attempts + 1) == _STANDBY_READ_ATTEMPTS:
+                raise Unavailable(f"{key} keeps changing at the source")
             plan = await self._fetcher.plan_copy_if_missing(bucket, key, version, deadline=deadline)
         if plan is not None:
             if stream is not None and plan.version.size > STREAM_ABOVE_BYTES:
@@ -182,7 +194,8 @@ class ReadThroughStore(ObjectStore):
         )
 
         async def stream(plan: OnDemandCopyPlan) -> ObjectReader:
-            self._fetcher.start_copy(bucket, plan)
+            if not plan.is_standby:
+                self._fetcher.start_copy(bucket, plan)
             reading = await plan.source.open(plan.version)
             reading.record = self._record_as_if_copied(plan, reading.record)
             check_read_preconditions(reading.record, conditions)
@@ -203,6 +216,7 @@ class ReadThroughStore(ObjectStore):
         delimiter: str = "",
         after: str = "",
         limit: int = 1000,
+        with_records: bool = False,
         deadline: float,
     ) -> ObjectListing:
         job = await self._get_job_unless_fully_copied(bucket, deadline)
@@ -210,7 +224,13 @@ class ReadThroughStore(ObjectStore):
             request = ListRequest(prefix, delimiter, limit, deadline)
             return await self._listing.list_objects(job, request, after)
         return await self._local.list_objects(
-            bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit, deadline=deadline
+            bucket,
+            prefix=prefix,
+            delimiter=delimiter,
+            after=after,
+            limit=limit,
+            with_records=with_records,
+            deadline=deadline,
         )
 
     async def list_versions(
@@ -365,3 +385,12 @@ class ReadThroughStore(ObjectStore):
                 f"The bucket is being migrated. Run `holdfast migrate finish {bucket}` first.",
             )
         await super().delete_bucket(bucket, deadline=deadline)
+
+
+def _raise_if_delete_marker(plan: OnDemandCopyPlan, requested_version: str) -> None:
+    """Raises what a read of the marker's copy would raise."""
+    found = plan.version
+    if found.is_marker:
+        if requested_version:
+            raise IsDeleteMarker(found.version or NULL)
+        raise LatestIsDeleteMarker(found.key, found.version or NULL)

@@ -164,7 +164,8 @@ def test_console_ports_offer_no_way_to_bypass_authorization() -> None:
         (interfaces.AccountsAndMasterKeys, {"account_records", "master_keys"}),
         (
             interfaces.AccountAndKeyAdmin,
-            {"create_account", "delete_account", "create_master_key", "rotate_master_key"},
+            {"create_account", "delete_account", "create_master_key", "rotate_master_key"}
+            | {"export_identities", "copy_identities"},  # these take the caller, and require root
         ),
     ):
         assert {name for name in vars(port) if not name.startswith("_")} == members

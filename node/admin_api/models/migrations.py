@@ -15,7 +15,8 @@ class NewMigration(ApiModel):
     """Starts a migration from `target`, a name in HOLDFAST_REPLICATION_TARGETS. `into` defaults to `bucket`.
 
     `accept_losses` names the settings that may be lost. `accept` covers every loss except versioning, object lock
-    and encryption.
+    and encryption. `paused` copies nothing until the migration is resumed. `keep_owner`, which only root may set,
+    gives the bucket to its owner at a Holdfast source.
     """
 
     target: str
@@ -23,6 +24,8 @@ class NewMigration(ApiModel):
     into: str = ""
     accept: bool = False
     accept_losses: tuple[str, ...] = ()
+    paused: bool = False
+    keep_owner: bool = False
 
 
 class UnmigratedSetting(ApiModel):

@@ -7,10 +7,12 @@ from fastapi import APIRouter, Request
 from node.admin_api import models
 from node.admin_api.access_control import AccessControl
 from node.admin_api.models.migrations import MigrationTaskOptions
+from node.admin_api.routes.identity_copy import add_identity_copy_routes
 from node.admin_api.services import RouteServices, get_request_deadline
 
 
 def add_migration_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
+    add_identity_copy_routes(router, services, access)
     may_read = access.require_action("GetMigration")
     may_start = access.require_action("StartMigration")
     may_finish = access.require_action("FinishMigration")

@@ -1,0 +1,44 @@
+"""`holdfast migrate adopt`: prepares this cluster to take over the clients of another Holdfast node or cluster."""
+
+from __future__ import annotations
+
+import base64
+from typing import Annotated
+
+import typer
+
+from node.cli.admin_requests import AdminApi, quote_path_segment
+from node.cli.client import RequestFailed
+from node.cli.migrate_start import AcceptLoss, Source, start_buckets
+
+
+def adopt_node(
+    api: AdminApi,
+    source: Source,
+    url: Annotated[
+        str,
+        typer.Argument(help="S3 endpoint of the source. It must have the same root credentials."),
+    ],
+    source_console: Annotated[
+        str | None, typer.Option(help="Console endpoint of the source. Default: its S3 port + 1.")
+    ] = None,
+    accept_loss: AcceptLoss = None,
+) -> None:
+    """Copy all identities of a Holdfast node, and start a paused migration of every bucket with its owner.
+
+    This cluster must have no identities of its own. Afterwards it serves the source's clients with their existing
+    keys. The command can be repeated, for example after a bucket was created at the source.
+    """
+    old = AdminApi(url, source_console)
+    if old.request("GET", "/cluster")["cluster_id"] == api.request("GET", "/cluster")["cluster_id"]:
+        raise RequestFailed(
+            f"{url} belongs to this cluster; set HOLDFAST_ENDPOINT to a node of the new cluster"
+        )
+    api.request("GET", f"/migrations/sources/{quote_path_segment(source)}")  # checks the target
+    export = base64.b64decode(old.request("POST", "/identities/export")["data"])
+    counts = api.request("POST", "/identities/copy", export)
+    listed = ", ".join(f"{kind.replace('_', ' ')} {count:,}" for kind, count in counts.items())
+    typer.echo(f"identities copied: {listed}")
+    # Unlike ListBuckets, the admin API also lists the buckets of additional accounts.
+    names = [bucket["name"] for bucket in old.fetch_all_pages("buckets")]
+    start_buckets(api, source, names, accept_loss, paused=True, keep_owner=True)

@@ -1,0 +1,150 @@
+"""`holdfast migrate plan` and `start`: checks the source's buckets and creates their migrations."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+import typer
+
+from node.cli.admin_requests import AdminApi, AsJson, print_json, quote_path_segment
+from node.cli.client import RequestFailed
+from node.cli.terminal_output import make_plain_console
+
+Source = Annotated[
+    str, typer.Argument(help="Name of the remote target in HOLDFAST_REPLICATION_TARGETS.")
+]
+Buckets = Annotated[list[str] | None, typer.Argument(help="Source buckets. Default: all.")]
+Into = Annotated[
+    str, typer.Option(help="Name of the destination bucket. Requires a single source bucket.")
+]
+AcceptLoss = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--accept-loss",
+        metavar="NAME",
+        help="Do not fail because the setting NAME is lost or differs between the two sides. `plan` and `verify` "
+        "print the names. May be repeated.",
+    ),
+]
+
+
+def plan_migration(
+    api: AdminApi, source: Source, buckets: Buckets = None, as_json: AsJson = False
+) -> None:
+    """Show which settings would be migrated and which would be lost, without changing anything.
+
+    Exits with code 1 if a setting would be lost.
+    """
+    plans = [
+        _fetch_plan(api, source, name, "") for name in _select_source_buckets(api, source, buckets)
+    ]
+    if as_json:
+        print_json({"buckets": plans})
+    else:
+        _print_plans(plans)
+    raise typer.Exit(1 if any(one["lost"] for one in plans) else 0)
+
+
+def start_migration(
+    api: AdminApi,
+    source: Source,
+    buckets: Buckets = None,
+    into: Into = "",
+    accept_loss: AcceptLoss = None,
+    accept: Annotated[
+        bool,
+        typer.Option(
+            "--accept",
+            help="Like --accept-loss for every setting that cannot be copied, except versioning, object lock and "
+            "encryption: those must be named with --accept-loss.",
+        ),
+    ] = False,
+    paused: Annotated[
+        bool,
+        typer.Option(
+            "--paused",
+            help="Copy nothing until `switch` or `resume`. Reads are served from the source, so clients can be "
+            "redirected at any time without seeing outdated objects.",
+        ),
+    ] = False,
+) -> None:
+    """Create the buckets in this cluster and start copying. Applications can use them immediately.
+
+    Objects that have not been copied yet are read from the source. All buckets are checked first. Nothing starts
+    if a check fails, or if a setting cannot be copied and neither --accept-loss nor --accept covers that setting.
+    """
+    names = _select_source_buckets(api, source, buckets)
+    if into and len(names) != 1:
+        raise typer.BadParameter("--into requires exactly one bucket")
+    start_buckets(api, source, names, accept_loss, into=into, accept=accept, paused=paused)
+
+
+def start_buckets(
+    api: AdminApi,
+    source: str,
+    names: list[str],
+    accept_loss: list[str] | None,
+    *,
+    into: str = "",
+    accept: bool = False,
+    paused: bool = False,
+    keep_owner: bool = False,
+) -> None:
+    """Starts a migration of each bucket, or of none if a check fails."""
+    plans = [_fetch_plan(api, source, name, into, keep_owner=keep_owner) for name in names]
+    _print_plans(plans)
+    accepted = split_accept_loss_options(accept_loss)
+    refused = {
+        loss["name"]: None
+        for one in plans
+        for loss in _list_unmigrated_settings(one)
+        if loss["name"] not in accepted and (loss["critical"] or not accept)
+    }
+    if refused:
+        options = " ".join(f"--accept-loss {name}" if name else "--accept" for name in refused)
+        raise RequestFailed(f"nothing was started. To start without these settings, add: {options}")
+    for name in names:
+        body = {"target": source, "bucket": name, "into": into, "keep_owner": keep_owner}
+        consent = {"accept": accept, "accept_losses": accepted}
+        begun = api.request("POST", "/migrations", body | consent | {"paused": paused})
+        doing = "paused, reading" if begun.get("state") == "paused" else "copying"
+        typer.echo(f"{begun['bucket']}: {doing} from {begun['source']}")
+
+
+def split_accept_loss_options(options: list[str] | None) -> list[str]:
+    return [name.strip() for option in options or () for name in option.split(",")]
+
+
+def _list_unmigrated_settings(plan: dict[str, Any]) -> list[dict[str, Any]]:
+    """Returns the settings that would be lost. A node of an earlier version reports them without names."""
+    unnamed = [{"name": "", "text": text, "critical": False} for text in plan["lost"]]
+    return plan.get("losses") or unnamed
+
+
+def _select_source_buckets(api: AdminApi, source: str, buckets: list[str] | None) -> list[str]:
+    if buckets:
+        return buckets
+    found = api.request("GET", f"/migrations/sources/{quote_path_segment(source)}")
+    names: list[str] = found["buckets"]
+    if not names:
+        raise RequestFailed(f"{source} lists no buckets for its access key")
+    return names
+
+
+def _fetch_plan(
+    api: AdminApi, source: str, bucket: str, into: str, *, keep_owner: bool = False
+) -> dict[str, Any]:
+    body = {"target": source, "bucket": bucket, "into": into, "keep_owner": keep_owner}
+    found: dict[str, Any] = api.request("POST", "/migrations/plan", body)
+    return found
+
+
+def _print_plans(plans: list[dict[str, Any]]) -> None:
+    terminal = make_plain_console()
+    for one in plans:
+        what = "all versions" if one["versioned"] else "objects"
+        settings = f"; settings: {', '.join(one['carried'])}" if one["carried"] else ""
+        terminal.print(f"{one['source']} -> {one['bucket']}: {what}{settings}")
+        for loss in _list_unmigrated_settings(one):
+            option = f" (--accept-loss {loss['name']})" if loss["name"] else ""
+            terminal.print(f"  not carried over: {loss['text']}{option}")
