@@ -32,7 +32,7 @@ def run_scrub(api: AdminApi, as_json: AsJson = False) -> None:
     if as_json:
         print_json(response)
     else:
-        _print_scrub_result(response, faults)
+        _print_scrub_result(response, faults, can_repair=not faults or _has_parity(api))
     raise typer.Exit(EXIT_FAULTS if faults else 0)
 
 
@@ -72,7 +72,11 @@ def _wait_for_scrub(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
             time.sleep(SCRUB_POLL_INTERVAL_S)
 
 
-def _print_scrub_result(response: dict[str, Any], faults: int) -> None:
+def _has_parity(api: AdminApi) -> bool:
+    return any(each["n"] > each["k"] for each in api.request("GET", "/cluster")["sets"])
+
+
+def _print_scrub_result(response: dict[str, Any], faults: int, *, can_repair: bool) -> None:
     shown = make_table("drive", "keys", "read", "errors")
     unread = [drive["drive"] for drive in response["drives"] if not drive.get("online")]
     for drive in response["drives"]:
@@ -84,7 +88,12 @@ def _print_scrub_result(response: dict[str, Any], faults: int) -> None:
         )
     terminal = make_plain_console()
     terminal.print(shown)
-    if faults:
+    if not can_repair:
+        terminal.print(
+            f"{faults} errors found, which cannot be repaired without parity; reads of the damaged "
+            "objects fail until you upload them again"
+        )
+    elif faults:
         terminal.print(
             f"{faults} errors found and queued for repair; run `holdfast heal` to see the progress"
         )

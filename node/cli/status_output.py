@@ -189,6 +189,8 @@ def _print_erasure_sets(sets: list[dict[str, Any]], console: Console) -> None:
         )
     if shown.row_count:
         console.print(shown)
+    if any(row.get("k") and row.get("k") == row.get("n") for row in sets):
+        console.print("fault tolerance: none; without parity, a failed drive loses data")
 
 
 def _format_state(state: str) -> Text:

@@ -137,8 +137,10 @@ class AlertMonitor:
         now, evaluator = self._clock.monotonic(), self._evaluator
         if now - self._evaluated_at < EVALUATION_INTERVAL_S:
             return
-        self._evaluated_at = now
+        is_first, self._evaluated_at = self._evaluated_at == float("-inf"), now
         evaluator.window.add(
             now, time(), collect_samples(self._metrics.registry, evaluator.metric_names)
         )
         self.active, self.pending = evaluator.evaluate(now)
+        if is_first:  # the node has just started, and its drives and peers are still coming online
+            self.pending = ()

@@ -137,6 +137,9 @@ def test_alert_fires_and_resolves_from_local_metrics() -> None:
     metrics.drives.set_drive_state("/data/disk1", 0)
     metrics.drives.set_drive_state("/data/disk2", 7)
     alerts.evaluate_if_due(clock.now)
+    assert not alerts.pending, "the drives of a node that has just started are still opening"
+    clock.now_s += 15
+    alerts.evaluate_if_due(clock.now)
     assert not alerts.active and [alert.name for alert in alerts.pending] == ["DriveOffline"]
     for _ in range(6):
         alerts.evaluate_if_due(clock.now)
@@ -161,7 +164,9 @@ def test_full_drive_alert_says_how_much_will_be_freed() -> None:
     for drive, reclaimable in (("/data/disk1", 3 << 19), ("/data/disk2", 0)):
         metrics.drives.set_drive_usage(drive, 1000, 100, 0)
         metrics.drives.set_drive_contents(drive, live=1, reclaimable=reclaimable, unconverted=0)
-    alerts.evaluate_if_due(clock.now)
+    for _ in range(2):
+        alerts.evaluate_if_due(clock.now)
+        clock.now_s += 15
     (asked,) = (test for case in CASES for test in case.get("alert_rule_test", ()))
     expected = [alert["exp_annotations"]["summary"] for alert in asked["exp_alerts"]]
     assert [alert.summary for alert in alerts.pending] == expected
