@@ -15,6 +15,7 @@ from importlib.metadata import version
 
 from erasure.codec import backend_name
 from node.app.audit import AuditMiddleware, AuditSink, build_audit_log
+from node.app.capacity_report import run_capacity_report_loop
 from node.app.certificate_monitor import CertificateMonitor
 from node.app.engine import NodeEngine
 from node.app.http_apps import build_console_app, build_iam_api, build_minio_admin_app, build_s3_app
@@ -274,6 +275,8 @@ class Node:
         self._spawn_task(self._preload_console_after_delay())
         if self.peers.peers:
             self._spawn_task(run_topology_sync_loop(self, self.supervisor))
+        if self.settings.minio_compatible:
+            self._spawn_task(run_capacity_report_loop(self))
         if self.certificate_monitor is not None:
             self._spawn_task(self.certificate_monitor.run())
         if self.audit is not None:
