@@ -333,6 +333,7 @@ ACTIONS = {
     "GET /api/buckets": ("s3:ListAllMyBuckets", "arn:aws:s3:::*"),
     "POST /api/buckets": ("s3:CreateBucket", "arn:aws:s3:::photos-2"),
     "GET /buckets/{bucket}": ("s3:ListBucket", PHOTOS),
+    "GET /buckets/{bucket}/summary": ("s3:ListBucket", PHOTOS),
     "GET /buckets/{bucket}/settings": ("s3:ListBucket", PHOTOS),
     "GET /api/buckets/{bucket}": ("s3:ListBucket", PHOTOS),
     "POST /api/buckets/{bucket}/check-master-key": ("s3:PutEncryptionConfiguration", PHOTOS),
